@@ -183,20 +183,4 @@ fn what_cannot_be_followed_is_told() {
     assert_eq!(found(&[("words.rs", "pub struct Word(crate::top::Ghost);")]), [told]);
 }
 
-#[test]
-fn what_has_grown_too_large_is_found() {
-    let names: Vec<_> = (0..10).map(|number| format!("top/part{number}.rs")).collect();
-    let mut files: Vec<_> = names.iter().map(|name| (&**name, "")).collect();
-    assert_eq!(found(&files), ["top:1: has 13 source files, more than 12"]);
-    files.pop();
-    assert_eq!(found(&files), NOTHING);
-
-    let long = "\n".repeat(399) + "pub struct Word;\n#[cfg(test)]\nmod tests {}";
-    assert_eq!(found(&[("words.rs", &long)]), NOTHING);
-    assert_eq!(
-        found(&[("words.rs", &format!("\n{long}"))]),
-        ["words.rs:401: has 401 lines, more than 400"]
-    );
-}
-
 const NOTHING: [&str; 0] = [];

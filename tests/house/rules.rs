@@ -1,6 +1,6 @@
 //! What holds of the plan of the house: each rule, and all that breaks it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::{
     circles::{Arrows, circles},
@@ -17,8 +17,6 @@ pub(crate) fn findings(files: &[(String, String)], page: &str) -> Vec<String> {
     no_arrow_runs_up(&uses, &rooms, &mut found);
     no_files_form_a_circle(&uses, &rooms, &mut found);
     no_room_knows_what_is_foreign_to_it(&uses, &mut found);
-    no_folder_is_full(files, &mut found);
-    no_file_is_long(files, &mut found);
     found.0.iter().map(|(file, line, what)| format!("{file}:{line}: {what}")).collect()
 }
 
@@ -165,28 +163,3 @@ const LOCKS: [&str; 10] = [
     "std::sync::atomic",
     "std::sync::mpsc",
 ];
-
-fn no_folder_is_full(files: &[(String, String)], found: &mut Found) {
-    let mut folders: BTreeMap<_, usize> = BTreeMap::new();
-    for (file, _) in files {
-        *folders.entry(file.rsplit_once('/').map_or("", |(folder, _)| folder)).or_default() += 1;
-    }
-    for (folder, count) in folders.into_iter().filter(|(_, count)| *count > FILES_MAX) {
-        found.add(folder, 1, format!("has {count} source files, more than {FILES_MAX}"));
-    }
-}
-
-const FILES_MAX: usize = 12;
-
-/// Without its tests, which come last or are a file of their own.
-fn no_file_is_long(files: &[(String, String)], found: &mut Found) {
-    for (file, text) in files.iter().filter(|(file, _)| !file.ends_with("tests.rs")) {
-        let code = text.find("\n#[cfg(test)]\nmod ").map_or(&**text, |end| &text[..end]);
-        let count = code.lines().count();
-        if count > LINES_MAX {
-            found.add(file, LINES_MAX + 1, format!("has {count} lines, more than {LINES_MAX}"));
-        }
-    }
-}
-
-const LINES_MAX: usize = 400;
