@@ -9,7 +9,13 @@
 -- (master_replid will not do where there is another: it changes when the first replica comes, with nothing forgotten.) A run
 -- that has taken over nothing, on a node without a marker, is how a new node begins.
 --
--- In a cluster, with an argument, the marker of another master may have come with its slot: it says nothing of one that has taken
+-- A master without replicas frees its backlog after repl-backlog-ttl and clears master_replid2. That is not a failover, so the
+-- marker keeps its time. It takes the new run name, because older clients would reset a marker with any other name.
+--
+-- A numeric argument is the master's tenure: the milliseconds for which a majority of sentinels has named this address. It dates
+-- a failover that no client saw, and reveals a restart that lost the marker.
+--
+-- In a cluster, with the argument "part", the marker of another master may have come with its slot: it says nothing of one that has taken
 -- over nothing.
 local server, replication = redis.call('INFO', 'server'), redis.call('INFO', 'replication')
 local own = string.match(replication, 'master_replid:(%w+)')
@@ -25,12 +31,23 @@ local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 local marker = redis.call('GET', KEYS[1])
 local known, since, kind = string.match(marker or '', '^run (%w+) (%d+) (%l+)$')
-if known ~= run then
-  local is_own = not ARGV[1] or string.sub(known or '', 1, 20) == name
-  kind = (has_taken_over or marker and is_own) and 'again' or 'first'
+local is_same_process = string.sub(known or '', 1, 20) == name
+local is_backlog_freed = is_same_process and not has_taken_over and string.find(replication, 'repl_backlog_active:0')
+if known ~= run and not is_backlog_freed then
+  local tenure = tonumber(ARGV[1] or 0) or 0
+  local uptime = 1000 * (string.match(server, 'uptime_in_seconds:(%d+)') or 0)
+  -- The sentinels of a new deployment may start a few seconds before its master.
+  local was_restarted = tenure > uptime + 5000
+  local is_own = ARGV[1] ~= 'part' or is_same_process
+  kind = (has_taken_over or was_restarted or marker and is_own) and 'again' or 'first'
+  since = now
+  -- A process can be demoted and promoted between two polls of the sentinels. The uptime can be one second too high.
+  if not (is_same_process and has_taken_over) then
+    since = now - math.max(0, math.min(tenure, uptime - 1000))
+  end
 end
 if known ~= run or tonumber(since) > now then
-  since = now
-  redis.call('SET', KEYS[1], string.format('run %s %.0f %s', run, now, kind))
+  since = math.min(tonumber(since), now)
+  redis.call('SET', KEYS[1], string.format('run %s %.0f %s', run, since, kind))
 end
 return string.format('%s %.0f %s', run, now - since, kind)

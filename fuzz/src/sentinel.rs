@@ -27,6 +27,9 @@ fn words<'a>(
     let password = (choice & 1 == 1).then(|| Secret::new(b"pw".to_vec()));
     let mut sentinel = Sentinel::new("svc", Credentials { user: None, password });
     sentinel.greet();
+    if choice & 8 != 0 {
+        sentinel.request_details();
+    }
     let questions = u64::from(choice >> 1 & 3);
     (0..questions).for_each(|asked_at| sentinel.ask(Time::from_nanos(asked_at)));
     let mut words = Vec::new();

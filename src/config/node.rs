@@ -71,6 +71,8 @@ pub struct NodeConfig {
     /// The same for its sentinels, if it has any.
     pub(super) sentinel_credentials: Credentials,
     pub(super) sentinel_password_file: Option<PathBuf>,
+    /// Time for which sentinels have named `address` as the master. Zero if unknown.
+    pub(crate) tenure: Duration,
     pub(crate) db: u32,
     /// `None` is clear text.
     pub(crate) tls: Option<Tls>,
@@ -96,6 +98,7 @@ impl NodeConfig {
             password_file: None,
             sentinel_credentials: Credentials::default(),
             sentinel_password_file: None,
+            tenure: Duration::ZERO,
             db: 0,
             tls: None,
             client_name: None,

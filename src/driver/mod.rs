@@ -18,7 +18,7 @@ mod link;
 mod network;
 mod race;
 mod resolve;
-mod sentinels;
+pub(crate) mod sentinels;
 mod socket;
 mod tls;
 mod watch;
@@ -130,6 +130,7 @@ impl Driver {
             } else {
                 node.stays_away = self.engine.stays_away(now, id);
                 node.stale_certificates = self.network.stale_certificates(id);
+                node.sentinel_warning = self.network.sentinel_warning(id);
             }
         }
         stats
@@ -270,7 +271,10 @@ impl Driver {
             }
             Arrival::Led(node, master) => self.engine.led_by(node, &master),
             Arrival::Resolved(node) => self.engine.handle_resolved(now, node),
-            Arrival::Connected(node) => self.engine.handle_connected(now, node),
+            Arrival::Connected(node) => {
+                self.engine.set_tenure(node, self.network.tenure(node));
+                self.engine.handle_connected(now, node);
+            }
             Arrival::Input(node, len) => {
                 self.engine.handle_input(now, node, self.network.input(len));
                 self.note_round_trip(node);

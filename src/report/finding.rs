@@ -97,4 +97,6 @@ pub enum FindingKind {
     NoPersistence,
     /// The number of nodes is even.
     EvenNodes,
+    /// A node's URL does not list each sentinel once by its own address, or this cannot be verified.
+    SentinelAddresses,
 }

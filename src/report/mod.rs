@@ -12,7 +12,7 @@ use std::{
 pub use self::finding::{Finding, FindingKind, Severity};
 use crate::{
     config::{Builder, Config},
-    driver::inspect::visit::visit,
+    driver::{inspect::visit::visit, sentinels::start_census},
     error::ConfigError,
     locker::Locker,
     service::Promise,
@@ -138,6 +138,8 @@ fn begin(
 
 /// For how long a locker holds nodes back, if there is one, it knows best.
 fn inspect(config: &Config, held_back: &[Option<Duration>]) -> Report {
+    let census = |node| start_census(node, config.connect_timeout_of(node));
+    let censuses: Vec<_> = config.nodes.iter().map(census).collect();
     let worst = |of_one| rules::worst(of_one, config);
     let mut nodes: Vec<_> = visit(config).into_iter().map(worst).collect();
     for (node, stays_away) in nodes.iter_mut().zip(held_back) {
@@ -146,10 +148,15 @@ fn inspect(config: &Config, held_back: &[Option<Duration>]) -> Report {
     for place in 0..nodes.len() {
         nodes[place].has_vote = rules::has_vote(&nodes[place], &nodes[..place], config);
     }
+    let mut findings = rules::findings(&nodes, config);
+    for (node, census) in nodes.iter().zip(censuses) {
+        findings.extend(rules::sentinel_addresses(node, &census()));
+    }
+    findings.sort_by_key(|finding| (finding.severity, finding.kind));
     Report {
         votes: nodes.iter().filter(|node| node.has_vote).count(),
         quorum: nodes.len() / 2 + 1,
-        findings: rules::findings(&nodes, config),
+        findings,
         nodes,
     }
 }

@@ -9,6 +9,7 @@ mod tests;
 
 use std::{io, time::Duration};
 
+pub(super) use self::failover::sentinel_addresses;
 use super::finding::{Finding, FindingKind as Kind, Severity, finding};
 use crate::{
     config::{Config, RestartGuard},
@@ -45,7 +46,8 @@ pub(super) fn worst(masters: Vec<NodeReport>, config: &Config) -> NodeReport {
         let rules = OF_ONE.iter().filter_map(|rule| rule(node, config));
         let worst = rules.chain(rights(node)).map(|finding| finding.severity).min();
         // What is not there comes first.
-        (has_vote(node, &[], config), worst.is_none(), worst)
+        // Among equals, prefer a master that was restarted recently.
+        (has_vote(node, &[], config), worst.is_none(), worst, !is_young(node, config))
     };
     masters.into_iter().min_by_key(severity).unwrap_or_default()
 }
@@ -272,9 +274,6 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 /// What a guard sees to is no finding. No file has what was not copied when a node failed over.
 fn persistence(node: &NodeReport, config: &Config) -> Option<Finding> {
-    if node.master.is_some() {
-        return None;
-    }
     let forgets = !node.append_only?;
     let (severity, means, remedy) = match config.restart_guard {
         RestartGuard::Off if forgets => (
@@ -287,6 +286,7 @@ fn persistence(node: &NodeReport, config: &Config) -> Option<Finding> {
             "Lockers that see it restart hold it back until those locks are over. One that begins after that does not know.",
             "For processes that live shortly, set `restart_guard` to always, with `ttl_max`.",
         ),
+        RestartGuard::TrustPersisted if node.master.is_some() => return None,
         RestartGuard::TrustPersisted if !forgets && node.appendfsync.as_deref()? != "always" => {
             return Some(finding(
                 Severity::Remark,
@@ -305,10 +305,7 @@ fn persistence(node: &NodeReport, config: &Config) -> Option<Finding> {
 /// Nodes that were started so late that locks from before may still be held. That all were is how a cluster begins.
 fn young(nodes: &[NodeReport], config: &Config) -> Vec<Finding> {
     let longest = config.longest();
-    let is_young = |node: &&NodeReport| {
-        let is_new = node.uptime.is_some_and(|uptime| uptime < longest) && node.master.is_none();
-        node.stays_away.is_some() || is_new && node.append_only == Some(false)
-    };
+    let is_young = |node: &&NodeReport| is_young(node, config);
     let is_beginning = nodes.iter().all(|node| node.uptime.is_none() || is_young(&node));
     let found = nodes.iter().filter(is_young).map(|node| {
         let finding = match node.stays_away {
@@ -330,6 +327,11 @@ fn young(nodes: &[NodeReport], config: &Config) -> Vec<Finding> {
         about(node, finding)
     });
     found.collect()
+}
+
+fn is_young(node: &NodeReport, config: &Config) -> bool {
+    let is_new = node.uptime.is_some_and(|uptime| uptime < config.longest());
+    node.stays_away.is_some() || is_new && node.append_only == Some(false)
 }
 
 fn twins(nodes: &[NodeReport]) -> Vec<Finding> {

@@ -64,6 +64,10 @@ pub struct NodeStats {
     pub name: Box<str>,
     /// Where the server is that is its master, as far as is known, if sentinels say which one is.
     pub master: Option<Box<str>>,
+    /// Mismatch between the sentinel addresses in its URL and the actual sentinels, if one was
+    /// detected. A minority of sentinels can then choose the master. List each sentinel once, by
+    /// its own address.
+    pub sentinel_warning: Option<Box<str>>,
     /// Whether its connection is ready.
     pub ready: bool,
     /// Whether it says which process it is. Where it may not (`INFO` is refused), a restart of it goes unnoticed, and

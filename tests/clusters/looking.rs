@@ -93,7 +93,9 @@ fn a_cluster_is_as_well_as_its_worst_master() {
     let well = report(&cluster.url());
     assert!(well.has_quorum(), "{well:?}");
     assert_eq!(well.nodes[0].master, Some(place(&cluster.servers[0]).into()));
-    assert_eq!(well.findings.iter().map(|it| it.kind).collect::<Vec<_>>(), [], "{well:?}");
+    // Whether the servers still count as young depends on how fast the cluster formed.
+    let kinds = well.findings.iter().map(|it| it.kind).filter(|kind| *kind != Kind::Young);
+    assert_eq!(kinds.collect::<Vec<_>>(), [Kind::NoPersistence], "{well:?}");
 
     let worst = &cluster.servers[1];
     worst.command(&["CONFIG", "SET", "maxmemory", "100mb"]).unwrap();

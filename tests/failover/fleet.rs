@@ -60,6 +60,13 @@ impl Pair {
         eventually("the sentinels know all", || sentinels().iter().all(knows));
     }
 
+    /// Waits until every sentinel names this server as the master.
+    pub(crate) fn wait_until_named(&self, server: usize) {
+        let entry = format!("name={},status=ok,address={},", self.name, self.address(server));
+        let names_it = |sentinel: &Server| info(sentinel, "sentinel").contains(&entry);
+        eventually("every sentinel names the master", || sentinels().iter().all(names_it));
+    }
+
     pub(crate) fn url(&self) -> String {
         let places: Vec<_> =
             sentinels().iter().map(|it| format!("127.0.0.1:{}", it.port())).collect();
@@ -102,4 +109,18 @@ fn sentinels() -> &'static Servers {
 /// The same server as a sentinel.
 pub(crate) fn sentinel(server: ServerBuilder) -> ServerBuilder {
     server.binary(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/failover/sentinel.sh"))
+}
+
+/// Starts a single sentinel that monitors `master` as the service `svc`.
+pub(crate) fn monitor(master: &Server) -> Server {
+    let sentinel = sentinel(Server::builder()).start().unwrap();
+    let port = master.port().to_string();
+    sentinel.command(&["SENTINEL", "MONITOR", "svc", "127.0.0.1", &port, "1"]).unwrap();
+    sentinel
+}
+
+/// Returns the URL of the service `svc` with sentinels at these ports.
+pub(crate) fn service_url(ports: &[u16]) -> String {
+    let addresses: Vec<_> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+    format!("redis+sentinel://{}/svc", addresses.join(","))
 }

@@ -1,8 +1,10 @@
 //! Nodes that fail over from one server to another: real ones under real sentinels, and sentinels that say what a test likes.
 #![allow(clippy::as_conversions, clippy::unwrap_used)] // test code, outside of test functions
 
+mod addresses;
 mod fleet;
 mod forgotten;
+mod quarantine;
 #[cfg(feature = "tls-ring")]
 mod secured;
 #[path = "../support/mod.rs"]

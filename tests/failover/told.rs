@@ -176,7 +176,7 @@ fn mistakes_are_named_at_once() {
 
 #[test]
 fn people_are_told_where_the_master_is() {
-    let servers = Servers::start(2).unwrap();
+    let servers = Servers::start_each(2, Server::builder().persistent(true)).unwrap();
     servers[1].command(&["REPLICAOF", "127.0.0.1", &servers[0].port().to_string()]).unwrap();
     eventually("it copies", || info(&servers[0], "replication").contains("state=online"));
     let sentinels = Sentinels::start(&servers[0], &[Word::Names(servers[0].port()); 3]);
@@ -186,10 +186,12 @@ fn people_are_told_where_the_master_is() {
         let kinds: Vec<_> = report.findings.iter().map(|finding| finding.kind).collect();
         (report.votes, report.nodes[0].master.as_deref().map(String::from), kinds)
     };
-    assert_eq!(found(builder(&sentinels)), (1, Some(address.clone()), vec![]));
+    // The fake sentinels do not implement the optional commands.
+    let unverified = FindingKind::SentinelAddresses;
+    assert_eq!(found(builder(&sentinels)), (1, Some(address.clone()), vec![unverified]));
     servers[0].command(&["CONFIG", "SET", "min-replicas-to-write", "1"]).unwrap();
     let unguarded = found(builder(&sentinels).restart_guard(RestartGuard::Off));
-    let kinds = vec![FindingKind::Failover, FindingKind::LoneReplica];
+    let kinds = vec![FindingKind::Failover, FindingKind::LoneReplica, unverified];
     assert_eq!(unguarded, (1, Some(address.clone()), kinds));
     let status = builder(&sentinels).status("r").unwrap();
     assert_eq!(status[0].master(), Some(&*address));

@@ -134,8 +134,15 @@ fn everything_is_counted() {
     }
     // No node of the simulation throws keys away, has other keys than locks, shows a certificate, or refuses a login that is
     // not made anew by the end. For how long one stays away, and which server is its master, is added by the driver.
-    let unknown =
-        ["evicts", "login_error", "master", "not_locks", "stale_certificates", "stays_away"];
+    let unknown = [
+        "evicts",
+        "login_error",
+        "master",
+        "not_locks",
+        "sentinel_warning",
+        "stale_certificates",
+        "stays_away",
+    ];
     assert_eq!(idle, Some(unknown.map(Into::into).into()));
 }
 

@@ -74,6 +74,7 @@ fn look_at(config: &Config, master: &Master<'_>, report: &mut NodeReport) -> Res
     let greeting = master.greeting(Greeting { credentials, ..greeting });
     let key = greeting.nobodys_key.clone();
     let mut handshake = Handshake::new(greeting);
+    handshake.set_tenure(node.tenure);
     let timeout = config.connect_timeout_of(node);
     match ask(node, &handshake, Instant::now() + timeout, report) {
         Err(error) if report.reached < Reached::Channel => return Err(error),

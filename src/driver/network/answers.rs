@@ -1,9 +1,32 @@
 //! What other threads have found out for the loop: contents of files, addresses of names, and masters that sentinels name.
 
+use std::time::Duration;
+
 use super::{Arrival, Network};
-use crate::driver::{clock, files::Contents, link::State, sentinels::Known};
+use crate::{
+    driver::{clock, files::Contents, link::State, sentinels::Known},
+    redlock::parts::nodes::NodeId,
+};
 
 impl Network {
+    /// Returns how long sentinels have named the connected server as the master, or zero.
+    pub(in crate::driver) fn tenure(&self, node: NodeId) -> Duration {
+        let link = &self.links[node.index()];
+        match link.standing.as_ref().map(|standing| standing.known()) {
+            Some(Known::Master(master))
+                if master.address == link.address && master.is_trusted() =>
+            {
+                master.tenure
+            }
+            _ => Duration::ZERO,
+        }
+    }
+
+    /// Describes a mismatch between the node's sentinel addresses and its actual sentinels.
+    pub(in crate::driver) fn sentinel_warning(&self, node: NodeId) -> Option<Box<str>> {
+        self.links[node.index()].standing.as_ref()?.warning()
+    }
+
     /// Files have been read, some perhaps too late for the connect that wanted them: then they are for the next.
     pub(super) fn take_contents(&mut self) {
         while let Some(Contents { node, credentials, tls }) = self.reader.poll() {

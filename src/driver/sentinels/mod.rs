@@ -3,10 +3,12 @@
 //! In a thread of its own, as a loop that nobody turns would hear of nothing. It sleeps but for that, and ends with the last one
 //! who wants to know. All sentinels are asked at once, over connections that stay, so that one that is silent costs nobody time.
 
+mod census;
 mod standing;
 
 use std::{borrow::Cow, io, thread, time::Duration};
 
+pub(crate) use self::census::Census;
 use self::standing::Report;
 pub(super) use self::standing::{Known, Master, Standing};
 use super::{
@@ -22,7 +24,7 @@ use crate::{
     redlock::{
         parts::nodes::NodeId,
         rules::{master::Words, restart::LEFT_WITHIN},
-        wire::failover::sentinel::{Place as Told, Sentinel, Word},
+        wire::failover::sentinel::{Details, Place as Told, Sentinel, Word},
     },
     terms::time::Time,
 };
@@ -54,8 +56,25 @@ pub(super) fn led(node: &NodeConfig, timeout: Duration) -> Result<Cow<'_, NodeCo
     let Some(standing) = watch(node, timeout)? else {
         return Ok(Cow::Borrowed(node));
     };
-    Ok(Cow::Owned(node.led_by(standing.wait(until)?.address)))
+    let master = standing.wait(until)?;
+    let mut node = node.led_by(master.address);
+    node.tenure = master.tenure;
+    Ok(Cow::Owned(node))
 }
+
+/// Starts a census of the node's sentinels and returns a function that waits for the result.
+pub(crate) fn start_census(node: &NodeConfig, timeout: Duration) -> impl FnOnce() -> Census {
+    let deadline = clock::now().after(timeout);
+    let monitors: Vec<_> =
+        (0..CENSUS_CONNECTIONS).filter_map(|_| watch(node, timeout).ok()?).collect();
+    move || {
+        let parts = monitors.iter().map(|monitor| monitor.wait_for_census(deadline));
+        parts.fold(Census::default(), Census::merge)
+    }
+}
+
+/// Connections per address. A random balancer sends all four to one of three sentinels 1 time in 27.
+const CENSUS_CONNECTIONS: usize = 4;
 
 struct Scout {
     service: Box<str>,
@@ -74,6 +93,8 @@ struct Peer {
     node: NodeId,
     sentinel: Sentinel,
     is_connected: bool,
+    /// Details from its last reply on this connection, if that reply named a master.
+    details: Option<Details>,
     /// Until when it is to have answered, if it was asked.
     deadline: Option<Time>,
     /// Why it has not, the last time.
@@ -104,6 +125,7 @@ impl Scout {
             node,
             sentinel: Sentinel::new(service, sentinel.credentials.clone()),
             is_connected: false,
+            details: None,
             deadline: None,
             error: None,
         };
@@ -129,6 +151,7 @@ impl Scout {
             for Peer { node, sentinel, .. } in &mut self.peers {
                 sentinel.wrote(self.network.write(*node, sentinel.outgoing()));
             }
+            report.set_census(self.census());
             if let Some(found) = self.found(now) {
                 report.found(found);
             }
@@ -146,7 +169,7 @@ impl Scout {
         for peer in self.peers.iter_mut().filter(|peer| peer.deadline.is_none()) {
             peer.deadline = Some(now.after(self.timeout));
             if peer.is_connected {
-                peer.sentinel.ask(now);
+                peer.query(now);
             } else {
                 self.network.open(peer.node);
             }
@@ -177,7 +200,7 @@ impl Scout {
                 let peer = &mut self.peers[node.index()];
                 peer.is_connected = true;
                 peer.sentinel.greet();
-                peer.sentinel.ask(now);
+                peer.query(now);
             }
             Arrival::Input(node, len) => {
                 if let Err(error) = self.hear(now, node, len) {
@@ -198,8 +221,11 @@ impl Scout {
                     let address = |(host, port): Told| {
                         Address::told(&host, port).ok_or(ProtocolError::UnexpectedReply)
                     };
+                    let details = peer.sentinel.details();
+                    let tenure = master.as_ref().map_or(Duration::ZERO, |it| details.tenure_of(it));
+                    peer.details = master.is_some().then(|| details.clone());
                     let master = master.map(address).transpose()?;
-                    self.words.heard(node.index(), master, asked_at);
+                    self.words.heard(node.index(), master, asked_at, tenure);
                     (peer.deadline, peer.error) = (None, None);
                 }
                 Word::Switched => self.next_at = now,
@@ -208,11 +234,20 @@ impl Scout {
         Ok(())
     }
 
+    fn census(&self) -> Census {
+        let reply = |peer: &Peer| Some((peer.name.clone(), peer.details.clone()?));
+        Census {
+            listed: self.peers.len(),
+            replies: self.peers.iter().filter_map(reply).collect(),
+            is_complete: self.peers.iter().all(|peer| peer.deadline.is_none()),
+        }
+    }
+
     /// What they say together, once that is known.
-    fn found(&self, now: Time) -> Option<Result<(&Address, Time), NodeError>> {
+    fn found(&self, now: Time) -> Option<Result<(&Address, Time, Duration), NodeError>> {
         let master = self.words.master(LEFT_WITHIN).filter(|(_, until)| now < *until);
-        if master.is_some() {
-            return master.map(Ok);
+        if let Some((master, until)) = master {
+            return Some(Ok((master, until, self.words.tenure(master, now, LEFT_WITHIN))));
         }
         let open = self.peers.iter().filter(|peer| peer.deadline.is_some()).count();
         let said = self.peers.iter().filter(|peer| peer.has_said()).count();
@@ -237,11 +272,18 @@ impl Scout {
 }
 
 impl Peer {
+    /// Requests the details first, so that they are current when the master's address arrives.
+    fn query(&mut self, now: Time) {
+        self.sentinel.request_details();
+        self.sentinel.ask(now);
+    }
+
     fn has_said(&self) -> bool {
         self.deadline.is_none() && self.error.is_none()
     }
 
     fn failed(&mut self, error: NodeError) {
+        self.details = None;
         (self.is_connected, self.deadline, self.error) = (false, None, Some(error));
     }
 }

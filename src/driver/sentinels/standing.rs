@@ -3,13 +3,17 @@
 //! Invariant: a master that another one has replaced is never trusted again, nor is one of which nothing is heard for long. So
 //! whoever looks before each write has left it in time, however long he was asleep.
 
-use std::sync::{
-    Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
-    atomic::{AtomicBool, AtomicU64, Ordering},
+use std::{
+    sync::{
+        Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
 };
 
 use mio::Waker;
 
+use super::census::Census;
 use crate::{config::Address, driver::clock, error::NodeError, terms::time::Time};
 
 /// For whoever connects. Nobody asks any more when the last one is gone.
@@ -25,6 +29,8 @@ struct Shared {
     /// Whoever asks, and whether that is to be done at once.
     scout: OnceLock<Arc<Waker>>,
     is_wanted: AtomicBool,
+    census: Mutex<Census>,
+    census_updated: Condvar,
 }
 
 #[derive(Clone, Debug)]
@@ -39,6 +45,8 @@ pub(in crate::driver) enum Known {
 #[derive(Clone, Debug)]
 pub(in crate::driver) struct Master {
     pub(in crate::driver) address: Address,
+    /// Time for which a majority of sentinels has named it. Zero if unknown.
+    pub(in crate::driver) tenure: Duration,
     /// In nanoseconds of our clock.
     trusted_until: Arc<AtomicU64>,
 }
@@ -57,6 +65,8 @@ impl Standing {
             listener: OnceLock::new(),
             scout: OnceLock::new(),
             is_wanted: AtomicBool::new(false),
+            census: Mutex::default(),
+            census_updated: Condvar::new(),
         }))
     }
 
@@ -106,6 +116,18 @@ impl Standing {
         }
     }
 
+    /// Describes a mismatch between addresses and sentinels, based on the replies so far.
+    pub(in crate::driver) fn warning(&self) -> Option<Box<str>> {
+        self.0.census().warning()
+    }
+
+    /// Waits until every sentinel has replied or failed, or until `deadline`.
+    pub(super) fn wait_for_census(&self, deadline: Time) -> Census {
+        let (census, left) = (self.0.census(), deadline.since(clock::now()));
+        let waited = self.0.census_updated.wait_timeout_while(census, left, |it| !it.is_complete);
+        waited.unwrap_or_else(PoisonError::into_inner).0.clone()
+    }
+
     /// For who asks.
     pub(super) fn report(&self) -> Report {
         Report(Arc::downgrade(&self.0))
@@ -128,20 +150,28 @@ impl Report {
         Some(self.0.upgrade()?.is_wanted.swap(false, Ordering::SeqCst))
     }
 
-    /// The master, and until when it is that if nothing else is heard; or why there is none.
-    pub(super) fn found(&self, found: Result<(&Address, Time), NodeError>) {
+    pub(super) fn set_census(&self, census: Census) {
+        if let Some(shared) = self.0.upgrade() {
+            *shared.census() = census;
+            shared.census_updated.notify_all();
+        }
+    }
+
+    /// Publishes the master, the end of its trust period and its tenure, or why there is none.
+    pub(super) fn found(&self, found: Result<(&Address, Time, Duration), NodeError>) {
         let Some(shared) = self.0.upgrade() else {
             return;
         };
         let mut known = shared.known();
         let next = match (&mut *known, found) {
-            (Known::Master(master), Ok((address, until))) if master.address == *address => {
+            (Known::Master(master), Ok((address, until, tenure))) if master.address == *address => {
+                master.tenure = tenure;
                 return master.trusted_until.store(until.as_nanos(), Ordering::SeqCst);
             }
             (Known::Nobody(why), Err(error)) => return *why = error,
-            (_, Ok((address, until))) => {
+            (_, Ok((address, until, tenure))) => {
                 let trusted_until = Arc::new(until.as_nanos().into());
-                Known::Master(Master { address: address.clone(), trusted_until })
+                Known::Master(Master { address: address.clone(), tenure, trusted_until })
             }
             (_, Err(error)) => Known::Nobody(error),
         };
@@ -158,6 +188,10 @@ impl Report {
 impl Shared {
     fn known(&self) -> MutexGuard<'_, Known> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn census(&self) -> MutexGuard<'_, Census> {
+        self.census.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn wake_scout(&self) {

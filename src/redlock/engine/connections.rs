@@ -47,6 +47,11 @@ impl Engine {
         self.settings.names = names.into();
     }
 
+    /// Records how long sentinels have named the node's master, for the next handshake.
+    pub fn set_tenure(&mut self, node: NodeId, tenure: Duration) {
+        self.session(node).set_tenure(tenure);
+    }
+
     /// The node's name was looked up, or files that it takes were read, and connecting goes on.
     pub fn handle_resolved(&mut self, now: Time, node: NodeId) {
         self.session(node).progressed(now);

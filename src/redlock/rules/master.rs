@@ -18,6 +18,8 @@ struct Word<Address> {
     /// `None` is that it knows of no such master.
     master: Option<Address>,
     asked_at: Time,
+    /// Time for which the sentinel had named this master without interruption. Zero if unknown.
+    tenure: Duration,
 }
 
 impl<Address: PartialEq> Words<Address> {
@@ -26,8 +28,14 @@ impl<Address: PartialEq> Words<Address> {
     }
 
     /// One of them says who the master was at some time since it was asked.
-    pub fn heard(&mut self, sentinel: usize, master: Option<Address>, asked_at: Time) {
-        self.0[sentinel] = Some(Word { master, asked_at });
+    pub fn heard(
+        &mut self,
+        sentinel: usize,
+        master: Option<Address>,
+        asked_at: Time,
+        tenure: Duration,
+    ) {
+        self.0[sentinel] = Some(Word { master, asked_at, tenure });
     }
 
     /// The master that a majority of all of them names, and until when it is, if nobody says more.
@@ -40,6 +48,18 @@ impl<Address: PartialEq> Words<Address> {
             asked.sort_unstable_by(|one, other| other.cmp(one));
             Some((master, asked.get(majority - 1)?.after(trusted_for)))
         })
+    }
+
+    /// Returns how long a majority has named `master`, counting only reports that are still trusted.
+    ///
+    /// No client can have seen a majority for another master in that time, so it counts towards
+    /// the quarantine even if no client was connected.
+    pub fn tenure(&self, master: &Address, now: Time, trusted_for: Duration) -> Duration {
+        let trusted = self.0.iter().flatten().filter(|word| now < word.asked_at.after(trusted_for));
+        let naming = trusted.filter(|word| word.master.as_ref() == Some(master));
+        let mut tenures: Vec<_> = naming.map(|word| word.tenure).collect();
+        tenures.sort_unstable_by(|one, other| other.cmp(one));
+        tenures.get(self.0.len() / 2).copied().unwrap_or_default()
     }
 
     /// Whether a majority knows of no such master.
@@ -66,7 +86,7 @@ mod tests {
         let mut heard = Words::of(words.len());
         for (sentinel, word) in words.iter().enumerate() {
             if let Some((name, asked_at)) = word {
-                heard.heard(sentinel, Some(*name), at(*asked_at));
+                heard.heard(sentinel, Some(*name), at(*asked_at), secs(0));
             }
         }
         let found = heard.master(secs(5));
@@ -87,12 +107,23 @@ mod tests {
     }
 
     #[test]
+    fn tenure_needs_recent_reports_from_a_majority() {
+        let mut words = Words::of(3);
+        words.heard(0, Some("a"), at(1), secs(90));
+        words.heard(1, Some("b"), at(3), secs(80));
+        assert_eq!(words.tenure(&"a", at(3), secs(5)), secs(0));
+        words.heard(2, Some("a"), at(3), secs(20));
+        assert_eq!(words.tenure(&"a", at(3), secs(5)), secs(20));
+        assert_eq!(words.tenure(&"a", at(6), secs(5)), secs(0));
+    }
+
+    #[test]
     fn one_that_a_majority_does_not_know_is_unknown() {
         let mut words = Words::of(3);
-        words.heard(0, None, at(1));
-        words.heard(1, Some("a"), at(1));
+        words.heard(0, None, at(1), secs(0));
+        words.heard(1, Some("a"), at(1), secs(0));
         assert!(!words.is_unknown());
-        words.heard(1, None, at(2));
+        words.heard(1, None, at(2), secs(0));
         assert!(words.is_unknown() && words.master(secs(5)).is_none());
     }
 }

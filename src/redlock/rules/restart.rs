@@ -111,7 +111,9 @@ impl Restarts {
         if was_led && known.is_some() && !changed {
             return false;
         }
-        self.seen += u64::from(changed);
+        // A renamed run is not counted as a restart, but its marker still decides the quarantine.
+        let restarted = changed && !known.is_some_and(|known| marker.is_renamed_from(&known));
+        self.seen += u64::from(restarted);
         let forgetful = match self.guard {
             RestartGuard::Off => false,
             RestartGuard::AfterChange => marker.is_heir || changed,
@@ -119,7 +121,7 @@ impl Restarts {
             RestartGuard::Always | RestartGuard::TrustPersisted => true,
         };
         self.age = forgetful.then_some((marker.age, now));
-        changed
+        restarted
     }
 
     /// Whether it was ever to stay away for some time.

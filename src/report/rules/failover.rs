@@ -2,6 +2,7 @@
 
 use crate::{
     config::{Config, RestartGuard},
+    driver::sentinels::Census,
     redlock::wire::server_error::ServerError,
     report::finding::{Finding, FindingKind as Kind, Severity, finding},
     terms::node_report::{NodeReport, Reached},
@@ -48,4 +49,26 @@ pub(super) fn lone_replica(node: &NodeReport, _: &Config) -> Option<Finding> {
             "CONFIG SET min-replicas-to-write 0 on both, or add a replica. Locks do without that setting.",
         )
     })
+}
+
+/// Reports sentinel addresses that let a minority of sentinels choose the master.
+pub(in crate::report) fn sentinel_addresses(node: &NodeReport, census: &Census) -> Option<Finding> {
+    let found = match census.warning() {
+        Some(warning) => finding(
+            Severity::Warning,
+            Kind::SentinelAddresses,
+            warning,
+            "A minority of sentinels can choose the master. Clients that reach different sentinels can hold the same lock.",
+            "List each sentinel once, by its own address and not through a load balancer. SENTINEL RESET clears removed sentinels.",
+        ),
+        None if census.is_unverified() => finding(
+            Severity::Remark,
+            Kind::SentinelAddresses,
+            "a sentinel refuses INFO or SENTINEL MASTER",
+            "A load balancer or a quick restart of the master can go unnoticed, and the first client after a failover waits out the whole quarantine.",
+            "On each sentinel: ACL SETUSER USER +info +sentinel|master",
+        ),
+        None => return None,
+    };
+    Some(Finding { nodes: vec![node.name.clone()], ..found })
 }

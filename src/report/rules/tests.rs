@@ -198,7 +198,7 @@ fn what_the_guard_sees_to_is_no_warning() {
 #[test]
 fn of_a_node_that_fails_over_other_things_matter() {
     let led = |node: &mut NodeReport| {
-        (node.master, node.append_only) = (Some("10.0.0.7:6379".into()), Some(false));
+        (node.master, node.append_only) = (Some("10.0.0.7:6379".into()), Some(true));
         (node.replicas, node.needs_replicas) = (Some(1), Some(false));
     };
     for guard in [RestartGuard::AfterChange, RestartGuard::Always, RestartGuard::TrustPersisted] {

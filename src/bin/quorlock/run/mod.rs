@@ -112,6 +112,14 @@ fn warn_of_nodes(locker: &Locker, guard: RestartGuard) {
             node.name
         ));
     }
+    for node in &nodes {
+        if let Some(warning) = &node.sentinel_warning {
+            say(format_args!(
+                "warning: {}: {warning}, which can give a lock two holders; list each sentinel once, by its own address",
+                node.name
+            ));
+        }
+    }
     let unknown = |node: &&NodeStats| node.ready && !node.identified && guard != RestartGuard::Off;
     for node in nodes.iter().filter(unknown) {
         say(format_args!(

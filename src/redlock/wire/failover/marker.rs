@@ -25,6 +25,11 @@ impl Marker {
         run_id.get(..PROCESS_LEN).is_some_and(|process| self.run.starts_with(process))
     }
 
+    /// Returns `true` if this is `run` under the name it gets when `master_replid2` is cleared.
+    pub fn is_renamed_from(&self, run: &str) -> bool {
+        self.is_of(run) && self.run.bytes().skip(PROCESS_LEN).all(|digit| digit == b'0')
+    }
+
     /// Reads what the script replies.
     pub(in crate::redlock::wire) fn read(reply: &[u8]) -> Option<Self> {
         let mut words = std::str::from_utf8(reply).ok()?.split(' ');

@@ -2,7 +2,7 @@
 //!
 //! A word that comes unasked is no answer, but a reason to ask: it may be about another service, or come late.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, time::Duration};
 
 use bytes::{Buf, BytesMut};
 
@@ -28,6 +28,48 @@ pub struct Sentinel {
     decoder: Decoder,
     outgoing: BytesMut,
     expected: VecDeque<Expected>,
+    details: Details,
+    /// Set once `INFO` was sent on this connection.
+    is_identity_requested: bool,
+    /// Set if `SENTINEL MASTER` was denied on this connection. Retries would fill the ACL log.
+    is_state_denied: bool,
+}
+
+/// Results of the optional commands. A field is `None` if the sentinel did not report it.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Details {
+    /// Identifier of the sentinel's process.
+    pub run_id: Option<Box<str>>,
+    /// Number of sentinels that it knows for the service, including itself.
+    pub sentinels: Option<usize>,
+    /// Address of the master, and the time since that address or its role last changed.
+    tenure: Option<(Place, Duration)>,
+}
+
+impl Details {
+    /// Returns how long the sentinel has named `master` without interruption, or zero.
+    ///
+    /// The leader of a failover names the new master while it still describes the old one.
+    pub fn tenure_of(&self, master: &Place) -> Duration {
+        let tenure = self.tenure.as_ref().filter(|(place, _)| place == master);
+        tenure.map_or(Duration::ZERO, |(_, tenure)| *tenure)
+    }
+
+    fn read_identity(&mut self, reply: Reply<'_>) {
+        let info = text(reply).filter(|info| info.contains("_mode:sentinel")).unwrap_or_default();
+        self.run_id = info.lines().find_map(|line| line.strip_prefix("run_id:")).map(Into::into);
+    }
+
+    fn read_state(&mut self, reply: Reply<'_>) {
+        let parts: Vec<_> = reply.children().map(text).collect();
+        let field = |name| parts.chunks_exact(2).find(|pair| pair[0] == Some(name))?[1];
+        let others = field("num-other-sentinels").and_then(|count| count.parse::<usize>().ok());
+        self.sentinels = others.map(|others| others.saturating_add(1));
+        self.tenure = field("role-reported").filter(|role| *role == "master").and_then(|_| {
+            let place = (field("ip")?.into(), field("port")?.parse().ok()?);
+            Some((place, Duration::from_millis(field("role-reported-time")?.parse().ok()?)))
+        });
+    }
 }
 
 /// What a reply answers.
@@ -35,6 +77,8 @@ pub struct Sentinel {
 enum Expected {
     Login,
     Hello,
+    Identity,
+    State,
     Master {
         asked_at: Time,
     },
@@ -62,6 +106,9 @@ impl Sentinel {
             decoder: Decoder::new(Limits::default()),
             outgoing: BytesMut::new(),
             expected: VecDeque::new(),
+            details: Details::default(),
+            is_identity_requested: false,
+            is_state_denied: false,
         }
     }
 
@@ -75,6 +122,8 @@ impl Sentinel {
         self.decoder.reset();
         self.outgoing.clear();
         self.expected.clear();
+        self.details = Details::default();
+        (self.is_identity_requested, self.is_state_denied) = (false, false);
         let login = login(&self.credentials);
         if !login.is_empty() {
             command(&mut self.outgoing, &login);
@@ -83,6 +132,22 @@ impl Sentinel {
         // By which it may tell of a change while it is asked other things. Redis 5 refuses, and is asked alone.
         command(&mut self.outgoing, &[b"HELLO", b"3"]);
         self.expected.push_back(Expected::Hello);
+    }
+
+    /// Sends the optional commands that update [`details`](Self::details).
+    pub fn request_details(&mut self) {
+        if !std::mem::replace(&mut self.is_identity_requested, true) {
+            command(&mut self.outgoing, &[b"INFO", b"server"]);
+            self.expected.push_back(Expected::Identity);
+        }
+        if !self.is_state_denied {
+            command(&mut self.outgoing, &[b"SENTINEL", b"MASTER", self.service.as_bytes()]);
+            self.expected.push_back(Expected::State);
+        }
+    }
+
+    pub fn details(&self) -> &Details {
+        &self.details
     }
 
     pub fn ask(&mut self, now: Time) {
@@ -124,6 +189,12 @@ impl Sentinel {
                         self.expected.push_back(Expected::Subscription);
                     }
                 }
+                Expected::Identity => self.details.read_identity(reply),
+                Expected::State => {
+                    self.details.read_state(reply);
+                    self.is_state_denied =
+                        matches!(reply.kind(), Kind::Error(text) if text.starts_with(b"NOPERM"));
+                }
                 Expected::Subscription => {
                     if !matches!(reply.kind(), Kind::Error(_)) {
                         return Err(ProtocolError::UnexpectedReply.into());
@@ -138,14 +209,17 @@ impl Sentinel {
     }
 }
 
+fn text(reply: Reply<'_>) -> Option<&str> {
+    match reply.kind() {
+        Kind::Bulk(text) | Kind::Verbatim(text) => std::str::from_utf8(text).ok(),
+        _ => None,
+    }
+}
+
 fn master(reply: Reply<'_>) -> Result<Option<Place>, NodeError> {
     match reply.kind() {
         Kind::Null => Ok(None),
         Kind::Array(2) => {
-            let text = |part: Reply<'_>| match part.kind() {
-                Kind::Bulk(text) => std::str::from_utf8(text).ok().map(String::from),
-                _ => None,
-            };
             let mut parts = reply.children().map(text);
             let (host, port) = (parts.next().flatten(), parts.next().flatten());
             let port = port.and_then(|port| port.parse().ok());
@@ -215,6 +289,29 @@ mod tests {
         assert_eq!(sentinel.hear().unwrap(), None);
         sentinel.ask(NOW);
         assert_eq!(told(&mut sentinel, MASTER).unwrap(), Some(master("10.0.0.7", 6380)));
+    }
+
+    #[test]
+    fn tenure_applies_only_to_the_described_master() {
+        for (role, port, millis) in [("master", 1, 900), ("master", 2, 0), ("slave", 1, 0)] {
+            let mut sentinel = Sentinel::new("svc", Credentials::default());
+            sentinel.request_details();
+            let state = format!("ip a port 1 role-reported {role} role-reported-time 900");
+            let mut replies = BytesMut::from("-NOPERM\r\n");
+            command(&mut replies, &state.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+            assert_eq!(told(&mut sentinel, &replies).unwrap(), None);
+            assert_eq!(sentinel.details().tenure_of(&("a".into(), port)).as_millis(), millis);
+        }
+    }
+
+    #[test]
+    fn denied_commands_are_not_repeated() {
+        let mut sentinel = Sentinel::new("svc", Credentials::default());
+        sentinel.request_details();
+        sentinel.wrote(sentinel.outgoing().len());
+        assert_eq!(told(&mut sentinel, b"-NOPERM\r\n-NOPERM\r\n").unwrap(), None);
+        sentinel.request_details();
+        assert_eq!(sentinel.outgoing(), b"");
     }
 
     #[test]

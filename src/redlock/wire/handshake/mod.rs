@@ -15,7 +15,7 @@ mod identity;
 mod refused_greeting;
 mod steps;
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, time::Duration};
 
 use bytes::BytesMut;
 
@@ -44,6 +44,8 @@ use crate::{
 #[derive(Debug)]
 pub struct Handshake {
     greeting: Greeting,
+    /// Time for which sentinels have named this server as the master. Zero if unknown.
+    tenure: Duration,
     /// The replies still to come, in order, and how many bytes of the greeting go out behind each command.
     steps: VecDeque<(Step, usize)>,
     /// Whether to speak plain RESP2: learnt of the node, and remembered for its later connections.
@@ -99,6 +101,7 @@ impl Handshake {
     pub fn new(greeting: Greeting) -> Self {
         Self {
             greeting,
+            tenure: Duration::ZERO,
             steps: VecDeque::new(),
             plain: false,
             was_greeted: false,
@@ -123,6 +126,11 @@ impl Handshake {
     pub fn meet_another(&mut self) {
         (self.plain, self.was_greeted, self.is_known, self.is_shy) = (false, false, false, false);
         self.left_out.clear();
+    }
+
+    /// Sets the master's tenure, which the next handshake passes to the marker script.
+    pub fn set_tenure(&mut self, tenure: Duration) {
+        self.tenure = tenure;
     }
 
     /// For the next greeting.
@@ -190,7 +198,7 @@ impl Handshake {
         if has_more {
             greeting.say_to_cluster(&mut say);
         } else {
-            greeting.say(*plain, &mut say);
+            greeting.say(*plain, self.tenure, &mut say);
         }
         let end = out.len();
         steps.iter_mut().for_each(|(_, behind)| *behind = end - *behind);

@@ -1,6 +1,6 @@
 //! What is said to a node at each connect, command by command, in the order in which it has to be.
 
-use std::ops::RangeInclusive;
+use std::{ops::RangeInclusive, time::Duration};
 
 use smallvec::SmallVec;
 
@@ -114,7 +114,7 @@ impl Greeting {
     }
 
     /// Says all of it: in `plain` RESP2 to a server that knows no `HELLO`.
-    pub(super) fn say(&self, plain: bool, say: &mut impl FnMut(Step, &[&[u8]])) {
+    pub(super) fn say(&self, plain: bool, tenure: Duration, say: &mut impl FnMut(Step, &[&[u8]])) {
         if plain {
             self.authenticate(say);
         } else {
@@ -157,8 +157,10 @@ impl Greeting {
             say(Step::Info, &[b"INFO", b"persistence"]);
         }
         if let Some(key) = &self.marker {
-            let words = [b"EVAL", MARK.as_bytes(), b"1", key, b"part"];
-            say(Step::Mark, &words[..if self.is_part { 5 } else { 4 }]);
+            let millis = Decimal::new(tenure.as_millis().try_into().unwrap_or(0));
+            let argument = if self.is_part { b"part" } else { millis.as_bytes() };
+            let words = [b"EVAL", MARK.as_bytes(), b"1", key, argument];
+            say(Step::Mark, &words[..if self.is_part || !tenure.is_zero() { 5 } else { 4 }]);
         }
     }
 

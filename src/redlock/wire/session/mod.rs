@@ -230,6 +230,11 @@ impl Session {
         self.handshake.meet_another();
     }
 
+    /// Sets the master's tenure for the next handshake.
+    pub fn set_tenure(&mut self, tenure: Duration) {
+        self.handshake.set_tenure(tenure);
+    }
+
     /// The transport is up: greet. The deadline for connecting covers the greeting too.
     pub fn connected(&mut self, now: Time) {
         self.progressed(now);
