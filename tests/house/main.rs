@@ -10,6 +10,7 @@ mod mentions;
 mod names;
 mod public;
 mod rules;
+mod snippets;
 mod syntax;
 mod tidy;
 
