@@ -144,3 +144,66 @@ fn nodes_and_passwords_may_stand_in_files_and_variables() {
     let warning = format!("quorlock: warning: everybody on this machine can read {password}\n");
     assert_eq!(stderr(&told), warning);
 }
+
+#[test]
+fn carriage_returns_are_stripped_from_settings() {
+    let (scratch, path) = file("crlf", TWO_GROUPS);
+    fs::write(scratch.path("nodes"), "redis://x\r\n").unwrap();
+    let variables = [
+        ("CONFIG", &*path),
+        ("GROUP", "billing"),
+        ("NODES_FILE", &scratch.text("nodes")),
+        ("KEY_PREFIX", "locks/"),
+        ("USER", "ann"),
+        ("TTL_MAX", "5m"),
+        ("LABEL", ""),
+        ("PASSWORD", ""),
+    ];
+    let [unix, windows] = ["", "\r"].map(|end| {
+        let variables =
+            variables.map(|(name, value)| (format!("QUORLOCK_{name}"), format!("{value}{end}")));
+        output(quorlock(&["config"]).envs(variables))
+    });
+    assert_code(&windows, 0);
+    assert_eq!((stdout(&windows), stderr(&unix)), (stdout(&unix), ""));
+    assert!(stderr(&windows).contains("QUORLOCK_KEY_PREFIX ends in a carriage return"));
+}
+
+#[test]
+fn carriage_returns_are_stripped_from_option_variables() {
+    let (servers, scratch) = (servers(1), Scratch::new("crlf"));
+    let mut command = run(&servers, &["r", "-c", "echo $QUORLOCK_FENCING_TOKEN"]);
+    command.env("QUORLOCK_FENCING", "false\r").env("QUORLOCK_VERBOSE", "\r");
+    command.env("QUORLOCK_MAX_HOLD", "1h\r").env("QUORLOCK_ON_LOST", "ignore\r");
+    let plain = output(command.env("QUORLOCK_REPORT", scratch.text("report") + "\r"));
+    assert_eq!((stdout(&plain), stderr(&plain)), ("\n", ""));
+    assert!(scratch.path("report").exists());
+    let fenced = output(command.env("QUORLOCK_FENCING", "true\r"));
+    assert!(stdout(&fenced).trim().parse::<u64>().is_ok(), "{fenced:?}");
+    assert_code(&output(command.env("QUORLOCK_MAX_HOLD", "soon\r")), 64);
+}
+
+#[test]
+fn key_prefix_argument_keeps_its_carriage_return() {
+    let servers = servers(1);
+    let mut command = run(&servers, &["--key-prefix", "locks/\r", "--at-least", "1h", "r", "true"]);
+    assert_eq!(stderr(&output(command.env("QUORLOCK_KEY_PREFIX", "locks/\r"))), "");
+    assert!(servers[0].get("locks/\rr").unwrap().is_some());
+}
+
+#[test]
+fn ignored_config_file_causes_a_warning() {
+    let (scratch, path) = file("ignored", TWO_GROUPS);
+    let config = || quorlock(&["config", "-N", "redis://x"]);
+    for (path, detail) in [(&path, "--group"), (&scratch.text("missing"), "No such file")] {
+        for command in [config().args(["--config", path]), config().env("QUORLOCK_CONFIG", path)] {
+            let output = output(command);
+            assert_code(&output, 0);
+            let warning = stderr(&output);
+            assert!(warning.contains(&format!("{path} is ignored")), "{warning}");
+            assert!(warning.contains(detail), "{warning}");
+        }
+    }
+    assert_eq!(stderr(&output(config().args(["--config", &path, "-g", "other"]))), "");
+    assert_eq!(stderr(&output(config().env("XDG_CONFIG_HOME", scratch.path("")))), "");
+}

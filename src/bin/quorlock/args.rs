@@ -7,7 +7,7 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, error::Erro
 
 use crate::{
     check,
-    config::Nodes,
+    config::{Nodes, strip_carriage_return},
     exit::Failure,
     manual,
     number::number,
@@ -100,7 +100,8 @@ impl Cli {
 
 /// What may be typed. Where `run` is given resources by `-r`, the first that is no option begins the command.
 fn definition(args: &[OsString]) -> clap::Command {
-    let (definition, lenient) = (Cli::command(), Cli::command().ignore_errors(true));
+    let definition = Cli::command().mut_subcommands(|it| it.mut_args(strip_carriage_return));
+    let lenient = definition.clone().ignore_errors(true);
     let is_named = lenient.try_get_matches_from(args).is_ok_and(|found| {
         let run = found.subcommand_matches("run");
         let place = |id| run.filter(|run| run.contains_id(id))?.index_of(id);
@@ -137,7 +138,8 @@ QUORLOCK_NODES is a list of URLs, and QUORLOCK_NODES_FILE a file with one;
 QUORLOCK_USER and QUORLOCK_PASSWORD are for nodes whose URL has none. Where --node
 or QUORLOCK_NODES gives the nodes, the file counts only if its group is named
 (--group, QUORLOCK_GROUP), and then for all but the nodes. Beside QUORLOCK_NODES,
-the arguments --group and --config mean the file's nodes.
+the arguments --group and --config mean the file's nodes. A file that is named but
+ignored causes a warning. A carriage return at the end of a variable is ignored.
 
 A file:
   default = "billing"

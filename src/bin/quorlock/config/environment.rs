@@ -1,10 +1,19 @@
 //! What the environment says: `QUORLOCK_` and a setting's name, for each of them.
 
-use std::{borrow::Cow, env, fs, os::unix::ffi::OsStringExt};
+use std::{
+    borrow::Cow,
+    env,
+    ffi::{OsStr, OsString},
+    fs,
+    os::unix::ffi::OsStringExt,
+};
 
 use quorlock::{NodeConfig, Settings};
 
-use crate::{exit::Failure, say::clipped};
+use crate::{
+    exit::Failure,
+    say::{clipped, say},
+};
 
 pub(crate) const NODES: &str = "QUORLOCK_NODES";
 const NODES_FILE: &str = "QUORLOCK_NODES_FILE";
@@ -36,11 +45,47 @@ pub(super) fn settings() -> Result<Vec<(String, Settings)>, Failure> {
 
 /// The password for nodes that have none of their own.
 pub(super) fn password() -> Option<Vec<u8>> {
-    env::var_os(PASSWORD).map(OsStringExt::into_vec).filter(|password| !password.is_empty())
+    value(PASSWORD).map(OsStringExt::into_vec)
+}
+
+/// Reads a variable without the carriage returns that a CRLF env file leaves at its end.
+///
+/// Returns `None` if the variable is unset or empty.
+pub(super) fn value(variable: impl AsRef<OsStr>) -> Option<OsString> {
+    let mut bytes = env::var_os(variable)?.into_vec();
+    while bytes.ends_with(b"\r") {
+        bytes.pop();
+    }
+    (!bytes.is_empty()).then(|| OsString::from_vec(bytes))
+}
+
+fn has_carriage_return(variable: impl AsRef<OsStr>) -> bool {
+    env::var_os(variable).is_some_and(|value| value.into_vec().ends_with(b"\r"))
+}
+
+/// Applies [`value`] to an option whose variable clap would otherwise read unchanged.
+pub(crate) fn strip_carriage_return(option: clap::Arg) -> clap::Arg {
+    match option.get_env().filter(|variable| has_carriage_return(variable)).map(value) {
+        // clap only accepts static defaults.
+        Some(Some(value)) => option.env(None).default_value(&*Box::leak(value.into_boxed_os_str())),
+        Some(None) => option.env(None),
+        None => option,
+    }
+}
+
+/// Warns if clients that do not strip the carriage return would lock different keys.
+pub(super) fn warn_of_stripped_prefix() {
+    if has_carriage_return("QUORLOCK_KEY_PREFIX") {
+        say(
+            "warning: QUORLOCK_KEY_PREFIX ends in a carriage return, which is ignored. Older versions keep it \
+             and lock different keys: pass --key-prefix \"$QUORLOCK_KEY_PREFIX\" while any are in use, \
+             otherwise save the env file with LF line endings",
+        );
+    }
 }
 
 pub(super) fn text(variable: &str) -> Result<String, Failure> {
-    let text = env::var_os(variable).unwrap_or_default().into_string();
+    let text = value(variable).unwrap_or_default().into_string();
     text.map_err(|_| {
         Failure::usage(format_args!("{variable} is not UTF-8: write other bytes as %FF"))
     })

@@ -1,15 +1,18 @@
 //! The file with named groups of nodes and their settings.
 
-use std::{collections::BTreeMap, env, fs, io, path::PathBuf};
+use std::{collections::BTreeMap, fs, io, path::PathBuf};
 
 use quorlock::Settings;
 use serde::Deserialize;
 
 use super::{
-    environment::{text, wanted},
+    environment::{text, value, wanted},
     nodes::Nodes,
 };
-use crate::{exit::Failure, say::clipped};
+use crate::{
+    exit::Failure,
+    say::{clipped, say},
+};
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -31,6 +34,7 @@ pub(super) fn settings(
         None => Some(text("QUORLOCK_GROUP")?).filter(|name| !name.is_empty()),
     };
     if has_nodes && named.is_none() {
+        warn_of_ignored_file(nodes);
         return Ok(None);
     }
     let Some((path, text)) = find(nodes)? else {
@@ -58,15 +62,28 @@ pub(super) fn settings(
     Ok(Some((format!("{path}, group {name}"), settings)))
 }
 
+fn explicit_path(nodes: &Nodes) -> Option<PathBuf> {
+    nodes.config.clone().or_else(|| value("QUORLOCK_CONFIG").map(PathBuf::from))
+}
+
+/// Warns that an explicitly named file is not used. It may hold the key prefix.
+fn warn_of_ignored_file(nodes: &Nodes) {
+    let Some(path) = explicit_path(nodes) else {
+        return;
+    };
+    let reason = match fs::metadata(&path) {
+        Ok(_) => "the nodes are given elsewhere; add --group NAME to use its other settings".into(),
+        Err(error) => error.to_string(),
+    };
+    say(format_args!("warning: {} is ignored: {reason}", path.display()));
+}
+
 /// The file that was named, or else the first that there is.
 fn find(nodes: &Nodes) -> Result<Option<(PathBuf, String)>, Failure> {
-    let named = match &nodes.config {
-        Some(path) => Some(path.clone()),
-        None => env::var_os("QUORLOCK_CONFIG").filter(|path| !path.is_empty()).map(PathBuf::from),
-    };
+    let named = explicit_path(nodes);
     let is_named = named.is_some();
-    let home = || Some(PathBuf::from(env::var_os("HOME")?).join(".config"));
-    let own = env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+    let home = || Some(PathBuf::from(value("HOME")?).join(".config"));
+    let own = value("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
     let own = own.or_else(home).filter(|folder| folder.is_absolute());
     let own = own.map(|folder| folder.join("quorlock.toml"));
     let places = match named {

@@ -16,7 +16,7 @@ use std::{
 use quorlock::{Builder, ConfigError, InvalidRequest, Settings, ShardedBuilder};
 
 pub(crate) use self::{
-    environment::{NODES, SECRETS},
+    environment::{NODES, SECRETS, strip_carriage_return},
     nodes::Nodes,
 };
 use crate::{
@@ -39,6 +39,9 @@ impl Config {
     pub(crate) fn gather(nodes: &Nodes, args: Settings) -> Result<Self, Failure> {
         let mut layers = vec![(String::from("argument"), nodes.settings()?.or(args))];
         let mut environment = environment::settings()?;
+        if nodes.key_prefix.is_none() {
+            environment::warn_of_stripped_prefix();
+        }
         if nodes.group.is_some() || nodes.config.is_some() {
             // An argument says which nodes are meant.
             environment.retain(|(_, settings)| settings.nodes.is_empty());
