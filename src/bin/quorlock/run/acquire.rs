@@ -92,9 +92,24 @@ pub(super) fn acquire(
             record.is_taken = error.is_contended();
             let code =
                 if error.is_contended() { claim.conflict_exit_code } else { exit::NO_QUORUM };
-            Err(Failure::new(code, format_args!("cannot lock {}: {error}", wanted.quoted())))
+            let hint = quarantine_hint(&error).unwrap_or_default();
+            Err(Failure::new(code, format_args!("cannot lock {}: {error}{hint}", wanted.quoted())))
         }
     }
+}
+
+/// Suggests a `--wait` that outlasts the quarantine, if a quarantine caused the failure.
+fn quarantine_hint(error: &AcquireError) -> Option<String> {
+    let votes = error.attempt().filter(|_| !error.is_contended())?.votes();
+    let remaining = votes.filter_map(|(_, vote)| match vote.error()? {
+        NodeError::Restarted { stays_away } => Some(stays_away.as_secs() + 1),
+        _ => None,
+    });
+    Some(format!(
+        "; a node is quarantined for the longest ttl after a restart, and 5s longer after a failover, \
+         which may be counted from the first client to connect: retry with --wait {}s",
+        remaining.max()?
+    ))
 }
 
 /// Fails if a lock is held by whoever has started this, for a command that we are a part of: it would wait for itself. Among several

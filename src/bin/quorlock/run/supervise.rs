@@ -60,6 +60,8 @@ struct Outage {
 struct LastTry {
     /// `None` once it is here.
     answer: Option<Extend>,
+    /// Earliest time to repeat it after a failure.
+    retry_at: Instant,
     /// It is not waited for any longer.
     until: Instant,
 }
@@ -134,8 +136,12 @@ impl<'a> Supervisor<'a> {
         let due = match self.phase {
             Phase::Holding => {
                 let due = match &self.last_try {
-                    Some(LastTry { answer: Some(_), until }) => self.time_left().max(left(*until)),
-                    Some(LastTry { answer: None, .. }) => self.time_left(),
+                    Some(LastTry { answer: Some(_), until, .. }) => {
+                        self.time_left().max(left(*until))
+                    }
+                    Some(LastTry { answer: None, retry_at, .. }) => {
+                        self.time_left().min(left(*retry_at))
+                    }
                     None => self.time_left().saturating_sub(self.terms.margin()),
                 };
                 due.min(self.terms.left()).min(self.terms.ttl / LOOKS_PER_TTL)
@@ -193,11 +199,18 @@ impl<'a> Supervisor<'a> {
             self.last_try = None;
             return false;
         }
+        let retry_at = after(margin / LAST_TRIES);
         let last_try = self.last_try.get_or_insert_with(|| LastTry {
             answer: Some(self.guard.extend_async(self.terms.ttl)),
+            retry_at,
             // The command has to be killed in what is left.
             until: after(margin.min(self.guard.validity() / 2)),
         });
+        // A node may return between the keep-alive's last retry and the deadline.
+        if last_try.answer.is_none() && left(last_try.retry_at).is_zero() {
+            last_try.answer = Some(self.guard.extend_async(self.terms.ttl));
+            last_try.retry_at = retry_at;
+        }
         let mut context = Context::from_waker(&self.waker);
         let answer = last_try.answer.as_mut().map(|answer| Pin::new(answer).poll(&mut context));
         if answer.is_some_and(|answer| answer.is_ready()) {
@@ -256,7 +269,9 @@ impl<'a> Supervisor<'a> {
         let grace = self.terms.grace().min(validity.saturating_sub(self.terms.margin()));
         let phase = self.end(grace, true);
         say(format_args!(
-            "the lock cannot be extended, ending the command: it is valid for {validity:.1?}"
+            "the lock cannot be extended, ending the command: it is valid for {validity:.1?}; \
+             raise --ttl to survive an outage or failover longer than about {:.1?}",
+            self.terms.tolerated_outage()
         ));
         phase
     }
@@ -351,6 +366,9 @@ fn away(stats: &Stats) -> String {
     away.filter_map(|node| Some(format!("; {}: {}", node.name, node.last_error.as_ref()?)))
         .collect()
 }
+
+/// Number of extensions attempted shortly before the command is terminated.
+const LAST_TRIES: u32 = 10;
 
 /// How often to look how extending goes.
 const LOOKS_PER_TTL: u32 = 20;

@@ -38,6 +38,13 @@ impl Terms {
         self.grace() + self.margin()
     }
 
+    /// Returns the time from a scheduled extension to `TERM`, if every extension fails.
+    ///
+    /// The drift allowance is not subtracted.
+    pub(crate) fn tolerated_outage(self) -> Duration {
+        (self.ttl - self.ttl / 3).saturating_sub(self.notice())
+    }
+
     /// When that is, in seconds since 1970 by the clock of now. Rounded down: who looks at it is done in time.
     pub(crate) fn deadline(self) -> Option<u64> {
         let until = SystemTime::now().checked_add(left(self.until?))?;
