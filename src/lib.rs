@@ -90,8 +90,8 @@ pub mod internal {
             request,
             rules::{fence, forgotten, keep_alive, master, permits, quorum, restart, series},
             wire::{
-                ballot, command, comparing, failover, handshake, kind, notification, resp, script,
-                server_error, session, word,
+                acl, ballot, command, comparing, failover, handshake, kind, notification, resp,
+                script, server_error, session, word,
             },
         },
         telemetry::Nodes,

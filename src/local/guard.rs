@@ -139,7 +139,7 @@ impl LocalGuard {
         driver.resume();
         let node_timeout = config.node_timeout_for(ttl.duration());
         if shares {
-            driver.engine().share(clock::now(), self.lease);
+            driver.engine().downgrade(clock::now(), self.lease)?;
         }
         let begun = driver.engine().extend(clock::now(), self.lease, ttl, node_timeout);
         // Before a byte is written: nodes whose answers we never see may act on a shorter ttl. Or they have denied

@@ -4,17 +4,19 @@
 //! is not read. What is not known is no finding.
 
 mod failover;
+mod permissions;
 #[cfg(test)]
 mod tests;
 
 use std::{io, time::Duration};
 
 pub(super) use self::failover::sentinel_addresses;
+use self::permissions::rights;
 use super::finding::{Finding, FindingKind as Kind, Severity, finding};
 use crate::{
     config::{Config, RestartGuard},
     error::{NodeError, ProtocolError},
-    redlock::wire::server_error::ServerError,
+    redlock::wire::{acl::LACKS, server_error::ServerError},
     terms::node_report::{Clock, NodeReport, Reached},
 };
 
@@ -101,6 +103,9 @@ fn cause(node: &NodeReport, error: &NodeError) -> Option<(Kind, &'static str)> {
     };
     Some(match node.reached {
         _ if rights(node).iter().any(|finding| finding.severity == Severity::Fault) => return None,
+        _ if matches!(error, NodeError::Auth(text) if text.contains(LACKS) || text.contains("NOPERM")) => {
+            (Kind::Rights, "Grant the permission with ACL SETUSER, on every server of the node.")
+        }
         _ if matches!(error, NodeError::Auth(_)) => (
             Kind::Login,
             "Give its user and password: in its URL, by `password_file`, or as QUORLOCK_USER and QUORLOCK_PASSWORD.",
@@ -137,68 +142,6 @@ fn cause(node: &NodeReport, error: &NodeError) -> Option<(Kind, &'static str)> {
 const MEND_TLS: &str =
     "See that the port speaks TLS, and that `ca`, `cert`, `key` and `server_name` are right.";
 const MEND_WAY: &str = "See that the server runs and is not stopped, and that its port is right and open to this machine.";
-
-/// What is missing, by what is missed without it.
-fn rights(node: &NodeReport) -> Vec<Finding> {
-    let mut found: Vec<(Severity, &str, Vec<&str>)> = Vec::new();
-    for right in &node.missing_rights {
-        let (severity, means) = use_of(right, node.scripts == Some(true));
-        match found.iter_mut().find(|(_, known, _)| *known == means) {
-            Some((.., rights)) => rights.push(right),
-            None => found.push((severity, means, vec![right])),
-        }
-    }
-    let found = found.into_iter().map(|(severity, means, rights)| {
-        let rights = rights.join(" ");
-        let remedy = match severity {
-            Severity::Fault => format!("ACL SETUSER USER {rights}"),
-            Severity::Warning => "Where others are wanted too: ACL SETUSER USER ~PATTERN".into(),
-            Severity::Remark => format!("Where that is wanted: ACL SETUSER USER {rights}"),
-        };
-        finding(severity, Kind::Rights, format!("the user lacks {rights}"), means, remedy)
-    });
-    found.collect()
-}
-
-fn use_of(right: &str, runs_scripts: bool) -> (Severity, &'static str) {
-    match right {
-        _ if right.starts_with('~') => {
-            (Severity::Warning, "Only resources that the user's key patterns cover can be locked.")
-        }
-        "+client|caching" | "+client|tracking" | "+pttl" => (
-            Severity::Remark,
-            "Who waits for a lock is not told when it is free, and asks again and again.",
-        ),
-        "+client|getredir" => (Severity::Remark, "Locks with fencing tokens take longer."),
-        "+hget" | "+hmget" | "+hset" => {
-            (Severity::Remark, "Locks with fencing tokens cannot be had.")
-        }
-        "+exists" => (
-            Severity::Remark,
-            "Locks with fencing tokens cannot be had, nor those on several resources.",
-        ),
-        "+mget" => {
-            (Severity::Remark, "Locks on several resources can be neither kept nor released.")
-        }
-        "+time" => (
-            Severity::Remark,
-            "Locks with fencing tokens cannot be had, nor permits, and shared locks cannot be kept.",
-        ),
-        "+info" => (
-            Severity::Remark,
-            "Nobody notices when it is restarted and has forgotten locks, nor whether two addresses lead to it. \
-             Locks with fencing tokens cannot be had.",
-        ),
-        "+script|load" => (Severity::Remark, "Scripts are sent in full the first time."),
-        "+eval" | "+evalsha" if runs_scripts => {
-            (Severity::Remark, "Scripts are sent in full, or not before the next connection.")
-        }
-        _ => (
-            Severity::Fault,
-            "A lock could not be taken, kept or released there, so that there is no vote.",
-        ),
-    }
-}
 
 fn several_servers(node: &NodeReport, _: &Config) -> Option<Finding> {
     (node.run_ids.len() > 1).then(|| {

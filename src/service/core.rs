@@ -212,10 +212,9 @@ impl Core {
                 self.driver.set_credentials(node, &credentials);
             }
             Message::Extend { lease, ttl, node_timeout, shares, answer } => {
-                if shares {
-                    self.driver.engine().share(now, lease);
-                }
-                let begun = self.driver.engine().extend(now, lease, ttl, node_timeout);
+                let engine = self.driver.engine();
+                let allowed = if shares { engine.downgrade(now, lease) } else { Ok(()) };
+                let begun = allowed.and_then(|()| engine.extend(now, lease, ttl, node_timeout));
                 match (begun, self.holder(lease)) {
                     (Ok(()), Some(holder)) => {
                         holder.extensions.push_back(answer);

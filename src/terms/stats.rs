@@ -109,6 +109,9 @@ pub struct NodeStats {
     ///
     /// [`Locker::set_credentials`]: crate::Locker::set_credentials
     pub login_error: Option<NodeError>,
+    /// The ACL rules that the locker has probed and found missing, such as `+time`. It probes only
+    /// the commands needed to acquire, extend and release locks; `SECURITY.md` lists their effects.
+    pub missing_rights: Vec<Box<str>>,
     /// Why its last connection ended, if it did.
     pub last_error: Option<NodeError>,
 }

@@ -99,7 +99,9 @@ fn mistakes_and_nodes_that_need_a_person_are_told_of() {
     let leader = campaign(&locker);
     for _ in 0..2 {
         let error = leader.elected(secs(60)).unwrap_err();
-        assert!(error.to_string().contains("it takes +exists +hmget +hset"), "{error}");
+        // The script fails first; after that the probe refuses the request.
+        let messages = ["it takes +exists +hmget +hset", "the user lacks +hset"];
+        assert!(messages.iter().any(|text| error.to_string().contains(text)), "{error}");
     }
     on_all(&servers, &["ACL", "SETUSER", "default", "+hset"]);
     eventually("it goes on", || leader.elected(secs(60)).is_ok());

@@ -109,7 +109,7 @@ fn why_there_is_no_marker_decides_whether_it_is_tried_again_soon() {
         ),
         (
             "NOPERM No permissions to access a key",
-            "the user may not keep the marker of failovers (quorlock:run)",
+            "may not keep the marker of failovers (quorlock:run): the user lacks a key pattern that covers it",
             true,
         ),
         ("WRONGTYPE Operation", "cannot keep the marker of failovers (quorlock:run)", true),

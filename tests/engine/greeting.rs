@@ -65,13 +65,21 @@ const INTRODUCTION: [&str; 2] = [
     concat!("CLIENT SETINFO LIB-VER ", env!("CARGO_PKG_VERSION")),
 ];
 const REDIRECTION: [&str; 1] = ["CLIENT GETREDIR"];
+const ACL: [&str; 6] = [
+    "EXISTS nobody",
+    "HGET nobody count",
+    "HMGET nobody count",
+    "HSET nobody count 0 run",
+    "PTTL nobody",
+    "TIME",
+];
 const IDENTITY: [&str; 3] = ["INFO server", "INFO memory", "INFO replication"];
 
 #[test]
 fn the_greeting_is_one_write() {
     let (said, _, world) = handshake(greeting(Some("ann"), Some("pw"), 3), |_| None);
     let hello = ["HELLO 3 AUTH ann pw SETNAME me", "SELECT 3"];
-    assert_eq!(said, [&hello[..], &PROBE, &INTRODUCTION, &REDIRECTION, &IDENTITY].concat());
+    assert_eq!(said, [&hello[..], &PROBE, &INTRODUCTION, &REDIRECTION, &ACL, &IDENTITY].concat());
     assert_eq!(world.ready(), 1);
     assert_eq!(world.nodes[0].writes, 1);
 
@@ -103,9 +111,9 @@ fn a_server_without_hello_is_greeted_again_in_resp2() {
             }
         });
         let first = ["HELLO 3 AUTH default pw SETNAME me", "SELECT 2"];
-        let first = [&first[..], &PROBE, &INTRODUCTION, &REDIRECTION, &IDENTITY].concat();
+        let first = [&first[..], &PROBE, &INTRODUCTION, &REDIRECTION, &ACL, &IDENTITY].concat();
         let second = [&["AUTH pw", "SELECT 2"][..], &PROBE, &["CLIENT SETNAME me"]].concat();
-        let expected = [&first[..], &second, &INTRODUCTION, &IDENTITY].concat();
+        let expected = [&first[..], &second, &INTRODUCTION, &ACL, &IDENTITY].concat();
         assert_eq!(said, expected, "{refusal}");
         assert_eq!(world.ready(), 1);
         assert_eq!(world.nodes[0].writes, 2);

@@ -169,6 +169,9 @@ fn keys_that_the_user_may_not_touch_are_named_before_anything_is_set() {
         let guard = locker.lock("orders").try_acquire().unwrap();
         guard.extend(secs(60)).unwrap();
         guard.release().unwrap();
-        refused(locker.lock("orders").fencing(Fencing::Confirmed), "+pexpire +set +time");
+        refused(
+            locker.lock("orders").fencing(Fencing::Confirmed),
+            "+exists +hget +hmget +hset +time +info, which fencing tokens need",
+        );
     }
 }

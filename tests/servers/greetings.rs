@@ -90,6 +90,7 @@ fn a_proxy_that_hangs_up_at_a_courtesy_is_greeted_without() {
     for refused in [
         &["CLIENT"][..],
         &["SCRIPT"],
+        &["TIME"],
         &["CLIENT GETREDIR"],
         &["CLIENT TRACKING"],
         &["HELLO", "CLIENT"],
@@ -167,7 +168,9 @@ fn a_port_that_wants_tls_is_said_to() {
 #[test]
 fn a_courtesy_that_is_never_answered_keeps_no_node_out() {
     let server = Server::start().unwrap();
-    for silent in ["CLIENT GETREDIR", "CLIENT TRACKING", "CLIENT SETINFO LIB-VER", "SCRIPT LOAD"] {
+    for silent in
+        ["CLIENT GETREDIR", "CLIENT TRACKING", "CLIENT SETINFO LIB-VER", "SCRIPT LOAD", "HGET"]
+    {
         let fake = before(&server, move |command| {
             if words(command).starts_with(silent) { Act::Ignore } else { Act::Forward }
         });

@@ -23,6 +23,7 @@ use crate::{
     redlock::{
         rules::restart::{LEFT_WITHIN, Restarts},
         wire::{
+            acl::Permission,
             handshake::{Greeting, Handshake, Identity},
             node_query,
             server_error::ServerError,
@@ -73,6 +74,7 @@ fn look_at(config: &Config, master: &Master<'_>, report: &mut NodeReport) -> Res
     let credentials = credentials(node).map_err(unread)?;
     let greeting = master.greeting(Greeting { credentials, ..greeting });
     let key = greeting.nobodys_key.clone();
+    let follows_redirects = greeting.is_part;
     let mut handshake = Handshake::new(greeting);
     handshake.set_tenure(node.tenure);
     let timeout = config.connect_timeout_of(node);
@@ -89,7 +91,7 @@ fn look_at(config: &Config, master: &Master<'_>, report: &mut NodeReport) -> Res
     report.reached = Reached::Server;
     report.tells = config.tracking.then_some(handshake.tells());
     // No lock of ours can be on a master that has no such key.
-    key.map_or(Ok(()), |key| lock(&mut line, &key, &config.key_prefix, report))?;
+    key.map_or(Ok(()), |key| lock(&mut line, &key, &config.key_prefix, follows_redirects, report))?;
     handshake.unfit().map_or(Ok(()), Err)
 }
 
@@ -140,6 +142,7 @@ fn lock(
     line: &mut Line,
     key: &[u8],
     prefix: &[u8],
+    follows_redirects: bool,
     report: &mut NodeReport,
 ) -> Result<(), NodeError> {
     let mut question = BytesMut::new();
@@ -149,37 +152,21 @@ fn lock(
     // What may be written and not be read is of no use.
     let lacks = if locked.is_ok() { "%R~" } else { "~" };
     let keys = format!("{lacks}{}*", prefix.escape_ascii());
-    note(report, "+set", &keys, &locked);
+    node_query::record_probe(report, Permission::Set, (prefix, &keys), &locked);
     question.clear();
-    let rights = node_query::try_rights(&mut question, key, locked.is_ok());
+    let rights =
+        node_query::probe_permissions(&mut question, key, prefix, report, follows_redirects);
     line.send(&question)?;
     for right in rights {
         let Ok(tried) = line.reply(node_query::tried) else {
             break; // It may be a proxy that does not know it, and locks get along without.
         };
-        if matches!(right, "+eval" | "+evalsha") {
-            report.scripts = Some(tried.is_ok() || report.scripts == Some(true));
-        }
-        note(report, right, &keys, &tried);
+        node_query::record_probe(report, right, (prefix, &keys), &tried);
     }
     match locked {
         // The user may have the right to the keys of locks all the same.
         Err(error) if ServerError::told(&error) == Some(ServerError::KeyDenied) => Ok(()),
         locked => locked,
-    }
-}
-
-/// Notes a right that was seen to be missing, or the keys to which there is none.
-fn note(report: &mut NodeReport, right: &str, keys: &str, tried: &Result<(), NodeError>) {
-    let Err(error @ NodeError::Auth(_)) = tried else {
-        return;
-    };
-    let right = match ServerError::told(error) {
-        Some(ServerError::KeyDenied) => keys,
-        _ => right,
-    };
-    if !report.missing_rights.iter().any(|missing| **missing == *right) {
-        report.missing_rights.push(right.into());
     }
 }
 

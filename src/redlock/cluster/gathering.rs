@@ -203,6 +203,7 @@ impl Cluster {
             let of_one = server.handshake.traits();
             traits.identity.evicts |= of_one.identity.evicts;
             traits.tells &= of_one.tells;
+            traits.denied.merge(&of_one.denied);
             if traits.comparing != of_one.comparing {
                 traits.comparing = Comparing::default();
             }

@@ -15,6 +15,7 @@ use crate::{
         wire::{
             command::Verb,
             handshake::{Identity, Traits},
+            kind::Kind,
             session::Output,
         },
     },
@@ -207,7 +208,7 @@ impl Engine {
                 // The session knows it. It may have been the last answer that one which is to end has waited for.
                 Output::Login(_) => self.changes.insert(node),
                 Output::Tracking { is_refused: true } => self.tells_no_more(now, node),
-                Output::Tracking { is_refused: false } => {}
+                Output::Permission { .. } | Output::Tracking { is_refused: false } => {}
                 Output::Ready => self.ready(now, node)?,
                 Output::Remaining { question, remaining } => {
                     self.learned(now, node, question, remaining);
@@ -216,6 +217,9 @@ impl Engine {
                     lock.into_iter().for_each(|lock| self.retaken.of(lock).is_wanted = true);
                 }
                 Output::Readers(request) => {
+                    // A writer that may not record its intent keeps waiting for a plain lock.
+                    let request =
+                        request.filter(|_| self.check_permissions(now, Kind::Writing).is_ok());
                     request.into_iter().for_each(|request| self.kept_out_by_readers(now, request));
                 }
                 Output::WordKept(request) => {

@@ -21,6 +21,7 @@ mod confirming;
 mod connections;
 mod event;
 mod holding;
+mod permissions;
 mod releasing;
 mod sending;
 mod settings;
@@ -325,6 +326,7 @@ impl Engine {
             node.identified = session.identity().is_told();
             node.evicts = session.identity().evicts;
             node.restarts = restarts.seen();
+            node.missing_rights = session.denied_permissions().map(|it| it.rule().into()).collect();
             node.login_error = session.login_error().cloned();
             node.last_error = session.ended_by().cloned();
         }

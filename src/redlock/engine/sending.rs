@@ -185,7 +185,7 @@ impl Engine {
             (Some(ServerError::Cluster | ServerError::Moved), ..) if !self.has_slots(node) => {
                 return NodeError::Config(format!("{error}: {BY_CLUSTER}").into());
             }
-            (Some(ServerError::KeyDenied), _, Some(lease)) => self.keys(node, lease),
+            (Some(ServerError::KeyDenied), _, Some(lease)) => self.denied_keys(node, lease),
             (Some(ServerError::Denied), Some(script), _) => {
                 format!("it takes {}", script.rights())
             }

@@ -5,6 +5,7 @@
 //! that touches nothing, what else is asked of a node that fails over, and the only table of servers' errors. Knows no socket,
 //! and no lock beyond one command.
 
+pub mod acl;
 pub mod ballot;
 pub(crate) mod cluster;
 pub mod command;

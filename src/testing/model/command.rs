@@ -116,6 +116,8 @@ impl Command {
                 len: usize::try_from(number(last) + 1).expect("a few"),
             },
             [b"PEXPIRE", _, b"1"] | [b"DEL", _] => Self::ProbeWriting,
+            // Permission probes, whose values the client ignores.
+            [b"EXISTS" | b"HGET" | b"HMGET" | b"HSET" | b"TIME", ..] => Self::ProbeWriting,
             [b"PTTL", key] => Self::Remaining { key: key.into() },
             [b"SET", key, token, b"NX", b"PX", millis] => {
                 Self::Set { claim: Key::new(key, token), ttl_ms: number(millis) }

@@ -120,6 +120,12 @@ fn warn_of_nodes(locker: &Locker, guard: RestartGuard) {
             ));
         }
     }
+    for node in nodes.iter().filter(|node| node.missing_rights.contains(&"+asking".into())) {
+        say(format_args!(
+            "{}: the user lacks +asking, so the lock can be lost while its slot migrates",
+            node.name
+        ));
+    }
     let unknown = |node: &&NodeStats| node.ready && !node.identified && guard != RestartGuard::Off;
     for node in nodes.iter().filter(unknown) {
         say(format_args!(

@@ -6,13 +6,25 @@ use crate::redlock::{
     engine::Engine,
     lease::{COUNTER_SUFFIX, Lease},
     parts::{hash_slot::beside, names, nodes::NodeId},
-    wire::{kind::Kind, session::Session},
+    wire::{acl::Permission, kind::Kind, session::Session},
 };
 
 impl Engine {
     /// Whether keys have slots there, as far as it says so.
     pub(in crate::redlock::engine) fn has_slots(&self, node: NodeId) -> bool {
         self.sessions[node.index()].identity().has_slots
+    }
+
+    /// Lists the keys of a lock that the ACL denied, and the pattern that its counter needs if that
+    /// is outside the key prefix.
+    pub(in crate::redlock::engine) fn denied_keys(&self, node: NodeId, lease: &Lease) -> String {
+        let (keys, prefix) = (self.keys(node, lease), &self.settings.key_prefix);
+        match counter_in_slot(&self.sessions[node.index()], lease) {
+            Some(counter) if !lease.kind.first(&counter).starts_with(prefix) => {
+                format!("{keys} (the counter needs {})", Permission::CounterKeys.rule_for(prefix))
+            }
+            _ => keys,
+        }
     }
 
     /// All keys of a lock, for people.

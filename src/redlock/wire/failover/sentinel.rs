@@ -227,7 +227,8 @@ fn master(reply: Reply<'_>) -> Result<Option<Place>, NodeError> {
             place.map(Some).ok_or_else(|| ProtocolError::UnexpectedReply.into())
         }
         Kind::Error(text) if refuses(text, "SENTINEL") => {
-            Err(NodeError::Config("no sentinel, or none that we may ask (SENTINEL)".into()))
+            let text = "no sentinel, or none that we may ask (+sentinel|get-master-addr-by-name)";
+            Err(NodeError::Config(text.into()))
         }
         Kind::Error(text) => Err(ServerError::of(text).to_node_error(text)),
         _ => Err(ProtocolError::UnexpectedReply.into()),
@@ -327,7 +328,7 @@ mod tests {
         for (reply, expected) in [
             (
                 &b"-ERR unknown command 'SENTINEL'\r\n"[..],
-                "no sentinel, or none that we may ask (SENTINEL)",
+                "no sentinel, or none that we may ask (+sentinel|get-master-addr-by-name)",
             ),
             (b"-NOAUTH Authentication required.\r\n", "NOAUTH Authentication required."),
             (b"*1\r\n$1\r\na\r\n", "protocol error: a reply does not fit its command"),

@@ -16,26 +16,6 @@ use crate::{
 };
 
 impl Handshake {
-    /// Why a lock that this server grants could not be kept or given back, if that is so. Which keys the user may touch
-    /// is known of those keys alone.
-    pub fn unfit(&self) -> Option<NodeError> {
-        let lacks = |step: &Step| self.missing.contains(step);
-        let is_loaded = !lacks(&Step::Load) && !self.left_out.contains(&Step::Load);
-        if lacks(&Step::RunSource) && (lacks(&Step::RunDigest) || !is_loaded) {
-            let text = "runs no scripts for us (EVAL, EVALSHA): a lock could not be released";
-            return Some(NodeError::Config(text.into()));
-        }
-        let refused = [Step::Read, Step::Expire, Step::Delete].into_iter().filter(lacks);
-        let refused: Vec<_> = refused.map(Step::command).collect();
-        let what = match &refused[..] {
-            [] if self.is_hidden && self.is_written => "read the keys that it may write".into(),
-            [] => return None,
-            refused => format!("use {}", refused.join(", ")),
-        };
-        let text = format!("the user may not {what}: a lock could not be kept or released");
-        Some(NodeError::Auth(text.into()))
-    }
-
     /// A server in cluster mode is as good as any as long as it is the only master there.
     pub(super) fn count_masters(&mut self, reply: Reply<'_>) -> Result<(), NodeError> {
         let masters = shards(reply, &Endpoint::new("", 0))?.len();
@@ -56,6 +36,8 @@ impl Handshake {
             | (Step::Hello, Kind::Map(_) | Kind::Array(_))
             // Some proxies say `OK` to whatever begins with `CLIENT`.
             | (Step::Introduce | Step::Redirection, Kind::Simple(_))
+            // `acl::denies` has checked the reply type.
+            | (Step::Probe(_), _)
             | (Step::Read, Kind::Null)
             | (Step::Expire, Kind::Integer(0))
             | (Step::RunDigest | Step::RunSource, Kind::Integer(1)) => Ok(()),

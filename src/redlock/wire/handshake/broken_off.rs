@@ -3,7 +3,10 @@
 use std::io;
 
 use super::{Handshake, refused_greeting::Refusal, steps::Step};
-use crate::error::{NodeError, ProtocolError};
+use crate::{
+    error::{NodeError, ProtocolError},
+    redlock::wire::acl::Permission,
+};
 
 impl Handshake {
     /// The connection ended before the greeting was through, for this reason as far as is known. Says why if there is
@@ -48,6 +51,10 @@ impl Handshake {
             Step::Hello => self.plain = true,
             Step::Introduce | Step::Redirection | Step::Track => {
                 self.left_out.extend([Step::Introduce, Step::Redirection, Step::Track]);
+            }
+            // Their replies look alike, so the unanswered probe may be an earlier one.
+            Step::Probe(_) => {
+                self.left_out.extend(Permission::ALL.iter().copied().map(Step::Probe))
             }
             // Else a restart would go unnoticed, for a connection that broke just there.
             Step::Info if self.is_known || !std::mem::replace(&mut self.is_shy, true) => {}

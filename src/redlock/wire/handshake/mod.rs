@@ -12,6 +12,7 @@
 mod accepted;
 mod broken_off;
 mod identity;
+mod permissions;
 mod refused_greeting;
 mod steps;
 
@@ -29,6 +30,7 @@ use self::{
     steps::Step,
 };
 use super::{
+    acl::{self, Denied},
     comparing::Comparing,
     resp::{
         decode::{Kind, Reply},
@@ -70,8 +72,8 @@ pub struct Handshake {
     /// Whether the connection leads to one server, and ends with it.
     is_own: bool,
     comparing: Comparing,
-    /// What locks need, and this server refuses for good.
-    missing: Vec<Step>,
+    /// The probed commands that this server refuses permanently.
+    denied: Denied,
     /// Whether the user may not read the key that is nobody's, and whether it may write it.
     is_hidden: bool,
     is_written: bool,
@@ -85,6 +87,8 @@ pub struct Traits {
     pub tells: bool,
     /// What it does without a script.
     pub comparing: Comparing,
+    /// The permissions that the user lacks.
+    pub denied: Denied,
 }
 
 #[derive(Debug, Eq, PartialEq)]
@@ -116,7 +120,7 @@ impl Handshake {
             tells: false,
             is_own: false,
             comparing: Comparing::default(),
-            missing: Vec::new(),
+            denied: Denied::default(),
             is_hidden: false,
             is_written: false,
         }
@@ -140,13 +144,23 @@ impl Handshake {
 
     /// What it has found out of the server.
     pub fn traits(&self) -> Traits {
-        let Self { identity, tells, comparing, .. } = self;
-        Traits { identity: identity.clone(), tells: *tells, comparing: *comparing }
+        let Self { identity, tells, comparing, denied, .. } = self;
+        Traits {
+            identity: identity.clone(),
+            tells: *tells,
+            comparing: *comparing,
+            denied: denied.clone(),
+        }
     }
 
     /// Somebody else has greeted the node, and has found this.
     pub fn vouch(&mut self, traits: Traits) {
-        Traits { identity: self.identity, tells: self.tells, comparing: self.comparing } = traits;
+        Traits {
+            identity: self.identity,
+            tells: self.tells,
+            comparing: self.comparing,
+            denied: self.denied,
+        } = traits;
         (self.is_own, self.identity.marker) = (false, None);
     }
 
@@ -204,7 +218,9 @@ impl Handshake {
         steps.iter_mut().for_each(|(_, behind)| *behind = end - *behind);
         if has_more {
             // What is asked again is not known yet.
-            self.missing.retain(|step| !steps.iter().any(|(again, _)| again == step));
+            for permission in steps.iter().filter_map(|(step, _)| step.permission()) {
+                self.denied.set(permission, false);
+            }
             return;
         }
         self.replies = 0;
@@ -213,7 +229,7 @@ impl Handshake {
         self.tells = false;
         self.is_own = false;
         self.comparing = Comparing::default();
-        self.missing.clear();
+        self.denied = Denied::default();
         (self.is_hidden, self.is_written) = (false, false);
     }
 
@@ -223,6 +239,9 @@ impl Handshake {
         let (step, behind) = *self.steps.front().ok_or(ProtocolError::Unasked)?;
         if unwritten > behind {
             return Err(unasked(step, reply, self.greeting.db));
+        }
+        if let Step::Probe(permission) = step {
+            self.denied.set(permission, acl::denies(permission, reply)? == Some(true));
         }
         match reply.kind() {
             Kind::Error(text) | Kind::BulkError(text) => {
@@ -275,14 +294,16 @@ impl Handshake {
             Step::Load | Step::RunDigest | Step::RunSource => {
                 !error.passes() && error != ServerError::NoScript
             }
+            Step::Info => error == ServerError::Denied,
             _ => false,
         };
-        if is_missing {
-            self.missing.push(step);
+        if let Some(permission) = step.permission().filter(|_| is_missing) {
+            self.denied.set(permission, true);
         }
         self.is_hidden |= step == Step::Read && error == ServerError::KeyDenied;
         let text = if step == Step::Mark { unwrapped(text) } else { text };
-        if let Some(refusal) = refusal(step, text, self.greeting.db) {
+        let denial = if step == Step::Mark { self.marker_denial(text) } else { None };
+        if let Some(refusal) = denial.or_else(|| refusal(step, text, self.greeting.db)) {
             self.refusal.get_or_insert(refusal);
         }
     }

@@ -39,9 +39,6 @@ pub(super) fn refusal(step: Step, text: &[u8], db: u32) -> Option<Refusal> {
         (Step::Select, _) => Some(config(&format!("refused SELECT {db}"))),
         (Step::Mark, error) if error.passes() => for_now("the marker"),
         // Without it nobody would notice when the node fails over.
-        (Step::Mark, ServerError::Denied | ServerError::KeyDenied) => {
-            auth("the user may not keep the marker of failovers (quorlock:run)")
-        }
         (Step::Mark, _) => Some(config("cannot keep the marker of failovers (quorlock:run)")),
         (Step::Shards, ServerError::Denied) => {
             auth("in cluster mode, and the user may not ask for its masters (+cluster|slots)")

@@ -9,6 +9,7 @@ use crate::{
     redlock::{
         parts::hash_slot::name_in,
         wire::{
+            acl::Permission,
             cluster::map::QUESTION,
             failover::marker::MARK,
             resp::encode::Decimal,
@@ -70,6 +71,8 @@ pub(super) enum Step {
     Load,
     /// The script that keeps the marker.
     Mark,
+    /// A probe for a permission that only some features need.
+    Probe(Permission),
     Read,
     /// Which other connection is told of keys in place of this one. None is; but only a server can say so of a
     /// connection that is ours alone. A proxy whose clients share connections refuses the question, or speaks no RESP3.
@@ -84,6 +87,21 @@ pub(super) enum Step {
 }
 
 impl Step {
+    /// Returns the permission that this step tests.
+    pub(super) fn permission(self) -> Option<Permission> {
+        Some(match self {
+            Self::Delete => Permission::Del,
+            Self::Expire => Permission::Pexpire,
+            Self::Info => Permission::Info,
+            Self::Load => Permission::ScriptLoad,
+            Self::Probe(permission) => permission,
+            Self::Read => Permission::Get,
+            Self::RunDigest => Permission::Evalsha,
+            Self::RunSource => Permission::Eval,
+            _ => return None,
+        })
+    }
+
     pub(super) fn command(self) -> &'static str {
         match self {
             Self::Auth => "AUTH",
@@ -96,6 +114,7 @@ impl Step {
             Self::Introduce | Self::Redirection | Self::Track => "CLIENT",
             Self::Load => "SCRIPT",
             Self::Mark => "EVAL",
+            Self::Probe(permission) => permission.command(),
             Self::Read => "GET",
             Self::RunDigest => "EVALSHA",
             Self::RunSource => "EVAL",
@@ -125,9 +144,9 @@ impl Greeting {
             say(Step::Select, &[b"SELECT", db.as_bytes()]);
         }
         if let Some(key) = &self.nobodys_key {
-            say(Step::Read, &[b"GET", key]);
-            say(Step::Expire, &[b"PEXPIRE", key, b"1"]);
-            say(Step::Delete, &[b"DEL", key]);
+            say(Step::Read, &Permission::Get.probe(key));
+            say(Step::Expire, &Permission::Pexpire.probe(key));
+            say(Step::Delete, &Permission::Del.probe(key));
             say(Step::DelEx, &[b"DELEX", key, b"IFEQ", b"0"]);
             say(Step::DelIfEq, &[b"DELIFEQ", key, b"0"]);
         }
@@ -148,6 +167,12 @@ impl Greeting {
         }
         for script in Script::LOADED {
             say(Step::Load, &[b"SCRIPT", b"LOAD", script.source().as_bytes()]);
+        }
+        if let Some(key) = &self.nobodys_key {
+            // `INFO` is sent below in any case.
+            for permission in Permission::kind_specific().filter(|it| *it != Permission::Info) {
+                say(Step::Probe(permission), &permission.probe(key));
+            }
         }
         // Last, as their replies are none to any courtesy: one that was not answered is noticed at once.
         say(Step::Info, &[b"INFO", b"server"]);
@@ -185,6 +210,10 @@ impl Greeting {
             say(Step::Shards, QUESTION);
         }
         if let Some(key) = &self.nobodys_key {
+            if self.is_part {
+                // `ASKING` applies to the next command, so it must not end the handshake.
+                say(Step::Probe(Permission::Asking), &Permission::Asking.probe(key));
+            }
             say(Step::RunSource, &[b"EVAL", PROBE.as_bytes(), b"1", key]);
             say(Step::RunDigest, &[b"EVALSHA", probe_digest(), b"1", key]);
         }

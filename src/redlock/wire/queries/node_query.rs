@@ -5,14 +5,14 @@ use std::time::Duration;
 use bytes::{BufMut, BytesMut};
 
 use crate::redlock::wire::{
+    acl::Permission,
     resp::{
         decode::{Kind, Reply},
         encode::command,
     },
-    script::{PROBE, probe_digest},
     server_error::{ServerError, words},
 };
-use crate::{error::NodeError, terms::node_report::NodeReport};
+use crate::{error::NodeError, redlock::parts::hash_slot::beside, terms::node_report::NodeReport};
 
 /// Appends two questions. Each is answered by one reply, in this order.
 pub(crate) fn ask(out: &mut impl BufMut) {
@@ -88,24 +88,56 @@ pub(crate) fn lock(out: &mut impl BufMut, key: &[u8]) {
     command(out, &[b"SET", key, b"quorlock check", b"NX", b"PX", TTL_MILLIS]);
 }
 
-/// Appends what else a user must be allowed, all of it harmless to a key that holds a string. The last one deletes it.
-/// Each is answered by one reply; these are the rights, in their order.
-pub(crate) fn try_rights(
+/// Appends a probe for each permission that applies to the server. One of them deletes `key`.
+///
+/// Returns the permissions in the order of their replies.
+pub(crate) fn probe_permissions(
     out: &mut BytesMut,
     key: &[u8],
-    is_locked: bool,
-) -> impl Iterator<Item = &'static str> + use<> {
-    // It would make a key that stays.
-    let tried = RIGHTS.into_iter().filter(move |(right, _)| is_locked || *right != "+hset");
-    for (_, words) in tried.clone() {
-        let words = words.iter().map(|word| match *word {
-            KEY => key,
-            DIGEST => probe_digest(),
-            word => word.as_bytes(),
-        });
-        command(out, &words.collect::<Vec<_>>());
+    prefix: &[u8],
+    node: &NodeReport,
+    follows_redirects: bool,
+) -> Vec<Permission> {
+    // The counter's slot does not matter, because a server checks the ACL before it redirects.
+    let counter = beside(&[prefix, b"nobody"].concat(), b":fencing-counter");
+    let counter = counter.filter(|_| node.cluster == Some(true) && !prefix.contains(&b'}'));
+    let mut probed = Vec::new();
+    for &permission in Permission::ALL {
+        let words = match (permission, &counter) {
+            (Permission::Asking, _) if !follows_redirects => continue,
+            (Permission::CounterKeys, None) => continue,
+            (Permission::CounterKeys, Some(counter)) => permission.probe(counter),
+            _ => permission.probe(key),
+        };
+        if !words.is_empty() {
+            command(out, &words);
+            probed.push(permission);
+        }
     }
-    tried.map(|(right, _)| right)
+    probed
+}
+
+/// Records the result of a probe in the report. `keys` is the pattern that covers the probe key.
+pub(crate) fn record_probe(
+    node: &mut NodeReport,
+    permission: Permission,
+    (prefix, keys): (&[u8], &str),
+    result: &Result<(), NodeError>,
+) {
+    if matches!(permission, Permission::Eval | Permission::Evalsha) {
+        node.scripts = Some(result.is_ok() || node.scripts == Some(true));
+    }
+    let Err(error @ NodeError::Auth(_)) = result else {
+        return;
+    };
+    let rule = match (permission, ServerError::told(error) == Some(ServerError::KeyDenied)) {
+        (Permission::CounterKeys, false) => return,
+        (Permission::CounterKeys, true) | (_, false) => permission.rule_for(prefix).into(),
+        (_, true) => keys.into(),
+    };
+    if !node.missing_rights.contains(&rule) {
+        node.missing_rights.push(rule);
+    }
 }
 
 /// What a server says to one of these. That it does not suit the key is no error.
@@ -118,30 +150,6 @@ pub(crate) fn tried(reply: Reply<'_>) -> Result<(), NodeError> {
         _ => Ok(()),
     }
 }
-
-/// Each right, as `ACL SETUSER` has it, and a command that takes it.
-const RIGHTS: [(&str, &[&str]); 17] = [
-    ("+get", &["GET", KEY]),
-    ("+pttl", &["PTTL", KEY]),
-    ("+mget", &["MGET", KEY]),
-    ("+exists", &["EXISTS", KEY]),
-    ("+hget", &["HGET", KEY, "count"]),
-    ("+hmget", &["HMGET", KEY, "count"]),
-    ("+hset", &["HSET", KEY, "count", "1"]),
-    ("+pexpire", &["PEXPIRE", KEY, "1000"]),
-    ("+time", &["TIME"]),
-    ("+info", &["INFO", "server"]),
-    ("+script|load", &["SCRIPT", "LOAD", PROBE]),
-    ("+eval", &["EVAL", PROBE, "0"]),
-    ("+evalsha", &["EVALSHA", DIGEST, "0"]),
-    ("+client|caching", &["CLIENT", "CACHING", "YES"]),
-    ("+client|getredir", &["CLIENT", "GETREDIR"]),
-    ("+client|tracking", &["CLIENT", "TRACKING", "OFF"]),
-    ("+del", &["DEL", KEY]),
-];
-
-const KEY: &str = "KEY";
-const DIGEST: &str = "DIGEST";
 
 /// Long beside two round trips, so that it is there for all that is tried on it.
 const TTL_MILLIS: &[u8] = b"60000";

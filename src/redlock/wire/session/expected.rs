@@ -10,6 +10,7 @@ use crate::{
     redlock::{
         parts::ids::{LeaseId, RequestId},
         wire::{
+            acl::{self, Permission},
             ballot::{Ballot, ballot, granted},
             command::{By, Verb},
             handshake::logged_in,
@@ -39,6 +40,8 @@ pub enum Asked {
     Command(Command),
     /// `AUTH`, on a connection that is in use.
     Login,
+    /// A permission probe.
+    Permission(Permission),
     /// How long the key of a refused request has to live.
     Remaining(Question),
     /// To keep a script, which it has for the next command.
@@ -86,6 +89,9 @@ impl Expected {
                 Output::Answer { command, by: self.by, ballot }
             }
             Asked::Login => Output::Login(logged_in(reply)?),
+            Asked::Permission(permission) => {
+                Output::Permission { permission, is_denied: acl::denies(permission, reply)? }
+            }
             Asked::Remaining(question) => {
                 Output::Remaining { question, remaining: notification::remaining(reply)? }
             }
@@ -116,6 +122,11 @@ pub enum Output {
     Invalidated(Option<Box<[u8]>>),
     /// The server has taken other credentials, or says why not.
     Login(Result<(), NodeError>),
+    /// The result of a permission probe; `is_denied` is `None` if it was inconclusive.
+    Permission {
+        permission: Permission,
+        is_denied: Option<bool>,
+    },
     /// Whom readers keep out, if it is they.
     Readers(Option<RequestId>),
     Ready,

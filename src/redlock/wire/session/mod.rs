@@ -5,6 +5,7 @@ mod backoff;
 mod expected;
 pub(crate) mod outbox;
 mod parked;
+mod permissions;
 mod sending;
 mod tracking;
 
@@ -53,6 +54,8 @@ pub struct Session {
     is_cluster: bool,
     /// How often it has kept quiet, since it last told, of a key that changed.
     kept_quiet: u8,
+    /// The number of permission probes that await a reply.
+    pending_probes: usize,
 }
 
 #[derive(Debug)]
@@ -92,6 +95,7 @@ impl Session {
             given: Vec::new(),
             is_cluster: false,
             kept_quiet: 0,
+            pending_probes: 0,
         }
     }
 
@@ -263,6 +267,7 @@ impl Session {
         self.stale = None;
         self.tracking = Tracking::default();
         self.given.clear();
+        self.pending_probes = 0;
         self.kept_quiet = 0;
         self.parked.ask_again_at = None;
         self.state = State::Down { retry_at };
@@ -365,7 +370,12 @@ impl Session {
                     let written = self.outbox.written();
                     let output = self.expected.credit(now, reply, written, self.connect_timeout)?;
                     match &output {
-                        Output::Answer { command, ballot, .. } => self.judge(command.verb, ballot),
+                        Output::Answer { command, ballot, .. } => {
+                            self.judge(now, command.verb, ballot)
+                        }
+                        Output::Permission { permission, is_denied } => {
+                            self.record_probe(*permission, *is_denied);
+                        }
                         Output::Login(result) => self.login_error = result.clone().err(),
                         Output::Tracking { is_refused } => self.tracking.is_refused = *is_refused,
                         _ => {}
@@ -382,7 +392,7 @@ impl Session {
 
     /// What a command's answer tells of the node. That it answers is not enough: a replica does, and a server that is
     /// busy.
-    fn judge(&mut self, verb: Verb, ballot: &Ballot) {
+    fn judge(&mut self, now: Time, verb: Verb, ballot: &Ballot) {
         // Where nothing can be released nothing is to be locked. The next greeting sees to that.
         let is_stale = |error: ServerError| {
             error.is_stale() || verb == Verb::Release && error == ServerError::Denied
@@ -390,6 +400,9 @@ impl Session {
         match ballot {
             Ballot::Failed(error) if ServerError::told(error).is_some_and(is_stale) => {
                 self.stale = Some(error.clone());
+            }
+            Ballot::Failed(error) if ServerError::told(error) == Some(ServerError::Denied) => {
+                self.refresh_permissions(now);
             }
             Ballot::Granted | Ballot::Counted { .. } | Ballot::Entered { .. } => {
                 self.backoff.did_as_asked()

@@ -37,6 +37,9 @@ impl Session {
         overdue: Time,
     ) -> Delivery {
         self.expected.begin(now);
+        if let Err(error) = self.check_permissions(now, command.kind, command.verb) {
+            return Delivery::Refused(error);
+        }
         let error = match (&self.state, &self.stale) {
             // About to be connected to, if only somebody turns the loop.
             (State::Down { retry_at }, _) if *retry_at <= now => return self.park(command),
@@ -148,6 +151,7 @@ impl Session {
         if self.handshake.log_in_again(&mut command) {
             let overdue = now.after(self.connect_timeout);
             self.expect(Asked::Login, By::Digest, overdue, |out| out.extend_from_slice(&command));
+            self.probe_permissions(now);
         }
     }
 
@@ -158,7 +162,7 @@ impl Session {
     }
 
     /// Whether the node can be asked what nobody relies on.
-    fn takes_questions(&self) -> bool {
+    pub(super) fn takes_questions(&self) -> bool {
         let is_behind = self.outgoing().len() > UNWRITTEN_BYTES_MAX;
         self.is_ready() && self.stale.is_none() && !is_behind
     }
@@ -177,7 +181,13 @@ impl Session {
     }
 
     /// Appends what is asked, and an entry for its reply.
-    fn expect(&mut self, asked: Asked, by: By, overdue: Time, write: impl FnOnce(&mut BytesMut)) {
+    pub(super) fn expect(
+        &mut self,
+        asked: Asked,
+        by: By,
+        overdue: Time,
+        write: impl FnOnce(&mut BytesMut),
+    ) {
         let start = self.outbox.position();
         write(self.outbox.end());
         let end = self.outbox.position();

@@ -1,0 +1,423 @@
+//! The ACL permissions that each feature needs, and the commands that probe them.
+//!
+//! [`FEATURES`] is the only such table. The handshake, the session and `quorlock check` read it.
+//! Tests compare it with SECURITY.md and with the commands that the Lua scripts call.
+
+#[cfg(test)]
+mod tests;
+
+use smallvec::SmallVec;
+
+use self::Permission as P;
+use super::{
+    kind::Kind,
+    resp::decode::{Kind as ReplyKind, Reply},
+    script::{PROBE, probe_digest},
+    server_error::ServerError,
+    verb::Verb,
+};
+use crate::error::{NodeError, ProtocolError};
+
+/// One row of the permission table.
+#[derive(Debug)]
+pub struct Feature {
+    pub name: &'static str,
+    pub scope: Scope,
+    /// The permissions needed in addition to those of [`LOCKS`] and [`SCRIPTS`].
+    pub needs: &'static [Permission],
+    /// The effect of a missing permission, as shown by `quorlock check` and SECURITY.md.
+    pub without: &'static str,
+}
+
+/// The servers on which a feature needs its permissions.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Scope {
+    /// Every server that stores locks.
+    All,
+    /// Servers in cluster mode.
+    Cluster,
+    /// The masters and replicas of Sentinel and cluster nodes.
+    Failover,
+    /// The sentinels themselves.
+    Sentinel,
+    /// Servers that have the command. Older ones reject the rule in `ACL SETUSER`.
+    Version,
+}
+
+pub const LOCKS: Feature = Feature {
+    name: "all locks",
+    scope: Scope::All,
+    needs: &[P::Set, P::Get, P::Pexpire, P::Del],
+    without: "The node has no vote, because locks could not be acquired, extended or released.",
+};
+
+pub const SCRIPTS: Feature = Feature {
+    name: "scripts",
+    scope: Scope::All,
+    needs: &[P::ScriptLoad, P::Eval, P::Evalsha],
+    without: "Scripts may need more round trips. To vote, a node needs EVAL, or both EVALSHA and \
+              SCRIPT LOAD.",
+};
+
+const FENCING: Feature = Feature {
+    name: "fencing tokens",
+    scope: Scope::All,
+    needs: &[P::Exists, P::Hget, P::Hmget, P::Hset, P::Time, P::Info],
+    without: "Locks with fencing tokens are refused.",
+};
+
+const HOLDER_LISTS: Feature = Feature {
+    name: "shared locks and semaphores",
+    scope: Scope::All,
+    needs: &[P::Pttl, P::Time],
+    without: "Shared locks, downgrades and semaphore permits are refused.",
+};
+
+const MULTI_RESOURCE: Feature = Feature {
+    name: "multi-resource locks",
+    scope: Scope::All,
+    needs: &[P::Exists],
+    without: "Multi-resource locks are refused.",
+};
+
+pub const FAILOVER: Feature = Feature {
+    name: "failover detection",
+    scope: Scope::Failover,
+    needs: &[P::Eval, P::Info, P::Time],
+    without: "A Sentinel or cluster node has no vote.",
+};
+
+/// Reported but not enforced: existing users lack `+asking`, and their locks work while no slot
+/// migrates.
+pub const SLOT_MIGRATION: Feature = Feature {
+    name: "slot migration",
+    scope: Scope::Cluster,
+    needs: &[P::Asking],
+    without: "While its slot migrates, a lock may fail to be acquired, extended or released.",
+};
+
+pub const FEATURES: &[Feature] = &[
+    LOCKS,
+    SCRIPTS,
+    FENCING,
+    HOLDER_LISTS,
+    MULTI_RESOURCE,
+    Feature {
+        name: "login",
+        scope: Scope::All,
+        needs: &[P::Hello, P::Auth, P::ClientSetname],
+        without: "The connection may be unnamed. Servers from Redis 6.2 on always allow the login.",
+    },
+    Feature {
+        name: "databases other than 0",
+        scope: Scope::All,
+        needs: &[P::Select],
+        without: "A node with such a database has no vote.",
+    },
+    Feature {
+        name: "server identification",
+        scope: Scope::All,
+        needs: &[P::Info],
+        without: "Restarts, eviction policies and two addresses of one server are not detected.",
+    },
+    Feature {
+        name: "release notifications",
+        scope: Scope::All,
+        needs: &[P::Pttl, P::ClientCaching, P::ClientTracking],
+        without: "Waiters poll.",
+    },
+    Feature {
+        name: "writer priority",
+        scope: Scope::All,
+        needs: &[P::Getrange, P::Pttl, P::Time],
+        without: "A waiting writer does not block new readers, which can starve it.",
+    },
+    Feature {
+        name: "faster fencing",
+        scope: Scope::All,
+        needs: &[P::ClientGetredir],
+        without: "Locks with fencing tokens take longer.",
+    },
+    Feature {
+        name: "faster multi-resource locks",
+        scope: Scope::All,
+        needs: &[P::Mget],
+        without: "Multi-resource locks read their keys one at a time.",
+    },
+    Feature {
+        name: "lock status",
+        scope: Scope::All,
+        needs: &[P::Pttl],
+        without: "`quorlock status` cannot read the node.",
+    },
+    Feature {
+        name: "lock listing",
+        scope: Scope::All,
+        needs: &[P::Scan, P::Getrange],
+        without: "`quorlock status --all` cannot list the node's locks.",
+    },
+    FAILOVER,
+    Feature {
+        name: "cluster discovery",
+        scope: Scope::Cluster,
+        needs: &[P::ClusterSlots],
+        without: "A node in cluster mode has no vote.",
+    },
+    SLOT_MIGRATION,
+    Feature {
+        name: "fencing tokens in cluster mode",
+        scope: Scope::Cluster,
+        needs: &[P::CounterKeys],
+        without: "Locks with fencing tokens are refused unless their key has a hash tag.",
+    },
+    Feature {
+        name: "master discovery",
+        scope: Scope::Sentinel,
+        needs: &[P::Hello, P::Auth, P::SentinelAddress],
+        without: "The sentinel does not count towards the majority that names the master.",
+    },
+    Feature {
+        name: "sentinel inspection",
+        scope: Scope::Sentinel,
+        needs: &[P::Info, P::SentinelMaster],
+        without: "A load balancer in front of sentinels and a quick restart of the master are not \
+                  detected, and the first client after a failover waits for the whole quarantine.",
+    },
+    Feature {
+        name: "failover notifications",
+        scope: Scope::Sentinel,
+        needs: &[P::Subscribe, P::SwitchMasterChannel],
+        without: "A failover is detected by the next poll of the sentinels.",
+    },
+    Feature {
+        name: "library name (Redis 7.2, Valkey)",
+        scope: Scope::Version,
+        needs: &[P::ClientSetinfo],
+        without: "`CLIENT LIST` does not show the library.",
+    },
+    Feature {
+        name: "native release (Redis 8.4)",
+        scope: Scope::Version,
+        needs: &[P::Delex],
+        without: "Releases run a script.",
+    },
+    Feature {
+        name: "native release (Valkey 9)",
+        scope: Scope::Version,
+        needs: &[P::Delifeq],
+        without: "Releases run a script.",
+    },
+];
+
+/// One ACL rule.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Permission {
+    Asking,
+    Auth,
+    ClientCaching,
+    ClientGetredir,
+    ClientSetinfo,
+    ClientSetname,
+    ClientTracking,
+    ClusterSlots,
+    /// The pattern of fencing counters that use their lock's key as a hash tag.
+    CounterKeys,
+    Del,
+    Delex,
+    Delifeq,
+    Eval,
+    Evalsha,
+    Exists,
+    Get,
+    Getrange,
+    Hello,
+    Hget,
+    Hmget,
+    Hset,
+    Info,
+    Mget,
+    Pexpire,
+    Pttl,
+    Scan,
+    ScriptLoad,
+    Select,
+    SentinelAddress,
+    SentinelMaster,
+    Set,
+    Subscribe,
+    SwitchMasterChannel,
+    Time,
+}
+
+/// Assigns each [`Permission`] its ACL rule and its probe command.
+macro_rules! permissions {
+    ($($name:ident $rule:literal [$($word:expr),*],)+) => {
+        impl Permission {
+            /// All permissions, in probe order. Commands that a proxy may not know come last.
+            pub const ALL: &[Self] = &[$(Self::$name,)+];
+
+            /// Returns the rule in `ACL SETUSER` syntax.
+            pub fn rule(self) -> &'static str {
+                match self {
+                    $(Self::$name => $rule,)+
+                }
+            }
+
+            fn probe_template(self) -> &'static [&'static str] {
+                match self {
+                    $(Self::$name => &[$($word),*],)+
+                }
+            }
+        }
+    };
+}
+
+permissions! {
+    Set "+set" [],
+    Get "+get" ["GET", KEY],
+    Pexpire "+pexpire" ["PEXPIRE", KEY, "1"],
+    Del "+del" ["DEL", KEY],
+    ScriptLoad "+script|load" ["SCRIPT", "LOAD", PROBE],
+    Eval "+eval" ["EVAL", PROBE, "0"],
+    Evalsha "+evalsha" ["EVALSHA", DIGEST, "0"],
+    Exists "+exists" ["EXISTS", KEY],
+    Hget "+hget" ["HGET", KEY, "count"],
+    Hmget "+hmget" ["HMGET", KEY, "count"],
+    // The server rejects the field without a value after its ACL check, so no key is created.
+    Hset "+hset" ["HSET", KEY, "count", "0", "run"],
+    Pttl "+pttl" ["PTTL", KEY],
+    Mget "+mget" ["MGET", KEY],
+    Getrange "+getrange" ["GETRANGE", KEY, "0", "0"],
+    Time "+time" ["TIME"],
+    Info "+info" ["INFO", "server"],
+    ClientCaching "+client|caching" ["CLIENT", "CACHING", "YES"],
+    ClientGetredir "+client|getredir" ["CLIENT", "GETREDIR"],
+    ClientTracking "+client|tracking" ["CLIENT", "TRACKING", "OFF"],
+    Scan "+scan" ["SCAN", "0", "MATCH", KEY, "COUNT", "1"],
+    Asking "+asking" ["ASKING"],
+    CounterKeys "~{PREFIX*" ["GET", KEY],
+    Auth "+auth" [],
+    ClientSetinfo "+client|setinfo" [],
+    ClientSetname "+client|setname" [],
+    ClusterSlots "+cluster|slots" [],
+    Delex "+delex" [],
+    Delifeq "+delifeq" [],
+    Hello "+hello" [],
+    Select "+select" [],
+    SentinelAddress "+sentinel|get-master-addr-by-name" [],
+    SentinelMaster "+sentinel|master" [],
+    Subscribe "+subscribe" [],
+    SwitchMasterChannel "&+switch-master" [],
+}
+
+const KEY: &str = "KEY";
+const DIGEST: &str = "DIGEST";
+
+impl Permission {
+    /// Returns the permissions that some kinds of lock need and others do not.
+    pub fn kind_specific() -> impl Iterator<Item = Self> {
+        let needs = [FENCING.needs, HOLDER_LISTS.needs, MULTI_RESOURCE.needs];
+        Self::ALL.iter().copied().filter(move |one| needs.iter().any(|all| all.contains(one)))
+    }
+
+    /// Returns the rule, with `prefix` as the key prefix if it is a key pattern.
+    pub fn rule_for(self, prefix: &[u8]) -> String {
+        self.rule().replace("PREFIX", &prefix.escape_ascii().to_string())
+    }
+
+    /// Returns the name of the probe command.
+    pub fn command(self) -> &'static str {
+        self.probe_template().first().copied().unwrap_or_default()
+    }
+
+    /// Returns a command that needs this permission. It may delete `key` but never creates it.
+    ///
+    /// The command is empty for permissions that are only tested by their first use.
+    pub fn probe(self, key: &[u8]) -> SmallVec<[&[u8]; 6]> {
+        let words = self.probe_template().iter().map(|word| match *word {
+            KEY => key,
+            DIGEST => probe_digest(),
+            word => word.as_bytes(),
+        });
+        words.collect()
+    }
+}
+
+/// The permissions that a server has denied to the user.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Denied(Vec<Permission>);
+
+impl Denied {
+    pub fn contains(&self, permission: Permission) -> bool {
+        self.0.contains(&permission)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = Permission> {
+        self.0.iter().copied()
+    }
+
+    pub fn set(&mut self, permission: Permission, is_denied: bool) {
+        self.0.retain(|known| *known != permission);
+        self.0.extend(is_denied.then_some(permission));
+    }
+
+    /// Adds the denials of another server of the same cluster.
+    pub fn merge(&mut self, other: &Self) {
+        other.iter().for_each(|permission| self.set(permission, true));
+    }
+
+    /// Returns the denied permissions that `feature` needs.
+    pub fn of(&self, feature: &Feature) -> impl Iterator<Item = Permission> {
+        feature.needs.iter().copied().filter(|permission| self.contains(*permission))
+    }
+
+    /// Returns an error if the command would create a lock that could not be kept and released.
+    pub fn refusal(&self, kind: Kind, verb: Verb) -> Option<NodeError> {
+        if self.0.is_empty() || !(verb.is_claim() || verb == Verb::Repair) {
+            return None;
+        }
+        features_of(kind, verb == Verb::AcquireFenced).find_map(|feature| {
+            let (rules, name) = (rules(self.of(feature)), feature.name);
+            let error = || NodeError::Auth(format!("{LACKS} {rules}, which {name} need").into());
+            (!rules.is_empty()).then(error)
+        })
+    }
+}
+
+/// The phrase that precedes the missing rules in an error message.
+pub const LACKS: &str = "the user lacks";
+
+/// Formats permissions as arguments of `ACL SETUSER`.
+pub fn rules(permissions: impl IntoIterator<Item = Permission>) -> String {
+    permissions.into_iter().map(Permission::rule).collect::<Vec<_>>().join(" ")
+}
+
+/// Returns whether the reply to a probe denies its command, or `None` if it is inconclusive.
+///
+/// Only `NOPERM` is a denial. A proxy may reject a command that scripts can still call, and a user
+/// may have access to the keys of its locks but not to the probe key.
+pub fn denies(permission: Permission, reply: Reply<'_>) -> Result<Option<bool>, ProtocolError> {
+    match (permission, reply.kind()) {
+        (_, ReplyKind::Error(text) | ReplyKind::BulkError(text)) => {
+            Ok(match ServerError::of(text) {
+                ServerError::Denied => Some(true),
+                ServerError::KeyDenied => Some(false),
+                _ => text.starts_with(b"ERR").then_some(false),
+            })
+        }
+        (P::Asking, ReplyKind::Simple(_))
+        | (P::Info, ReplyKind::Bulk(_) | ReplyKind::Verbatim(_))
+        | (_, ReplyKind::Array(_) | ReplyKind::Integer(_) | ReplyKind::Null) => Ok(Some(false)),
+        _ => Err(ProtocolError::UnexpectedReply),
+    }
+}
+
+/// Returns the features that a lock needs in addition to [`LOCKS`] and [`SCRIPTS`].
+fn features_of(kind: Kind, is_fenced: bool) -> impl Iterator<Item = &'static Feature> {
+    let of_kind = match kind {
+        Kind::Exclusive | Kind::Any => None,
+        Kind::Several => Some(&MULTI_RESOURCE),
+        Kind::Shared | Kind::Permit | Kind::Writing => Some(&HOLDER_LISTS),
+    };
+    of_kind.into_iter().chain(is_fenced.then_some(&FENCING))
+}
