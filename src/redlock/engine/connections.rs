@@ -155,6 +155,20 @@ impl Engine {
         Forgotten { longest, drift, left_within, has_other_nodes: self.nodes > 1 }
     }
 
+    /// Prepares for a caller that waits until `deadline` for pending releases and may then exit.
+    ///
+    /// An idle connection that stays silent for half of that time, and for the node timeout, is
+    /// replaced. That leaves the other half to resend its releases.
+    pub fn expedite_releases(&mut self, now: Time, deadline: Time) {
+        let halfway = now.after(deadline.since(now) / 2);
+        for lease in self.leases.iter_mut() {
+            let at = halfway.max(lease.change.started().after(lease.node_timeout));
+            for node in lease.owed.into_iter().filter(|_| at < deadline) {
+                self.sessions[node.index()].replace_if_idle(now, at);
+            }
+        }
+    }
+
     /// Whether a connection is in the making.
     pub fn is_connecting(&self) -> bool {
         self.sessions.iter().any(|session| !session.is_ready() && !session.is_down())

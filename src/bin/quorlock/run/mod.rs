@@ -19,7 +19,9 @@ use std::{
     time::Duration,
 };
 
-use quorlock::{Attempt, KeepAlive, LockGuard, Locker, NodeStats, ReleaseError, RestartGuard};
+use quorlock::{
+    Attempt, KeepAlive, LockGuard, Locker, NodeError, NodeStats, ReleaseError, RestartGuard, Vote,
+};
 
 use self::{
     acquire::{acquire, connect, refuse_our_own},
@@ -154,7 +156,7 @@ fn hold(
     if let (Some(hold), true) = (options.at_least, end.has_run()) {
         guard.at_least(hold).unwrap_or_else(say);
     }
-    match guard.release() {
+    match release(locker, guard) {
         Err(error @ ReleaseError::NotHeld(_)) if loss.is_none() => {
             say(format_args!("the lock was lost while the command ran: {error}"));
             loss = Some(Loss::Refused);
@@ -168,6 +170,25 @@ fn hold(
         _ => end,
     })
 }
+
+/// Releases the lock. If nodes time out, allows time to resend the release on new connections.
+pub(crate) fn release(locker: &Locker, guard: LockGuard) -> Result<(), ReleaseError> {
+    let may_succeed = |vote: &Vote| {
+        matches!(vote, Vote::Granted | Vote::Pending | Vote::Unknown(NodeError::Timeout))
+    };
+    match guard.release() {
+        Err(ReleaseError::NoQuorum(attempt))
+            if attempt.votes().all(|(_, vote)| may_succeed(vote))
+                && locker.flush(RESEND_MAX) == 0 =>
+        {
+            Ok(())
+        }
+        result => result,
+    }
+}
+
+/// Extra wait for a release that timed out. Half of it is available for reconnecting.
+const RESEND_MAX: Duration = Duration::from_secs(1);
 
 fn warn_of_even(nodes: usize) {
     let failures = (nodes - 1) / 2;

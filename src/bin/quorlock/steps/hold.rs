@@ -10,13 +10,13 @@ use std::{
     task::Poll,
 };
 
-use quorlock::{KeepAlive, LockGuard, ReleaseError};
+use quorlock::{KeepAlive, LockGuard, Locker, ReleaseError};
 
 use super::{Taking, tell};
 use crate::{
     config::Config,
     exit::{self, End, Failure},
-    run::{Patience, Record, Signals, under_lock},
+    run::{Patience, Record, Signals, release, under_lock},
     say::say,
     system::{input, signals},
 };
@@ -27,14 +27,14 @@ pub(crate) fn main(options: &Taking) -> Result<End, Failure> {
     let ttl = config.settings().ttl.unwrap_or_default();
     let keep_alive = Some(KeepAlive::default());
     let wanted = claim.wanted()?;
-    under_lock(claim, &config, keep_alive, &mut Record::begin(), |_, guard, signals, _| {
+    under_lock(claim, &config, keep_alive, &mut Record::begin(), |locker, guard, signals, _| {
         tell(&guard, wanted, ttl, *json)?;
-        hold(guard, signals)
+        hold(locker, guard, signals)
     })
 }
 
 /// Until standard input ends, a signal comes, or the lock is lost.
-fn hold(guard: LockGuard, (sender, events): Signals<'_>) -> Result<End, Failure> {
+fn hold(locker: &Locker, guard: LockGuard, (sender, events): Signals<'_>) -> Result<End, Failure> {
     let (has_ended, waker) = (Arc::new(AtomicBool::new(false)), signals::waker(sender.clone()));
     let is_over = has_ended.clone();
     let then = move || {
@@ -55,7 +55,7 @@ fn hold(guard: LockGuard, (sender, events): Signals<'_>) -> Result<End, Failure>
         Ok(None) => End::Code(0),
         Err(signal) => End::Signal(signal.as_raw()),
     };
-    match guard.release() {
+    match release(locker, guard) {
         Err(error @ ReleaseError::NotHeld(_)) => Err(Failure::new(exit::LOST, error)),
         Err(error) => {
             say(error);

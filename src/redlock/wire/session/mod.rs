@@ -54,6 +54,10 @@ pub struct Session {
     is_cluster: bool,
     /// How often it has kept quiet, since it last told, of a key that changed.
     kept_quiet: u8,
+    /// Time of the last input.
+    input_at: Time,
+    /// Time at which the connection is replaced, unless input arrives first.
+    replace_at: Option<Time>,
     /// The number of permission probes that await a reply.
     pending_probes: usize,
 }
@@ -95,6 +99,8 @@ impl Session {
             given: Vec::new(),
             is_cluster: false,
             kept_quiet: 0,
+            input_at: now,
+            replace_at: None,
             pending_probes: 0,
         }
     }
@@ -206,8 +212,18 @@ impl Session {
         self.expected.excuse(now, self.connect_timeout);
     }
 
+    /// Brings the reply deadline forward to `at` if the connection has been idle.
+    ///
+    /// A firewall or NAT may have dropped an idle connection without notifying either end.
+    pub fn replace_if_idle(&mut self, now: Time, at: Time) {
+        if self.is_awaiting() && now.since(self.input_at) >= IDLE_MIN {
+            self.replace_at = Some(self.replace_at.map_or(at, |earlier| earlier.min(at)));
+        }
+    }
+
     fn overdue(&self) -> Option<Time> {
-        self.expected.first().map(|first| first.overdue)
+        let overdue = self.expected.first()?.overdue;
+        Some(self.replace_at.map_or(overdue, |at| at.min(overdue)))
     }
 }
 
@@ -265,6 +281,7 @@ impl Session {
         self.last_error = error;
         self.ever_ended = true;
         self.stale = None;
+        self.replace_at = None;
         self.tracking = Tracking::default();
         self.given.clear();
         self.pending_probes = 0;
@@ -335,6 +352,7 @@ impl Session {
     /// What the bytes fed so far amount to, one thing at a time. After an error the session is of no use
     /// until [`fail`](Self::fail) was called.
     pub fn next(&mut self, now: Time) -> Result<Option<Output>, NodeError> {
+        (self.input_at, self.replace_at) = (now, None);
         if !self.is_awaiting() {
             self.stale.take().map_or(Ok(()), Err)?;
         }
@@ -416,3 +434,6 @@ impl Session {
 
 /// Once may be a chance: `SWAPDB` changes keys that no server tells of.
 const KEPT_QUIET_MAX: u8 = 2;
+
+/// A connection with more recent input is assumed to be slow rather than dropped.
+const IDLE_MIN: Duration = Duration::from_secs(1);
