@@ -52,6 +52,8 @@
 //! Every outcome says what each node said: see [`Attempt`].
 //!
 #![doc = include_str!("manual/features.md")]
+// An example must not drop a guard by accident.
+#![doc(test(attr(allow(unused), deny(unused_must_use))))]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))] // on docs.rs each item says which feature it takes
 
