@@ -34,6 +34,9 @@ pub enum NodeError {
     LeftOut,
     /// The server was restarted and may have forgotten what it granted: it is asked for no new lock while an old one
     /// may still be held. See [`RestartGuard`](crate::RestartGuard).
+    ///
+    /// After a [failover](crate::manual::guarantees#failover), this quarantine may start only when
+    /// the first client connects. Acquire with a timeout longer than `stays_away`.
     Restarted {
         /// For how long yet.
         stays_away: Duration,

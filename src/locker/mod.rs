@@ -202,6 +202,10 @@ impl Locker {
     /// fails. Waits until every release was answered by every node it went to. Whoever releases a guard meanwhile is
     /// still told what the nodes say.
     ///
+    /// If a connection was idle and stays silent for half of `timeout` and for the node timeout,
+    /// its releases are resent on a new connection. [`flush`](Self::flush) does the same, and so
+    /// does dropping the locker, within [`Builder::linger`].
+    ///
     /// # Errors
     ///
     /// [`CloseError`] says how many releases are not confirmed after `timeout`. They were sent, or are gone
