@@ -17,11 +17,14 @@ soak() { # a program, a test in it, and how much of that
 case ${1:-SCHEDULES=1000000} in
 SECONDS=*)
     seconds=${1#SECONDS=}
-    soak sim soak "SECONDS=$((seconds / 3))"
+    soak sim soak "SECONDS=$((seconds / 3 - seconds / 15))"
+    soak sim slots::soak "SECONDS=$((seconds / 15))"
     soak workloads soak "SECONDS=$((seconds - seconds / 3))"
     ;;
 *)
-    soak sim soak "${1:-SCHEDULES=1000000}"
+    schedules=${1:-SCHEDULES=1000000}
+    soak sim soak "$schedules"
+    soak sim slots::soak "SCHEDULES=$((${schedules#SCHEDULES=} / 100))"
     ;;
 esac
 soak chaos shared::soak "${2:-TIMEOUTS=100000}"

@@ -164,6 +164,7 @@ impl Story {
             ([b"SET" | b"PTTL" | b"EVAL" | b"EVALSHA", ..], 1) => format!("-ASK 1 :{port}\r\n"),
             ([b"SET" | b"PTTL" | b"EVAL" | b"EVALSHA", ..], 2) => "-TRYAGAIN x\r\n".into(),
             (_, 3) => "-ERR x\r\n".into(),
+            ([b"TIME"], _) => "*2\r\n$1\r\n1\r\n$1\r\n0\r\n".into(),
             _ => match Command::known(&words) {
                 Some(known) => {
                     let reply = Server::new(server).execute(self.now, &known);

@@ -8,18 +8,15 @@ use smallvec::SmallVec;
 
 use super::{
     ids::{Number, ServerId},
-    words::{Target, Words},
+    words::{Effect, Target, Words},
 };
-use crate::terms::time::Time;
+use crate::{redlock::wire::cluster::CLAIM, terms::time::Time};
 
 #[derive(Debug)]
 pub(super) struct Command {
     pub(super) target: Target,
-    /// Whether it may take a lock that the server has forgotten.
-    pub(super) takes_locks: bool,
+    pub(super) effect: Effect,
     pub(super) place: Place,
-    /// When it was sent last.
-    pub(super) sent_at: Time,
     /// Whether it is not simply with the master that has its slot, so that those of the slot that come later wait for it:
     /// a release must not overtake what it undoes.
     pub(super) is_astray: bool,
@@ -39,16 +36,39 @@ pub(super) enum Place {
     Answered,
     /// It waits for an earlier one of its slot.
     Behind,
+    /// Its reply arrived at this time and awaits a verdict.
+    Held(Route, Time),
     /// It waits for that server, until then at the latest.
-    Parked { server: ServerId, asks: bool, until: Time },
+    Parked { server: ServerId, asked_by: Option<ServerId>, until: Time },
     /// It is sent again then.
     Paused(Time),
-    /// It is with this server.
-    Sent(ServerId),
+    /// It is with the last server of this route.
+    Sent(Route),
     /// It is with so many servers.
     SentTo(usize),
     /// Nobody has looked yet where it belongs.
     Unsent,
+}
+
+/// The servers on which the reply to a command depends.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) struct Route {
+    pub(super) slot: u16,
+    pub(super) owner: ServerId,
+    /// The server to which the owner redirected the command with `ASK`.
+    pub(super) importer: Option<ServerId>,
+    pub(super) sent_at: Time,
+}
+
+impl Route {
+    /// Returns the server that runs the command.
+    pub(super) fn server(self) -> ServerId {
+        self.importer.unwrap_or(self.owner)
+    }
+
+    pub(super) fn servers(self) -> impl Iterator<Item = ServerId> {
+        std::iter::once(self.owner).chain(self.importer)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -64,6 +84,10 @@ pub(super) struct Commands {
     end: u64,
     /// How many are astray.
     astray: usize,
+    /// Number of replies that await a verdict.
+    held: usize,
+    /// Number of replies that wait for an earlier command's.
+    blocked: usize,
 }
 
 impl Commands {
@@ -73,14 +97,16 @@ impl Commands {
 
     /// Takes the next command apart, if it is all there.
     pub(super) fn next(&mut self) -> Option<Number> {
-        let words = Words::read(&self.bytes[self.at(self.end)..])?;
-        let (target, takes_locks, start) = (words.target(), words.takes_locks(), self.end);
-        self.end += count(words.len);
+        let is_claim = self.bytes.get(self.at(self.end)) == Some(&CLAIM);
+        let start = self.end + u64::from(is_claim);
+        let words = Words::read(&self.bytes[self.at(start)..])?;
+        let effect = if is_claim { Effect::Takes } else { words.effect() };
+        let target = words.target();
+        self.end = start + count(words.len);
         self.commands.push_back(Command {
             target,
-            takes_locks,
+            effect,
             place: Place::Unsent,
-            sent_at: Time::from_nanos(0),
             is_astray: false,
             was_asked: false,
             was_moved: false,
@@ -109,6 +135,39 @@ impl Commands {
 
     pub(super) fn places(&self) -> impl Iterator<Item = Place> + '_ {
         self.commands.iter().map(|command| command.place)
+    }
+
+    pub(super) fn oldest(&self) -> Option<(Number, Place)> {
+        self.commands.front().map(|command| (Number(self.over), command.place))
+    }
+
+    /// Returns `true` if a reply is waiting for the oldest command's.
+    pub(super) fn is_blocked(&self) -> bool {
+        self.blocked > 0
+    }
+
+    /// Returns `true` if an unsettled command depends on this server.
+    pub(super) fn involves(&self, id: ServerId) -> bool {
+        self.places().any(|place| match place {
+            Place::Held(route, _) | Place::Sent(route) => route.servers().any(|it| it == id),
+            Place::Parked { server, asked_by, .. } => server == id || asked_by == Some(id),
+            _ => false,
+        })
+    }
+
+    /// Stores a reply until it has a verdict.
+    pub(super) fn hold(&mut self, now: Time, number: Number, route: Route, reply: &[u8]) {
+        self.held += 1;
+        let command = self.get(number);
+        (command.place, command.reply) = (Place::Held(route, now), SmallVec::from_slice(reply));
+    }
+
+    pub(super) fn has_held(&self) -> bool {
+        self.held > 0
+    }
+
+    pub(super) fn take_reply(&mut self, number: Number) -> SmallVec<[u8; 32]> {
+        std::mem::take(&mut self.get(number).reply)
     }
 
     /// As it goes out.
@@ -146,7 +205,8 @@ impl Commands {
         let (own, slot) = (&self.commands[index], self.commands[index].target);
         let mut later = self.commands.iter().skip(index + 1).filter(|later| later.target == slot);
         later.any(|later| {
-            matches!(later.place, Place::Answered | Place::Sent(_)) && key(later) == key(own)
+            matches!(later.place, Place::Answered | Place::Held(..) | Place::Sent(_))
+                && key(later) == key(own)
         })
     }
 
@@ -164,16 +224,18 @@ impl Commands {
     pub(super) fn settle(&mut self, number: Number, reply: &[u8], answers: &mut BytesMut) {
         self.set_astray(number, false);
         let is_first = number.0 == self.over;
-        let command = self.get(number);
-        command.place = Place::Answered;
+        let place = std::mem::replace(&mut self.get(number).place, Place::Answered);
+        self.held -= usize::from(matches!(place, Place::Held(..)));
         if !is_first {
-            command.reply = SmallVec::from_slice(reply);
+            self.get(number).reply = SmallVec::from_slice(reply);
+            self.blocked += 1;
             return;
         }
         answers.extend_from_slice(reply);
         self.forget_first();
         while let Some(Command { place: Place::Answered, reply, .. }) = self.commands.front() {
             answers.extend_from_slice(reply);
+            self.blocked -= 1;
             self.forget_first();
         }
     }

@@ -9,13 +9,10 @@ use super::{
 };
 use crate::{
     error::NodeError,
-    redlock::{
-        rules::restart::Restarts,
-        wire::{
-            cluster::endpoint::Endpoint,
-            comparing::Comparing,
-            handshake::{Greeting, Handshake},
-        },
+    redlock::wire::{
+        cluster::endpoint::Endpoint,
+        comparing::Comparing,
+        handshake::{Greeting, Handshake},
     },
     terms::time::Time,
 };
@@ -62,16 +59,17 @@ impl Cluster {
     /// The place of this server, which is connected to if it is not.
     pub(super) fn server_at(&mut self, now: Time, endpoint: &Endpoint) -> ServerId {
         let known = self.servers.iter().position(|server| server.endpoint == *endpoint);
-        let place = known.or_else(|| self.servers.iter().position(Server::is_forgotten));
+        let is_free =
+            |id: ServerId| self.servers[id.index()].is_forgotten() && !self.commands.involves(id);
+        let place = known.or_else(|| self.servers().position(is_free));
         let index = place.unwrap_or(self.servers.len());
         if known.is_none() {
             let greeting =
                 Greeting { nobodys_key: None, marker: None, ..self.settings.greeting.clone() };
-            let restarts = Restarts::new(self.settings.restart_guard, now);
-            let server = Server::new(endpoint.clone(), Handshake::new(greeting), restarts);
+            let server = Server::new(endpoint.clone(), Handshake::new(greeting));
             match self.servers.get_mut(index) {
                 Some(forgotten) => {
-                    self.restarts += forgotten.restarts.seen();
+                    self.restarts += forgotten.history.restarts;
                     *forgotten = server;
                 }
                 None => self.servers.push(server),
@@ -98,14 +96,10 @@ impl Cluster {
         self.is_restless = true;
         match self.stage {
             Stage::Closed => {}
-            Stage::Looking { .. } => self.ask_newcomer(now, id),
-            Stage::Gathering { .. } => {
-                self.ask_newcomer(now, id);
-                self.look_around(now);
-            }
+            Stage::Looking { .. } | Stage::Gathering { .. } => self.ask_newcomer(now, id),
             Stage::Open => {
                 if !self.tracking.is_empty() {
-                    self.servers[id.index()].ask(Asked::Courtesy, &self.tracking);
+                    self.servers[id.index()].ask(now, Asked::Courtesy, &self.tracking);
                     // Whatever has changed there meanwhile, it has told nobody.
                     self.answers.extend_from_slice(ALL_CHANGED);
                 }
@@ -184,13 +178,17 @@ impl Cluster {
             let why = named(endpoint, error);
             return self.end(now, why);
         }
-        let is_settled = |server: &Server| server.is_ready() || server.error.is_some();
+        let is_settled = |server: &Server| match server.is_ready() {
+            true => server.is_idle() && server.probe.last.is_some() && server.survey.is_none(),
+            false => server.error.is_some() || server.is_unreachable,
+        };
         let is_waiting = until.is_some_and(|until| now < until) && !masters().all(is_settled);
         if is_waiting {
             return;
         }
+        self.is_restless = true;
         if !masters().any(Server::is_ready) {
-            self.stage = Stage::Gathering { until: None };
+            self.stage = Stage::Gathering { until: until.filter(|until| now < *until) };
             return;
         }
         let first = self.owner(0).filter(|owner| self.servers[owner.index()].is_ready());
@@ -209,7 +207,17 @@ impl Cluster {
             }
         }
         self.stage = Stage::Open;
+        self.note_unreachable(now);
         self.event = Some(Event::Ready(Box::new(traits)));
+    }
+
+    /// Marks the servers that have been silent for half of the connect timeout.
+    pub(super) fn note_unreachable(&mut self, now: Time) {
+        let limit = self.settings.connect_timeout / 2;
+        for server in &mut self.servers {
+            let since = server.connecting_since().or_else(|| server.silent_since());
+            server.is_unreachable |= since.is_some_and(|since| now.since(since) >= limit);
+        }
     }
 }
 
@@ -217,15 +225,14 @@ impl Cluster {
 impl Cluster {
     /// Sees to all that is due.
     pub fn handle_timeout(&mut self, now: Time) {
-        if self.due.is_none_or(|due| due > now) {
+        if self.poll_timeout().is_none_or(|due| due > now) {
             return;
         }
         self.is_restless = true;
+        self.abandon_stalled(now);
         for index in 0..self.servers.len() {
             let server = &self.servers[index];
-            let since = server.connecting_since().or_else(|| server.owes_map_since());
-            let is_late = |since| now.since(since) >= self.settings.connect_timeout;
-            if since.is_some_and(is_late) {
+            if self.deadline(server).is_some_and(|deadline| deadline <= now) {
                 self.failed(now, id_of(index), NodeError::Timeout);
             } else if server.is_master() && is_due(server, now) && self.stage != Stage::Closed {
                 self.connect(now, id_of(index));
@@ -241,6 +248,30 @@ impl Cluster {
             }
             _ => {}
         }
+        self.advance(now);
+    }
+
+    /// Returns when a silent server's connection is closed.
+    fn deadline(&self, server: &Server) -> Option<Time> {
+        let since = server.connecting_since().or_else(|| server.awaited_since())?;
+        Some(since.after(self.settings.connect_timeout))
+    }
+
+    /// Does the work that the last input has made possible. Probes are sent last, so that they
+    /// follow the commands for which they vouch.
+    pub(super) fn advance(&mut self, now: Time) {
+        self.servers().for_each(|id| self.continue_survey(now, id));
+        self.review_held(now);
+        for id in self.servers() {
+            let server = &mut self.servers[id.index()];
+            server.excuse_unwritten(now);
+            if server.is_master() && server.is_ready() && !server.is_greeted && server.is_idle() {
+                server.greet(now, &self.settings.greeting);
+                self.is_restless = true;
+            }
+            self.send_probe(now, id);
+        }
+        self.look_around(now);
         self.rest();
     }
 
@@ -260,12 +291,7 @@ impl Cluster {
         };
         let servers = self.servers.iter().filter_map(|server| match server.state {
             State::Away { retry_at, .. } => Some(retry_at).filter(|_| server.is_master()),
-            State::Connecting { since } | State::Greeting { since } => {
-                Some(since.after(self.settings.connect_timeout))
-            }
-            State::Ready => {
-                server.owes_map_since().map(|at| at.after(self.settings.connect_timeout))
-            }
+            _ => self.deadline(server),
         });
         self.due = servers.chain(stage).chain(self.next_waiting()).min();
     }

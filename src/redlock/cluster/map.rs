@@ -1,29 +1,17 @@
 //! Which master has which slots, as the servers say: asked for again where a reply shows that it is old, and before it is.
-//!
-//! A master that was cut off, or stopped for a while, may not know that another one has taken its place, and grants locks of
-//! which that one knows nothing. So its own word does not count: it is asked for new locks only while another server has named
-//! it a short while ago. For as long the one that takes its place stays away, beside the longest ttl.
 
-use std::time::Duration;
+use std::{ops::RangeInclusive, time::Duration};
 
 use super::{
     Cluster, Stage, Wish,
     commands::Place,
     id_of,
     ids::{ServerId, Word},
-    server::{Asked, Server},
-    words::Target,
+    server::Server,
 };
 use crate::{
     error::NodeError,
-    redlock::{
-        parts::hash_slot::SLOTS,
-        rules::restart::{LEFT_WITHIN, Restarts},
-        wire::{
-            cluster::map::{QUESTION, Shard},
-            resp::encode::command,
-        },
-    },
+    redlock::{parts::hash_slot::SLOTS, wire::cluster::map::Shard},
     terms::time::Time,
 };
 
@@ -36,8 +24,8 @@ impl Cluster {
         self.look_again(now);
     }
 
-    /// Asks for the map if that is wanted: two servers, as one may know less than the others, and its word does not count for
-    /// itself.
+    /// Requests the map, if it is wanted, from three servers: one may be silent, and another
+    /// cannot vouch for itself.
     pub(super) fn look_again(&mut self, now: Time) {
         if !self.wants_map || now.since(self.asked_at) < MAP_PAUSE {
             return;
@@ -46,15 +34,13 @@ impl Cluster {
             self.servers().filter(|id| self.servers[id.index()].may_be_asked()).collect();
         // Another one each time.
         let turn = usize::try_from(now.as_nanos() >> 10).unwrap_or(0) % ready.len().max(1);
-        for id in ready.iter().cycle().skip(turn).take(ready.len().min(2)) {
+        for id in ready.iter().cycle().skip(turn).take(ready.len().min(3)) {
             self.ask_map(now, *id);
         }
     }
 
     pub(super) fn ask_map(&mut self, now: Time, id: ServerId) {
-        let mut question = Vec::new();
-        command(&mut question, QUESTION);
-        self.servers[id.index()].ask(Asked::Map(now), &question);
+        self.servers[id.index()].request_map(now);
         (self.wants_map, self.asked_at) = (false, now);
         self.is_restless = true;
     }
@@ -73,15 +59,6 @@ impl Cluster {
         let is_due = self.wants_map && self.servers.iter().any(Server::may_be_asked);
         is_due.then(|| self.asked_at.after(MAP_PAUSE))
     }
-
-    /// Whether others have named it as a master a short while ago. Has them asked well before that is over.
-    pub(super) fn is_named(&mut self, now: Time, id: ServerId) -> bool {
-        let age = self.servers[id.index()].named_at.map(|named_at| now.since(named_at));
-        if age.is_none_or(|age| age > NAMED_AGAIN_AFTER) && !self.wants_map {
-            self.want_map(now);
-        }
-        age.is_some_and(|age| age < LEFT_WITHIN)
-    }
 }
 
 // Heeding.
@@ -94,6 +71,11 @@ impl Cluster {
         shards: Result<Vec<Shard>, NodeError>,
     ) -> Result<(), NodeError> {
         self.is_restless = true;
+        // A replaced master that is cut off would keep claiming its slots.
+        let sender = &self.servers[word.by.index()];
+        if self.is_open() && !sender.is_master() && sender.named_at.is_none() {
+            return Ok(());
+        }
         let shards = match shards {
             Ok(shards) if !shards.is_empty() => shards,
             // Those that there are may do meanwhile.
@@ -111,10 +93,11 @@ impl Cluster {
             self.stage = Stage::Gathering { until };
             self.candidates.clear();
         }
-        self.greet_masters(now);
-        match self.stage {
-            Stage::Open => self.send_waiting(now),
-            _ => self.look_around(now),
+        self.close_unused(now);
+        self.start_survey(now, word.by);
+        self.servers().for_each(|id| self.reconcile_record(now, id));
+        if self.is_open() {
+            self.send_waiting(now);
         }
         Ok(())
     }
@@ -123,28 +106,40 @@ impl Cluster {
         let ids: Vec<_> = shards.iter().map(|shard| self.server_at(now, &shard.master)).collect();
         for (shard, id) in shards.iter().zip(&ids) {
             if !self.servers[id.index()].is_master() {
-                self.inherit(now, *id, shard, &ids);
+                let mut before = shard.slots.iter().filter_map(|slots| self.owner(*slots.start()));
+                let is_replacement = before.any(|owner| !ids.contains(&owner));
+                self.servers[id.index()].history.is_replacement = is_replacement;
             }
         }
         self.owners.clear();
         self.owners.resize(SLOTS.into(), ServerId::NONE);
-        self.servers.iter_mut().for_each(|server| server.slots.clear());
         for (shard, id) in shards.iter().zip(&ids) {
-            let server = &mut self.servers[id.index()];
-            server.slots.clone_from(&shard.slots);
-            for slot in shard.slots.iter().cloned().flatten() {
-                self.owners[usize::from(slot)] = *id;
+            self.set_slots(*id, &shard.slots);
+            for slots in &shard.slots {
+                self.owners[usize::from(*slots.start())..=usize::from(*slots.end())].fill(*id);
             }
         }
-        for server in self.servers.iter_mut().filter(|server| !server.is_master()) {
-            server.is_greeted = false;
-        }
-        for id in &ids {
+        self.servers().filter(|id| !ids.contains(id)).for_each(|id| self.set_slots(id, &[]));
+        // A replica is no witness, because it may be cut off together with its master.
+        if ids.contains(&word.by) {
             // Nobody can take the place of a master that is alone.
             let by = if ids.len() == 1 { ServerId::NONE } else { word.by };
-            self.named(*id, Word { by, ..word });
+            ids.iter().for_each(|id| self.named(*id, Word { by, ..word }));
         }
         self.note_astray();
+    }
+
+    fn set_slots(&mut self, id: ServerId, slots: &[RangeInclusive<u16>]) {
+        let server = &mut self.servers[id.index()];
+        if server.slots == slots {
+            return;
+        }
+        server.slots = slots.into();
+        server.probe.set_slots(slots, self.settings.greeting.marker.as_deref());
+        if slots.is_empty() {
+            (server.is_greeted, server.named_at) = (false, None);
+            server.history.forget_record();
+        }
     }
 
     /// Somebody says that it is a master.
@@ -155,35 +150,17 @@ impl Cluster {
         }
     }
 
-    /// A master that is there for one that is gone is that shard's next run, and may have forgotten what the one before has
-    /// granted. One that has got slots of another, which is still there, has got their keys too.
-    fn inherit(&mut self, now: Time, heir: ServerId, shard: &Shard, masters: &[ServerId]) {
-        let before = shard.slots.iter().filter_map(|slots| self.owner(*slots.start()));
-        let gone = before.into_iter().find(|owner| !masters.contains(owner));
-        if let Some(gone) = gone.filter(|gone| *gone != heir) {
-            let fresh = Restarts::new(self.settings.restart_guard, now);
-            let restarts = std::mem::replace(&mut self.servers[gone.index()].restarts, fresh);
-            // It says who it is when it is greeted as a master, before which it is asked for no lock.
-            self.servers[heir.index()].restarts = restarts;
-        }
-    }
-
-    /// Greets those that are masters now and were greeted as something else, and leaves those that are none.
-    fn greet_masters(&mut self, now: Time) {
+    /// Closes the connections to servers that are not masters and are no longer needed.
+    fn close_unused(&mut self, now: Time) {
         for index in 0..self.servers.len() {
             let server = &mut self.servers[index];
             let (is_ready, is_idle) = (server.is_ready(), server.is_idle());
             // One that is being connected to is there for a command, unless it was to say what is known by now.
             let is_over = is_ready && is_idle || !is_ready && self.stage != Stage::Open;
-            if !server.is_master() && !server.is_away() && is_over {
+            let is_unused = !server.is_master() && !self.commands.involves(id_of(index));
+            if is_unused && !server.is_away() && is_over {
                 server.reset(now);
                 self.wishes.push_back(Wish::Close(id_of(index)));
-            } else if server.is_master() && is_ready && !server.is_greeted {
-                if is_idle {
-                    server.greet(now, &self.settings.greeting);
-                } else {
-                    self.wants_map = true;
-                }
             }
         }
     }
@@ -205,8 +182,8 @@ impl Cluster {
             let Some(command) = self.commands.find(number) else {
                 continue;
             };
-            if let (Target::Slot(slot), Place::Sent(server)) = (command.target, command.place) {
-                if self.owner(slot) != Some(server) {
+            if let Place::Sent(route) = command.place {
+                if self.owner(route.slot) != Some(route.server()) {
                     self.commands.set_astray(number, true);
                 }
             }
@@ -221,6 +198,3 @@ impl Cluster {
 
 /// Between two questions: long beside a server's time for a map, and short beside a failover.
 const MAP_PAUSE: Duration = Duration::from_millis(100);
-
-/// One of two words may be lost.
-const NAMED_AGAIN_AFTER: Duration = Duration::from_secs(2);

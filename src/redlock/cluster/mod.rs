@@ -11,10 +11,16 @@
 mod answer;
 mod commands;
 mod gathering;
+mod history;
 mod ids;
 mod map;
+mod probe_state;
+mod probing;
 mod routing;
 mod server;
+mod stalls;
+mod survey;
+mod trust;
 mod words;
 
 use std::{collections::VecDeque, time::Duration};
@@ -25,10 +31,11 @@ pub use self::ids::ServerId;
 use self::{
     answer::Answer,
     commands::Commands,
+    history::Moment,
     ids::{Number, Word},
     server::{Asked, Said, Server, State},
 };
-pub use crate::redlock::wire::cluster::endpoint::Endpoint;
+pub use crate::redlock::wire::cluster::{CLAIM, endpoint::Endpoint};
 use crate::{
     config::{Credentials, RestartGuard},
     error::NodeError,
@@ -51,7 +58,7 @@ pub struct Settings {
     pub greeting: Greeting,
     pub restart_guard: RestartGuard,
     pub connect_timeout: Duration,
-    /// How long a command waits for a server that is being connected to. All replies behind it wait as long.
+    /// How long a command waits for a connection, or its reply for a verdict.
     pub patience: Duration,
 }
 
@@ -79,6 +86,8 @@ pub struct Cluster {
     forgotten: Forgotten,
     /// How often servers were seen to have been restarted that are forgotten.
     restarts: u64,
+    /// The latest failover that this client has read from any marker.
+    latest_failover: Option<Moment>,
     wishes: VecDeque<Wish>,
     event: Option<Event>,
     answers: BytesMut,
@@ -135,6 +144,7 @@ impl Cluster {
             tracking: Vec::new(),
             forgotten: Forgotten::default(),
             restarts: 0,
+            latest_failover: None,
             wishes: VecDeque::new(),
             event: None,
             answers: BytesMut::new(),
@@ -164,6 +174,7 @@ impl Cluster {
 
     /// Ends all connections. What was asked over them has no replies.
     pub fn close(&mut self, now: Time) {
+        self.note_unreachable(now);
         for index in 0..self.servers.len() {
             if !self.servers[index].is_away() {
                 self.servers[index].reset(now);
@@ -189,7 +200,7 @@ impl Cluster {
         while let Some(number) = self.commands.next() {
             self.route(now, number);
         }
-        self.rest();
+        self.advance(now);
         bytes.len()
     }
 
@@ -209,7 +220,9 @@ impl Cluster {
 
     /// Whether the servers take no more for now.
     fn is_full(&self) -> bool {
-        self.servers.iter().any(|server| server.outgoing().len() > UNWRITTEN_BYTES_MAX)
+        self.servers
+            .iter()
+            .any(|server| !server.is_stalled && server.outgoing().len() > UNWRITTEN_BYTES_MAX)
     }
 }
 
@@ -240,7 +253,7 @@ impl Cluster {
 
     /// When to call [`handle_timeout`](Self::handle_timeout) if nothing comes.
     pub fn poll_timeout(&self) -> Option<Time> {
-        self.due
+        self.due.into_iter().chain(self.next_stall().map(|(_, due)| due)).min()
     }
 }
 
@@ -257,7 +270,7 @@ impl Cluster {
         if !self.servers[server.index()].is_away() {
             self.failed(now, server, error);
         }
-        self.rest();
+        self.advance(now);
     }
 
     pub fn handle_input(&mut self, now: Time, server: ServerId, bytes: &[u8]) {
@@ -265,7 +278,6 @@ impl Cluster {
         if from.is_away() {
             return;
         }
-        from.restarts.heard(now);
         let mut result = from.feed(bytes);
         while result.is_ok() && !self.servers[server.index()].is_away() {
             match self.next(now, server) {
@@ -277,7 +289,7 @@ impl Cluster {
         if let Err(error) = result {
             self.failed(now, server, error);
         }
-        self.rest();
+        self.advance(now);
     }
 
     /// Sees to one thing that a server has said. Says whether there was one.
@@ -288,15 +300,16 @@ impl Cluster {
         match said {
             Said::Little => {}
             Said::Ready => self.greeted(now, id),
+            Said::Probed => self.probed(now, id)?,
             Said::Push(push) => self.answers.extend_from_slice(push.raw()),
-            Said::Reply { asked: Asked::Courtesy, .. } => {}
+            Said::Reply { asked: Asked::Courtesy | Asked::Probe(_), .. } => {}
             Said::Reply { asked: Asked::Map(asked_at), reply, by } => {
                 let shards = shards(reply, by);
                 self.heed_map(now, Word { by: id, asked_at }, shards)?;
             }
             Said::Reply { asked: Asked::Command(number), reply, by } => {
                 let answer = Answer::read(reply, by);
-                self.answered(now, id, number, answer);
+                self.answered(now, number, answer);
             }
         }
         Ok(true)
@@ -305,15 +318,9 @@ impl Cluster {
 
 // Getters.
 impl Cluster {
-    /// For how long yet one of its masters is asked for no new lock, as it may have forgotten old ones.
-    pub fn stays_away(&self, now: Time, forgotten: Forgotten) -> Option<Duration> {
-        let masters = self.servers.iter().filter(|server| server.is_master());
-        masters.filter_map(|server| forgotten.stays_away(now, &server.restarts)).max()
-    }
-
     /// How often one of its masters was seen to have been restarted, or replaced.
     pub fn restarts(&self) -> u64 {
-        self.restarts + self.servers.iter().map(|server| server.restarts.seen()).sum::<u64>()
+        self.restarts + self.servers.iter().map(|server| server.history.restarts).sum::<u64>()
     }
 }
 

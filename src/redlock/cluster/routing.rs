@@ -8,10 +8,11 @@ use smallvec::SmallVec;
 use super::{
     Cluster, Stage,
     answer::Answer,
-    commands::Place,
+    commands::{Place, Route},
     ids::{Number, ServerId, Word},
-    server::{Asked, Server, State, asking},
-    words::{Target, Words},
+    server::{Asked, Server, State},
+    trust::Verdict,
+    words::{Effect, Target, Words, is_refusal},
 };
 use crate::{
     error::NodeError,
@@ -29,7 +30,8 @@ impl Cluster {
         let target = self.commands.get(number).target;
         match target {
             Target::Next => self.prefix = Some(number),
-            Target::All => self.send_to_all(number),
+            Target::All => self.send_to_all(now, number),
+            Target::Cache => self.load_script(now, number),
             Target::Apart => {
                 let why = apart(self.commands.bytes(number));
                 self.not_sent(now, number, &why);
@@ -42,22 +44,47 @@ impl Cluster {
         }
     }
 
-    fn send_to_all(&mut self, number: Number) {
+    fn send_to_all(&mut self, now: Time, number: Number) {
         let bytes = self.commands.bytes(number);
         if bytes.windows(TRACKING.len()).any(|window| window == TRACKING) {
             self.tracking = bytes.to_vec();
         }
         let mut count = 0;
         for server in self.servers.iter_mut().filter(|server| server.is_ready()) {
-            server.ask(Asked::Command(number), bytes);
+            server.ask(now, Asked::Command(number), bytes);
             count += 1;
         }
         self.commands.get(number).place = Place::SentTo(count);
+        if count == 0 {
+            self.end_broadcast(now, number);
+        }
+    }
+
+    /// Settles a command for all servers with the replies received so far.
+    pub(super) fn end_broadcast(&mut self, now: Time, number: Number) {
+        let reply = self.commands.take_reply(number);
+        if !reply.is_empty() {
+            self.settle(now, number, &reply);
+        } else if Words::read(self.commands.bytes(number)).is_some_and(|it| it.is_setting()) {
+            // A server applies the setting when it catches up or reconnects.
+            self.settle(now, number, b"+OK\r\n");
+        } else {
+            self.not_sent(now, number, &NodeError::Timeout);
+        }
+    }
+
+    /// Loads a script on every connected server. The `EVAL` fallback covers any that misses it.
+    fn load_script(&mut self, now: Time, number: Number) {
+        for server in self.servers.iter_mut().filter(|server| server.is_ready()) {
+            server.ask(now, Asked::Courtesy, self.commands.bytes(number));
+        }
+        self.is_restless = true;
+        self.settle(now, number, b"$0\r\n\r\n");
     }
 
     fn send_to_owner(&mut self, now: Time, number: Number, slot: u16) {
         match self.owner(slot) {
-            Some(owner) => self.send(now, number, owner, false),
+            Some(owner) => self.send(number, Route { slot, owner, importer: None, sent_at: now }),
             None => {
                 self.want_map(now);
                 self.not_sent(now, number, &away(format!("no master has slot {slot}")));
@@ -65,37 +92,34 @@ impl Cluster {
         }
     }
 
-    /// Sends a command to this server, at once or as soon as it can be used.
-    fn send(&mut self, now: Time, number: Number, to: ServerId, asks: bool) {
-        let takes_locks = self.commands.get(number).takes_locks;
-        if let Err((until, why)) = self.is_fit(now, to, takes_locks) {
+    /// Sends a command along a route, at once or as soon as the server can be used.
+    fn send(&mut self, number: Number, route: Route) {
+        let (now, to, effect) = (route.sent_at, route.server(), self.commands.get(number).effect);
+        let fit = self.is_fit(to, effect);
+        let fit = fit.and_then(|()| self.prepare(route, effect).map_err(|why| (None, why)));
+        if let Err((until, why)) = fit {
             self.drop_prefix();
+            let asked_by = route.importer.map(|_| route.owner);
             return match until.filter(|until| now < *until) {
-                Some(until) => self.stray(number, Place::Parked { server: to, asks, until }),
+                Some(until) => self.stray(number, Place::Parked { server: to, asked_by, until }),
                 None => self.not_sent(now, number, &why),
             };
         }
         let server = &mut self.servers[to.index()];
-        if asks {
-            asking(server);
+        if route.importer.is_some() {
+            server.send(now, Asked::Courtesy, &[b"ASKING"]);
         } else if let Some(prefix) = self.prefix.take() {
-            server.ask(Asked::Command(prefix), self.commands.bytes(prefix));
-            self.commands.get(prefix).place = Place::Sent(to);
+            server.ask(now, Asked::Command(prefix), self.commands.bytes(prefix));
+            self.commands.get(prefix).place = Place::SentTo(1);
         }
-        server.ask(Asked::Command(number), self.commands.bytes(number));
-        let command = self.commands.get(number);
-        (command.place, command.sent_at) = (Place::Sent(to), now);
+        server.ask(now, Asked::Command(number), self.commands.bytes(number));
+        self.commands.get(number).place = Place::Sent(route);
     }
 
     /// Whether a server can be sent a command now, which may take a lock. If not, why, and until when that may change.
-    fn is_fit(
-        &mut self,
-        now: Time,
-        id: ServerId,
-        takes_locks: bool,
-    ) -> Result<(), (Option<Time>, NodeError)> {
+    fn is_fit(&self, id: ServerId, effect: Effect) -> Result<(), (Option<Time>, NodeError)> {
         let patience = self.settings.patience;
-        let Server { state, is_greeted, ref restarts, .. } = self.servers[id.index()];
+        let Server { state, is_greeted, is_stalled, .. } = self.servers[id.index()];
         match state {
             State::Ready => {}
             State::Connecting { since } | State::Greeting { since } => {
@@ -107,19 +131,15 @@ impl Cluster {
                 return Err((until, self.why_away(id)));
             }
         }
-        if !takes_locks {
+        if effect != Effect::Takes {
             return Ok(());
         }
-        if let Some(stays_away) = self.forgotten.stays_away(now, restarts) {
-            return Err((None, NodeError::Restarted { stays_away }));
+        if is_stalled {
+            return Err((None, away(format!("{} is not replying", self.endpoint(id)))));
         }
         // It is about to be, unless it owes answers.
         if !is_greeted && self.servers[id.index()].is_master() {
-            return Err((Some(self.asked_at.after(patience)), self.why_away(id)));
-        }
-        if !self.is_named(now, id) {
-            let why = format!("no other server says that {} is a master", self.endpoint(id));
-            return Err((Some(self.asked_at.after(patience)), away(why)));
+            return Err((Some(self.map_at.after(patience)), self.why_away(id)));
         }
         Ok(())
     }
@@ -148,9 +168,36 @@ impl Cluster {
 
 // On their way back.
 impl Cluster {
-    pub(super) fn answered(&mut self, now: Time, by: ServerId, number: Number, answer: Answer) {
-        match (self.commands.get(number).place, answer) {
-            (Place::SentTo(_), answer) => {
+    pub(super) fn answered(&mut self, now: Time, number: Number, answer: Answer) {
+        let command = self.commands.get(number);
+        let effect = command.effect;
+        match (command.place, answer) {
+            (Place::Sent(route), Answer::Said(reply)) => {
+                // A refused acquire is judged too, to report a quarantine instead of contention.
+                let is_harmless = match effect {
+                    Effect::Takes => reply.starts_with(b"-"),
+                    Effect::Keeps => is_refusal(&reply),
+                    Effect::None => true,
+                };
+                if is_harmless {
+                    return self.settle(now, number, &reply);
+                }
+                match self.verdict(route, effect, now) {
+                    Verdict::Counts => self.settle(now, number, &reply),
+                    Verdict::Pending(..) => self.commands.hold(now, number, route, &reply),
+                    Verdict::Rejected(why) => self.reject(now, number, &why),
+                }
+            }
+            (Place::Sent(route), Answer::SentOn(mut redirection)) => {
+                match self.resolve(route.server(), &mut redirection) {
+                    Ok(()) => self.follow(now, route, number, redirection),
+                    Err(why) => {
+                        self.want_map(now);
+                        self.not_sent(now, number, &why);
+                    }
+                }
+            }
+            (_, answer) => {
                 let said = match answer {
                     Answer::Said(reply) => reply,
                     Answer::SentOn(_) => SmallVec::from_slice(b"-ERR sent on\r\n"),
@@ -159,30 +206,29 @@ impl Cluster {
                     self.settle(now, number, &reply);
                 }
             }
-            (_, Answer::Said(reply)) => match self.doubted(now, by, number, &reply) {
-                Some(instead) => self.settle(now, number, &instead),
-                None => self.settle(now, number, &reply),
-            },
-            (_, Answer::SentOn(redirection)) => self.follow(now, by, number, redirection),
         }
     }
 
-    /// What is said where it does not count that a lock is still there, if that is what the reply says.
-    fn doubted(&self, now: Time, by: ServerId, number: Number, reply: &[u8]) -> Option<BytesMut> {
-        let why = self.forgotten.doubted(now, &self.servers[by.index()].restarts)?;
-        let words = Words::read(self.commands.bytes(number))?;
-        let mut instead = BytesMut::new();
-        words.is_kept(reply).then(|| instead::done(&mut instead, &why))?;
-        Some(instead)
+    /// Answers a command that was sent with the reason why it does not count.
+    pub(super) fn reject(&mut self, now: Time, number: Number, why: &NodeError) {
+        let mut reply = BytesMut::new();
+        instead::done(&mut reply, why);
+        self.settle(now, number, &reply);
+    }
+
+    /// Fills in the host of a redirection that lacks one.
+    fn resolve(&self, by: ServerId, redirection: &mut Redirection) -> Result<(), NodeError> {
+        let (Redirection::Ask(to) | Redirection::Moved(to)) = redirection else {
+            return Ok(());
+        };
+        let masters = self.servers.iter().filter(|server| server.is_master());
+        to.resolve(self.endpoint(by), masters.map(|server| &server.endpoint))
     }
 
     /// Once for each reason: a slot that moves does so for a moment.
-    fn follow(&mut self, now: Time, by: ServerId, number: Number, redirection: Redirection) {
-        let Target::Slot(slot) = self.commands.get(number).target else {
-            return self.give_back(now, number, &redirection);
-        };
+    fn follow(&mut self, now: Time, route: Route, number: Number, redirection: Redirection) {
+        let (by, Route { slot, sent_at, .. }) = (route.server(), route);
         let is_owner = self.owner(slot) == Some(by);
-        let sent_at = self.commands.get(number).sent_at;
         if let Redirection::Ask(to) | Redirection::Moved(to) = &redirection {
             let to = self.server_at(now, to);
             self.named(to, Word { by, asked_at: sent_at });
@@ -191,7 +237,7 @@ impl Cluster {
             }
         }
         // Its release is on its way, and would come first.
-        if self.commands.get(number).takes_locks && self.commands.is_overtaken(number) {
+        if self.commands.get(number).effect != Effect::None && self.commands.is_overtaken(number) {
             return self.give_back(now, number, &redirection);
         }
         let command = self.commands.get(number);
@@ -200,7 +246,7 @@ impl Cluster {
                 command.was_asked = true;
                 let to = self.server_at(now, to);
                 self.commands.set_astray(number, true);
-                self.send(now, number, to, true);
+                self.send(number, Route { slot, owner: by, importer: Some(to), sent_at: now });
             }
             Redirection::TryAgain if !command.was_retried => {
                 (command.was_retried, command.was_asked) = (true, false);
@@ -220,12 +266,12 @@ impl Cluster {
         self.want_map(now);
         let why = match redirection {
             Redirection::Ask(to) | Redirection::Moved(to) => format!("its slot is moving to {to}"),
-            Redirection::TryAgain => "its slot is moving, and some of its keys have moved".into(),
+            Redirection::TryAgain => SPLIT_KEYS.into(),
         };
         self.not_sent(now, number, &away(why));
     }
 
-    fn settle(&mut self, now: Time, number: Number, reply: &[u8]) {
+    pub(super) fn settle(&mut self, now: Time, number: Number, reply: &[u8]) {
         let command = self.commands.get(number);
         let (target, was_astray) = (command.target, command.is_astray);
         self.commands.settle(number, reply, &mut self.answers);
@@ -258,7 +304,9 @@ impl Cluster {
                 continue;
             };
             match command.place {
-                Place::Parked { server, asks: true, .. } => self.send(now, number, server, true),
+                Place::Parked { server, asked_by: Some(owner), .. } => {
+                    self.send(number, Route { slot, owner, importer: Some(server), sent_at: now });
+                }
                 Place::Parked { .. } => self.send_again(now, number, slot),
                 Place::Paused(until) if until <= now => self.send_again(now, number, slot),
                 _ => {}
@@ -282,7 +330,7 @@ impl Cluster {
         self.commands.has_astray().then(|| self.commands.places().filter_map(at).min())?
     }
 
-    fn why_away(&self, id: ServerId) -> NodeError {
+    pub(super) fn why_away(&self, id: ServerId) -> NodeError {
         let Server { endpoint, error, .. } = &self.servers[id.index()];
         let why = error.as_ref().map_or_else(|| "still connecting".into(), ToString::to_string);
         away(format!("{endpoint}: {why}"))
@@ -298,7 +346,7 @@ impl Cluster {
     }
 }
 
-fn away(why: String) -> NodeError {
+pub(super) fn away(why: String) -> NodeError {
     io::Error::new(io::ErrorKind::NotConnected, why).into()
 }
 
@@ -313,5 +361,8 @@ fn apart(command: &[u8]) -> NodeError {
 
 /// Longer than a few keys take to move. All replies behind it wait as long.
 const RETRY_PAUSE: Duration = Duration::from_millis(5);
+
+const SPLIT_KEYS: &str = "its slot is moving, which blocks fenced and multi-resource locks; \
+    wait for the migration to end, or finish a stuck one with redis-cli --cluster fix";
 
 const TRACKING: &[u8] = b"\r\nTRACKING\r\n";

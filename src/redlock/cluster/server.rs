@@ -2,16 +2,24 @@
 
 use std::{collections::VecDeque, ops::RangeInclusive, time::Duration};
 
-use super::ids::Number;
+use super::{
+    history::History,
+    ids::{Number, ServerId},
+    probe_state::Probe,
+};
 use crate::{
     error::{NodeError, ProtocolError},
     redlock::{
-        rules::restart::Restarts,
+        parts::hash_slot::name_in,
         wire::{
-            cluster::endpoint::Endpoint,
+            cluster::{
+                endpoint::Endpoint,
+                map::{LIMITS, QUESTION},
+                probe::Step,
+            },
             handshake::{Greeting, Handshake, Progress},
             resp::{
-                decode::{Decoder, Kind, Limits, Reply},
+                decode::{Decoder, Kind, Reply},
                 encode::command,
             },
             session::outbox::Outbox,
@@ -32,11 +40,21 @@ pub(super) struct Server {
     pub(super) is_greeted: bool,
     /// Why it was not reached the last time. `None` once it was.
     pub(super) error: Option<NodeError>,
-    pub(super) restarts: Restarts,
+    /// Whether it has timed out, or failed twice in a row. The router does not wait for it then.
+    pub(super) is_unreachable: bool,
+    /// Whether a command was abandoned and no reply has arrived since.
+    pub(super) is_stalled: bool,
+    pub(super) history: History,
+    pub(super) probe: Probe,
+    pub(super) survey: Option<Survey>,
+    /// When its slot map was last requested for a survey.
+    pub(super) surveyed_at: Option<Time>,
     pub(super) handshake: Handshake,
     decoder: Decoder,
     outbox: Outbox,
     expected: VecDeque<Expected>,
+    /// When it last replied, or was sent a command while idle.
+    active_at: Time,
     failures: u32,
 }
 
@@ -56,14 +74,25 @@ pub(super) enum State {
     Ready,
 }
 
+/// A pending update of one master's slot record.
+#[derive(Debug)]
+pub(super) struct Survey {
+    /// The slots that the master reported as its own.
+    pub(super) slots: Vec<RangeInclusive<u16>>,
+    /// All masters in that report.
+    pub(super) masters: Vec<ServerId>,
+    pub(super) started_at: Time,
+}
+
 /// What its next reply is to.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Asked {
     Command(Number),
-    /// What goes before a command, and whose reply is nobody's.
+    /// A command whose reply is discarded.
     Courtesy,
     /// For the map, at that time.
     Map(Time),
+    Probe(Step),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -79,6 +108,8 @@ pub(super) enum Said<'a> {
     Little,
     /// It can be used from now on.
     Ready,
+    /// The last reply to a probe has arrived.
+    Probed,
     Push(Reply<'a>),
     Reply {
         asked: Asked,
@@ -88,7 +119,7 @@ pub(super) enum Said<'a> {
 }
 
 impl Server {
-    pub(super) fn new(endpoint: Endpoint, handshake: Handshake, restarts: Restarts) -> Self {
+    pub(super) fn new(endpoint: Endpoint, handshake: Handshake) -> Self {
         Self {
             endpoint,
             slots: Vec::new(),
@@ -96,11 +127,17 @@ impl Server {
             named_at: None,
             is_greeted: false,
             error: None,
-            restarts,
+            is_unreachable: false,
+            is_stalled: false,
+            history: History::default(),
+            probe: Probe::default(),
+            survey: None,
+            surveyed_at: None,
             handshake,
             decoder: Decoder::new(LIMITS),
             outbox: Outbox::default(),
             expected: VecDeque::new(),
+            active_at: Time::from_nanos(0),
             failures: 0,
         }
     }
@@ -127,6 +164,37 @@ impl Server {
         self.expected.is_empty()
     }
 
+    /// Returns since when a reply has been outstanding without any arriving.
+    pub(super) fn silent_since(&self) -> Option<Time> {
+        (!self.is_idle()).then_some(self.active_at)
+    }
+
+    /// Returns when the silence began that the router must time out. The session times out its
+    /// own commands.
+    pub(super) fn awaited_since(&self) -> Option<Time> {
+        let is_routers = !matches!(self.expected.front()?.asked, Asked::Command(_));
+        is_routers.then_some(self.active_at)
+    }
+
+    /// Restarts the silence if the driver has not written the oldest command yet.
+    pub(super) fn excuse_unwritten(&mut self, now: Time) {
+        if self.expected.front().is_some_and(|first| first.end > self.outbox.written()) {
+            self.active_at = self.active_at.max(now);
+        }
+    }
+
+    pub(super) fn owes(&self, number: Number) -> bool {
+        self.expected.iter().any(|expected| expected.asked == Asked::Command(number))
+    }
+
+    /// Discards the reply to a command when it arrives.
+    pub(super) fn abandon(&mut self, number: Number) {
+        let asked = Asked::Command(number);
+        if let Some(expected) = self.expected.iter_mut().find(|it| it.asked == asked) {
+            (expected.asked, self.is_stalled) = (Asked::Courtesy, true);
+        }
+    }
+
     /// Since when it has owed us the map, if it does.
     pub(super) fn owes_map_since(&self) -> Option<Time> {
         self.expected.iter().find_map(|expected| match expected.asked {
@@ -148,17 +216,35 @@ impl Server {
         }
     }
 
-    /// There is a connection: greets it. If it has any keys, it also keeps a marker, and what the user may do is tried there.
+    /// Starts the handshake, which on a master tests the user's permissions on a key.
     pub(super) fn greet(&mut self, since: Time, greeting: &Greeting) {
         self.is_greeted = self.is_master();
-        let Greeting { nobodys_key, marker, .. } = greeting.clone().within(&self.slots);
-        self.handshake.set_keys(nobodys_key, marker);
+        let key = greeting.nobodys_key.as_ref().and_then(|key| name_in(&self.slots, key));
+        self.handshake.set_keys(key, None);
+        self.probe.set_slots(&self.slots, greeting.marker.as_deref());
         self.handshake.greet(self.outbox.end());
         self.state = State::Greeting { since };
     }
 
-    pub(super) fn ask(&mut self, asked: Asked, bytes: &[u8]) {
+    pub(super) fn ask(&mut self, now: Time, asked: Asked, bytes: &[u8]) {
         self.outbox.end().extend_from_slice(bytes);
+        self.expect(now, asked);
+    }
+
+    /// Encodes and queues one of the router's own commands.
+    pub(super) fn send(&mut self, now: Time, asked: Asked, words: &[&[u8]]) {
+        command(self.outbox.end(), words);
+        self.expect(now, asked);
+    }
+
+    pub(super) fn request_map(&mut self, now: Time) {
+        self.send(now, Asked::Map(now), QUESTION);
+    }
+
+    fn expect(&mut self, now: Time, asked: Asked) {
+        if self.is_idle() {
+            self.active_at = now;
+        }
         self.expected.push_back(Expected { asked, end: self.outbox.position() });
     }
 
@@ -192,15 +278,24 @@ impl Server {
                 Progress::Done => {}
             }
             self.handshake.unfit().map_or(Ok(()), Err)?;
-            self.restarts.connected(now, self.handshake.identity());
-            (self.state, self.error, self.failures) = (State::Ready, None, 0);
+            (self.state, self.error) = (State::Ready, None);
             return Ok(Some(Said::Ready));
         }
         // To what is not even written there is no reply.
         let written = self.outbox.written();
         let expected = self.expected.pop_front().filter(|expected| expected.end <= written);
         let Expected { asked, .. } = expected.ok_or(ProtocolError::Unasked)?;
+        (self.active_at, self.is_stalled) = (now, false);
+        if let Asked::Probe(step) = asked {
+            self.probe.findings.read(step, reply, &self.handshake)?;
+            return Ok(Some(if step == Step::Time { Said::Probed } else { Said::Little }));
+        }
         Ok(Some(Said::Reply { asked, reply, by: &self.endpoint }))
+    }
+
+    /// Resets the backoff after a successful probe.
+    pub(super) fn succeeded(&mut self) {
+        (self.failures, self.is_unreachable) = (0, false);
     }
 
     /// The connection is over, or could not be made. Says whether it took commands with it.
@@ -212,6 +307,7 @@ impl Server {
         let is_owed = |expected: &Expected| matches!(expected.asked, Asked::Command(_));
         let is_in_doubt = self.expected.iter().any(is_owed);
         self.reset(now);
+        self.is_unreachable |= self.failures > 0 || matches!(error, NodeError::Timeout);
         self.error = Some(error);
         self.failures += 1;
         is_in_doubt
@@ -222,7 +318,8 @@ impl Server {
         self.decoder.reset();
         self.outbox.reset();
         self.expected.clear();
-        self.is_greeted = false;
+        (self.is_greeted, self.is_stalled) = (false, false);
+        (self.probe, self.survey, self.surveyed_at) = (Probe::default(), None, None);
         self.state = State::Away { since: now, retry_at: now.after(self.pause(now)) };
     }
 
@@ -240,14 +337,3 @@ impl Server {
 /// Those of a session: a node that works again is to have its vote within a second.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
 const PAUSE_MAX: Duration = Duration::from_millis(900);
-
-/// A map may have as many lines as there are slots, each with some replicas.
-const LIMITS: Limits =
-    Limits { depth: 32, elements: 1 << 19, bulk: 1 << 20, line: 1 << 16, buffered: 8 << 20 };
-
-/// Appends what goes before a command that a server takes though the slot is not its own yet.
-pub(super) fn asking(server: &mut Server) {
-    let mut bytes = Vec::new();
-    command(&mut bytes, &[b"ASKING"]);
-    server.ask(Asked::Courtesy, &bytes);
-}

@@ -20,10 +20,23 @@ pub(super) enum Target {
     All,
     /// To nobody, as its keys are in several slots.
     Apart,
+    /// To every server, without waiting for a reply: it loads a script.
+    Cache,
     /// To whoever gets the next one, which it is about.
     Next,
     /// To the master that has this slot.
     Slot(u16),
+}
+
+/// What a successful reply to a command means for a lock.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Effect {
+    /// The caller has a new lock, which is wrong if the server has lost another holder's.
+    Takes,
+    /// The caller still has its lock.
+    Keeps,
+    /// No holder relies on the reply: a release or a read.
+    None,
 }
 
 impl<'a> Words<'a> {
@@ -45,7 +58,7 @@ impl<'a> Words<'a> {
             [b"EVAL" | b"EVALSHA", _, count, ref rest @ ..] => {
                 &rest[..digits(count).unwrap_or(0).min(rest.len())]
             }
-            [b"AUTH" | b"CLIENT", ..] => &[],
+            [b"AUTH" | b"CLIENT" | b"INFO" | b"SCRIPT", ..] => &[],
             [b"DEL", ref keys @ ..] => keys,
             [_, ref rest @ ..] => &rest[..rest.len().min(1)],
             [] => &[],
@@ -56,35 +69,45 @@ impl<'a> Words<'a> {
         let mut slots = self.keys().iter().map(|key| slot_of(key));
         match slots.next() {
             None if self.words.get(1) == Some(&&b"CACHING"[..]) => Target::Next,
+            None if self.words.first() == Some(&&b"SCRIPT"[..]) => Target::Cache,
             None => Target::All,
             Some(first) if slots.all(|slot| slot == first) => Target::Slot(first),
             Some(_) => Target::Apart,
         }
     }
 
-    /// Whether it may take a lock that somebody else has, if the server has forgotten that. So may any script that is not
-    /// known here.
-    pub(super) fn takes_locks(&self) -> bool {
-        match self.words[..] {
-            [b"EVAL" | b"EVALSHA", script, ..] => {
-                Script::named(script).is_none_or(Script::takes_locks)
-            }
-            [b"SET", ..] => true,
-            _ => false,
-        }
+    /// Returns `true` if the command changes a setting of the connection.
+    pub(super) fn is_setting(&self) -> bool {
+        matches!(self.words[..], [b"AUTH" | b"CLIENT", ..])
     }
 
-    /// Whether this reply to it says that a lock which was there is still there.
-    pub(super) fn is_kept(&self, reply: &[u8]) -> bool {
-        let text = said(reply).unwrap_or_default();
+    /// Classifies the command. Only those listed as harmless skip the failover checks.
+    pub(super) fn effect(&self) -> Effect {
         match self.words[..] {
             [b"EVAL" | b"EVALSHA", script, ..] => match Script::named(script) {
-                Some(Script::Extend | Script::ExtendAll | Script::ExtendListed) => text == b"2",
-                Some(Script::Confirm | Script::ConfirmShared) => text.starts_with(b"count "),
-                _ => false,
+                Some(
+                    Script::Release
+                    | Script::ReleaseAll
+                    | Script::ReleaseAny
+                    | Script::ReleaseListed,
+                ) => Effect::None,
+                Some(script) if !script.takes_locks() => Effect::Keeps,
+                _ => Effect::Takes,
             },
-            _ => false,
+            [b"DEL" | b"DELEX" | b"DELIFEQ", ..]
+            | [b"EXISTS" | b"GET" | b"GETRANGE" | b"HGET" | b"HMGET" | b"MGET" | b"PTTL", ..] => {
+                Effect::None
+            }
+            _ => Effect::Takes,
         }
+    }
+}
+
+/// Returns `true` if the reply is an error or a refusal, which cannot create a second holder.
+pub(super) fn is_refusal(reply: &[u8]) -> bool {
+    match reply {
+        [b'-' | b'_', ..] | [b':' | b'$', b'-', ..] => true,
+        _ => said(reply).is_some_and(|it| it.starts_with(b"taken ") || it.starts_with(b"gone ")),
     }
 }
 
@@ -137,6 +160,7 @@ mod tests {
             ("EVAL source 2 foo {foo}:c bar", foo),
             ("EVAL source 3 foo {foo}:c bar", Target::Apart),
             ("EVAL source 0 foo", Target::All),
+            ("SCRIPT LOAD source", Target::Cache),
             ("AUTH user password", Target::All),
             ("CLIENT TRACKING ON NOLOOP", Target::All),
             ("CLIENT CACHING YES", Target::Next),
@@ -158,44 +182,33 @@ mod tests {
     }
 
     #[test]
-    fn what_may_take_a_lock_is_told_from_what_keeps_or_releases_one() {
-        let digest = |script: Script| String::from_utf8(script.digest().to_vec()).unwrap();
+    fn only_releases_and_reads_skip_the_failover_checks() {
+        let call = |script: Script| format!("EVALSHA {} 1 foo", script.digest().escape_ascii());
         for (text, expected) in [
-            ("SET foo token NX PX 1000", true),
-            (&format!("EVALSHA {} 1 foo", digest(Script::Acquire)), true),
-            (&format!("EVALSHA {} 1 foo", digest(Script::Release)), false),
-            (&format!("EVALSHA {} 1 foo", digest(Script::Extend)), false),
-            ("EVALSHA unknown 1 foo", true),
-            ("DELIFEQ foo token", false),
-            ("PTTL foo", false),
+            ("SET foo token NX PX 1000", Effect::Takes),
+            (&call(Script::Acquire), Effect::Takes),
+            ("EVALSHA unknown 1 foo", Effect::Takes),
+            ("UNKNOWN foo", Effect::Takes),
+            (&call(Script::Extend), Effect::Keeps),
+            (&call(Script::Confirm), Effect::Keeps),
+            (&call(Script::Release), Effect::None),
+            ("DELIFEQ foo token", Effect::None),
+            ("PTTL foo", Effect::None),
         ] {
-            let bytes = written(text);
-            assert_eq!(Words::read(&bytes).unwrap().takes_locks(), expected, "{text}");
+            assert_eq!(Words::read(&written(text)).unwrap().effect(), expected, "{text}");
         }
         let mut source = Vec::new();
         command(&mut source, &[b"EVAL", Script::Release.source().as_bytes(), b"1", b"foo"]);
-        assert!(!Words::read(&source).unwrap().takes_locks());
+        assert_eq!(Words::read(&source).unwrap().effect(), Effect::None);
     }
 
     #[test]
-    fn what_says_that_a_lock_is_kept_is_known() {
-        let named =
-            |script: Script| format!("EVALSHA {} 1 foo", String::from_utf8_lossy(script.digest()));
-        for (text, reply, expected) in [
-            (&named(Script::Extend), ":2\r\n", true),
-            (&named(Script::Extend), ":-2\r\n", false),
-            (&named(Script::Extend), "-ERR 2\r\n", false),
-            (&named(Script::Confirm), "$16\r\ncount 7 abcdefgh\r\n", true),
-            (&named(Script::Confirm), "$13\r\ngone abcdefgh\r\n", false),
-            (&named(Script::Release), ":1\r\n", false),
-            (&named(Script::Acquire), "$14\r\nset 7 abcdefgh\r\n", false),
-        ] {
-            let bytes = written(text);
-            assert_eq!(
-                Words::read(&bytes).unwrap().is_kept(reply.as_bytes()),
-                expected,
-                "{text} {reply}"
-            );
+    fn unknown_replies_are_not_refusals() {
+        for reply in ["_", "$-1", ":-2", "-ERR 2", "$6\r\ngone a", "$7\r\ntaken a"] {
+            assert!(is_refusal(format!("{reply}\r\n").as_bytes()), "{reply}");
+        }
+        for reply in ["+OK", ":2", ":4", "$9\r\ncount 7 a", "$8\r\nin 1 a 1", "$3\r\nnew"] {
+            assert!(!is_refusal(format!("{reply}\r\n").as_bytes()), "{reply}");
         }
     }
 }

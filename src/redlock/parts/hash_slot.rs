@@ -26,6 +26,15 @@ pub fn beside(key: &[u8], suffix: &[u8]) -> Option<SmallVec<[u8; 128]>> {
 /// The name of a key that is called so as far as that goes, and is in one of these slots: with the first number in braces behind
 /// it for which that is so. A master that gets and gives some slots most likely keeps that one, and all clients find the same.
 pub fn name_in(slots: &[RangeInclusive<u16>], name: &[u8]) -> Option<Box<[u8]>> {
+    name_from(0, slots, name)
+}
+
+/// Like [`name_in`], but tries other numbers, so that the key most likely gets another slot.
+pub fn alternate_name_in(slots: &[RangeInclusive<u16>], name: &[u8]) -> Option<Box<[u8]>> {
+    name_from(TRIES_MAX, slots, name)
+}
+
+fn name_from(first: u32, slots: &[RangeInclusive<u16>], name: &[u8]) -> Option<Box<[u8]>> {
     let is_there = |key: &[u8]| is_in(slots, key);
     if slots.is_empty() {
         return None;
@@ -34,7 +43,7 @@ pub fn name_in(slots: &[RangeInclusive<u16>], name: &[u8]) -> Option<Box<[u8]>> 
         // What is in those counts, if anything does.
         return is_there(name).then(|| name.into());
     }
-    let mut numbers = (0..TRIES_MAX).map(|number| number.to_string());
+    let mut numbers = (first..first + TRIES_MAX).map(|number| number.to_string());
     let number = numbers.find(|number| is_there(number.as_bytes()))?;
     Some([name, b"{", number.as_bytes(), b"}"].concat().into())
 }
@@ -42,6 +51,16 @@ pub fn name_in(slots: &[RangeInclusive<u16>], name: &[u8]) -> Option<Box<[u8]>> 
 pub fn is_in(slots: &[RangeInclusive<u16>], key: &[u8]) -> bool {
     let slot = slot_of(key);
     slots.iter().any(|slots| slots.contains(&slot))
+}
+
+/// Returns `slots` with one slot removed.
+pub fn without(slots: &[RangeInclusive<u16>], slot: u16) -> Vec<RangeInclusive<u16>> {
+    let split = |range: &RangeInclusive<u16>| {
+        let (start, end) = (*range.start(), *range.end() + 1);
+        [start..end.min(slot), start.max(slot + 1)..end]
+    };
+    let parts = slots.iter().flat_map(split).filter(|part| !part.is_empty());
+    parts.map(|part| part.start..=part.end - 1).collect()
 }
 
 /// Enough for a master with one slot alone, but for one in a thousand such.

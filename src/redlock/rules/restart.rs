@@ -41,6 +41,11 @@ impl Restarts {
         Self { guard, fails_over: false, met: false, run_id: None, heard: now, seen: 0, age: None }
     }
 
+    /// Creates the state of a master that took over `age` before `now`.
+    pub fn after_failover(guard: RestartGuard, age: Duration, now: Time) -> Self {
+        Self { fails_over: true, age: Some((age, now)), ..Self::new(guard, now) }
+    }
+
     pub fn fails_over(&self) -> bool {
         self.fails_over
     }

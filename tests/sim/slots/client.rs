@@ -1,4 +1,4 @@
-//! A client that takes a lock, keeps it for a while and gives it back, or gives up at once, and never leaves a key behind.
+//! A client that acquires, extends, adopts and releases one lock at a time, and sometimes restarts.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -10,7 +10,7 @@ use quorlock::{
     internal::{
         Credentials,
         ballot::{Ballot, ballot},
-        cluster::{Cluster, Endpoint, Event as Told, ServerId, Settings, Wish},
+        cluster::{CLAIM, Cluster, Endpoint, Event as Told, ServerId, Settings, Wish},
         command::{By, Company, Subject, Verb, encode},
         forgotten::Forgotten,
         handshake::Greeting,
@@ -24,7 +24,7 @@ use quorlock::{
 };
 
 use super::{
-    Event, KEYS, Line, SERVERS, World,
+    Event, KEYS, Line, Plan, SERVERS, World,
     server::{HOST, PORT},
 };
 use crate::{oracle::Check, random::Random};
@@ -37,7 +37,13 @@ pub struct Client {
     state: State,
     is_open: bool,
     key: &'static str,
-    fenced: bool,
+    /// When the last command was sent, and until when the lock is valid.
+    sent_at: u64,
+    valid_until: u64,
+    /// Whether it has acquired a lock after the faults ended.
+    has_recovered: bool,
+    /// Chance per thousand that it extends a lock once more.
+    tenacity: u32,
     tokens: TokenSource,
     token: Token,
     written: Vec<u8>,
@@ -56,6 +62,7 @@ struct Open {
 enum State {
     Resting,
     Waiting,
+    Adopting,
     Holding,
     /// `was_held` if it is known that the key is there.
     Releasing {
@@ -75,7 +82,7 @@ impl Client {
             persistence: false,
             is_part: true,
             nobodys_key: Some((*b"nobody").into()),
-            marker: None,
+            marker: Some((*b"quorlock:run").into()),
         };
         let settings = Settings {
             seeds: seeds.map(|seed| Endpoint::new(HOST, (PORT + seed) as u16)).into(),
@@ -91,7 +98,10 @@ impl Client {
             state: State::Resting,
             is_open: false,
             key: KEYS[0],
-            fenced: false,
+            sent_at: 0,
+            valid_until: 0,
+            has_recovered: false,
+            tenacity: random.pick(&[0, 600, 950]),
             tokens: TokenSource::new(random.bytes()),
             token: Token::NONE,
             written: Vec::new(),
@@ -101,7 +111,7 @@ impl Client {
     }
 
     pub fn is_done(&self) -> bool {
-        self.state == State::Resting && self.expected.is_empty()
+        self.state == State::Resting && self.expected.is_empty() && self.has_recovered
     }
 
     pub fn has(&self, line: Line) -> bool {
@@ -116,7 +126,9 @@ impl Client {
     pub fn arrival(&mut self, line: Line, there: bool, now: u64, random: &mut Random) -> u64 {
         let last =
             &mut self.lines.get_mut(&line.server.index()).unwrap().arrivals[usize::from(there)];
-        *last = (now + random.about(100_000)).max(*last + 1);
+        // Now and then a server stalls for longer than the node timeout.
+        let delay = if random.permille(2) { 60_000_000 } else { 100_000 };
+        *last = (now + random.about(delay)).max(*last + 1);
         *last
     }
 
@@ -127,57 +139,94 @@ impl Client {
         ServerId::at(lost)
     }
 
-    fn say(&mut self, verb: Verb) {
-        let key = self.key.as_bytes();
+    fn say(&mut self, verb: Verb, ttl: Duration) {
+        self.send(verb, self.key, self.token, ttl);
+    }
+
+    fn send(&mut self, verb: Verb, key: &str, token: Token, ttl: Duration) {
+        let key = key.as_bytes();
         let counter = beside(key, b":fencing-counter").unwrap();
         let subject = Subject {
             kind: Kind::Exclusive,
             key,
             counter: if verb == Verb::AcquireFenced { &counter } else { b"" },
             counter_ttl: Duration::from_secs(600),
-            token: &self.token,
+            token: &token,
             label: "",
-            ttl: Ttl::covering(LONG),
+            ttl: Ttl::covering(ttl),
             outlives: Duration::ZERO,
             count: 0,
             run: "0",
             company: Company::default(),
         };
+        self.written.extend((verb == Verb::Adopt).then_some(CLAIM));
         encode(&mut self.written, verb, By::Digest, subject);
-        self.expected.push_back((verb, self.token));
+        self.expected.push_back((verb, token));
     }
 }
 
 impl World {
     /// A client's time has come.
     pub(super) fn act(&mut self, place: usize) {
-        let is_over = self.is_over();
-        let now = self.time();
+        let (is_over, now) = (self.is_over(), self.time());
+        let Plan { ttl, pace, fails_over, .. } = self.plan;
         let client = &mut self.clients[place];
+        if client.is_done() && self.detached.is_empty() {
+            return;
+        }
+        let is_valid = self.now < client.valid_until;
         match client.state {
             _ if !client.is_open => {
                 client.is_open = true;
                 client.cluster.open(now);
             }
-            State::Resting if is_over || !client.expected.is_empty() => {}
-            State::Resting => {
-                client.key = self.random.pick(&KEYS);
-                client.fenced = self.random.permille(300);
-                client.token = client.tokens.token();
-                client.say(if client.fenced { Verb::AcquireFenced } else { Verb::Acquire });
-                client.state = State::Waiting;
-                if self.random.permille(250) {
-                    client.state = State::Releasing { was_held: false };
-                    client.say(Verb::Release);
-                }
+            _ if !client.expected.is_empty() => {}
+            State::Resting if fails_over && !is_over && self.random.permille(100) => {
+                *client = Client { count: client.count, ..Client::new(place, &mut self.random) };
+            }
+            State::Resting => self.request(place),
+            State::Holding if is_valid && !is_over && self.random.permille(client.tenacity) => {
+                client.sent_at = self.now;
+                client.say(Verb::Extend, ttl);
+            }
+            State::Holding if !is_over && self.random.permille(250) => {
+                client.state = State::Resting;
+                self.detached.push((client.key, client.token));
             }
             State::Holding => {
-                self.holders.remove(client.key.as_bytes());
-                client.state = State::Releasing { was_held: true };
-                client.say(Verb::Release);
+                client.state = State::Releasing { was_held: !fails_over };
+                client.say(Verb::Release, ttl);
             }
-            State::Releasing { .. } if client.expected.is_empty() => client.say(Verb::Release),
-            State::Releasing { .. } | State::Waiting => {}
+            State::Releasing { .. } => client.say(Verb::Release, ttl),
+            State::Adopting | State::Waiting => {}
+        }
+        let is_idle = !is_over && self.random.permille(80);
+        self.after(if is_idle { pace * 10 } else { pace }, Event::Act(place));
+    }
+
+    /// Starts an adoption or an acquire.
+    fn request(&mut self, place: usize) {
+        let (client, ttl) = (&mut self.clients[place], self.plan.ttl);
+        client.sent_at = self.now;
+        if let Some(lock) = self.random.coin().then(|| self.detached.pop()).flatten() {
+            ((client.key, client.token), client.state) = (lock, State::Adopting);
+            return client.say(Verb::Adopt, ttl);
+        }
+        // Sparse traffic needs a favourite key to produce contention.
+        let is_favourite = self.plan.fails_over && self.random.permille(700);
+        client.key = if is_favourite { KEYS[2] } else { self.random.pick(&KEYS) };
+        client.token = client.tokens.token();
+        client
+            .say(if self.random.permille(300) { Verb::AcquireFenced } else { Verb::Acquire }, ttl);
+        client.state = State::Waiting;
+        if self.random.permille(250) {
+            client.state = State::Releasing { was_held: false };
+            client.say(Verb::Release, ttl);
+        }
+        // Unrelated traffic, which a stalled server must not hold up.
+        if self.random.permille(250) {
+            let token = client.tokens.token();
+            client.send(Verb::Release, "c", token, ttl);
         }
     }
 
@@ -188,7 +237,11 @@ impl World {
             self.hear(place);
             let now = self.time();
             let client = &mut self.clients[place];
-            let forgotten = Forgotten { longest: Ttl::covering(LONG), ..Forgotten::default() };
+            let forgotten = Forgotten {
+                longest: Ttl::covering(self.plan.ttl),
+                has_other_nodes: false,
+                ..Forgotten::default()
+            };
             let written = client.cluster.write(now, &client.written, forgotten);
             client.written.drain(..written);
             if written == 0 && !client.cluster.has_told() {
@@ -233,24 +286,17 @@ impl World {
             self.told(place, reply);
         }
         match self.clients[place].cluster.poll_event() {
-            None => {}
-            Some(Told::Ready { .. }) => {
-                // What a connection took with it may have run, or not.
-                if self.clients[place].state == State::Waiting {
-                    self.clients[place].state = State::Releasing { was_held: false };
-                }
-                self.after(10, Event::Act(place));
-            }
+            None | Some(Told::Ready { .. }) => {}
             Some(Told::Ended(_)) => {
                 let client = &mut self.clients[place];
                 client.expected.clear();
                 client.written.clear();
                 client.decoder.reset();
-                if let State::Releasing { was_held } = &mut client.state {
-                    *was_held = false;
+                // What a connection took with it may have run, or not.
+                if !matches!(client.state, State::Holding | State::Resting) {
+                    client.state = State::Releasing { was_held: false };
                 }
                 client.is_open = false;
-                self.after(100, Event::Act(place));
             }
         }
     }
@@ -258,35 +304,44 @@ impl World {
     fn told(&mut self, place: usize, (verb, token, said): (Verb, Token, Ballot)) {
         self.trace(|| format!("client {place} hears {said:?} to {verb:?}"));
         let client = &mut self.clients[place];
-        let is_current = token.as_bytes() == client.token.as_bytes();
-        match (client.state, verb, said) {
-            (State::Waiting, Verb::Acquire | Verb::AcquireFenced, said) if is_current => match said
-            {
-                Ballot::Granted | Ballot::Counted { .. } => {
-                    client.state = State::Holding;
-                    let key = client.key;
-                    if let Some(other) = self.holders.insert(key.into(), place) {
-                        let what = format!("{other} and {place} hold {key}");
-                        self.violated(Check::Exclusion, what);
-                    }
-                    self.after(500, Event::Act(place));
-                }
-                _ => {
-                    client.state = State::Releasing { was_held: false };
-                    client.say(Verb::Release);
-                }
-            },
-            (State::Releasing { .. }, Verb::Release, Ballot::Failed(_) | Ballot::Unsent(_)) => {
-                self.after(2000, Event::Act(place));
-            }
-            (State::Releasing { was_held }, Verb::Release, said) => {
+        if token.as_bytes() != client.token.as_bytes() {
+            return;
+        }
+        let is_granted = matches!(said, Ballot::Granted | Ballot::Counted { .. });
+        let has_failed = matches!(said, Ballot::Failed(_) | Ballot::Unsent(_));
+        match client.state {
+            State::Adopting | State::Waiting if is_granted => self.hold(place),
+            State::Holding if is_granted && self.now < client.valid_until => self.hold(place),
+            State::Adopting => {
                 client.state = State::Resting;
-                if was_held && !matches!(said, Ballot::Granted) {
+                self.detached.extend(has_failed.then_some((client.key, token)));
+            }
+            State::Waiting => {
+                client.state = State::Releasing { was_held: false };
+                client.say(Verb::Release, self.plan.ttl);
+            }
+            State::Releasing { was_held } if verb == Verb::Release && !has_failed => {
+                client.state = State::Resting;
+                if was_held && !is_granted {
                     self.violated(Check::Loss, format!("{place} has lost its key: {said:?}"));
                 }
-                self.after(500, Event::Act(place));
             }
             _ => {}
+        }
+    }
+
+    /// Starts or extends a client's validity, and checks that no other client holds the key.
+    fn hold(&mut self, place: usize) {
+        let is_over = self.is_over();
+        let client = &mut self.clients[place];
+        client.has_recovered |= is_over && client.state == State::Waiting;
+        client.state = State::Holding;
+        client.valid_until = client.sent_at + self.plan.ttl.as_nanos() as u64;
+        let key = client.key;
+        let holds =
+            |it: &&Client| it.state == State::Holding && it.key == key && self.now < it.valid_until;
+        if self.clients.iter().filter(holds).count() > 1 {
+            self.violated(Check::Exclusion, format!("client {place} and another hold {key}"));
         }
     }
 }
@@ -300,6 +355,3 @@ impl Client {
         Some((verb, token, ballot))
     }
 }
-
-/// No key ends by itself.
-const LONG: Duration = Duration::from_secs(3600);

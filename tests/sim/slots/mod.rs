@@ -1,18 +1,23 @@
-//! A cluster whose slots move while clients lock: what makes one node of it (`redlock/cluster`), among model servers.
+//! Simulates the cluster router (`redlock/cluster`) while slots migrate and masters fail over.
 //!
 //! The clients are as simple as can be, one lock at a time and no quorum, so that nothing but the routing keeps two from holding
 //! one key, and a key from being left behind.
 
 mod client;
+mod failover;
 mod server;
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::{Duration, Instant},
+};
 
 use client::Client;
-use quorlock::internal::{cluster::ServerId, hash_slot::slot_of, time::Time};
-use server::{Replies, Server};
+use quorlock::internal::{cluster::ServerId, time::Time, token::Token};
+use server::{BLOCKS, Server, block_of};
 
 use crate::{
+    fresh, number,
     oracle::{Check, Violation},
     random::Random,
 };
@@ -25,7 +30,45 @@ pub fn run(seed: u64, only: Option<Check>, traced: bool) -> Result<(), Violation
     world.violation.map_or(Ok(()), Err)
 }
 
+/// Runs fresh schedules for `make soak`: `SCHEDULES` of them, or for `SECONDS`.
+#[test]
+#[ignore = "takes as long as it is told to"]
+fn soak() {
+    let (schedules, seconds) = (number("SCHEDULES"), number("SECONDS"));
+    assert!(schedules.or(seconds).is_some(), "set SCHEDULES or SECONDS");
+    let (started, first, mut count) = (Instant::now(), fresh(), 0);
+    while schedules != Some(count) && seconds.is_none_or(|it| started.elapsed().as_secs() < it) {
+        let seed = first + count;
+        let result = std::panic::catch_unwind(|| run(seed, None, false).unwrap());
+        assert!(
+            result.is_ok(),
+            "SLOTS={seed} cargo test --release --test sim replay -- --nocapture"
+        );
+        count += 1;
+    }
+    println!("{count} cluster schedules from seed {first}, no violation");
+}
+
+/// The parameters of a schedule. Times are in microseconds.
+#[derive(Clone, Copy)]
+struct Plan {
+    fails_over: bool,
+    length: u64,
+    /// Mean time between a client's commands.
+    pace: u64,
+    ttl: Duration,
+}
+
+/// Dense traffic, in which commands race with migrations and no key expires.
+const MIGRATIONS: Plan =
+    Plan { fails_over: false, length: 100_000, pace: 500, ttl: Duration::from_secs(3600) };
+
+/// Sparse traffic that lasts for several quarantines.
+const FAILOVERS: Plan =
+    Plan { fails_over: true, length: 30_000_000, pace: 1_000_000, ttl: Duration::from_secs(6) };
+
 pub struct World {
+    plan: Plan,
     now: u64,
     random: Random,
     traced: bool,
@@ -33,8 +76,14 @@ pub struct World {
     count: u64,
     servers: Vec<Server>,
     clients: Vec<Client>,
-    /// Who believes to hold what.
-    holders: BTreeMap<Vec<u8>, usize>,
+    /// The master of each shard, and the one remaining server.
+    masters: [usize; SHARDS],
+    spare: usize,
+    failovers: u32,
+    /// The blocks that have migrated, each with the shard that it left.
+    departures: BTreeSet<(usize, usize)>,
+    /// Locks that their holders have left for adoption.
+    detached: Vec<(&'static str, Token)>,
     moves: u32,
     only: Option<Check>,
     violation: Option<Violation>,
@@ -54,28 +103,30 @@ enum Event {
     Connected(Line),
     /// A connection breaks.
     Break,
+    Demote,
+    Failover,
     Move(Move),
     ToClient(Line, Vec<u8>),
     ToServer(Line, Vec<u8>),
 }
 
-/// How a slot goes from one server to another.
+/// A step in the migration of a block of slots between two shards.
 #[derive(Clone, Copy, Debug)]
 enum Move {
     Begin,
     Migrate {
-        slot: u16,
+        block: usize,
         from: usize,
         to: usize,
     },
     Keys {
-        slot: u16,
+        block: usize,
         from: usize,
         to: usize,
     },
     /// This server hears that it is done. The new master is the first.
     End {
-        slot: u16,
+        block: usize,
         to: usize,
         told: usize,
     },
@@ -87,24 +138,40 @@ impl World {
         let splits = random.coin();
         let servers = (0..SERVERS).map(|place| Server::new(place, splits)).collect();
         let clients = (0..CLIENTS).map(|place| Client::new(place, &mut random)).collect();
-        let (events, holders) = (BTreeMap::new(), BTreeMap::new());
+        let plan = if random.permille(750) { FAILOVERS } else { MIGRATIONS };
         let mut world = Self {
-            now: 1_000_000_000,
+            plan,
+            now: START,
             random,
             traced,
-            events,
+            events: BTreeMap::new(),
             count: 0,
             servers,
             clients,
-            holders,
+            masters: std::array::from_fn(|shard| shard),
+            spare: SHARDS,
+            failovers: 0,
+            departures: BTreeSet::new(),
+            detached: Vec::new(),
             moves: 0,
             only: None,
             violation: None,
         };
         (0..CLIENTS).for_each(|client| world.after(10, Event::Act(client)));
-        world.after(1000, Event::Move(Move::Begin));
-        world.after(20_000, Event::Break);
+        world.after(plan.pace * 2, Event::Move(Move::Begin));
+        world.after(plan.pace * 40, Event::Break);
+        if plan.fails_over {
+            world.after(plan.pace * 4, Event::Failover);
+        }
         world
+    }
+
+    fn master(&mut self, shard: usize) -> &mut Server {
+        &mut self.servers[self.masters[shard]]
+    }
+
+    fn end(&self) -> u64 {
+        START + self.plan.length * 1000
     }
 
     fn time(&self) -> Time {
@@ -123,7 +190,7 @@ impl World {
     }
 
     fn is_over(&self) -> bool {
-        self.now > END
+        self.now > self.end()
     }
 
     fn violated(&mut self, check: Check, what: String) {
@@ -154,13 +221,19 @@ impl World {
         } else if let Some(((at, _), event)) = self.events.pop_first() {
             self.now = self.now.max(at);
             self.handle(event);
+        } else {
+            self.now += PATIENCE;
         }
-        if self.now > END + PATIENCE {
+        if self.now > self.end() + PATIENCE {
             let busy = self.clients.iter().position(|client| !client.is_done());
             self.violated(Check::Progress, format!("client {busy:?} is not done"));
             return false;
         }
-        if self.is_over() && self.clients.iter().all(Client::is_done) && self.moves == 0 {
+        if self.is_over()
+            && self.clients.iter().all(Client::is_done)
+            && self.detached.is_empty()
+            && self.moves == 0
+        {
             self.look_for_leftovers();
             return false;
         }
@@ -169,7 +242,7 @@ impl World {
 
     fn look_for_leftovers(&mut self) {
         let left = self.servers.iter().flat_map(|server| server.locks()).next();
-        if let Some(key) = left {
+        if let Some(key) = left.filter(|_| !self.plan.fails_over) {
             self.violated(Check::Leftover, format!("{} is left", key.escape_ascii()));
         }
     }
@@ -187,15 +260,10 @@ impl World {
             Event::ToServer(line, bytes) if self.clients[line.client].has(line) => {
                 let server = self.clients[line.client].place_of(line.server);
                 let now = self.time();
-                let mut said = Replies::default();
-                self.servers[server].hear(now, (line.client, line.number), &bytes, &mut said);
-                for (words, reply) in said.0 {
-                    self.trace(|| {
-                        format!("client {} asks {server} for {words}: {reply}", line.client)
-                    });
-                }
+                self.trace(|| format!("client {} to server {server}", line.client));
+                let replies = self.servers[server].run(now, &bytes, self.traced);
                 let at = self.clients[line.client].arrival(line, false, self.now, &mut self.random);
-                self.at(at, Event::ToClient(line, said.1));
+                self.at(at, Event::ToClient(line, replies));
             }
             Event::ToClient(line, bytes) if self.clients[line.client].has(line) => {
                 let now = self.time();
@@ -204,6 +272,8 @@ impl World {
             }
             Event::Connected(_) | Event::ToServer(..) | Event::ToClient(..) => {}
             Event::Break => self.break_one(),
+            Event::Demote => self.demote(),
+            Event::Failover => self.fail_over(),
             Event::Move(step) => self.go_on(step),
         }
     }
@@ -220,49 +290,60 @@ impl World {
             self.clients[client].cluster.handle_disconnected(now, server, why);
             self.turn(client);
         }
-        self.after(20_000, Event::Break);
+        self.after(self.plan.pace * 40, Event::Break);
+    }
+
+    fn begin_move(&mut self) {
+        let block = match self.random.below(3) {
+            0 => self.random.below(BLOCKS as u64) as usize,
+            _ => block_of(self.random.pick(&KEYS).as_bytes()),
+        };
+        let owners = self.master(0).owners;
+        let (from, to) = (owners[block], self.random.below(SHARDS as u64) as usize);
+        // After a failover, the guarantees exclude these two if no client observes them.
+        let drains = owners.iter().filter(|owner| **owner == from).count() == 1;
+        let returns = self.departures.contains(&(block, to));
+        if from == to || self.plan.fails_over && (drains || returns) {
+            return self.after(self.plan.pace, Event::Move(Move::Begin));
+        }
+        self.departures.insert((block, from));
+        self.moves = SHARDS as u32;
+        self.master(to).importing.insert(block);
+        self.after(100, Event::Move(Move::Migrate { block, from, to }));
     }
 
     fn go_on(&mut self, step: Move) {
         self.trace(|| format!("{step:?}"));
         match step {
             Move::Begin if self.is_over() => {}
-            Move::Begin => {
-                let slot = slot_of(self.random.pick(&KEYS).as_bytes());
-                let from = self.servers.iter().position(|server| server.has(slot));
-                let to = self.random.below(SERVERS as u64) as usize;
-                match from.filter(|from| *from != to && self.moves == 0) {
-                    Some(from) => {
-                        self.moves = SERVERS as u32;
-                        self.servers[to].importing.insert(slot);
-                        self.after(100, Event::Move(Move::Migrate { slot, from, to }));
-                    }
-                    None => self.after(100, Event::Move(Move::Begin)),
-                }
+            Move::Begin => self.begin_move(),
+            Move::Migrate { block, from, to } => {
+                self.master(from).migrating.insert(block, to);
+                self.after(self.plan.pace * 2, Event::Move(Move::Keys { block, from, to }));
             }
-            Move::Migrate { slot, from, to } => {
-                self.servers[from].migrating.insert(slot, to);
-                self.after(1000, Event::Move(Move::Keys { slot, from, to }));
-            }
-            Move::Keys { slot, from, to } => {
+            Move::Keys { block, from, to } => {
                 let now = self.time();
                 // One at a time, as the counter is one beside its lock.
-                if let Some(key) = self.servers[from].key_in(now, slot) {
-                    let data = self.servers[from].give(&key);
-                    self.servers[to].take(key, data);
-                    return self.after(200, Event::Move(step));
+                let key = self.master(from).keys().into_iter().find(|key| block_of(key) == block);
+                if let Some(key) = key.cloned() {
+                    let data = self.master(from).give(&key);
+                    self.master(to).take(now, key, data);
+                    return self.after(self.plan.pace / 3, Event::Move(step));
                 }
-                self.at(self.now, Event::Move(Move::End { slot, to, told: to }));
-                self.at(self.now + 1, Event::Move(Move::End { slot, to, told: from }));
-                for told in (0..SERVERS).filter(|told| ![from, to].contains(told)) {
-                    self.after(1000, Event::Move(Move::End { slot, to, told }));
+                self.at(self.now, Event::Move(Move::End { block, to, told: to }));
+                self.at(self.now + 1, Event::Move(Move::End { block, to, told: from }));
+                for told in (0..SHARDS).filter(|told| ![from, to].contains(told)) {
+                    self.after(1000, Event::Move(Move::End { block, to, told }));
                 }
             }
-            Move::End { slot, to, told } => {
-                self.servers[told].end_move(slot, to);
+            Move::End { block, to, told } => {
+                self.master(told).end_move(block, to);
+                if self.servers[self.spare].masters == self.masters {
+                    self.servers[self.spare].end_move(block, to);
+                }
                 self.moves -= 1;
                 if self.moves == 0 {
-                    self.after(1000, Event::Move(Move::Begin));
+                    self.after(self.plan.pace * 2, Event::Move(Move::Begin));
                 }
             }
         }
@@ -270,12 +351,13 @@ impl World {
 }
 
 /// Three masters, and one that has nothing yet.
-const SERVERS: usize = 4;
+const SHARDS: usize = 4;
+const SERVERS: usize = SHARDS + 1;
 const CLIENTS: usize = 3;
 
 /// In two slots.
 const KEYS: [&str; 4] = ["{a}1", "{a}2", "{b}1", "{b}2"];
 
-/// In nanoseconds, of which the first second is over when all begins.
-const END: u64 = 1_150_000_000;
-const PATIENCE: u64 = 5_000_000_000;
+/// In nanoseconds.
+const START: u64 = 1_000_000_000;
+const PATIENCE: u64 = 300_000_000_000;

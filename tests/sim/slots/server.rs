@@ -8,50 +8,74 @@ use quorlock::internal::{
     time::Time,
 };
 
-use crate::model::{
-    command::{Command, Words},
-    scripts::Counter,
-    server,
+use super::SHARDS;
+use crate::{
+    model::{
+        bulk,
+        command::{Command, Words},
+        scripts::Counter,
+        server,
+    },
+    random::Random,
 };
 
+#[derive(Clone)]
 pub struct Server {
     place: usize,
+    pub shard: usize,
     data: server::Server,
-    /// Who has each slot, as far as this one knows.
-    owners: Vec<usize>,
-    pub importing: BTreeSet<u16>,
-    pub migrating: BTreeMap<u16, usize>,
+    /// The markers and slot records.
+    notes: BTreeMap<Vec<u8>, String>,
+    /// The number of the failover that last promoted this server, or 0.
+    promotion: u32,
+    /// This server's view of which shard owns each block of slots.
+    pub owners: [usize; BLOCKS],
+    /// This server's view of each shard's master.
+    pub masters: [usize; SHARDS],
+    pub importing: BTreeSet<usize>,
+    pub migrating: BTreeMap<usize, usize>,
     /// Whether it says `TRYAGAIN` where it has some of a command's keys and not others, as some versions do.
     splits: bool,
-    /// What was heard of a connection and is no whole command, and whether `ASKING` came before.
-    heard: BTreeMap<(usize, u64), (Vec<u8>, bool)>,
 }
 
-/// What was asked and said, for people, and the bytes.
-#[derive(Default)]
-pub struct Replies(pub Vec<(String, String)>, pub Vec<u8>);
-
-/// What a key holds, and what counts beside it.
-type Data = (Option<(Vec<u8>, Time)>, Option<Counter>);
+/// The contents of a key: a lock, a counter or a note.
+type Data = (Option<(Vec<u8>, Time)>, Option<Counter>, Option<String>);
 
 impl Server {
     pub fn new(place: usize, splits: bool) -> Self {
-        let owners = (0..usize::from(SLOTS)).map(|slot| slot * 3 / usize::from(SLOTS)).collect();
-        let (importing, migrating, heard) = Default::default();
-        let data = server::Server::new(place);
-        Self { place, data, owners, importing, migrating, splits, heard }
+        let (importing, migrating, notes) = Default::default();
+        Self {
+            place,
+            shard: place % SHARDS,
+            data: server::Server::new(place),
+            notes,
+            promotion: 0,
+            owners: std::array::from_fn(|block| block * 3 / BLOCKS),
+            masters: std::array::from_fn(|shard| shard),
+            importing,
+            migrating,
+            splits,
+        }
     }
 
-    pub fn has(&self, slot: u16) -> bool {
-        self.owners[usize::from(slot)] == self.place
+    /// Returns the server at `place` as this master's successor, with some keys missing.
+    pub fn promoted_copy(&self, place: usize, promotion: u32, random: &mut Random) -> Self {
+        let mut copy = Self { place, promotion, ..self.clone() };
+        copy.data.run_id = place.to_string();
+        for key in self.keys().into_iter().filter(|_| random.coin()) {
+            copy.give(key);
+        }
+        copy
     }
 
-    pub fn end_move(&mut self, slot: u16, to: usize) {
-        // Nobody has a key in those behind it. A master with a single slot takes long to find a name for.
-        let first = usize::from(slot);
-        self.owners[first..][..BLOCK].fill(to);
-        self.importing.remove(&slot);
-        self.migrating.remove(&slot);
+    fn is_master(&self) -> bool {
+        self.masters[self.shard] == self.place
+    }
+
+    pub fn end_move(&mut self, block: usize, to: usize) {
+        self.owners[block] = to;
+        self.importing.remove(&block);
+        self.migrating.remove(&block);
     }
 
     /// All locks that there are.
@@ -59,37 +83,36 @@ impl Server {
         self.data.keys.keys()
     }
 
-    /// Something of a slot.
-    pub fn key_in(&self, now: Time, slot: u16) -> Option<Vec<u8>> {
-        let locks = self.data.keys.keys().filter(|key| self.data.live(now, key).is_some());
-        let mut keys = locks.chain(self.data.counters.keys()).filter(|key| slot_of(key) == slot);
-        keys.next().cloned()
+    /// Returns all keys, in an order that does not vary between runs.
+    pub fn keys(&self) -> BTreeSet<&Vec<u8>> {
+        self.locks().chain(self.data.counters.keys()).chain(self.notes.keys()).collect()
     }
 
     pub fn give(&mut self, key: &[u8]) -> Data {
-        (self.data.keys.remove(key), self.data.counters.remove(key))
+        (self.data.keys.remove(key), self.data.counters.remove(key), self.notes.remove(key))
     }
 
-    pub fn take(&mut self, key: Vec<u8>, (lock, counter): Data) {
+    pub fn take(&mut self, now: Time, key: Vec<u8>, (lock, counter, note): Data) {
+        let lock = lock.filter(|(_, until)| now <= *until);
         self.data.keys.extend(lock.map(|lock| (key.clone(), lock)));
+        self.notes.extend(note.map(|note| (key.clone(), note)));
         self.data.counters.extend(counter.map(|counter| (key, counter)));
     }
 
-    /// Does what it is asked over a connection.
-    pub fn hear(&mut self, now: Time, line: (usize, u64), bytes: &[u8], said: &mut Replies) {
-        let (mut heard, mut asking) = self.heard.remove(&line).unwrap_or_default();
-        heard.extend_from_slice(bytes);
-        let mut rest = &heard[..];
-        while let Some(words) = Words::next(&mut rest) {
+    /// Runs a pipeline of whole commands and returns the replies.
+    pub fn run(&mut self, now: Time, mut bytes: &[u8], traced: bool) -> Vec<u8> {
+        let (mut replies, mut asking) = (Vec::new(), false);
+        while let Some(words) = Words::next(&mut bytes) {
             let reply = self.answer(now, &words, asking);
             asking = *words == [b"ASKING"];
-            let shown = |bytes: &[u8]| bytes[..bytes.len().min(12)].escape_ascii().to_string();
-            let asked: Vec<_> = words.iter().map(|word| shown(word)).collect();
-            said.0.push((asked.join(" "), reply[..reply.len().min(40)].escape_ascii().to_string()));
-            said.1.extend(reply);
+            if traced {
+                let shown = |bytes: &[u8]| bytes[..bytes.len().min(80)].escape_ascii().to_string();
+                let words: Vec<_> = words.iter().map(|word| shown(word)).collect();
+                println!("          {}: {}", words.join(" "), shown(&reply));
+            }
+            replies.extend(reply);
         }
-        let rest = rest.to_vec();
-        self.heard.insert(line, (rest, asking));
+        replies
     }
 
     fn answer(&mut self, now: Time, words: &[&[u8]], asking: bool) -> Vec<u8> {
@@ -101,29 +124,64 @@ impl Server {
             [b"SET" | b"GET" | b"GETRANGE" | b"DEL" | b"PEXPIRE" | b"PTTL", key, ..] => &[*key],
             _ => &[],
         };
-        if let Some(redirection) =
-            keys.first().and_then(|key| self.sent_on(now, slot_of(key), keys, asking))
+        if let Some(redirection) = keys.first().and_then(|key| self.sent_on(now, key, keys, asking))
         {
             return redirection;
         }
-        self.data.execute(now, &Command::parse(words))
+        // Each server's clock has its own offset.
+        let clock = now.as_nanos() / 1_000_000 + 1_000_000 + self.place as u64 * 700;
+        match *words {
+            [b"TIME"] => {
+                let [secs, micros] = [clock / 1000, clock % 1000 * 1000].map(|it| it.to_string());
+                [b"*2\r\n".into(), bulk(&secs), bulk(&micros)].concat()
+            }
+            [b"INFO", b"replication"] => {
+                let role = if self.is_master() { "master" } else { "slave" };
+                let id = self.promotion;
+                bulk(&format!(
+                    "role:{role}\r\nslave_read_only:1\r\nmaster_replid:a{id}\r\nmaster_replid2:{id}"
+                ))
+            }
+            [b"EVAL", _, _, key, b"part"] => self.mark(key, clock),
+            [b"GET", key] if self.notes.contains_key(key) => bulk(&self.notes[key]),
+            [b"SET", key, value] => {
+                self.notes.insert(key.into(), String::from_utf8(value.into()).unwrap());
+                b"+OK\r\n".into()
+            }
+            _ => self.data.execute(now, &Command::parse(words)),
+        }
+    }
+
+    /// Models `mark.lua`.
+    fn mark(&mut self, key: &[u8], clock: u64) -> Vec<u8> {
+        let run = format!("{}x{} ", self.place, self.promotion);
+        let known = self.notes.get(key).and_then(|note| note.strip_prefix(&run)?.parse().ok());
+        let since = known.unwrap_or(clock);
+        self.notes.insert(key.into(), format!("{run}{since}"));
+        let kind = if self.promotion > 0 { "again" } else { "first" };
+        bulk(&format!("{run}{} {kind}", clock - since))
     }
 
     /// Where else a command belongs, if it does.
-    fn sent_on(&self, now: Time, slot: u16, keys: &[&[u8]], asking: bool) -> Option<Vec<u8>> {
+    fn sent_on(&self, now: Time, key: &[u8], keys: &[&[u8]], asking: bool) -> Option<Vec<u8>> {
+        let (slot, block) = (slot_of(key), block_of(key));
         let is_there = |key: &&&[u8]| {
-            self.data.live(now, key).is_some() || self.data.counters.contains_key(**key)
+            self.data.live(now, key).is_some()
+                || self.data.counters.contains_key(**key)
+                || self.notes.contains_key(**key)
         };
         let missing = keys.len() - keys.iter().filter(is_there).count();
-        let to = |word: &str, to: usize| format!("-{word} {slot} {}\r\n", address(to));
+        let to =
+            |word: &str, to: usize| format!("-{word} {slot} {}\r\n", address(self.masters[to]));
         let again = || "-TRYAGAIN Multiple keys request during rehashing of slot\r\n".to_owned();
-        let owner = self.owners[usize::from(slot)];
-        let said = match self.migrating.get(&slot) {
+        let owner = self.owners[block];
+        let said = match self.migrating.get(&block) {
+            _ if !self.is_master() => to("MOVED", owner),
             Some(_) if missing == 0 => return None,
             Some(_) if self.splits && missing < keys.len() => again(),
             Some(target) => to("ASK", *target),
-            None if owner == self.place => return None,
-            None if asking && self.importing.contains(&slot) => {
+            None if owner == self.shard => return None,
+            None if asking && self.importing.contains(&block) => {
                 if keys.len() < 2 || missing == 0 {
                     return None;
                 }
@@ -137,13 +195,13 @@ impl Server {
     fn map(&self) -> Vec<u8> {
         let mut ranges = Vec::new();
         let mut first = 0;
-        for slot in 1..=self.owners.len() {
-            if self.owners.get(slot) != Some(&self.owners[first]) {
-                let (host, port) = (HOST, PORT + self.owners[first]);
-                let host = format!("${}\r\n{host}\r\n", host.len());
-                ranges.push(format!("*3\r\n:{first}\r\n:{}\r\n*2\r\n{host}:{port}\r\n", slot - 1));
-                first = slot;
-            }
+        for blocks in self.owners.chunk_by(|a, b| a == b) {
+            let (last, port) = (first + blocks.len() * BLOCK - 1, PORT + self.masters[blocks[0]]);
+            let len = HOST.len();
+            ranges.push(format!(
+                "*3\r\n:{first}\r\n:{last}\r\n*2\r\n${len}\r\n{HOST}\r\n:{port}\r\n"
+            ));
+            first = last + 1;
         }
         format!("*{}\r\n{}", ranges.len(), ranges.concat()).into()
     }
@@ -153,8 +211,13 @@ pub fn address(place: usize) -> String {
     format!("{HOST}:{}", PORT + place)
 }
 
-/// Fewer than there are behind any slot that has keys here.
-const BLOCK: usize = 800;
+pub fn block_of(key: &[u8]) -> usize {
+    usize::from(slot_of(key)) / BLOCK
+}
+
+/// Slots migrate in blocks, which keeps slot maps small.
+pub const BLOCKS: usize = 16;
+const BLOCK: usize = SLOTS as usize / BLOCKS;
 
 pub const HOST: &str = "10.0.0.1";
 pub const PORT: usize = 7000;

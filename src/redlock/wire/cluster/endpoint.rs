@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::error::NodeError;
+
 /// A host and a port, as they were said. Nobody has looked whether it is one.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Endpoint {
@@ -18,12 +20,39 @@ impl Endpoint {
     /// What `by` says. A server that does not know under which name it is reached says none, and means its own.
     pub(super) fn told(host: Option<&[u8]>, port: u16, by: &Self) -> Option<Self> {
         let host = match host {
-            None | Some(b"" | b"?") => &*by.host,
+            None | Some(b"") => &*by.host,
             Some(host) => std::str::from_utf8(host).ok()?,
         };
         (port > 0).then(|| Self::new(host, port))
     }
+
+    /// Replaces an unknown host in a redirection from `by`, if the port identifies the server.
+    pub(crate) fn resolve<'a>(
+        &mut self,
+        by: &Self,
+        masters: impl Iterator<Item = &'a Self>,
+    ) -> Result<(), NodeError> {
+        if self.host.as_bytes() != UNKNOWN_HOST {
+            return Ok(());
+        }
+        let port = self.port;
+        let mut candidates = masters.filter(|master| master.port == port);
+        self.host = match (candidates.next(), candidates.next()) {
+            (master, None) if port != by.port => master.unwrap_or(by).host.clone(),
+            _ => {
+                let text = format!(
+                    "{by} redirects to a server without a hostname: set cluster-announce-hostname, \
+                     or cluster-preferred-endpoint-type ip"
+                );
+                return Err(NodeError::Server(text.into()));
+            }
+        };
+        Ok(())
+    }
 }
+
+/// The host of a server that announces no hostname in a cluster that prefers hostnames.
+pub(super) const UNKNOWN_HOST: &[u8] = b"?";
 
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -75,7 +104,7 @@ mod tests {
             ("MOVED 3999 ::1:7002", Some(Redirection::Moved(to("::1")))),
             ("MOVED 3999 cache-2.example:7002", Some(Redirection::Moved(to("cache-2.example")))),
             ("MOVED 3999 :7002", Some(Redirection::Moved(to("10.0.0.1")))),
-            ("MOVED 3999 ?:7002", Some(Redirection::Moved(to("10.0.0.1")))),
+            ("MOVED 3999 ?:7002", Some(Redirection::Moved(to("?")))),
             (
                 "TRYAGAIN Multiple keys request during rehashing of slot",
                 Some(Redirection::TryAgain),
@@ -88,6 +117,16 @@ mod tests {
             ("", None),
         ] {
             assert_eq!(Redirection::read(text.as_bytes(), &by), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn unknown_host_is_resolved_only_by_a_unique_port() {
+        let masters = [("a", 1), ("b", 2), ("c", 3), ("d", 3)].map(|it| Endpoint::new(it.0, it.1));
+        for (port, expected) in [(1, None), (2, Some("b")), (3, None), (4, Some("a"))] {
+            let mut to = Endpoint::new("?", port);
+            let result = to.resolve(&masters[0], masters.iter());
+            assert_eq!(result.ok().map(|()| &*to.host), expected);
         }
     }
 

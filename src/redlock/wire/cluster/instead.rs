@@ -13,7 +13,8 @@ pub(crate) fn not_sent(out: &mut BytesMut, why: &NodeError) {
     say(out, NOT_SENT, why);
 }
 
-/// Appends the reply to one that was done, which does not count.
+/// Appends the reply to a command that was sent and does not count. After
+/// [`NodeError::Timeout`] the command may still run.
 pub(crate) fn done(out: &mut BytesMut, why: &NodeError) {
     say(out, DONE, why);
 }
@@ -28,6 +29,7 @@ fn say(out: &mut BytesMut, word: &[u8], why: &NodeError) {
             out.put_slice(format!("restarted {millis}").as_bytes());
         }
         NodeError::Config(text) => out.put_slice(format!("config {text}").as_bytes()),
+        NodeError::Timeout => out.put_slice(b"timeout -"),
         why => out.put_slice(format!("away {}", words(why.to_string().as_bytes())).as_bytes()),
     }
     out.put_slice(b"\r\n");
@@ -54,6 +56,7 @@ fn why(text: &[u8]) -> Option<NodeError> {
         "restarted" => {
             NodeError::Restarted { stays_away: Duration::from_millis(rest.parse().ok()?) }
         }
+        "timeout" => NodeError::Timeout,
         _ => return None,
     })
 }
@@ -71,6 +74,7 @@ mod tests {
         for why in [
             NodeError::Restarted { stays_away: Duration::from_millis(1500) },
             NodeError::Config("two \"slots\"".into()),
+            NodeError::Timeout,
             refused.into(),
         ] {
             let ways: [fn(&mut BytesMut, &NodeError); 2] = [not_sent, done];

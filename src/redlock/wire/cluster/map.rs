@@ -2,13 +2,13 @@
 
 use std::ops::RangeInclusive;
 
-use super::endpoint::Endpoint;
+use super::endpoint::{Endpoint, UNKNOWN_HOST};
 use crate::{
     error::{NodeError, ProtocolError},
     redlock::{
         parts::hash_slot::SLOTS,
         wire::{
-            resp::decode::{Kind, Reply},
+            resp::decode::{Kind, Limits, Reply},
             server_error::words,
         },
     },
@@ -17,11 +17,15 @@ use crate::{
 /// The question. Every version answers it, and with the ports that the asker's kind of connection takes.
 pub(crate) const QUESTION: &[&[u8]] = &[b"CLUSTER", b"SLOTS"];
 
+/// Decoder limits for a map with one range per slot, each with several replicas.
+pub(crate) const LIMITS: Limits =
+    Limits { depth: 32, elements: 1 << 20, bulk: 1 << 20, line: 1 << 16, buffered: 32 << 20 };
+
 /// A master, and what it has.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Shard {
     pub(crate) master: Endpoint,
-    /// Invariant: not empty, and within the slots that there are.
+    /// Invariant: not empty, sorted, and within the slots that there are.
     pub(crate) slots: Vec<RangeInclusive<u16>>,
 }
 
@@ -32,33 +36,54 @@ pub(crate) fn shards(reply: Reply<'_>, by: &Endpoint) -> Result<Vec<Shard>, Node
         Kind::Error(text) | Kind::BulkError(text) => return Err(refusal(text)),
         _ => return Err(ProtocolError::UnexpectedReply.into()),
     }
+    let mut ips = reply.children().flat_map(|range| range.children().skip(2)).map(ip);
+    let is_one_host = ips.next().is_none_or(|first| ips.all(|ip| ip == first));
     let mut shards: Vec<Shard> = Vec::new();
     for range in reply.children() {
-        let (slots, master) = read(range, by).ok_or(ProtocolError::UnexpectedReply)?;
+        let (slots, master) = read(range, by, is_one_host).ok_or(ProtocolError::UnexpectedReply)?;
         match shards.iter_mut().find(|shard| shard.master == master) {
             Some(shard) => shard.slots.push(slots),
             None => shards.push(Shard { master, slots: vec![slots] }),
         }
     }
+    shards.iter_mut().for_each(|shard| shard.slots.sort_by_key(|slots| *slots.start()));
     Ok(shards)
 }
 
 /// `[from, to, [host, port, ...], replicas...]`
-fn read(range: Reply<'_>, by: &Endpoint) -> Option<(RangeInclusive<u16>, Endpoint)> {
+fn read(
+    range: Reply<'_>,
+    by: &Endpoint,
+    is_one_host: bool,
+) -> Option<(RangeInclusive<u16>, Endpoint)> {
     let number = |reply: Reply<'_>| match reply.kind() {
         Kind::Integer(number) => u16::try_from(number).ok(),
         _ => None,
     };
     let mut parts = range.children();
     let (from, to) = (number(parts.next()?)?, number(parts.next()?)?);
-    let mut master = parts.next()?.children();
+    let server = parts.next()?;
+    let mut master = server.children();
     let host = match master.next()?.kind() {
+        // On a single host, the address that reached `by` also works behind NAT and for TLS.
+        Kind::Bulk(UNKNOWN_HOST) => ip(server).filter(|_| !is_one_host),
         Kind::Bulk(host) => Some(host),
         Kind::Null => None,
         _ => return None,
     };
     let master = Endpoint::told(host, number(master.next()?)?, by)?;
     (from <= to && to < SLOTS).then_some((from..=to, master))
+}
+
+/// Returns the IP address in the metadata of `[host, port, id, metadata]`.
+fn ip(server: Reply<'_>) -> Option<&[u8]> {
+    let mut metadata = server.children().nth(3)?.children();
+    while let (Some(name), Some(value)) = (metadata.next(), metadata.next()) {
+        if let (Kind::Bulk(b"ip"), Kind::Bulk(ip)) = (name.kind(), value.kind()) {
+            return Some(ip);
+        }
+    }
+    None
 }
 
 /// What keeps us from the map. Only a server that is no part of a cluster does not know it.
@@ -78,7 +103,7 @@ const DISABLED: &[u8] = b"cluster support disabled";
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::redlock::wire::resp::decode::{Decoder, Limits};
+    use crate::redlock::wire::resp::decode::Decoder;
 
     fn read(reply: &str) -> Result<Vec<Shard>, String> {
         let mut decoder = Decoder::new(Limits::default());
@@ -100,6 +125,16 @@ mod tests {
         ];
         assert_eq!(shards, expected);
         assert_eq!(read("*0 "), Ok(vec![]));
+    }
+
+    #[test]
+    fn unknown_hostname_falls_back_to_the_ip_address() {
+        for (second, expected) in [("b", ["a", "b"]), ("a", ["seed", "seed"])] {
+            let first = "*3 :0 :0 *4 $1 ? :1 $2 id %1 $2 ip $1 a";
+            let reply = format!("*2 {first} *3 :1 :1 *4 $1 ? :2 $2 id *2 $2 ip $1 {second} ");
+            let shards = read(&reply).unwrap();
+            assert_eq!([&*shards[0].master.host, &*shards[1].master.host], expected);
+        }
     }
 
     #[test]

@@ -45,8 +45,12 @@ impl Handshake {
         Some(NodeError::Auth(text.into()))
     }
 
-    /// Names the missing permissions if the marker script failed because of the ACL.
     pub(super) fn marker_denial(&self, text: &[u8]) -> Option<Refusal> {
+        self.marker_error(text).map(Refusal::Node)
+    }
+
+    /// Names the missing permissions if the marker script failed because of the ACL.
+    pub fn marker_error(&self, text: &[u8]) -> Option<NodeError> {
         let known = rules(self.denied.of(&LOCKS).chain(self.denied.of(&FAILOVER)));
         let cause = match ServerError::of(text) {
             ServerError::KeyDenied => format!("{LACKS} a key pattern that covers it"),
@@ -58,6 +62,6 @@ impl Handshake {
             _ => return None,
         };
         let text = format!("may not keep the marker of failovers (quorlock:run): {cause}");
-        Some(Refusal::Node(NodeError::Auth(text.into())))
+        Some(NodeError::Auth(text.into()))
     }
 }

@@ -16,6 +16,7 @@ use crate::{
     redlock::{
         parts::ids::RequestId,
         wire::{
+            cluster::CLAIM,
             command::{By, Verb},
             notification,
             resp::encode,
@@ -85,7 +86,11 @@ impl Session {
             let commands = self.tracking.before_script();
             self.track(commands, overdue);
         }
+        let is_claim = self.is_cluster && matches!(command.verb, Verb::Adopt | Verb::Confirm);
         self.expect(Asked::Command(command), by, overdue, |out| {
+            if is_claim {
+                out.extend_from_slice(&[CLAIM]);
+            }
             out.extend_from_slice(bytes);
         });
         Ok(())

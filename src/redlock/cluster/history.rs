@@ -1,0 +1,164 @@
+//! What probes have established about one server: its last failover and those of its slots.
+
+use std::{ops::RangeInclusive, time::Duration};
+
+use crate::{
+    config::RestartGuard,
+    redlock::wire::{
+        cluster::{probe::Findings, slot_record::SlotRecord},
+        failover::marker::Marker,
+    },
+    terms::time::Time,
+};
+
+/// A time in milliseconds on the client's clock. Negative if it precedes the clock's origin.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) struct Moment(i64);
+
+impl Moment {
+    /// Converts a time, rounding up.
+    pub(super) fn at(time: Time) -> Self {
+        Self(millis(time) + 1)
+    }
+
+    fn before(self, age: Duration) -> Self {
+        Self(self.0.saturating_sub(age.as_millis().try_into().unwrap_or(i64::MAX)))
+    }
+
+    pub(super) fn age(self, now: Time) -> Duration {
+        Duration::from_millis(millis(now).saturating_sub(self.0).try_into().unwrap_or(0))
+    }
+}
+
+/// The failover history of one server. It outlives connections.
+#[derive(Debug, Default)]
+pub(super) struct History {
+    /// When the server took over with locks possibly missing, according to its marker.
+    pub(super) failover: Option<Moment>,
+    /// Like `failover`, but only assumed: the server has no slot in which to keep a marker, or the
+    /// restart guard distrusts every new process.
+    pub(super) assumed_failover: Option<Moment>,
+    /// Whether the server appeared in place of a master that has left the slot map.
+    pub(super) is_replacement: bool,
+    /// Number of restarts and replacements observed.
+    pub(super) restarts: u64,
+    /// Whether the marker was read after the replication ID last changed.
+    pub(super) has_marker: bool,
+    /// The run that the marker last named, and when clients first saw it.
+    run: Option<(Box<str>, Moment)>,
+    process: Box<str>,
+    replication_id: Option<Box<str>>,
+    record: Option<SlotRecord>,
+    /// The stored record as last read.
+    stored: Option<Vec<u8>>,
+    /// Lower and upper bound of the server's clock minus the client's, in milliseconds.
+    clock_offset: (i64, i64),
+}
+
+impl History {
+    /// Applies a probe of the server `process` that ran at some time `during` the given range.
+    pub(super) fn update(
+        &mut self,
+        findings: Findings,
+        process: &str,
+        during: RangeInclusive<Time>,
+        guard: RestartGuard,
+    ) {
+        let (now, clock) = (Moment::at(*during.end()), findings.clock_ms);
+        self.clock_offset =
+            (clock.saturating_sub(now.0), clock.saturating_sub(millis(*during.start()) - 1));
+        let is_strict = matches!(guard, RestartGuard::Always | RestartGuard::TrustPersisted);
+        let was_restarted = self.replication_id.is_some() && *self.process != *process;
+        if was_restarted || self.replication_id.as_ref() != Some(&findings.replication_id) {
+            (self.process, self.has_marker) = (process.into(), false);
+            self.replication_id = Some(findings.replication_id);
+            if findings.was_promoted || was_restarted || is_strict {
+                self.assumed_failover = Some(now);
+            }
+        }
+        if let Some(marker) = findings.marker {
+            self.apply_marker(now, marker, is_strict);
+        }
+        // An unchanged value is not parsed again, so the copy in memory survives a failed write.
+        if findings.record != self.stored {
+            self.stored = findings.record;
+            let read = self.stored.as_ref().and_then(|it| SlotRecord::parse(it, process, clock));
+            self.record = read.or_else(|| self.record.take());
+        }
+    }
+
+    fn apply_marker(&mut self, now: Moment, marker: Marker, is_strict: bool) {
+        let mut since = now.before(marker.age);
+        match &self.run {
+            Some((run, known)) if *run == marker.run => since = since.min(*known),
+            known => {
+                let has_changed = known.is_some() || self.is_replacement;
+                let is_renamed = known.as_ref().is_some_and(|(run, _)| marker.is_renamed_from(run));
+                self.restarts += u64::from(has_changed && !is_renamed);
+                self.failover = (marker.is_heir || has_changed).then_some(since);
+            }
+        }
+        self.run = Some((marker.run, since));
+        (self.has_marker, self.assumed_failover) = (true, is_strict.then_some(since));
+    }
+
+    pub(super) fn has_record(&self) -> bool {
+        self.record.is_some()
+    }
+
+    pub(super) fn lists_slot(&self, slot: u16) -> bool {
+        self.record.as_ref().is_some_and(|record| record.entry(slot).is_some())
+    }
+
+    pub(super) fn lists_exactly(&self, slots: &[RangeInclusive<u16>]) -> bool {
+        self.record.as_ref().is_some_and(|record| record.lists(slots))
+    }
+
+    /// Returns the failover that `slot` may have undergone before it migrated here.
+    pub(super) fn inherited(&self, slot: u16) -> Option<Moment> {
+        self.record.as_ref()?.entry(slot)?.failover.map(|time| self.client_time(time))
+    }
+
+    /// Returns the latest failover that any slot of this server has inherited.
+    pub(super) fn latest_inherited(&self) -> Option<Moment> {
+        self.record.as_ref()?.latest_inherited().map(|time| self.client_time(time))
+    }
+
+    /// Returns the latest failover of any master that clients have recorded here.
+    pub(super) fn latest_recorded(&self) -> Option<Moment> {
+        self.record.as_ref()?.latest_failover.map(|time| self.client_time(time))
+    }
+
+    /// Makes the record list `slots`, of which the new ones inherit `failover`.
+    pub(super) fn record_slots(&mut self, slots: &[RangeInclusive<u16>], failover: Option<Moment>) {
+        let failover = failover.map(|moment| self.server_time(moment));
+        self.record = Some(self.record.take().unwrap_or_default().with_slots(slots, failover));
+    }
+
+    /// Adds the `latest` failover to the record. Returns the value to store if it has changed.
+    pub(super) fn value_to_store(&mut self, latest: Option<Moment>) -> Option<String> {
+        let latest = latest.map(|moment| self.server_time(moment));
+        let record = self.record.as_mut()?;
+        record.latest_failover = record.latest_failover.max(latest);
+        let value = record.encode(&self.process);
+        (self.stored.as_deref() != Some(value.as_bytes())).then_some(value)
+    }
+
+    pub(super) fn forget_record(&mut self) {
+        (self.record, self.stored) = (None, None);
+    }
+
+    /// Converts a server time, erring towards later.
+    fn client_time(&self, time: i64) -> Moment {
+        Moment(time.saturating_sub(self.clock_offset.0))
+    }
+
+    /// Converts a client time, erring towards later.
+    fn server_time(&self, moment: Moment) -> i64 {
+        moment.0.saturating_add(self.clock_offset.1)
+    }
+}
+
+fn millis(time: Time) -> i64 {
+    i64::try_from(time.as_nanos() / 1_000_000).unwrap_or(0)
+}

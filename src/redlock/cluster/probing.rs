@@ -1,0 +1,94 @@
+//! Sends probes and applies their results.
+
+use std::mem;
+
+use super::{Cluster, ids::ServerId, server::Asked};
+use crate::{
+    error::NodeError,
+    redlock::{parts::hash_slot::slot_of, wire::cluster::probe},
+    terms::time::Time,
+};
+
+impl Cluster {
+    /// Sends a probe to a server if one is due. A new master is probed without a request, because
+    /// its quarantine starts only when its marker is written.
+    pub(super) fn send_probe(&mut self, now: Time, id: ServerId) {
+        let server = &mut self.servers[id.index()];
+        let is_needed = server.is_greeted || server.probe.needed_since.is_some();
+        if !(server.is_ready() && is_needed && server.probe.is_due()) {
+            return;
+        }
+        let keys = server.probe.keys.take();
+        server.probe.in_flight = Some((now, keys.as_ref().map(|keys| slot_of(&keys.marker))));
+        let reads_marker = !server.history.has_marker || server.probe.last.is_none();
+        probe::commands(keys.as_ref(), reads_marker, |step, words| {
+            server.send(now, Asked::Probe(step), words);
+        });
+        server.probe.keys = keys;
+        self.is_restless = true;
+    }
+
+    /// Applies a complete probe. An inconclusive one leaves the next probe due.
+    pub(super) fn probed(&mut self, now: Time, id: ServerId) -> Result<(), NodeError> {
+        self.is_restless = true;
+        let is_open = self.is_open();
+        let server = &mut self.servers[id.index()];
+        let mut findings = mem::take(&mut server.probe.findings);
+        let Some((sent_at, slot)) = server.probe.in_flight.take() else {
+            return Ok(());
+        };
+        if let Some(error) = findings.error.take() {
+            if error.is_permanent() || !is_open {
+                return Err(error);
+            }
+            server.probe.last = Some((sent_at, Err(error)));
+            self.want_map(now);
+            return Ok(());
+        }
+        server.probe.last = None;
+        if findings.was_redirected {
+            server.probe.migrating.extend(slot);
+            server.probe.choose_keys(&server.slots, self.settings.greeting.marker.as_deref());
+            return Ok(());
+        }
+        server.probe.stores_record |= findings.record.is_none();
+        let process = server.handshake.identity().run_id.as_deref().unwrap_or("-");
+        server.history.update(findings, process, sent_at..=now, self.settings.restart_guard);
+        if !server.history.has_marker && server.probe.keys.is_some() {
+            return Ok(());
+        }
+        server.probe.last = Some((sent_at, Ok(())));
+        server.succeeded();
+        if mem::take(&mut server.probe.stores_record) {
+            self.store_record(now, id);
+        }
+        self.publish_failover(now, id);
+        self.reconcile_record(now, id);
+        Ok(())
+    }
+
+    /// Copies a newly found failover to every master's record, where clients still find it after
+    /// the promoted master has lost its last slot.
+    fn publish_failover(&mut self, now: Time, id: ServerId) {
+        let failover = self.servers[id.index()].history.failover;
+        if failover > self.latest_failover {
+            self.latest_failover = failover;
+            for server in self.servers.iter_mut().filter(|server| server.is_master()) {
+                server.probe.stores_record = true;
+                server.probe.request_since(now);
+            }
+        }
+    }
+
+    /// Writes a master's slot record if it has changed. The reply is ignored, because other clients
+    /// survey any slot that they do not find listed.
+    pub(super) fn store_record(&mut self, now: Time, id: ServerId) {
+        let server = &mut self.servers[id.index()];
+        let key = server.probe.keys.as_ref().and_then(|keys| keys.record.clone());
+        let key = key.filter(|_| server.is_ready());
+        if let Some((key, value)) = key.zip(server.history.value_to_store(self.latest_failover)) {
+            server.send(now, Asked::Courtesy, &[b"SET", &key, value.as_bytes()]);
+            self.is_restless = true;
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Keeps one slow server from delaying the replies of the others.
+//!
+//! The session reads replies in command order. If the oldest command holds up later replies for
+//! three quarters of the node timeout, the router answers it with an error. The connection stays
+//! open, so a release still follows the abandoned acquire.
+
+use super::{Cluster, commands::Place, ids::Number, routing::away, trust::Verdict, words::Effect};
+use crate::{error::NodeError, terms::time::Time};
+
+impl Cluster {
+    /// Returns the oldest command and the time at which to abandon it, if there is such a time.
+    pub(super) fn next_stall(&self) -> Option<(Number, Time)> {
+        let (number, place) = self.commands.oldest()?;
+        let patience = self.settings.patience;
+        let since = match place {
+            Place::Held(_, answered_at) if !self.commands.is_blocked() => {
+                return Some((number, answered_at.after(patience)));
+            }
+            _ if !self.commands.is_blocked() => return None,
+            Place::Held(route, _) => route.sent_at,
+            Place::Parked { server, until, .. } => {
+                if self.servers[server.index()].is_unreachable {
+                    return Some((number, until.before(patience)));
+                }
+                until.before(patience)
+            }
+            Place::Sent(route) => self.servers[route.server().index()].silent_since()?,
+            Place::SentTo(_) => {
+                let owing = self.servers.iter().filter(|server| server.owes(number));
+                owing.filter_map(|server| server.silent_since()).max()?
+            }
+            Place::Answered | Place::Behind | Place::Paused(_) | Place::Unsent => return None,
+        };
+        Some((number, since.after(patience - patience / 4)))
+    }
+
+    /// Answers every command that has held up the others for too long.
+    pub(super) fn abandon_stalled(&mut self, now: Time) {
+        while let Some((number, _)) = self.next_stall().filter(|(_, due)| *due <= now) {
+            self.servers.iter_mut().for_each(|server| server.abandon(number));
+            let command = self.commands.get(number);
+            match (command.place, command.effect) {
+                (Place::Held(route, answered_at), effect) => {
+                    let why = match self.verdict(route, effect, answered_at) {
+                        Verdict::Pending(id, missing) => away(self.describe(id, missing)),
+                        Verdict::Rejected(why) => why,
+                        Verdict::Counts => NodeError::Timeout,
+                    };
+                    self.reject(now, number, &why);
+                }
+                (Place::Parked { server, .. }, _) => {
+                    self.not_sent(now, number, &self.why_away(server));
+                }
+                // Reported as not sent, so that the engine retries a release.
+                (Place::Sent(_), Effect::None) => self.not_sent(now, number, &NodeError::Timeout),
+                (Place::SentTo(_), _) => self.end_broadcast(now, number),
+                _ => self.reject(now, number, &NodeError::Timeout),
+            }
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Keeps slot records current, so that a quarantine follows a slot that migrates.
+//!
+//! A slot that is missing from its owner's record may have come from any master. A survey probes
+//! them all, and the slot inherits the latest failover found. Only the owner's own slot map starts
+//! a survey, because the maps of other servers lag behind.
+
+use super::{Cluster, history::Moment, ids::ServerId, server::Survey, trust::PROBE_VALIDITY};
+use crate::terms::time::Time;
+
+impl Cluster {
+    /// Requests a survey if a master's record disagrees with the slot map.
+    pub(super) fn reconcile_record(&mut self, now: Time, id: ServerId) {
+        let server = &self.servers[id.index()];
+        if server.probe.has_read_record() && !server.history.lists_exactly(&server.slots) {
+            // Rate-limited, because servers disagree for a while after each migration.
+            self.request_survey(now, id, now.before(PROBE_VALIDITY));
+        }
+    }
+
+    /// Requests a server's own slot map, unless it was requested for a survey after `since`.
+    pub(super) fn request_survey(&mut self, now: Time, id: ServerId, since: Time) {
+        let server = &mut self.servers[id.index()];
+        if server.survey.is_none() && server.surveyed_at < Some(since) && server.may_be_asked() {
+            server.surveyed_at = Some(now);
+            server.request_map(now);
+            self.is_restless = true;
+        }
+    }
+
+    /// Starts a survey if the slot map that `id` has just returned disagrees with its record.
+    pub(super) fn start_survey(&mut self, now: Time, id: ServerId) {
+        let server = &self.servers[id.index()];
+        let is_current = server.history.lists_exactly(&server.slots);
+        if server.is_master() && server.survey.is_none() && !is_current {
+            let masters = self.servers().filter(|id| self.servers[id.index()].is_master());
+            let (slots, masters) = (server.slots.clone(), masters.collect());
+            self.servers[id.index()].survey = Some(Survey { slots, masters, started_at: now });
+        }
+    }
+
+    /// Completes a server's survey if every master has been probed or found unreachable.
+    pub(super) fn continue_survey(&mut self, now: Time, id: ServerId) {
+        let Some(survey) = self.servers[id.index()].survey.take() else {
+            return;
+        };
+        if survey.masters.iter().any(|master| !self.servers[master.index()].is_master()) {
+            self.servers[id.index()].surveyed_at = None;
+            return;
+        }
+        let history = &self.servers[id.index()].history;
+        if history.lists_exactly(&survey.slots) {
+            return;
+        }
+        // Without an earlier record nothing indicates a migration. Assuming the worst would then
+        // quarantine a whole cluster that is first used while one master is down.
+        let has_migrated = history.has_record();
+        let (mut latest, mut assumed, mut is_complete) = (self.latest_failover, None, true);
+        for master in &survey.masters {
+            let server = &mut self.servers[master.index()];
+            server.probe.request_since(survey.started_at);
+            let outcome = server.probe.last.as_ref().filter(|(at, _)| *at >= survey.started_at);
+            if let Some((_, Ok(()))) = outcome {
+                latest = latest.max(server.history.latest_recorded());
+                assumed = assumed.max(server.history.assumed_failover);
+            } else if *master != id && (outcome.is_some() || server.is_unreachable) {
+                assumed = Some(Moment::at(now));
+            } else {
+                is_complete = false;
+            }
+        }
+        let server = &mut self.servers[id.index()];
+        if !is_complete {
+            server.survey = Some(survey);
+            return;
+        }
+        server.history.record_slots(&survey.slots, latest.max(assumed.filter(|_| has_migrated)));
+        self.store_record(now, id);
+    }
+}

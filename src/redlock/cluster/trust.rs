@@ -1,0 +1,178 @@
+//! Decides whether a server's reply counts as a vote.
+//!
+//! Every reply that grants or keeps a lock passes through [`Cluster::verdict`]. It counts if:
+//!
+//! 1. Another master has recently named the server as a master. A replaced master that is cut off
+//!    does not know that it was replaced.
+//! 2. The server was probed just before the command, or after it. It may have been demoted and
+//!    promoted again on the same connection.
+//! 3. The owner's slot record lists the slot, so the slot's history is known.
+//! 4. Neither the server nor the slot was quarantined when the command was sent.
+//!
+//! After `ASK`, these apply to both the owner and the importing server, because either may have
+//! lost the key. A reply is held while evidence is missing.
+
+use std::time::Duration;
+
+use super::{
+    Cluster,
+    commands::{Place, Route},
+    history::Moment,
+    ids::{Number, ServerId},
+    words::Effect,
+};
+use crate::{
+    config::RestartGuard,
+    error::NodeError,
+    redlock::rules::{
+        forgotten::Forgotten,
+        restart::{LEFT_WITHIN, Restarts},
+    },
+    terms::time::Time,
+};
+
+pub(super) enum Verdict {
+    Counts,
+    /// Evidence about this server is missing.
+    Pending(ServerId, Missing),
+    Rejected(NodeError),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Missing {
+    Probe,
+    SlotHistory,
+    Witness,
+}
+
+impl Cluster {
+    /// Decides whether a reply that arrived at `answered_at` counts.
+    pub(super) fn verdict(&self, route: Route, effect: Effect, answered_at: Time) -> Verdict {
+        for id in route.servers() {
+            let server = &self.servers[id.index()];
+            if server.is_away() {
+                return Verdict::Rejected(self.why_away(id));
+            }
+            if server.named_at.is_none_or(|at| answered_at.since(at) >= LEFT_WITHIN) {
+                return Verdict::Pending(id, Missing::Witness);
+            }
+            match &server.probe.last {
+                Some((at, Ok(()))) if answered_at.since(*at) < PROBE_VALIDITY => {}
+                Some((at, Ok(()))) if *at >= route.sent_at => {}
+                Some((at, Err(error))) if *at >= route.sent_at => {
+                    return Verdict::Rejected(error.clone());
+                }
+                _ => return Verdict::Pending(id, Missing::Probe),
+            }
+        }
+        if !self.servers[route.owner.index()].history.lists_slot(route.slot) {
+            return Verdict::Pending(route.owner, Missing::SlotHistory);
+        }
+        let assumed = route.servers().map(|id| self.servers[id.index()].history.assumed_failover);
+        let failover = self.known_failover(route).max(assumed.max().flatten());
+        self.quarantine(failover, effect, route.sent_at).map_or(Verdict::Counts, Verdict::Rejected)
+    }
+
+    /// Renews ageing evidence for a command that is about to be sent. Fails if the command takes a
+    /// lock that is already known not to count.
+    pub(super) fn prepare(&mut self, route: Route, effect: Effect) -> Result<(), NodeError> {
+        if effect == Effect::None {
+            return Ok(());
+        }
+        let now = route.sent_at;
+        for id in route.servers() {
+            let server = &mut self.servers[id.index()];
+            server.probe.request_since(now.before(PROBE_VALIDITY / 2));
+            if server.named_at.is_none_or(|at| now.since(at) > WITNESS_INTERVAL) {
+                self.want_map(now);
+            }
+        }
+        // An extension is always sent, so that the key survives the quarantine.
+        let failover = self.known_failover(route).filter(|_| effect == Effect::Takes);
+        self.quarantine(failover, effect, now).map_or(Ok(()), Err)
+    }
+
+    /// Settles each held reply that has a verdict, and requests evidence for the others.
+    pub(super) fn review_held(&mut self, now: Time) {
+        for number in self.commands.numbers() {
+            if !self.commands.has_held() {
+                return;
+            }
+            self.review(now, number);
+        }
+    }
+
+    fn review(&mut self, now: Time, number: Number) {
+        let Some(command) = self.commands.find(number) else {
+            return;
+        };
+        let (Place::Held(route, answered_at), effect) = (command.place, command.effect) else {
+            return;
+        };
+        match self.verdict(route, effect, answered_at) {
+            Verdict::Counts => {
+                let reply = self.commands.take_reply(number);
+                self.settle(now, number, &reply);
+            }
+            Verdict::Rejected(why) => self.reject(now, number, &why),
+            Verdict::Pending(id, Missing::Probe) => {
+                self.servers[id.index()].probe.request_since(route.sent_at);
+            }
+            Verdict::Pending(id, Missing::SlotHistory) => {
+                self.request_survey(now, id, route.sent_at);
+            }
+            Verdict::Pending(_, Missing::Witness) => self.want_map(now),
+        }
+    }
+
+    /// Describes the evidence that did not arrive in time.
+    pub(super) fn describe(&self, id: ServerId, missing: Missing) -> String {
+        let endpoint = &self.servers[id.index()].endpoint;
+        match missing {
+            Missing::Probe => format!("{endpoint} did not confirm in time that it is a master"),
+            Missing::SlotHistory => {
+                format!("the slot is new to {endpoint} and has not been checked for failovers yet")
+            }
+            Missing::Witness => format!("no other server says that {endpoint} is a master"),
+        }
+    }
+
+    /// Returns the longest remaining quarantine of any master or slot.
+    pub fn stays_away(&self, now: Time, forgotten: Forgotten) -> Option<Duration> {
+        let masters = self.servers.iter().filter(|server| server.is_master());
+        let failovers = masters.flat_map(|server| {
+            let history = &server.history;
+            let assumed = history.assumed_failover.filter(|_| history.has_marker);
+            [history.failover, assumed, history.latest_inherited().filter(|_| history.has_marker)]
+        });
+        forgotten.stays_away(now, &self.guarded(failovers.max()?, now)?)
+    }
+
+    fn known_failover(&self, route: Route) -> Option<Moment> {
+        let inherited = self.servers[route.owner.index()].history.inherited(route.slot);
+        let own = route.servers().filter_map(|id| self.servers[id.index()].history.failover);
+        own.chain(inherited).max()
+    }
+
+    fn quarantine(&self, failover: Option<Moment>, effect: Effect, at: Time) -> Option<NodeError> {
+        let restarts = self.guarded(failover, at)?;
+        if effect == Effect::Keeps {
+            return self.forgotten.doubted(at, &restarts);
+        }
+        let stays_away = self.forgotten.stays_away(at, &restarts)?;
+        Some(NodeError::Restarted { stays_away })
+    }
+
+    fn guarded(&self, failover: Option<Moment>, at: Time) -> Option<Restarts> {
+        let guard = self.settings.restart_guard;
+        let failover = failover.filter(|_| guard != RestartGuard::Off)?;
+        Some(Restarts::after_failover(guard, failover.age(at), at))
+    }
+}
+
+/// How long a probe covers later replies. To go unnoticed, a master would have to be replaced,
+/// resynchronized and promoted again within this time.
+pub(super) const PROBE_VALIDITY: Duration = Duration::from_millis(500);
+
+/// Less than half of `LEFT_WITHIN`, so that one slot map may be lost.
+const WITNESS_INTERVAL: Duration = Duration::from_secs(2);

@@ -1,0 +1,168 @@
+//! The probe, a pipeline that reads a master's role, failover marker, clock and slot record.
+//!
+//! A cluster keeps client connections open when a server changes its role, so reading these once
+//! in the handshake is not enough.
+
+use std::ops::RangeInclusive;
+
+use crate::{
+    error::{NodeError, ProtocolError},
+    redlock::{
+        parts::hash_slot::{alternate_name_in, name_in},
+        wire::{
+            failover::marker::{MARK, MARKER, Marker},
+            handshake::Handshake,
+            resp::decode::{Kind, Reply},
+            server_error::{ServerError, unwrapped, words},
+        },
+    },
+};
+
+/// One command of a probe.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Step {
+    Replication,
+    Marker,
+    Backup,
+    Record,
+    /// Always the last step.
+    Time,
+}
+
+/// The keys that clients keep on one master.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) struct Keys {
+    pub(crate) marker: Box<[u8]>,
+    /// A second marker in another slot. It preserves the failover time if the first one migrates.
+    backup: Option<Box<[u8]>>,
+    /// The slot record, which shares the marker's slot.
+    pub(crate) record: Option<Box<[u8]>>,
+}
+
+impl Keys {
+    /// Chooses keys in `slots`, given the marker's name without a hash tag.
+    pub(crate) fn within(slots: &[RangeInclusive<u16>], marker: &[u8]) -> Option<Self> {
+        let prefix = marker.strip_suffix(MARKER).unwrap_or(marker);
+        Some(Self {
+            marker: name_in(slots, marker)?,
+            backup: alternate_name_in(slots, &[prefix, b"quorlock:backup"].concat()),
+            record: name_in(slots, &[prefix, b"quorlock:slots"].concat()),
+        })
+    }
+}
+
+/// Passes each command of a probe to `send`.
+pub(crate) fn commands(
+    keys: Option<&Keys>,
+    reads_marker: bool,
+    mut send: impl FnMut(Step, &[&[u8]]),
+) {
+    // First, so that the next probe notices a failover that precedes the remaining steps.
+    send(Step::Replication, &[b"INFO", b"replication"]);
+    if let Some(Keys { marker, backup, .. }) = keys.filter(|_| reads_marker) {
+        send(Step::Marker, &[b"EVAL", MARK.as_bytes(), b"1", marker, b"part"]);
+        if let Some(backup) = backup {
+            send(Step::Backup, &[b"EVAL", MARK.as_bytes(), b"1", backup, b"part"]);
+        }
+    }
+    if let Some(key) = keys.and_then(|keys| keys.record.as_deref()) {
+        send(Step::Record, &[b"GET", key]);
+    }
+    send(Step::Time, &[b"TIME"]);
+}
+
+/// The replies to one probe.
+#[derive(Debug, Default)]
+pub(crate) struct Findings {
+    /// `master_replid`, which changes at every promotion and restart, and at some harmless events.
+    pub(crate) replication_id: Box<str>,
+    /// Whether the server has taken over another master's replication history.
+    pub(crate) was_promoted: bool,
+    pub(crate) marker: Option<Marker>,
+    pub(crate) record: Option<Vec<u8>>,
+    pub(crate) clock_ms: i64,
+    /// Whether the marker's slot is migrating or has migrated.
+    pub(crate) was_redirected: bool,
+    /// The first reason why the server cannot vote.
+    pub(crate) error: Option<NodeError>,
+}
+
+impl Findings {
+    /// Records the reply to one step.
+    pub(crate) fn read(
+        &mut self,
+        step: Step,
+        reply: Reply<'_>,
+        handshake: &Handshake,
+    ) -> Result<(), ProtocolError> {
+        let unexpected = ProtocolError::UnexpectedReply;
+        match (step, reply.kind()) {
+            (Step::Backup, Kind::Error(_) | Kind::BulkError(_)) => {}
+            (_, Kind::Error(text) | Kind::BulkError(text)) => {
+                self.refused(step, unwrapped(text), handshake)
+            }
+            (Step::Replication, Kind::Bulk(text) | Kind::Verbatim(text)) => {
+                self.read_info(&String::from_utf8_lossy(text));
+            }
+            (Step::Marker, Kind::Bulk(text)) => {
+                self.marker = Some(Marker::read(text).ok_or(unexpected)?);
+            }
+            (Step::Backup, Kind::Bulk(text)) => {
+                let backup = Marker::read(text).ok_or(unexpected)?;
+                if let Some(marker) = self.marker.as_mut().filter(|it| it.run == backup.run) {
+                    marker.age = marker.age.max(backup.age);
+                    marker.is_heir |= backup.is_heir;
+                }
+            }
+            (Step::Record, Kind::Bulk(value)) => self.record = Some(value.into()),
+            (Step::Record, Kind::Null) => {}
+            (Step::Time, Kind::Array(_)) => self.clock_ms = millis(reply).ok_or(unexpected)?,
+            _ => return Err(unexpected),
+        }
+        Ok(())
+    }
+
+    fn read_info(&mut self, info: &str) {
+        for (field, value) in info.lines().filter_map(|line| line.split_once(':')) {
+            match field {
+                "master_replid" => self.replication_id = value.into(),
+                "master_replid2" => self.was_promoted = value.bytes().any(|digit| digit != b'0'),
+                "role" if value != "master" => {
+                    let text = "a replica, which others of its cluster still name as a master";
+                    self.error = Some(NodeError::Server(text.into()));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn refused(&mut self, step: Step, text: &[u8], handshake: &Handshake) {
+        let error = match ServerError::of(text) {
+            ServerError::Moved if matches!(step, Step::Marker | Step::Record) => {
+                self.was_redirected = true;
+                return;
+            }
+            error if error.passes() => NodeError::Server(words(text)),
+            // A client that cannot read the record keeps its own in memory.
+            _ if step == Step::Record => return,
+            _ => handshake.marker_error(text).unwrap_or_else(|| {
+                let what = "cannot keep the marker of failovers (quorlock:run)";
+                NodeError::Config(format!("{what}: {}", words(text)).into())
+            }),
+        };
+        self.error.get_or_insert(error);
+    }
+}
+
+/// Converts a `TIME` reply to milliseconds.
+fn millis(reply: Reply<'_>) -> Option<i64> {
+    let mut numbers = reply.children().map(|part| match part.kind() {
+        Kind::Bulk(digits) => std::str::from_utf8(digits).ok()?.parse::<i64>().ok(),
+        _ => None,
+    });
+    numbers.next()??.checked_mul(1000)?.checked_add(numbers.next()?? / 1000)
+}
+
+/// How many migrating slots a client skips when it looks for a place for its own keys. Resharding
+/// tools migrate one slot at a time.
+pub(crate) const MIGRATING_SLOTS_MAX: usize = 8;

@@ -1,0 +1,148 @@
+//! The slot record, a key on each master that lists the slots which clients have seen there.
+//!
+//! Servers do not report where a slot came from. The record lets a client that starts later
+//! distinguish a master's established slots from those that may have migrated from a promoted
+//! replica, and may therefore lack locks.
+//!
+//! The value is `slots PROCESS LATEST FROM:TO:FAILOVER...`. Times are milliseconds on the clock of
+//! the master that stores the record, or `-` for none.
+
+use std::{fmt::Write, ops::RangeInclusive};
+
+/// The contents of a slot record.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub(crate) struct SlotRecord {
+    /// Time of the latest known failover of any master.
+    pub(crate) latest_failover: Option<i64>,
+    /// Sorted and disjoint.
+    entries: Vec<Entry>,
+}
+
+/// A range of slots in a record.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct Entry {
+    from: u16,
+    to: u16,
+    /// Time of the latest failover that these slots may have undergone before they arrived.
+    pub(crate) failover: Option<i64>,
+}
+
+impl SlotRecord {
+    /// Parses a record that the server `process` returned at its time `now`.
+    ///
+    /// Discards the entries of another process's record, which arrived by migration or replication.
+    /// Caps times at `now`, in case the clock was set back.
+    pub(crate) fn parse(value: &[u8], process: &str, now: i64) -> Option<Self> {
+        let time = |word: &str| match word {
+            "-" => Some(None),
+            _ => word.parse().ok().map(|time: i64| Some(time.min(now))),
+        };
+        let entry = |word: &str| {
+            let mut parts = word.split(':');
+            let (from, to) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+            (from <= to).then_some(Entry { from, to, failover: time(parts.next()?)? })
+        };
+        let mut words = std::str::from_utf8(value).ok()?.strip_prefix("slots ")?.split(' ');
+        let is_own = words.next()? == process;
+        let latest_failover = time(words.next()?)?;
+        let entries: Vec<_> = words.filter(|_| is_own).map(entry).collect::<Option<_>>()?;
+        entries.is_sorted_by(|a, b| a.to < b.from).then_some(Self { latest_failover, entries })
+    }
+
+    pub(crate) fn encode(&self, process: &str) -> String {
+        let time = |time: Option<i64>| time.map_or_else(|| "-".into(), |time| time.to_string());
+        let mut value = format!("slots {process} {}", time(self.latest_failover));
+        for Entry { from, to, failover } in &self.entries {
+            // Writing to a string cannot fail.
+            let _ = write!(value, " {from}:{to}:{}", time(*failover));
+        }
+        value
+    }
+
+    pub(crate) fn entry(&self, slot: u16) -> Option<Entry> {
+        self.entry_from(slot).filter(|entry| entry.from <= slot)
+    }
+
+    /// Returns the latest failover that any listed slot has inherited.
+    pub(crate) fn latest_inherited(&self) -> Option<i64> {
+        self.entries.iter().filter_map(|entry| entry.failover).max()
+    }
+
+    /// Returns `true` if the record lists exactly `slots`.
+    pub(crate) fn lists(&self, slots: &[RangeInclusive<u16>]) -> bool {
+        self.with_slots(slots, None) == *self
+    }
+
+    /// Returns a record of the sorted ranges `slots`, in which new slots inherit `failover`.
+    pub(crate) fn with_slots(&self, slots: &[RangeInclusive<u16>], failover: Option<i64>) -> Self {
+        let mut record = Self { latest_failover: self.latest_failover, entries: Vec::new() };
+        for range in slots {
+            let mut from = *range.start();
+            while from <= *range.end() {
+                let (to, failover) = match self.entry_from(from) {
+                    Some(listed) if listed.from <= from => (listed.to, listed.failover),
+                    Some(next) => (next.from - 1, failover),
+                    None => (*range.end(), failover),
+                };
+                let to = to.min(*range.end());
+                record.push(Entry { from, to, failover });
+                from = to + 1;
+            }
+        }
+        record
+    }
+
+    /// Returns the entry that contains `slot`, or else the next one.
+    fn entry_from(&self, slot: u16) -> Option<Entry> {
+        self.entries.get(self.entries.partition_point(|entry| entry.to < slot)).copied()
+    }
+
+    /// Appends an entry. Each client dates a failover slightly differently, so neighbours within
+    /// the same second are merged to keep the record short.
+    fn push(&mut self, entry: Entry) {
+        let second = |entry: &Entry| entry.failover.map(|millis| millis / 1000);
+        match self.entries.last_mut() {
+            Some(last) if last.to + 1 == entry.from && second(last) == second(&entry) => {
+                (last.to, last.failover) = (entry.to, last.failover.max(entry.failover));
+            }
+            _ => self.entries.push(entry),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(value: &str) -> Option<SlotRecord> {
+        SlotRecord::parse(value.as_bytes(), "p", 9000)
+    }
+
+    #[test]
+    fn only_new_slots_inherit_a_failover() {
+        let record = parse("slots p 5000 10:19:- 20:29:5000 40:49:-").unwrap();
+        assert!(record.lists(&[10..=29, 40..=49]));
+        assert!(!record.lists(&[10..=29]) && !record.lists(&[10..=49]));
+        let record = record.with_slots(&[5..=12, 15..=35], Some(5002));
+        assert_eq!(record.encode("p"), "slots p 5000 5:9:5002 10:12:- 15:19:- 20:35:5002");
+        let failovers = [9, 10, 13, 40].map(|slot| record.entry(slot).map(|it| it.failover));
+        assert_eq!(failovers, [Some(Some(5002)), Some(None), None, None]);
+    }
+
+    #[test]
+    fn record_of_another_process_lists_no_slots() {
+        assert_eq!(parse("slots q 5000 0:9:-").unwrap().encode("p"), "slots p 5000");
+    }
+
+    #[test]
+    fn future_times_are_capped() {
+        assert_eq!(parse("slots p 9500 0:9:9500").unwrap().encode("p"), "slots p 9000 0:9:9000");
+    }
+
+    #[test]
+    fn malformed_records_are_rejected() {
+        for value in ["", "slots p", "slots p - 1:2", "slots p - 2:1:-", "slots p - 1:5:- 5:6:-"] {
+            assert_eq!(parse(value), None, "{value}");
+        }
+    }
+}
