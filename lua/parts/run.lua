@@ -8,7 +8,10 @@ local function run_of(told)
   end
   local info = redis.call('INFO', 'server')
   local run = string.match(info, 'run_id:(%S+)')
-  if run then
+  -- A cluster master keeps its run_id through a failover and failback, which can lose counts.
+  if run and string.find(info, '_mode:cluster', 1, true) then
+    return run .. (string.match(redis.call('INFO', 'replication'), 'master_replid:(%w+)') or '')
+  elseif run then
     return run
   end
   local uptime = string.match(info, 'uptime_in_seconds:(%d+)')
