@@ -6,6 +6,7 @@
 pub(crate) mod follow;
 mod line;
 mod masters;
+mod redirect;
 pub(crate) mod search;
 pub(crate) mod visit;
 
@@ -33,6 +34,7 @@ use crate::{
     redlock::wire::{
         handshake::{Greeting, Handshake},
         key_query,
+        server_error::ServerError,
     },
     terms::key_state::KeyState,
 };
@@ -60,7 +62,7 @@ pub(crate) fn inspect(config: &Config, keys: Vec<Box<[u8]>>) -> Vec<Vec<Answer>>
         let ask = |master: &Master<'_>| {
             let own: Vec<&[u8]> =
                 keys.iter().map(|key| &**key).filter(|key| master.has(key)).collect();
-            let asked = || ask(config, master, &own, nobodys_key.clone(), deadline);
+            let asked = || ask(config, (master, &masters), &own, nobodys_key.clone(), deadline);
             let lost = |error| vec![Answer::unknown(error, master.node.master()); own.len()];
             if own.is_empty() { Vec::new() } else { asked().unwrap_or_else(lost) }
         };
@@ -86,7 +88,7 @@ impl Answer {
 /// Asks one server for some keys that it has.
 fn ask(
     config: &Config,
-    master: &Master<'_>,
+    (master, masters): (&Master<'_>, &[Master<'_>]),
     keys: &[&[u8]],
     nobodys_key: Option<Box<[u8]>>,
     deadline: Instant,
@@ -97,8 +99,14 @@ fn ask(
     let mut handshake = Handshake::new(master.greeting(greeting));
     let mut line = greeted(node, &mut handshake, deadline)?;
     let states = states(&mut line, keys)?;
-    let answer = |state| Answer { state, unfit: handshake.unfit(), master: node.master() };
-    Ok(states.into_iter().map(answer).collect())
+    let answer = |(state, key): (Result<_, _>, &&[u8])| {
+        let follow = |error| redirect::follow(config, (master, masters), key, error, deadline);
+        match state.or_else(follow) {
+            Ok(state) => Answer { state, unfit: handshake.unfit(), master: node.master() },
+            Err(error) => Answer::unknown(error, node.master()),
+        }
+    };
+    Ok(states.into_iter().zip(keys).map(answer).collect())
 }
 
 /// Asks every node in a thread of its own, at the server that is its master now. Only files can keep one for longer than there
@@ -162,7 +170,7 @@ fn stuck() -> MutexGuard<'static, Vec<Stuck>> {
 const STUCK_MAX: usize = 8;
 
 /// What there is in each key.
-fn states(line: &mut Line, keys: &[&[u8]]) -> Result<Vec<KeyState>, NodeError> {
+fn states(line: &mut Line, keys: &[&[u8]]) -> Result<Vec<Result<KeyState, NodeError>>, NodeError> {
     let mut states = Vec::new();
     for keys in keys.chunks(KEYS_AT_ONCE) {
         let mut questions = BytesMut::new();
@@ -175,11 +183,17 @@ fn states(line: &mut Line, keys: &[&[u8]]) -> Result<Vec<KeyState>, NodeError> {
     Ok(states)
 }
 
-/// The answer for one key that was asked about.
-fn state(line: &mut Line) -> Result<KeyState, NodeError> {
-    let value = line.reply(key_query::value)??;
-    let pttl = line.reply(key_query::pttl)??;
-    Ok(key_query::state(value, pttl))
+/// Reads the replies for one key. The inner error is a redirection, which affects no other key.
+fn state(line: &mut Line) -> Result<Result<KeyState, NodeError>, NodeError> {
+    fn split<T>(reply: Result<T, NodeError>) -> Result<Result<T, NodeError>, NodeError> {
+        match reply {
+            Err(error) if ServerError::told(&error) != Some(ServerError::Moved) => Err(error),
+            reply => Ok(reply),
+        }
+    }
+    let value = split(line.reply(key_query::value)?)?;
+    let pttl = split(line.reply(key_query::pttl)?)?;
+    Ok(value.and_then(|value| Ok(key_query::state(value, pttl?))))
 }
 
 /// Few enough for a node to answer while more are being sent.

@@ -14,7 +14,7 @@ use super::{
     GRACE,
     line::{Line, greeted, left},
     masters::{masters, unowned},
-    state,
+    redirect, state,
 };
 use crate::{
     config::Config,
@@ -25,6 +25,7 @@ use crate::{
     },
     error::NodeError,
     redlock::wire::{
+        cluster::endpoint::Redirection,
         handshake::{Greeting, Handshake},
         key_query, notification,
         resp::encode::command,
@@ -127,6 +128,14 @@ impl Follower {
             let looked_at = Instant::now();
             line.set_deadline(looked_at + timeout);
             let state = look(&mut line, key)?;
+            // A key in a migrating slot is polled on the importing server.
+            let tells = tells && state.is_ok();
+            let state = state.or_else(|error| match redirect::read(master, &error) {
+                Some((_, Redirection::Ask(_))) => {
+                    redirect::follow(config, (master, &masters), key, error, looked_at + timeout)
+                }
+                _ => Err(error),
+            })?;
             let pause = if tells { self.until_it_ends(&state) } else { PAUSE };
             let (master, unfit) = (node.master(), handshake.unfit());
             let (place, tells) = (self.node, Some(tells));
@@ -158,7 +167,7 @@ fn is_to_tell(line: &mut Line) -> Result<bool, NodeError> {
     Ok(line.reply(notification::tells)??)
 }
 
-fn look(line: &mut Line, key: &[u8]) -> Result<KeyState, NodeError> {
+fn look(line: &mut Line, key: &[u8]) -> Result<Result<KeyState, NodeError>, NodeError> {
     let mut question = BytesMut::new();
     key_query::ask(&mut question, key);
     line.send(&question)?;

@@ -22,6 +22,7 @@ use crate::{
     },
     error::{NodeError, ProtocolError},
     redlock::wire::{
+        cluster::map::LIMITS,
         handshake::{Handshake, Progress},
         resp::decode::{Decoder, Kind, Limits, Reply},
     },
@@ -124,6 +125,11 @@ impl Line {
         let client = client.map_err(|error| NodeError::Config(error.to_string().into()))?;
         let stream = client.stream(plain.stream)?;
         Ok(Self { tls: encryption(&stream), stream: Box::new(stream), ..plain })
+    }
+
+    /// Raises the size limits to fit a slot map. No reply may be outstanding.
+    pub(super) fn expect_slot_map(&mut self) {
+        self.decoder = Decoder::new(LIMITS);
     }
 
     /// From now on every wait ends then.

@@ -14,14 +14,19 @@ use bytes::BytesMut;
 use super::line::{greeted, left};
 use crate::{
     config::{Address, Config, NodeConfig},
-    driver::{clusters::endpoint, files::credentials},
+    driver::{clusters::endpoint, connect::nobodys_key, files::credentials},
     error::{NodeError, ProtocolError},
     redlock::{
-        parts::hash_slot::is_in,
+        parts::hash_slot::{is_in, name_in, slot_of, without},
         wire::{
-            cluster::map::{QUESTION, Shard, shards},
+            cluster::{
+                map::{QUESTION, Shard, shards},
+                probe::MIGRATING_SLOTS_MAX,
+            },
             handshake::{Greeting, Handshake},
+            key_query,
             resp::encode::command,
+            server_error::ServerError,
         },
     },
 };
@@ -35,6 +40,32 @@ pub(super) struct Master<'a> {
 impl Master<'_> {
     pub(super) fn has(&self, key: &[u8]) -> bool {
         self.slots.as_ref().is_none_or(|slots| is_in(slots, key))
+    }
+
+    pub(super) fn is_in_cluster(&self) -> bool {
+        self.slots.is_some()
+    }
+
+    /// Returns this master without the migrating slots in which test keys would be placed.
+    pub(super) fn avoiding_migrations(&self, config: &Config) -> Result<Self, NodeError> {
+        let node = &self.node;
+        let mut slots = self.slots.clone().unwrap_or_default();
+        let deadline = Instant::now() + config.connect_timeout_of(node);
+        let greeting = Greeting { credentials: credentials(node)?, ..Greeting::to(node, config) };
+        let mut line = greeted(node, &mut Handshake::new(greeting.within(&[])), deadline)?;
+        let name = nobodys_key(config)?;
+        for _ in 0..MIGRATING_SLOTS_MAX {
+            let Some(key) = name_in(&slots, &name) else { break };
+            let mut read = BytesMut::new();
+            command(&mut read, &[b"GET", &key]);
+            line.send(&read)?;
+            let error = line.reply(key_query::value)?.err();
+            if error.and_then(|error| ServerError::told(&error)) != Some(ServerError::Moved) {
+                return Ok(Self { node: node.clone(), slots: Some(slots) });
+            }
+            slots = without(&slots, slot_of(&key));
+        }
+        Ok(Self { node: node.clone(), slots: Some(Vec::new()) })
     }
 
     /// What it is greeted with, where a node alone is greeted so.
@@ -92,6 +123,7 @@ fn map(config: &Config, server: &NodeConfig, deadline: Instant) -> Result<Vec<Sh
     let mut line = greeted(server, &mut Handshake::new(greeting.within(&[])), deadline)?;
     let mut question = BytesMut::new();
     command(&mut question, QUESTION);
+    line.expect_slot_map();
     line.send(&question)?;
     let by = endpoint(server.address()).ok_or(NodeError::Connecting)?;
     let shards = line.reply(|reply| shards(reply, &by))??;

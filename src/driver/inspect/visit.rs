@@ -61,7 +61,15 @@ pub(crate) fn visit(config: &Config) -> Vec<Vec<NodeReport>> {
 fn reports(config: &Config, masters: &[Master<'_>], why: Option<&NodeError>) -> Vec<NodeReport> {
     each(masters, |master| {
         let mut report = NodeReport::default();
-        let error = look_at(config, master, &mut report).err().or_else(|| why.cloned());
+        let mut result = look_at(config, master, &mut report);
+        let is_migrating = matches!(&result, Err(NodeError::Server(it)) if it.starts_with("ASK"));
+        if is_migrating && master.is_in_cluster() {
+            result = master.avoiding_migrations(config).and_then(|master| {
+                report = NodeReport::default();
+                look_at(config, &master, &mut report)
+            });
+        }
+        let error = result.err().or_else(|| why.cloned());
         NodeReport { error, master: master.node.master(), ..report }
     })
 }
