@@ -5,7 +5,9 @@ mod failing;
 mod locks;
 mod looking;
 mod moving;
+mod operations;
 mod plain;
+mod quarantine;
 mod secured;
 #[path = "../support/mod.rs"]
 mod support;

@@ -9,7 +9,7 @@ use std::{
 
 use quorlock::{
     internal::{
-        hash_slot::{SLOTS, slot_of},
+        hash_slot::{SLOTS, name_in, slot_of},
         resp::encode::command,
     },
     testing::{Answer, Server, ServerBuilder},
@@ -31,6 +31,13 @@ impl Cluster {
 
     /// The same of servers that are started so.
     pub fn of(server: &ServerBuilder, masters: usize, replicated: &[usize]) -> Self {
+        let slots = (0..masters).map(|index| share(index, masters).collect()).collect();
+        Self::with_slots(server, slots, replicated)
+    }
+
+    /// Starts one master for each list of slots.
+    pub fn with_slots(server: &ServerBuilder, slots: Vec<Vec<u16>>, replicated: &[usize]) -> Self {
+        let masters = slots.len();
         let count = masters + replicated.len();
         let servers: Vec<_> = (0..count).map(|_| member(server.clone())).collect();
         let ids = servers.iter().map(|server| text(server, &["CLUSTER", "MYID"])).collect();
@@ -38,7 +45,7 @@ impl Cluster {
         for (index, server) in cluster.servers.iter().enumerate() {
             ok(server, &["CLUSTER", "SET-CONFIG-EPOCH", &(index + 1).to_string()]);
             if index < masters {
-                add_slots(server, share(index, masters));
+                add_slots(server, &slots[index]);
             }
             for other in &cluster.servers[..index] {
                 ok(server, &["CLUSTER", "MEET", "127.0.0.1", &other.port().to_string()]);
@@ -67,6 +74,33 @@ impl Cluster {
             let states = self.servers.iter().filter_map(|it| it.command(&["CLUSTER", "INFO"]).ok());
             states.into_iter().all(|state| format!("{state:?}").contains("cluster_state:ok"))
         });
+    }
+
+    /// Changes a setting on every server.
+    pub fn configure(&self, name: &str, value: &str) {
+        self.servers.iter().for_each(|server| ok(server, &["CONFIG", "SET", name, value]));
+    }
+
+    /// Runs a planned failover to `replica` and waits until every server knows of it.
+    pub fn promote(&self, replica: usize) {
+        let all_see = |role: &str| {
+            self.servers.iter().all(|server| {
+                let nodes = text(server, &["CLUSTER", "NODES"]);
+                nodes.lines().any(|it| it.starts_with(&self.ids[replica]) && it.contains(role))
+            })
+        };
+        let server = &self.servers[replica];
+        eventually("the replica is in sync", || {
+            all_see("slave") && info(server, "replication").contains("master_link_status:up")
+        });
+        ok(server, &["CLUSTER", "FAILOVER"]);
+        eventually("the replica is promoted", || all_see("master"));
+        self.await_ok();
+    }
+
+    /// Returns the slot of a master's failover marker.
+    pub fn marker_slot(&self, master: usize) -> u16 {
+        slot_of(&name_in(&owned(&self.servers[master]), b"quorlock:run").unwrap())
     }
 
     /// As one node, by way of these servers.
@@ -191,8 +225,8 @@ fn share(index: usize, of: usize) -> RangeInclusive<u16> {
     at(index)..=at(index + 1) - 1
 }
 
-fn add_slots(server: &Server, slots: RangeInclusive<u16>) {
-    let slots: Vec<_> = slots.map(|slot| slot.to_string()).collect();
+fn add_slots(server: &Server, slots: &[u16]) {
+    let slots: Vec<_> = slots.iter().map(|slot| slot.to_string()).collect();
     let words = ["CLUSTER", "ADDSLOTS"].into_iter().chain(slots.iter().map(|slot| &**slot));
     ok(server, &words.collect::<Vec<_>>());
 }
