@@ -11,3 +11,4 @@ mod quarantine;
 mod secured;
 #[path = "../support/mod.rs"]
 mod support;
+mod waiting;

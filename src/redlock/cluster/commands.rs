@@ -240,6 +240,20 @@ impl Commands {
         }
     }
 
+    /// Forwards a push after the replies that arrived before it.
+    ///
+    /// An invalidation that overtook the `PTTL` reply for its key would leave the waiter asleep.
+    pub(super) fn forward_push(&mut self, push: &[u8], answers: &mut BytesMut) {
+        // Bounds the memory that a server can fill with pushes while another server is slow.
+        const DELAYED_BYTES_MAX: usize = 1 << 16;
+        let is_answered = |command: &&mut Command| command.place == Place::Answered;
+        let last = self.is_blocked().then(|| self.commands.iter_mut().rfind(is_answered)).flatten();
+        match last.filter(|command| command.reply.len() < DELAYED_BYTES_MAX) {
+            Some(command) => command.reply.extend_from_slice(push),
+            None => answers.extend_from_slice(push),
+        }
+    }
+
     /// What one of several servers has said. Says whether that was the last of them, and what to make of it all: the first
     /// error, if there is one.
     pub(super) fn said_by_one(

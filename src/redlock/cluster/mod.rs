@@ -301,7 +301,7 @@ impl Cluster {
             Said::Little => {}
             Said::Ready => self.greeted(now, id),
             Said::Probed => self.probed(now, id)?,
-            Said::Push(push) => self.answers.extend_from_slice(push.raw()),
+            Said::Push(push) => self.commands.forward_push(push.raw(), &mut self.answers),
             Said::Reply { asked: Asked::Courtesy | Asked::Probe(_), .. } => {}
             Said::Reply { asked: Asked::Map(asked_at), reply, by } => {
                 let shards = shards(reply, by);
