@@ -47,6 +47,8 @@ pub(crate) fn shards(reply: Reply<'_>, by: &Endpoint) -> Result<Vec<Shard>, Node
         }
     }
     shards.iter_mut().for_each(|shard| shard.slots.sort_by_key(|slots| *slots.start()));
+    // Redis 5 lists the masters in hash table order, which differs from server to server.
+    shards.sort_by_key(|shard| shard.slots.first().map(|slots| *slots.start()));
     Ok(shards)
 }
 
