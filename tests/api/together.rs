@@ -10,7 +10,7 @@ use quorlock::{
     testing::{Answer, Server, Servers},
 };
 
-use crate::support::{block_on, on_all, patient_shared, values};
+use crate::support::{block_on, calls, on_all, patient_shared, reset_calls, values};
 
 const TTL: Duration = Duration::from_secs(10);
 
@@ -404,12 +404,9 @@ fn a_local_locker_has_them_too() {
 #[test]
 fn a_thousand_may_ask_at_once_for_what_no_server_has_seen() {
     let (servers, one, _) = lockers(3);
+    reset_calls(&servers);
     let requests = (0..1000).map(|i| one.lock(format!("r{i}")).shared().try_acquire_async());
     let waiting: Vec<_> = requests.collect();
     assert!(waiting.into_iter().all(|request| block_on(request).is_ok()));
-    let Answer::Text(stats) = servers[0].command(&["INFO", "commandstats"]).unwrap() else {
-        panic!()
-    };
-    // Those of the two greetings.
-    assert!(stats.contains("cmdstat_eval:calls=2,"), "{stats}");
+    assert_eq!(calls(&servers[0], "eval"), 0);
 }

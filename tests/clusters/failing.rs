@@ -159,6 +159,12 @@ fn a_master_that_has_left_the_cluster_is_missed_by_nobody() {
     let held = locker.lock(&name).ttl(secs(60)).try_acquire().unwrap();
     cluster.move_slots(&cluster.slots(2), 1);
     cluster.forget(2);
+    // A server that forgets the old owner has unassigned slots until gossip names the new one.
+    eventually("the uninvolved master knows the new owner", || {
+        let info = cluster.servers[0].command(&["CLUSTER", "INFO"]).unwrap();
+        format!("{info:?}").contains("cluster_slots_assigned:16384")
+    });
+    cluster.await_ok();
     cluster.servers[2].kill().unwrap();
     // The first may have been written to whom nobody knew to be gone.
     eventually("it is extended", || held.extend(secs(60)).is_ok());

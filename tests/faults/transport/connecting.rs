@@ -170,12 +170,13 @@ fn t15_nodes_that_no_route_leads_to_are_named_by_the_systems_error() {
             let mut urls = servers.tcp_urls();
             urls.extend(["redis://10.20.0.1".into(), "redis://10.30.0.1".into()]);
             let locker = unhurried().nodes(urls).connect_local().unwrap();
-            eventually("it was tried to connect to them", || {
-                let attempt = pair(&locker);
-                [3, 4].iter().all(|node| system_error(&attempt, *node).is_some())
-            });
             for _ in 0..20 {
-                let attempt = pair(&locker);
+                // An attempt that coincides with a reconnect has no error for that node yet.
+                let mut attempt = pair(&locker);
+                eventually("both nodes are in backoff", || {
+                    attempt = pair(&locker);
+                    [3, 4].iter().all(|node| system_error(&attempt, *node).is_some())
+                });
                 assert_eq!(system_error(&attempt, 3), Some(Errno::NETUNREACH.raw_os_error()));
                 assert_eq!(system_error(&attempt, 4), Some(Errno::HOSTUNREACH.raw_os_error()));
                 assert_eq!(attempt.granted(), 3);
