@@ -21,6 +21,8 @@ impl LockGuard {
     /// # Errors
     ///
     /// As [`extend`](Self::extend), and [`InvalidRequest::NotShared`] for a permit and for a lock on several resources.
+    /// If the ACL user lacks the permissions for shared locks, [`ExtendError::NoQuorum`] names them
+    /// and the lock stays exclusive.
     ///
     /// # Blocking
     ///
