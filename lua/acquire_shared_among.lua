@@ -10,7 +10,8 @@ end
 local left = redis.call('PTTL', KEYS[1])
 if wish or is_there or left < 0 or #value < 10 or #value > 71 * (ARGV[3] - 1) or string.sub(value, 10, 13) == 'r 0 ' then
   list = read(value, token)
-  if list.wish > 0 or list.holders >= tonumber(ARGV[3]) then
+  -- If a repair overtook this command, the entry exists and keeps its expiry.
+  if list.own or list.wish > 0 or list.holders >= tonumber(ARGV[3]) then
     return 'taken ' .. id .. ' 1'
   end
 end

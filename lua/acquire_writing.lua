@@ -9,7 +9,10 @@ if string.sub(value, 1, 9) ~= 'shared:1\n' then
   return 'taken ' .. id
 end
 local list = read(value, string.sub(ARGV[1], 1, 40))
-if list.holders > 0 then
+if list.own and list.own.kind == 'r' then
+  -- A repair and a downgrade overtook this command. Leave the entry alone.
+  return 'taken ' .. id .. ' 1'
+elseif list.holders > 0 then
   -- Who else waits is told of each change, and need not hear of more of the same.
   if list.wish < now + ARGV[3] / 2 then
     add(list, 'w', ARGV[3], string.format('%.0f %s', now, ARGV[1]))

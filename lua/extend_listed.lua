@@ -8,13 +8,13 @@ end
 if string.sub(value, 1, 40) == ARGV[1] then
   local list = read('', '')
   add(list, 'r', ARGV[2], string.format('%.0f %s', now, value))
-  write('shared:1', list)
+  write('shared:1', list, overwrite)
   return 2
 end
 local list = read(value, ARGV[1])
-if not list.own or list.own.kind == 'w' then
+if not list.own or list.own.kind ~= 'r' then
   return -3
 end
 add(list, list.own.kind, ARGV[2], list.own.rest)
-write(string.match(value, '^[^\n]*'), list)
+write(string.match(value, '^[^\n]*'), list, overwrite)
 return 2

@@ -1,14 +1,12 @@
--- Enters who wants a permit, or enters him again, and says who else is there: whether that are too many is for him to say,
--- from what all nodes have answered. KEYS: lock. ARGV: value, ttl, how many permits there are, for how long he has waited, which
--- time he asks, and for how long a place is to be kept for him if he has to wait.
--- Replies "in TIME ID KEPT" and then " WAITED:TOKEN" for each of the others, KEPT being 1 if he was there before; or "taken ID",
--- and "taken ID 1" if a place is kept for him.
+-- Adds a candidate for a permit to the list and names the other entries. The client decides from the replies of all nodes.
+-- KEYS: lock. ARGV: value, ttl, number of permits, time waited so far, round, and the ttl of a reservation if it must wait.
+-- Replies "in ROUND ID" and then " WAITED:TOKEN" for each other entry; or "taken ID", and "taken ID 1" if a place is reserved.
 local id = string.sub(ARGV[1], 1, 8)
 -- The first who asks, in one command.
 local since = ARGV[4] == '0' and ARGV[2] or ARGV[2] + ARGV[4]
 local alone = 'permits:1\np 0 ' .. since .. ' ' .. ARGV[1]
 if redis.call('SET', KEYS[1], alone, 'NX', 'PX', ARGV[2]) then
-  return 'in ' .. ARGV[5] .. ' ' .. id .. ' 0'
+  return 'in ' .. ARGV[5] .. ' ' .. id
 end
 local value = redis.call('GET', KEYS[1])
 if string.sub(value, 1, 10) ~= 'permits:1\n' then

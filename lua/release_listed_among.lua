@@ -12,7 +12,7 @@ if before == at and after and tonumber(after) >= tonumber(ends) and tonumber(end
   and not string.find(value, ARGV[1], at + 40, true) then
   local left = redis.call('PTTL', KEYS[1])
   if left > 0 then
-    redis.call('SET', KEYS[1], string.sub(value, 1, at - 32) .. string.sub(value, stop), 'PX', left)
+    overwrite(string.sub(value, 1, at - 32) .. string.sub(value, stop), left)
     return 1
   end
 end
@@ -30,5 +30,5 @@ end
 if waits > 0 then
   add(list, 'w', waits, list.own and list.own.rest or string.format('%.0f %s', now, ARGV[1]))
 end
-write(what, list)
+write(what, list, overwrite)
 return 1

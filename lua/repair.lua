@@ -1,18 +1,28 @@
--- Puts a held lock back on a node that lost it, with its counter at the lock's fencing token, if it has one, or above.
--- Replies 4: it is there; -4: another token is.
-local token = redis.call('GET', KEYS[1])
-if token and token ~= ARGV[1] then
-  return -4
+-- Restores a held exclusive lock on a node that lacks it, and raises its fencing counters.
+-- KEYS: locks, then their counters if fenced. ARGV: value, ttl, and if fenced the count and the counters' ttl.
+-- Replies 4 if the node now has every lock, or -4 if one of them has another holder.
+--
+-- A key that already holds the token keeps its expiry, so a delayed repair cannot undo an extension.
+local locks, absent = ARGV[3] and #KEYS / 2 or #KEYS, {}
+for i = 1, locks do
+  local value = redis.call('GET', KEYS[i])
+  if is_vacant(value) then
+    absent[#absent + 1] = KEYS[i]
+  elseif string.sub(value, 1, 40) ~= string.sub(ARGV[1], 1, 40) then
+    return -4
+  end
 end
-if KEYS[2] then
-  local count = redis.call('HGET', KEYS[2], 'count') or '0'
+for i = locks + 1, #KEYS do
+  local count = redis.call('HGET', KEYS[i], 'count') or '0'
   if not tonumber(count) then
     return redis.error_reply('FENCING the counter of this lock is no number that can go up')
   end
   if tonumber(count) < tonumber(ARGV[3]) then
-    redis.call('HSET', KEYS[2], 'count', ARGV[3])
-    redis.call('PEXPIRE', KEYS[2], ARGV[4])
+    redis.call('HSET', KEYS[i], 'count', ARGV[3])
+    redis.call('PEXPIRE', KEYS[i], ARGV[4])
   end
 end
-redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[2])
+for i = 1, #absent do
+  redis.call('SET', absent[i], ARGV[1], 'PX', ARGV[2])
+end
 return 4

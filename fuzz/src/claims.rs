@@ -70,7 +70,7 @@ struct OnNode {
     released: bool,
     /// When the node was asked for what it granted last, and for how long.
     held: Option<(Time, u64)>,
-    /// The ttls of extensions and repairs that have reached it and were not answered: they may have run, or may yet
+    /// The ttls of extensions that have reached it and were not answered: they may have run, or may yet
     /// run.
     unanswered: Vec<u64>,
 }
@@ -107,7 +107,7 @@ impl Claims {
                 let asked = on.set_at.is_some() || on.asked_to_repair;
                 assert!(asked, "a node is asked to extend what it never had");
             }
-            Command::Repair { claim, ttl_ms, fence, .. } => {
+            Command::Repair { claim, fence, .. } => {
                 assert!(self.repair, "a lock is put back, and nobody wished it");
                 fence.iter().for_each(|(counter, _)| assert_counts(counter, claim));
                 let token = self.get(claim).token;
@@ -117,7 +117,6 @@ impl Claims {
                 on.setting = true;
                 on.asked_to_repair = true;
                 on.never_set = false;
-                on.unanswered.push(*ttl_ms);
             }
             _ => {}
         }
@@ -177,7 +176,6 @@ impl Claims {
                 }
             }
             Command::Repair { ttl_ms, .. } => {
-                on.answered(*ttl_ms);
                 if meaning == Meaning::Granted {
                     on.held = Some((sent.at, *ttl_ms));
                     if !on.is_mine() {
@@ -356,7 +354,7 @@ impl OnNode {
         }
     }
 
-    /// An extension or a repair was answered.
+    /// An extension was answered.
     fn answered(&mut self, ttl_ms: u64) {
         // One that is not there was forgotten with another process of the server.
         if let Some(place) = self.unanswered.iter().position(|other| *other == ttl_ms) {

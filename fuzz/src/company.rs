@@ -39,12 +39,15 @@ pub fn releases(call: &Call) -> bool {
 /// `None` for a reply that is none to this.
 pub fn meaning(call: &Call, reply: Kind<'_>, knows_tokens: bool) -> Option<Meaning> {
     let is_extension = matches!(call.script, Script::ExtendAll | Script::ExtendListed);
+    let is_repair = matches!(call.script, Script::Repair | Script::RepairListed);
     match reply {
+        Kind::Integer(4) if is_repair => Some(Meaning::Granted),
+        Kind::Integer(-4) if is_repair => Some(Meaning::Refused),
         Kind::Integer(2) if is_extension => Some(Meaning::Granted),
         Kind::Integer(-2 | -3) if is_extension => Some(Meaning::Refused),
         Kind::Integer(1) if releases(call) => Some(Meaning::Granted),
         Kind::Integer(0 | -1) if releases(call) => Some(Meaning::Refused),
-        Kind::Bulk(text) if !is_extension && !releases(call) => {
+        Kind::Bulk(text) if !is_extension && !is_repair && !releases(call) => {
             let words: Vec<_> = std::str::from_utf8(text).ok()?.split(' ').collect();
             in_words(call, &words, knows_tokens)
         }
@@ -53,13 +56,13 @@ pub fn meaning(call: &Call, reply: Kind<'_>, knows_tokens: bool) -> Option<Meani
 }
 
 fn in_words(call: &Call, words: &[&str], knows_tokens: bool) -> Option<Meaning> {
-    use Script::{Confirm, ConfirmShared, Permit};
+    use Script::{Confirm, ConfirmShared, ExtendPermit, Permit};
     let is_id = |id: &str| id.len() == ID_LEN && (!knows_tokens || call.token.starts_with(id));
     // A lock that is not counted has no number, which is 0.
     let counts = u64::from(!call.counters.is_empty())..1 << 53;
     match (call.script, words) {
-        (Permit, ["in", round, id, kept, others @ ..]) if is_id(id) => {
-            let is_all_right = others.iter().all(|other| is_other(other)) && number(kept).is_some();
+        (ExtendPermit | Permit, ["in", round, id, others @ ..]) if is_id(id) => {
+            let is_all_right = others.iter().all(|other| is_other(other));
             let round = number(round)?.try_into().ok()?;
             is_all_right.then_some(Meaning::Entered(round, others.len()))
         }
@@ -67,8 +70,10 @@ fn in_words(call: &Call, words: &[&str], knows_tokens: bool) -> Option<Meaning> 
         (Confirm | ConfirmShared, ["count", count, id]) if is_id(id) => {
             Some(Meaning::Counted(number(count).filter(|count| counts.contains(count))?))
         }
-        (Confirm | ConfirmShared, ["gone", id, what @ ..]) if is_id(id) => refused(what),
-        (Confirm | ConfirmShared, _) => None,
+        (Confirm | ConfirmShared | ExtendPermit, ["gone", id, what @ ..]) if is_id(id) => {
+            refused(what)
+        }
+        (Confirm | ConfirmShared | ExtendPermit, _) => None,
         (_, ["set", count, id]) if is_id(id) => {
             Some(Meaning::Counted(number(count).filter(|count| counts.contains(count))?))
         }

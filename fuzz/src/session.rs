@@ -169,8 +169,6 @@ impl Model {
         let by = if choice & 8 == 0 { By::Digest } else { By::Source };
         let mut bytes = Vec::new();
         let kind = KINDS[usize::from(choice >> 5)];
-        // Nothing is put back but what one holder has.
-        let verb = if kind.is_plain() || verb != Verb::Repair { verb } else { Verb::Release };
         let is_counted = choice & 16 == 0 && kind == Kind::Exclusive || verb.names_the_run();
         let (mut key, mut counter) = (Vec::new(), Vec::new());
         match kind {

@@ -49,11 +49,23 @@ local function add(list, kind, left, rest)
   end
 end
 
+local function set(value, ttl)
+  redis.call('SET', KEYS[1], value, 'PX', ttl)
+end
+
+-- Replaces the value even if the server's memory is full, as extensions and releases must. A server
+-- refuses SET only as a script's first write, and it never refuses PEXPIRE for lack of memory.
+local function overwrite(value, ttl)
+  redis.call('PEXPIRE', KEYS[1], ttl)
+  set(value, ttl)
+end
+
 -- The key lives for as long as the last who has the lock. If nobody has, as long as the last who waits.
-local function write(what, list)
+local function write(what, list, store)
+  store = store or set
   local ends = list.ends > 0 and list.ends or list.wish
   if ends > 0 then
-    redis.call('SET', KEYS[1], what .. table.concat(list), 'PX', string.format('%.0f', ends - now + 1))
+    store(what .. table.concat(list), string.format('%.0f', ends - now + 1))
   else
     redis.call('DEL', KEYS[1])
   end

@@ -88,7 +88,7 @@ impl Builder {
             spin: Duration::ZERO,
             tracking: true,
             restart_guard: RestartGuard::default(),
-            repair: false,
+            repair: true,
             ttl_max: None,
             tls: None,
             naming: Naming::default(),

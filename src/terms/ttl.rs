@@ -10,7 +10,7 @@ use super::{drift::Drift, time::Time};
 use crate::error::InvalidRequest;
 
 /// The expiry set on the keys, in whole milliseconds.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Ttl {
     millis: u64,
 }

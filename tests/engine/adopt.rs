@@ -197,9 +197,8 @@ fn it_is_not_handed_over_to_who_waits_here() {
     assert_ne!(world.granted().token, first.token);
 }
 
-/// With which fencing token is not known here.
 #[test]
-fn it_is_not_put_back() {
+fn adopted_lock_is_repaired() {
     let change = |settings: &mut Settings| settings.repair = true;
     let mut world = World::with_settings(World::greetings(3), change).connected();
     let first = world.acquired("r");
@@ -209,7 +208,7 @@ fn it_is_not_put_back() {
     for _ in 0..2 {
         world.extended_by_all(grant.lease).unwrap();
     }
-    assert_eq!(world.holders("r")[0], None);
+    assert_eq!(world.holders("r")[0], Some(first.token.to_string()));
 }
 
 #[test]

@@ -19,8 +19,8 @@ fn awaited(world: &World, most: u32) -> Spec<'static> {
 
 /// How often each node was asked for a permit since the last time.
 fn rounds(world: &mut World) -> Vec<usize> {
-    let digest = Script::Permit.digest().to_vec();
-    let is_asked = |words: &&Vec<Vec<u8>>| words[1] == digest;
+    let digests = [Script::Permit, Script::ExtendPermit].map(|script| script.digest().to_vec());
+    let is_asked = |words: &&Vec<Vec<u8>>| digests.contains(&words[1]);
     world.take_logs().iter().map(|log| log.iter().filter(is_asked).count()).collect()
 }
 
@@ -36,7 +36,7 @@ fn with_one_taken(most: u32) -> (World, Grant) {
 fn who_finds_others_asks_once_more() {
     let (mut world, _) = with_one_taken(3);
     world.acquired_by(permit(3));
-    assert_eq!(rounds(&mut world), [2, 2, 2]);
+    assert_eq!(rounds(&mut world), [2, 2, 1], "the second round goes to the first quorum");
 }
 
 /// The second round is on its way when a node turns out not to know the script. What is asked again is the first all the same.

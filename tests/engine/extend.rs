@@ -149,19 +149,19 @@ fn an_extension_never_creates_the_key_again() {
 }
 
 #[test]
-fn a_node_that_was_not_asked_has_not_timed_out() {
+fn node_with_a_shorter_stray_extension_is_not_counted() {
     let mut world = World::new(3);
     let grant = world.acquired("r");
     // A shorter one that may come at any time now.
     world.extend(grant.lease, TTL / 2).unwrap();
     world.cut(0);
-    world.settle();
+    world.live(ms(500));
     world.extend(grant.lease, TTL).unwrap();
     world.settle();
     let (_, extension) = world.engine.votes(world.now, grant.lease).unwrap();
     assert_eq!(
         votes(&extension.unwrap()),
-        ["not sent: its answer could not have counted", "granted", "granted"]
+        ["its answer could not have counted", "granted", "granted"]
     );
 }
 

@@ -17,6 +17,7 @@ mod release;
 mod repair;
 mod replies;
 mod staying;
+mod survival;
 mod waiting;
 #[allow(dead_code, unreachable_pub)]
 mod world;

@@ -36,7 +36,7 @@ fn an_extension_puts_the_lock_back_where_that_is_wished() {
 }
 
 #[test]
-fn by_default_it_does_not() {
+fn nothing_is_repaired_if_repair_is_off() {
     let mut world = counting(&[0, 0, 0]);
     let grant = lost_on_one(&mut world, Fencing::Confirmed);
     world.extended_by_all(grant.lease).unwrap();
@@ -63,7 +63,7 @@ fn a_repaired_node_counts_only_after_an_extension_that_did_not_need_it() {
 }
 
 #[test]
-fn a_repair_that_may_yet_run_is_followed_by_another_only_in_another_process() {
+fn repair_lost_with_its_connection_is_sent_again() {
     for restarted in [false, true] {
         let mut world = mending(&[0, 0, 0]);
         let grant = lost_on_one(&mut world, Fencing::Confirmed);
@@ -77,7 +77,7 @@ fn a_repair_that_may_yet_run_is_followed_by_another_only_in_another_process() {
         assert_eq!(world.ready(), 3);
         world.take_logs();
         world.extended_by_all(grant.lease).unwrap();
-        assert_eq!(commands(&mut world), [1, 1, usize::from(restarted)]);
+        assert_eq!(commands(&mut world), [1, 1, 1]);
     }
 }
 
@@ -126,24 +126,6 @@ fn a_late_node_that_loses_the_lock_and_has_it_back_is_late_again() {
 
     world.extended_by_all(grant.lease).unwrap();
     extend_by_two_of_three(&mut world, &grant).unwrap();
-}
-
-/// It puts the lock back for as long as the extension it came with, whenever it runs.
-#[test]
-fn a_repair_that_a_connection_took_with_it_may_yet_cut_the_lock_short() {
-    let mut world = mending(&[0, 0, 0]);
-    let grant = lost_on_one(&mut world, Fencing::Off);
-    world.extend(grant.lease, TTL / 10).unwrap();
-    world.answer(0);
-    world.answer(1);
-    world.extended().unwrap();
-    world.cut(2);
-    for _ in 0..2 {
-        world.live(ms(10));
-        world.extended_by_all(grant.lease).unwrap();
-    }
-    assert!(world.holders("r")[2].is_some(), "it is there");
-    extend_by_two_of_three(&mut world, &grant).unwrap_err();
 }
 
 /// Nodes 0 and 2 answer in time.

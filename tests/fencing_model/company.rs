@@ -226,7 +226,7 @@ fn command(lock: &Lock, run_id: &str, rng: &mut Random) -> Vec<u8> {
         0..3 => rng.pick(&[Verb::Acquire, Verb::AcquireFenced]),
         3..5 => Verb::Confirm,
         5..7 => Verb::Extend,
-        7 if kind.is_plain() => Verb::Repair,
+        7 => Verb::Repair,
         _ => Verb::Release,
     };
     let is_fenced = verb.names_the_run() || verb != Verb::Acquire && rng.coin();
@@ -359,7 +359,7 @@ fn what_no_client_writes_is_left_alone() {
 }
 
 /// All that they can say, and what any can.
-const REPLIES: [(&str, &[&str]); 11] = [
+const REPLIES: [(&str, &[&str]); 14] = [
     ("Acquire ", &["set", "taken"]),
     ("AcquireShared ", &["set", "taken"]),
     ("AcquireWriting ", &["set", "taken"]),
@@ -367,6 +367,9 @@ const REPLIES: [(&str, &[&str]); 11] = [
     ("ConfirmShared ", &["count", "gone"]),
     ("ExtendAll ", &["2", "-2", "-3"]),
     ("ExtendListed ", &["2", "-2", "-3"]),
+    ("ExtendPermit ", &["in", "gone"]),
+    ("Repair ", &["4", "-4"]),
+    ("RepairListed ", &["4", "-4"]),
     ("Permit ", &["in", "taken"]),
     ("ReleaseAll ", &["1", "0", "-1"]),
     ("ReleaseListed ", &["1", "0", "-1"]),

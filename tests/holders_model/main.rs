@@ -6,7 +6,9 @@
 #![allow(clippy::as_conversions, clippy::unwrap_used)] // test code, outside of test functions
 #![allow(missing_debug_implementations, unreachable_pub)] // nobody else's
 
+mod admission;
 mod model;
+mod moving;
 mod search;
 
 use model::{Flaw, Model, Want};

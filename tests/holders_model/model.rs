@@ -5,12 +5,11 @@
 //! never. Who decides has read any of the answers that there are.
 
 use quorlock::internal::{
-    ballot::{Entry, Other},
     nodes::{NodeId, NodeSet},
-    permits::Permits,
     quorum::Quorum,
-    token::Token,
 };
+
+use crate::admission::admits;
 
 /// What a client wants.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -37,7 +36,7 @@ pub enum Flaw {
     AnyPart,
     /// A majority that names few is enough for a permit in the first round.
     OneRound,
-    /// The second round looks who is there, and enters nobody.
+    /// The second round also counts nodes that do not have the client's entry.
     CollectReads,
 }
 
@@ -191,9 +190,10 @@ impl Model {
             (phase, Want::Permit(_)) => {
                 let is_free = node.alone[0] == 0 && node.readers == 0;
                 node.named[c] = node.permits & !bit(c);
-                let enters = phase == Phase::Asking || self.flaw != Some(Flaw::CollectReads);
+                let enters = phase == Phase::Asking;
+                let is_there = node.permits & bit(c) != 0 || self.flaw == Some(Flaw::CollectReads);
                 node.permits |= if is_free && enters { bit(c) } else { 0 };
-                is_free
+                is_free && (enters || is_there)
             }
         };
         node.granted |= if does { bit(c) } else { 0 };
@@ -247,7 +247,11 @@ impl Model {
             next.phases[c] = phase;
             for node in &mut next.nodes[..self.nodes] {
                 if asks {
-                    node.asked |= bit(c);
+                    // The second round for a permit goes only to nodes that granted the first.
+                    let to_all =
+                        phase != Phase::Collecting || self.flaw == Some(Flaw::CollectReads);
+                    node.asked &= !bit(c);
+                    node.asked |= if to_all { bit(c) } else { node.granted & bit(c) };
                     node.granted &= !bit(c);
                 }
             }
@@ -255,7 +259,7 @@ impl Model {
         };
         match (state.phases[c], self.clients[c]) {
             (Phase::Asking, Want::Permit(most)) => {
-                let holds = self.has_permit(nodes, c, most, Permits::at_once);
+                let holds = self.has_permit(nodes, c, most, false);
                 holds
                     .then(|| to(Phase::Holding, false))
                     .into_iter()
@@ -263,7 +267,7 @@ impl Model {
                     .collect()
             }
             (Phase::Collecting, Want::Permit(most)) => {
-                let holds = self.has_permit(nodes, c, most, Permits::is_had);
+                let holds = self.has_permit(nodes, c, most, true);
                 holds.then(|| to(Phase::Holding, false)).into_iter().collect()
             }
             (Phase::Asking | Phase::Collecting, _) => vec![to(Phase::Holding, false)],
@@ -290,26 +294,13 @@ impl Model {
     }
 
     /// Whether some of the answers are enough, by the crate's own rule.
-    fn has_permit(
-        &self,
-        nodes: &[Node],
-        c: usize,
-        most: u32,
-        is_enough: impl Fn(&Permits, Quorum) -> bool,
-    ) -> bool {
+    fn has_permit(&self, nodes: &[Node], c: usize, most: u32, is_second: bool) -> bool {
         let answered = (0..self.nodes).filter(|n| nodes[*n].granted & bit(c) != 0);
         let answered = answered.fold(0, |all, n| all | bit(n));
         (1..=answered).filter(|read| read & !answered == 0).any(|read| {
-            let mut permits = Permits::default();
-            permits.begin(most, self.nodes);
-            for id in ids(self.nodes).filter(|id| read & bit(id.index()) != 0) {
-                let named = (0..self.clients.len())
-                    .filter(|other| nodes[id.index()].named[c] & bit(*other) != 0);
-                let others = named.map(|other| Other { waited: 0, token: token(other) }).collect();
-                permits.entered(id, Entry { round: 0, is_kept: true, others });
-            }
-            let is_naive = self.flaw == Some(Flaw::OneRound) && permits.is_had(self.quorum());
-            is_enough(&permits, self.quorum()) || is_naive
+            let named = |n: usize| (read & bit(n) != 0).then_some(nodes[n].named[c]);
+            let replies: Vec<_> = (0..self.nodes).map(named).collect();
+            admits(&replies, is_second || self.flaw == Some(Flaw::OneRound), most)
         })
     }
 
@@ -387,10 +378,6 @@ impl Want {
 
 fn ids(nodes: usize) -> impl Iterator<Item = NodeId> {
     NodeId::all(nodes as u8)
-}
-
-fn token(c: usize) -> Token {
-    format!("{c:040}").parse().expect("40 digits")
 }
 
 fn bit(place: usize) -> u8 {

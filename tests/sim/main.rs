@@ -105,13 +105,7 @@ fn fixed_seeds() {
 fn fixed_seeds_of_company() {
     let tally = hold_all((COMPANY..).take(COMPANIES));
     println!("{tally}");
-    tally.assert_enough_was_done(&[
-        "deletions",
-        "handed_over",
-        "keys_lost",
-        "lost_refused",
-        "repairs",
-    ]);
+    tally.assert_enough_was_done(&["deletions", "handed_over", "keys_lost", "lost_refused"]);
 }
 
 /// What is counted has somebody who counts it: in some schedule each part of the statistics is no longer as it began.

@@ -237,13 +237,13 @@ impl Plan {
             client_clocks: std::array::from_fn(|_| clock(mode, rng)),
             node_clocks: std::array::from_fn(|_| clock(mode, rng)),
             plain: if rng.permille(200) { rng.below(32) as u8 } else { 0 },
-            repair: mode == Mode::Repaired || mode.is_fenced() && rng.coin(),
+            repair: mode == Mode::Repaired || rng.permille(800),
             wall_clocks: std::array::from_fn(|_| match mode {
                 Mode::Fenced | Mode::Repaired => rng.below(ttl),
                 _ => 0,
             }),
             crowded: rng.permille(100),
-            hand_overs: rng.pick(&[0, 1, 7, 7]),
+            hand_overs: rng.pick(&[0, 1, 7, 7, 1_000_000]),
         }
     }
 

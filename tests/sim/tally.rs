@@ -37,6 +37,9 @@ tally! {
     released,
     /// From one caller of a client to the next.
     handed_over,
+    adopted,
+    /// Kept-alive locks that were seen to outlive a minority of nodes.
+    survived,
     lost_expired,
     /// In schedules in which keys are deleted by others.
     lost_refused,

@@ -27,7 +27,7 @@ pub enum Command {
     /// `EVALSHA` or, `by_source`, `EVAL`.
     Run {
         /// One of those for a lock that has one holder. Those of other kinds go by the name of what they do; a later round for a
-        /// permit goes by its own.
+        /// permit is an extension.
         script: Script,
         by_source: bool,
         key: u8,
@@ -141,7 +141,8 @@ fn is_plain(script: Script, words: &[&[u8]]) -> bool {
     let is_counted = |key: &&[u8]| key.ends_with(COUNTER_SUFFIX);
     match script {
         Script::Acquire | Script::Confirm => words[0] == b"2" && is_counted(&words[2]),
-        Script::Extend | Script::Release | Script::Repair => true,
+        Script::Extend | Script::Release => true,
+        Script::Repair => words[0] == b"1" || words[0] == b"2" && is_counted(&words[2]),
         _ => false,
     }
 }
@@ -155,16 +156,17 @@ fn call(words: &[&[u8]]) -> Option<Call> {
 
 fn together(call: &Call, words: &[&[u8]]) -> Command {
     let script = match call.script {
-        Script::Permit if call.rest[3] > 0 => Script::Permit,
         Script::Acquire | Script::AcquireShared | Script::AcquireWriting | Script::Permit => {
             Script::Acquire
         }
         Script::Confirm | Script::ConfirmShared => Script::Confirm,
-        Script::Extend | Script::ExtendAll | Script::ExtendListed => Script::Extend,
+        Script::Extend | Script::ExtendAll | Script::ExtendListed | Script::ExtendPermit => {
+            Script::Extend
+        }
         Script::Release | Script::ReleaseAll | Script::ReleaseAny | Script::ReleaseListed => {
             Script::Release
         }
-        Script::Repair => Script::Repair,
+        Script::Repair | Script::RepairListed => Script::Repair,
     };
     let names_the_run =
         matches!(script, Script::Acquire | Script::Confirm) && !call.counters.is_empty();

@@ -14,7 +14,7 @@ use crate::{
             ids::{LeaseId, RequestId},
             nodes::{NodeId, NodeSet},
         },
-        rules::{keep_alive::Care, quorum::Verdict, series::Series},
+        rules::{fence::Block, keep_alive::Care, quorum::Verdict, series::Series},
         wire::{
             kind::Kind,
             session::{Command, Delivery},
@@ -58,7 +58,7 @@ impl Engine {
         };
         lease.begin(
             id,
-            request.wanted(now, heirs.saturating_add(1)),
+            request.wanted(now, heirs.saturating_add(1).min(Block::LEN_MAX)),
             self.tokens.token(),
             nodes.len(),
             now,
@@ -96,6 +96,9 @@ impl Engine {
         else {
             return;
         };
+        if lease.adopted && verdict == Verdict::Contended {
+            lease.revoke_unadmitted();
+        }
         let mut attempt = lease.claim.record(now, request.attempts, &self.settings.names);
         for (node, vote) in self.stats.nodes.iter_mut().zip(&attempt.votes) {
             node.count(vote);

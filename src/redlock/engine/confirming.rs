@@ -33,7 +33,7 @@ impl Engine {
         }
         lease.phase = Phase::Confirming { request: by };
         lease.fence.propose(lease.claim.granted());
-        lease.permits.ask_again();
+        lease.permits.begin_round(lease.valid_until);
         let to = lease.begin_change(nodes, Verb::Confirm, now, deadline);
         self.broadcast(now, id, Verb::Confirm, to);
         true

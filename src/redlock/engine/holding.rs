@@ -11,7 +11,10 @@ use crate::{
     redlock::{
         lease::{Lease, Phase},
         parts::ids::{LeaseId, RequestId},
-        rules::{keep_alive::Care, quorum::Verdict},
+        rules::{
+            keep_alive::{Care, Schedule},
+            quorum::Verdict,
+        },
         wire::{command::Verb, kind::Kind},
     },
     terms::{
@@ -47,7 +50,7 @@ impl Engine {
         };
         let held = lease.valid_until;
         // What the holder has asked for is never cut short.
-        let is_longer = |ttl: &Ttl| valid_until(now, *ttl, self.settings.drift) > held;
+        let is_longer = |ttl: &Ttl| valid_until(now, *ttl, self.settings.drift) >= held;
         let ttl = match (lease.extensions.pop_front(), &mut lease.schedule) {
             (Some((ttl, _)), _) => ttl,
             (None, Some(schedule)) => match schedule.ttl(now).filter(is_longer) {
@@ -80,21 +83,21 @@ impl Engine {
             self.events.push_back(Event::Shortened { lease: id, until });
         }
         lease.ttl = ttl;
-        lease.ttl_min = if ttl.millis() < lease.ttl_min.millis() { ttl } else { lease.ttl_min };
+        lease.permits.begin_round(until);
+        // If the last extension found no quorum for its whole TTL, keep-alive takes shorter steps.
+        let fully_extended = std::mem::take(&mut lease.fully_extended);
+        lease.accepts_shorter = !asked_for && !self.quorum.is_met_by(fully_extended);
+        let is_early = lease.schedule.as_mut().is_some_and(Schedule::take_early);
         if asked_for {
             lease.node_timeout = node_timeout;
         }
         lease.asked_for = asked_for;
         lease.phase = Phase::Extending { until };
         let deadline = now.after(node_timeout).min(lease.valid_until);
-        // Of those that are connected: for the others there is the next extension.
-        let sessions = &self.sessions;
-        let ready = nodes.clone().filter(|node| sessions[node.index()].is_ready());
-        let missing = lease.missing(ready);
         let to = lease.begin_change(nodes, Verb::Extend, now, deadline);
         self.broadcast(now, id, Verb::Extend, to);
-        if self.settings.repair {
-            self.broadcast(now, id, Verb::Repair, missing);
+        if !is_early {
+            self.repair_with_extension(now, id);
         }
     }
 
@@ -108,7 +111,14 @@ impl Engine {
         let Some(lease) = self.leases.get_mut(id) else {
             return;
         };
+        lease.revoke_unadmitted();
         lease.phase = Phase::Held;
+        let until = match lease.shorter_ttl() {
+            Some(ttl) => {
+                valid_until(lease.change.started(), ttl, self.settings.drift).max(lease.valid_until)
+            }
+            None => until,
+        };
         let attempt = || Box::new(lease.change.record(now, 1, &self.settings.names));
         let denied = lease.is_denied(self.quorum);
         let result = if lease.valid_until <= now {
@@ -135,14 +145,15 @@ impl Engine {
             lease.valid_until = *until;
             lease.let_join();
         }
-        let left = lease.validity(now);
+        lease.extension_failed = result.is_err();
+        let (left, is_whole) = (lease.validity(now), lease.shorter_ttl().is_none());
         if let Some(schedule) = &mut lease.schedule {
             if asked_for && result.is_ok() {
                 schedule.follow(lease.ttl, self.settings.drift);
             }
             match &result {
-                Ok(_) => schedule.extended(lease.change.started()),
-                Err(_) => schedule.failed(now, left),
+                Ok(_) if is_whole => schedule.extended(lease.change.started()),
+                _ => schedule.failed(now, left),
             }
         }
         match &result {
@@ -268,7 +279,14 @@ impl Engine {
         // Who else knows its token could release it.
         let is_free = !lease.adopted && lease.stays_until <= now;
         let is_alone = lease.kind.is_exclusive() && request.kind.is_exclusive();
-        let is_settled = lease.phase == Phase::Held && lease.postponed.is_none();
+        let is_settled = match (lease.phase, request.care) {
+            (Phase::Held, _) => lease.postponed.is_none(),
+            // A keep-alive extension in flight passes to a holder that would have sent the same.
+            (Phase::Extending { .. }, Care::Engine { keep_alive: Some(steps) }) => {
+                !lease.asked_for && lease.extensions.is_empty() && lease.ttl == steps.ttl
+            }
+            _ => false,
+        };
         let is_numbered = lease.fence.mode() == request.fencing
             && (request.fencing == Fencing::Off || !lease.block.is_used_up());
         let (left, whole) = (lease.validity(now), request.ttl.validity(self.settings.drift));
@@ -326,6 +344,7 @@ impl Engine {
             self.give_back(now, in_vain);
         }
         self.hand_out(now, id, heir, attempt);
+        self.spread(now, id);
         self.arm(id);
         true
     }

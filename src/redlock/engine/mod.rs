@@ -23,6 +23,7 @@ mod event;
 mod holding;
 mod permissions;
 mod releasing;
+mod repair;
 mod sending;
 mod settings;
 mod verdicts;

@@ -38,7 +38,7 @@ impl Engine {
         self.leases.get(id).map_or_else(NodeSet::default, |lease| match lease.postponed {
             _ if lease.phase == Phase::Left => {
                 let late = self.nodes().filter(|node| lease.claim.is_pending(*node));
-                late.chain(lease.asked).collect()
+                late.chain(lease.asked).chain(lease.setting.within(lease.repaired)).collect()
             }
             Some(_) => lease.sent,
             None => lease.owed,
@@ -62,7 +62,7 @@ impl Engine {
         };
         let was_held = match lease.phase {
             Phase::Left | Phase::Releasing { .. } => return,
-            Phase::Claiming { .. } if lease.adopted => {
+            Phase::Claiming { .. } | Phase::Confirming { .. } if lease.adopted => {
                 // It is whose it was, and ends when we have said.
                 lease.phase = Phase::Lost;
                 return self.tell_next(now, id);

@@ -131,7 +131,7 @@ impl Engine {
             Ballot::Failed(error) => Vote::Failed(self.naming_what_is_denied(node, command, error)),
             Ballot::Granted => Vote::Granted,
             Ballot::Counted { count, .. } => self.counted(node, command, count),
-            Ballot::Entered { entry, .. } => self.entered(node, command, *entry),
+            Ballot::Entered { entry, .. } => self.entered(now, node, command, *entry),
             Ballot::NoScript if by == By::Source => {
                 Vote::Failed(NodeError::Server("NOSCRIPT, though the script was sent".into()))
             }
@@ -146,6 +146,7 @@ impl Engine {
     /// Takes what a node has answered to a command.
     pub(super) fn voted(&mut self, now: Time, node: NodeId, command: Command, vote: Vote) {
         self.overheard(now, node, command, &vote);
+        let vote = self.screen_repaired(now, node, command, vote);
         if command.verb == Verb::Release && is_of_no_lock(&vote) {
             self.stats.nodes[node.index()].not_locks += 1;
         }
@@ -210,17 +211,15 @@ impl Engine {
         Vote::Granted
     }
 
-    /// The vote of a node that has us among those who have or want a permit. One that had us before and does not know it any
-    /// more has lost others too.
-    fn entered(&mut self, node: NodeId, command: Command, entry: Entry) -> Vote {
-        let Some(lease) = self.leases.get_mut(command.lease) else {
-            return Vote::Granted; // Nobody's.
-        };
-        if !entry.is_kept && lease.mine.contains(node) {
-            return Vote::Refused;
-        }
-        if command.round == lease.round {
-            lease.permits.entered(node, entry);
+    /// Records the reply of a node that has the permit's entry, and returns its vote.
+    fn entered(&mut self, now: Time, node: NodeId, command: Command, entry: Entry) -> Vote {
+        // A quarantined node may have forgotten other holders.
+        let is_complete = self.forgetful(now, node).is_none();
+        if let Some(lease) = self.leases.get_mut(command.lease) {
+            lease.record_entry(now, node, command.round, self.settings.drift);
+            if is_complete {
+                lease.record_others(node, entry, self.quorum);
+            }
         }
         Vote::Granted
     }

@@ -28,6 +28,7 @@ impl Engine {
             }
         }
         self.lose_if_denied(now, id);
+        self.spread(now, id);
         self.arm(id);
     }
 
@@ -56,8 +57,11 @@ impl Engine {
     /// What is being voted on, once it is decided.
     fn verdict(&self, id: LeaseId) -> Option<(Phase, Verdict)> {
         let lease = self.leases.get(id)?;
-        if lease.kind == Kind::Permit && matches!(lease.phase, Phase::Confirming { .. }) {
-            let verdict = lease.verdict_on_permit(self.quorum);
+        if lease.kind == Kind::Permit
+            && matches!(lease.phase, Phase::Confirming { .. } | Phase::Extending { .. })
+            && lease.change.verdict(self.quorum) == Verdict::Won
+        {
+            let verdict = lease.verdict_on_admission(self.quorum);
             return (verdict != Verdict::Open).then_some((lease.phase, verdict));
         }
         let attempt = match lease.phase {

@@ -2,13 +2,13 @@
 
 use super::{Lease, Phase};
 use crate::{
-    error::{Taken, Vote},
+    error::{NodeError, Taken, Vote},
     redlock::{
-        parts::nodes::NodeId,
+        parts::nodes::{NodeId, NodeSet},
         rules::quorum::{Quorum, Verdict},
-        wire::kind::Kind,
+        wire::{ballot::Entry, kind::Kind},
     },
-    terms::time::Time,
+    terms::{drift::Drift, time::Time, ttl::valid_until},
 };
 
 impl Lease {
@@ -36,13 +36,55 @@ impl Lease {
         }
     }
 
-    /// What has come of a second round for a permit: won as soon as it can be, and lost when all have answered.
-    pub fn verdict_on_permit(&self, quorum: Quorum) -> Verdict {
-        match self.change.verdict(quorum) {
-            Verdict::Won if self.permits.is_had(quorum) => Verdict::Won,
-            Verdict::NoQuorum => Verdict::NoQuorum,
+    /// Returns those of `nodes` that the admission rule lets count. Only permits have such a rule.
+    pub fn admitted(&self, nodes: NodeSet) -> NodeSet {
+        if self.kind == Kind::Permit { nodes.within(self.permits.admitted()) } else { nodes }
+    }
+
+    /// Records that `node` had the permit's entry when it ran the command of `round`.
+    pub fn record_entry(&mut self, now: Time, node: NodeId, round: u32, drift: Drift) {
+        let started = match round {
+            0 => self.claim.started(),
+            _ if round == self.round => self.change.started(),
+            _ => return,
+        };
+        let until = valid_until(started, self.strays.assured_ttl(node, round), drift);
+        self.permits.record_entry(now, node, until);
+    }
+
+    /// Passes the other entries that `node` has named to the admission rule.
+    pub fn record_others(&mut self, node: NodeId, entry: Entry, quorum: Quorum) {
+        if self.adopted {
+            // An adopter need not know the number of permits. No node lists more entries than that.
+            self.most = self.most.max(u32::try_from(entry.others.len() + 1).unwrap_or(0));
+        }
+        if entry.round == self.round {
+            self.permits.record_reply(node, entry, self.most, quorum);
+        }
+    }
+
+    /// Returns the verdict on the current confirmation or extension, given that a quorum granted it.
+    pub fn verdict_on_admission(&self, quorum: Quorum) -> Verdict {
+        match self.phase {
+            _ if quorum.is_met_by(self.admitted(self.change.granted())) => Verdict::Won,
             _ if self.change.is_open() => Verdict::Open,
+            // The claim stands, and another round can ask more nodes.
+            Phase::Confirming { .. } if self.has_late_grants() => Verdict::Won,
             _ => Verdict::Contended,
+        }
+    }
+
+    /// Marks the grants of nodes that are not admitted as not counted, for the error report.
+    pub fn revoke_unadmitted(&mut self) {
+        let round = match self.phase {
+            Phase::Claiming { .. } => return,
+            Phase::Confirming { .. } => &mut self.claim,
+            _ => &mut self.change,
+        };
+        if self.kind == Kind::Permit {
+            for node in round.granted().without(self.permits.admitted()) {
+                round.revoke(node, Vote::Failed(NodeError::Joining));
+            }
         }
     }
 
@@ -51,9 +93,18 @@ impl Lease {
         let is_entered =
             self.kind == Kind::Permit && matches!(self.phase, Phase::Confirming { .. });
         let waited = now.since(self.asked_at).as_millis().try_into().unwrap_or(u64::MAX);
-        is_entered && self.round < ROUNDS_MAX && !self.permits.yields(waited, &self.token)
+        is_entered
+            && match self.adopted {
+                true => self.round < ADOPTION_ROUNDS_MAX,
+                false => {
+                    self.round < ROUNDS_MAX && !self.permits.yields(self.most, waited, &self.token)
+                }
+            }
     }
 }
 
 /// How often in a row. After that he pauses, as whoever has come later may have got it.
 const ROUNDS_MAX: u32 = 4;
+
+/// An adoption does not yield to candidates and is not retried, so it gets more rounds.
+const ADOPTION_ROUNDS_MAX: u32 = 16;

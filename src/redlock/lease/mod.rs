@@ -5,6 +5,7 @@
 
 mod company;
 pub mod round;
+pub mod stray;
 mod targets;
 mod terms;
 mod votes;
@@ -13,8 +14,8 @@ use std::{collections::VecDeque, time::Duration};
 
 use smallvec::SmallVec;
 
-use self::round::Round;
 pub use self::terms::{Ownership, Turn, Wanted};
+use self::{round::Round, stray::Strays};
 use crate::{
     redlock::{
         parts::{
@@ -23,7 +24,7 @@ use crate::{
         },
         rules::{
             fence::{Block, Fence},
-            keep_alive::{Care, Schedule},
+            keep_alive::{Care, RepairTimer, Schedule},
             permits::Permits,
             quorum::Quorum,
             series::Series,
@@ -96,8 +97,7 @@ pub struct Lease {
     pub round: u32,
     /// Where the `SET` was sent to, and may have run or may yet run.
     pub sent: NodeSet,
-    /// Nodes where the `SET` or the latest repair may yet run: it was not answered, or lost with its connection. It
-    /// could put the lock back where it was lost after another repair was answered, and nobody would know.
+    /// Nodes with an unanswered acquire or repair on their current connection.
     pub setting: NodeSet,
     /// Where the latest change was sent to, and is not answered.
     pub asked: NodeSet,
@@ -109,10 +109,18 @@ pub struct Lease {
     pub joining: NodeSet,
     /// Those of them to which the lock had come when the latest change began.
     pub joined_before: NodeSet,
-    /// Nodes where an extension was lost with its connection, and may yet run, after later ones.
-    pub doubtful: NodeSet,
-    /// The shortest ttl that was ever sent.
-    pub ttl_min: Ttl,
+    /// Nodes that were ever sent a repair.
+    pub repaired: NodeSet,
+    /// Nodes that were repaired during their restart quarantine. They count once it has ended.
+    pub quarantined: NodeSet,
+    pub repair_timer: RepairTimer,
+    pub strays: Strays,
+    /// Nodes that count and have granted the latest extension for its whole TTL, in time or late.
+    pub fully_extended: NodeSet,
+    /// `true` if the current extension also counts nodes that assure less than its TTL.
+    pub accepts_shorter: bool,
+    /// `true` if the latest settled extension found no quorum.
+    pub extension_failed: bool,
     /// Nodes that said that another token, or none, is there.
     pub denied: NodeSet,
     /// Nodes whose release is still to be answered.
@@ -177,7 +185,7 @@ impl Lease {
             self.kind.put(&mut self.counter, b"", wanted.key, COUNTER_SUFFIX);
         }
         self.most = wanted.most;
-        self.permits.begin(wanted.most, nodes);
+        self.permits.begin();
         self.asked_at = wanted.asked_at;
         self.wish = wanted.wish;
         self.taken.clear();
@@ -197,8 +205,12 @@ impl Lease {
         self.mine = NodeSet::default();
         self.joining = NodeSet::default();
         self.joined_before = NodeSet::default();
-        self.doubtful = NodeSet::default();
-        self.ttl_min = wanted.ttl;
+        self.repaired = NodeSet::default();
+        self.quarantined = NodeSet::default();
+        self.repair_timer = RepairTimer::default();
+        self.strays = Strays::new(wanted.ttl);
+        self.fully_extended = NodeSet::default();
+        self.extension_failed = false;
         self.denied = NodeSet::default();
         self.owed = NodeSet::default();
         self.denied_release = NodeSet::default();
@@ -259,12 +271,19 @@ impl Lease {
             Phase::Held => {
                 let next = match self.postponed {
                     Some(turn) => turn.looks_again_at,
-                    None => self.schedule.and_then(|schedule| schedule.next()),
+                    None => self
+                        .next_scheduled()
+                        .map(|next| self.repair_timer.due().map_or(next, |due| due.min(next))),
                 };
                 Some(next.map_or(self.valid_until, |next| next.min(self.valid_until)))
             }
             Phase::Lost => None,
         }
+    }
+
+    /// Returns the time of the next keep-alive extension, if there will be one.
+    pub fn next_scheduled(&self) -> Option<Time> {
+        self.schedule.as_ref().and_then(Schedule::next)
     }
 
     /// Whether its keys have the value that we would give them, and are to be gone with it.
@@ -377,8 +396,13 @@ impl Default for Lease {
             mine: NodeSet::default(),
             joining: NodeSet::default(),
             joined_before: NodeSet::default(),
-            doubtful: NodeSet::default(),
-            ttl_min: Ttl::NONE,
+            repaired: NodeSet::default(),
+            quarantined: NodeSet::default(),
+            repair_timer: RepairTimer::default(),
+            strays: Strays::new(Ttl::NONE),
+            fully_extended: NodeSet::default(),
+            accepts_shorter: false,
+            extension_failed: false,
             denied: NodeSet::default(),
             owed: NodeSet::default(),
             denied_release: NodeSet::default(),

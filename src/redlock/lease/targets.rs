@@ -24,6 +24,7 @@ impl Lease {
         self.round += 1;
         self.asked = NodeSet::default();
         self.joined_before = self.joining;
+        self.strays.begin_round(self.round, self.ttl);
         self.change.begin(nodes.len(), now, deadline);
         let mut to = NodeSet::default();
         for node in nodes {
@@ -31,12 +32,7 @@ impl Lease {
             let ask = match verb {
                 Verb::Extend => {
                     let is_pending = matches!(claim, Vote::Pending) && !self.denied.contains(node);
-                    let may_hold = self.mine.contains(node) || is_pending;
-                    may_hold && !self.may_be_cut_short(node)
-                }
-                // Who wants a permit asks all that may have entered him.
-                Verb::Confirm if self.kind == Kind::Permit => {
-                    matches!(claim, Vote::Granted | Vote::Pending)
+                    self.mine.contains(node) || is_pending
                 }
                 Verb::Confirm => self.fence.members().contains(node),
                 Verb::Acquire
@@ -56,19 +52,13 @@ impl Lease {
         to
     }
 
-    /// Nodes that do not hold the lock, though nothing is under way to them. None for one that was taken over: whether
-    /// there is a fencing token to put back with it is not known here. Nor for one that is not [plain](Kind::is_plain).
+    /// Returns those of `nodes` that lack the lock and have no acquire or repair in flight.
     pub fn missing(&self, nodes: impl Iterator<Item = NodeId>) -> NodeSet {
         let is_missing = |node: &NodeId| {
             let may_come = self.setting.contains(*node) || self.claim.is_pending(*node);
-            self.kind.is_plain() && !self.adopted && !self.mine.contains(*node) && !may_come
+            !self.mine.contains(*node) && !may_come
         };
         nodes.filter(is_missing).collect()
-    }
-
-    /// Whether an earlier, shorter extension may still come to the node and undo this one.
-    fn may_be_cut_short(&self, node: NodeId) -> bool {
-        self.doubtful.contains(node) && self.ttl_min.millis() < self.ttl.millis()
     }
 
     /// Whether a command that was put off is still to be sent.
@@ -98,6 +88,9 @@ impl Lease {
     pub fn mark_sent(&mut self, node: NodeId, verb: Verb) {
         match verb {
             Verb::Acquire | Verb::AcquireFenced | Verb::Repair => {
+                if verb == Verb::Repair {
+                    self.repaired.insert(node);
+                }
                 self.sent.insert(node);
                 self.setting.insert(node);
             }
@@ -112,7 +105,7 @@ impl Lease {
         let set_since = self.mine.contains(node) || self.setting.contains(node);
         set_since
             || self.adopted
-            || self.doubtful.contains(node)
+            || self.repaired.contains(node)
             || !matches!(self.claim.vote(node), Vote::Failed(_))
     }
 
@@ -131,9 +124,13 @@ impl Lease {
     /// twice what the first round took. One that is lost waits for nobody: the next begins once a quorum has granted
     /// the lock.
     pub fn proposes_again_at(&self, quorum: Quorum) -> Option<Time> {
-        let late = self.claim.granted().without(self.fence.members());
         let waits = self.change.verdict(quorum) == Verdict::Open;
-        (waits && !late.is_empty()).then(|| self.change.started().after(self.round_timeout))
+        (waits && self.has_late_grants()).then(|| self.change.started().after(self.round_timeout))
+    }
+
+    /// Returns `true` if a node has granted the lock since the current confirmation round began.
+    pub fn has_late_grants(&self) -> bool {
+        !self.claim.granted().without(self.fence.members()).is_empty()
     }
 }
 

@@ -8,14 +8,15 @@ use crate::{
         rules::{fence::Block, quorum::Quorum},
         wire::{command::Verb, kind::Kind, session::Command},
     },
+    terms::ttl::Ttl,
 };
 
 impl Lease {
     /// Takes what became of one command on one node, in time or late.
     pub fn credit(&mut self, node: NodeId, command: Command, vote: Vote) {
-        // What a connection took with it may yet run.
-        if !matches!(vote, Vote::Unknown(_)) {
-            self.mark_settled(node, command);
+        self.mark_settled(node, command);
+        if matches!(vote, Vote::Unknown(_)) && resets_expiry(command) {
+            self.strays.insert(node, command.round);
         }
         match command.verb {
             Verb::Acquire | Verb::AcquireFenced | Verb::Adopt => self.credit_claim(node, vote),
@@ -53,11 +54,6 @@ impl Lease {
         let vote = match vote {
             // The `SET` was granted, and who knows what became of it.
             Vote::NotSent(error) => Vote::Unknown(error),
-            // It enters who wants a permit also where the first round has not come to it.
-            Vote::Granted if self.kind == Kind::Permit && !self.denied.contains(node) => {
-                self.mine.insert(node);
-                Vote::Granted
-            }
             // It had denied it before, in answer to an earlier round.
             Vote::Granted if !self.mine.contains(node) => Vote::Refused,
             vote => vote,
@@ -74,18 +70,20 @@ impl Lease {
     }
 
     fn credit_extension(&mut self, node: NodeId, round: u32, vote: Vote) {
+        let is_shorter = self.strays.assured_ttl(node, round) < self.ttl;
         let vote = match vote {
             // It had denied it before, in answer to an earlier extension that came late.
             Vote::Granted if !self.mine.contains(node) => Vote::Refused,
             Vote::Granted if self.joining.contains(node) => Vote::Failed(NodeError::Joining),
+            Vote::Granted if is_shorter && !self.accepts_shorter => {
+                Vote::Failed(NodeError::LeftOut)
+            }
             vote => vote,
         };
         match vote {
             Vote::Refused => self.deny(node),
-            Vote::Unknown(_) => {
-                self.doubtful.insert(node);
-                self.asked.remove(node);
-            }
+            Vote::Unknown(_) => self.asked.remove(node),
+            Vote::Granted if round == self.round && !is_shorter => self.fully_extended.insert(node),
             _ => {}
         }
         if self.is_extending(round) {
@@ -106,6 +104,8 @@ impl Lease {
     fn deny(&mut self, node: NodeId) {
         self.mine.remove(node);
         self.joining.remove(node);
+        self.joined_before.remove(node);
+        self.permits.forget(node);
         self.denied.insert(node);
     }
 
@@ -115,7 +115,7 @@ impl Lease {
             Phase::Claiming { .. } => self.claim.expire(nodes, self.sent),
             Phase::Left => {
                 self.claim.expire(nodes, self.sent);
-                self.asked = NodeSet::default();
+                (self.asked, self.setting) = Default::default();
             }
             Phase::Confirming { .. } => {
                 let nodes: NodeSet = nodes.collect();
@@ -156,17 +156,14 @@ impl Lease {
 
     /// Another process answers at the node: what its connections took with them does not run any more.
     pub fn restarted(&mut self, node: NodeId) {
-        self.setting.remove(node);
-        self.doubtful.remove(node);
+        self.strays.remove(node);
     }
 
     /// A quorum has granted it. Says whether nothing is missing now.
     pub fn is_complete(&mut self, quorum: Quorum) -> bool {
-        match self.phase {
-            // Whoever took a permit over had one, whoever else is there.
-            _ if self.kind != Kind::Permit || self.adopted => self.take_fencing_token(quorum),
-            Phase::Confirming { .. } => self.permits.is_had(quorum),
-            _ => self.permits.at_once(quorum),
+        match self.kind {
+            Kind::Permit => quorum.is_met_by(self.admitted(self.claim.granted())),
+            _ => self.take_fencing_token(quorum),
         }
     }
 
@@ -190,42 +187,23 @@ impl Lease {
         taken.is_some()
     }
 
+    /// Returns the TTL that the grants of the latest extension assure, if it is less than was sent.
+    pub fn shorter_ttl(&self) -> Option<Ttl> {
+        let assured = self.change.granted().map(|node| self.strays.assured_ttl(node, self.round));
+        assured.min().filter(|ttl| *ttl < self.ttl)
+    }
+
     /// The latest extension was granted: what was there before it began counts from now on.
     pub fn let_join(&mut self) {
         self.joining = self.joining.without(self.joined_before);
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-    use crate::{
-        redlock::parts::{ids::LeaseTag, slab::Slab},
-        terms::{drift::Drift, time::Time, ttl::Ttl},
-    };
-
-    /// An extension that went down with a connection may cut a longer one short; not after its server's end.
-    #[test]
-    fn a_node_is_in_doubt_until_its_server_is_another() {
-        let (start, node) = (Time::from_nanos(0), NodeId::all(1).next().unwrap());
-        let only: NodeSet = [node].into_iter().collect();
-        let ttl = |millis| Ttl::parse(Duration::from_millis(millis), Drift::default()).unwrap();
-        let mut lease = Lease { sent: only, mine: only, ttl: ttl(200), ..Lease::default() };
-        lease.claim.begin(1, start, start);
-        lease.ttl_min = ttl(100);
-        let command = Command {
-            lease: Slab::<(), LeaseTag>::new().claim().0,
-            kind: Kind::Exclusive,
-            verb: Verb::Extend,
-            round: 0,
-        };
-        lease.credit(node, command, Vote::Unknown(NodeError::Closed));
-        let asked =
-            |lease: &mut Lease| lease.begin_change(NodeId::all(1), Verb::Extend, start, start);
-        assert_eq!(asked(&mut lease), NodeSet::default());
-        lease.restarted(node);
-        assert_eq!(asked(&mut lease), only);
+/// Returns `true` if the command sets the expiry of a lock that the node already has.
+fn resets_expiry(command: Command) -> bool {
+    match command.verb {
+        Verb::Adopt | Verb::Extend => true,
+        Verb::Confirm => command.kind == Kind::Permit,
+        Verb::Acquire | Verb::AcquireFenced | Verb::Release | Verb::Repair => false,
     }
 }

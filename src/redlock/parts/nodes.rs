@@ -42,6 +42,11 @@ impl NodeSet {
         Self(self.0 & !other.0)
     }
 
+    /// Returns the nodes that are in both sets.
+    pub fn within(self, other: Self) -> Self {
+        Self(self.0 & other.0)
+    }
+
     pub fn is_empty(self) -> bool {
         self.0 == 0
     }

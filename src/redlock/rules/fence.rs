@@ -118,6 +118,11 @@ pub struct Block {
 }
 
 impl Block {
+    /// The most numbers that one attempt reserves. A node that lost its counter resumes from its
+    /// clock in microseconds, so a counter must grow by less than one per microsecond. No node is
+    /// asked to grant and release one resource every 8 µs.
+    pub const LEN_MAX: u32 = 8;
+
     pub fn up_to(last: FencingToken, count: u32) -> Self {
         Self { next: last.get() + 1 - u64::from(count), last: last.get() }
     }

@@ -36,6 +36,8 @@ pub struct Schedule {
     end: Option<Time>,
     /// None once the end is reached.
     next: Option<Time>,
+    /// `true` if the next extension was moved forward to let a node join.
+    is_early: bool,
 }
 
 impl Schedule {
@@ -43,7 +45,7 @@ impl Schedule {
     pub fn new(steps: Steps, at: Time) -> Self {
         let end = steps.at_most.map(|hold| at.after(hold));
         let Steps { ttl, every, .. } = steps;
-        Self { first: steps, ttl, every, end, next: Some(at.after(every)) }
+        Self { first: steps, ttl, every, end, next: Some(at.after(every)), is_early: false }
     }
 
     pub fn next(&self) -> Option<Time> {
@@ -62,6 +64,18 @@ impl Schedule {
             None => Some(self.ttl),
             Some(end) => self.ttl.cut(end.since(now)),
         }
+    }
+
+    /// Makes the next extension due now.
+    pub fn advance(&mut self, now: Time) {
+        if self.next.is_some_and(|next| now < next) {
+            (self.next, self.is_early) = (Some(now), true);
+        }
+    }
+
+    /// Returns `true` if the extension that now begins was [advanced](Self::advance).
+    pub fn take_early(&mut self) -> bool {
+        std::mem::take(&mut self.is_early)
     }
 
     pub fn end(&mut self) {
@@ -88,6 +102,36 @@ impl Schedule {
     pub fn failed(&mut self, now: Time, left: Duration) {
         let pause = (self.every / RETRIES).min(left / 2).max(PAUSE_MIN);
         self.next = Some(now.after(pause));
+    }
+}
+
+/// Backoff for the repairs that a kept-alive lock sends between its scheduled extensions.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RepairTimer {
+    due: Option<Time>,
+    tries: u32,
+}
+
+impl RepairTimer {
+    /// Returns the time of the next try, if one is planned.
+    pub fn due(&self) -> Option<Time> {
+        self.due
+    }
+
+    /// Returns `true` if a try is due, and counts it. The first is due at once. Later ones wait for
+    /// one `round_trip`, then two, four and so on.
+    pub fn fire(&mut self, now: Time, round_trip: Duration) -> bool {
+        let delay = round_trip.max(PAUSE_MIN).saturating_mul((1 << self.tries) / 2);
+        let is_due = *self.due.get_or_insert_with(|| now.after(delay)) <= now;
+        if is_due {
+            *self = Self { due: None, tries: (self.tries + 1).min(u32::BITS - 1) };
+        }
+        is_due
+    }
+
+    /// Cancels the planned try, but keeps the backoff.
+    pub fn cancel(&mut self) {
+        self.due = None;
     }
 }
 

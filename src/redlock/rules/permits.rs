@@ -1,82 +1,142 @@
-//! Whether an attempt has one of a few permits, by what nodes have told of others.
+//! The admission rule of semaphores: which nodes may count towards a permit's quorum.
 //!
-//! Each node keeps a list of those who have or want a permit, enters who asks, and names the others. To count holders on each
-//! node would let too many in, as everybody has another majority. So whoever finds others there asks a second time, once
-//! a quorum has entered him: of two who do, each on a quorum, one asks a shared node after the other was entered there, and is
-//! told of him. So there is no circle of holders who have each missed the next, one of them was told of all the others, and
-//! those were too many.
+//! Each node lists the clients that hold or want one of the k permits. A limit per node is not
+//! enough, because every holder may use a different quorum. So each reply names the other entries,
+//! and a client counts only the nodes of its *admitted set*, for the acquisition and for every
+//! extension. The replies to one round admit a quorum or more of nodes in one of two ways:
+//!
+//! 1. **Alone.** None of the nodes names another client.
+//! 2. **Collected.** Each node had the client's entry before the round began, and together they
+//!    name fewer than k other clients.
+//!
+//! A node leaves the set when the entry there may have expired. A late or repaired entry joins only
+//! by a new admission, which replaces the old one: two admitted sets are never merged.
+//!
+//! # Proof
+//!
+//! Suppose that k + 1 permits are valid at one instant. Each rests on a quorum within one admitted
+//! set, and has been on those nodes without a gap since their replies (if collected, since before
+//! its round). Any two of these quorums share a node. Two clients cannot both have been alone
+//! there, so at least one has collected. Let X be the one whose round began last, and Y any other
+//! holder. If Y collected, it was on their shared node before its own round, and so before X's. If
+//! Y was alone, it was on that node before X. Either way the node named Y to X. So X saw k other
+//! clients and was not admitted.
+//!
+//! If a quorum is all nodes (N ≤ 2), entries need not precede the round: the last holder to reach
+//! the first node sees all the others. `tests/holders_model` checks the rule exhaustively.
 
 use smallvec::SmallVec;
 
 use super::quorum::Quorum;
 use crate::{
     redlock::{
-        parts::nodes::NodeId,
+        parts::nodes::{NodeId, NodeSet},
         wire::ballot::{Entry, Other},
     },
-    terms::token::Token,
+    terms::{time::Time, token::Token},
 };
 
-/// One of the lease's rounds, and what has come of it.
+/// One client's admission state for a semaphore.
 #[derive(Clone, Debug, Default)]
 pub struct Permits {
-    /// How many there are.
-    most: u32,
-    nodes: usize,
-    /// What nodes have answered in this round.
-    answers: SmallVec<[(NodeId, Entry); 0]>,
+    /// The nodes known to have our entry, each with the earliest time at which it can expire.
+    entries: Vec<(NodeId, Time)>,
+    /// The nodes that have had our entry since before the current round.
+    prior: NodeSet,
+    /// The replies to the current round.
+    answers: Vec<(NodeId, Entry)>,
+    admitted: NodeSet,
 }
 
 impl Permits {
-    pub fn begin(&mut self, most: u32, nodes: usize) {
-        (self.most, self.nodes) = (most, nodes);
+    /// Resets the state for a new attempt.
+    pub fn begin(&mut self) {
+        self.entries.clear();
         self.answers.clear();
+        (self.prior, self.admitted) = Default::default();
     }
 
-    /// Another round begins. What was asked before it says nothing of those who have come since.
-    pub fn ask_again(&mut self) {
+    /// Starts a later round, whose command makes the entries expire at `until` or later.
+    pub fn begin_round(&mut self, until: Time) {
         self.answers.clear();
+        self.entries.iter_mut().for_each(|(_, end)| *end = until.min(*end));
+        self.prior = self.entries.iter().map(|(node, _)| *node).collect();
     }
 
-    /// A node has entered us in this round, and names the others.
-    pub fn entered(&mut self, node: NodeId, entry: Entry) {
+    /// Records that `node` has our entry and keeps it at least until `until`.
+    pub fn record_entry(&mut self, now: Time, node: NodeId, until: Time) {
+        match self.entries.iter_mut().find(|(of, end)| *of == node && now < *end) {
+            Some((_, end)) => *end = until,
+            // An earlier entry may have expired, and a delayed command may have created this one.
+            None => {
+                self.forget(node);
+                self.entries.push((node, until));
+            }
+        }
+    }
+
+    /// Records that `node` has lost our entry.
+    pub fn forget(&mut self, node: NodeId) {
+        self.entries.retain(|(of, _)| *of != node);
+        self.answers.retain(|(of, _)| *of != node);
+        self.prior.remove(node);
+        self.admitted.remove(node);
+    }
+
+    /// Records a reply to the current round, for a semaphore of `most` permits. Replaces the
+    /// admitted set if the replies so far admit a node outside it.
+    pub fn record_reply(&mut self, node: NodeId, entry: Entry, most: u32, quorum: Quorum) {
         self.answers.push((node, entry));
+        if self.answers.iter().all(|(node, _)| self.admitted.contains(*node)) {
+            return;
+        }
+        self.answers.sort_unstable_by_key(|(_, entry)| entry.others.len());
+        let (alone, collected) = (self.alone(), self.collected(most, quorum));
+        let set = if alone.len() > collected.len() { alone } else { collected };
+        if quorum.is_met_by(set) && !set.without(self.admitted).is_empty() {
+            self.admitted = set;
+        }
     }
 
-    /// Whether the first round is enough: a quorum has named nobody, or all nodes together have named few.
-    pub fn at_once(&self, quorum: Quorum) -> bool {
-        let alone = self.answers.iter().filter(|(_, entry)| entry.others.is_empty());
-        let is_alone = quorum.is_met_by(alone.map(|(node, _)| *node).collect());
-        is_alone || self.answers.len() == self.nodes && self.leaves_one(&self.answers)
+    /// Returns the nodes whose grants count.
+    pub fn admitted(&self) -> NodeSet {
+        self.admitted
     }
 
-    /// Whether a later round is: some quorum has named few. We look at those who have named fewest.
-    pub fn is_had(&self, quorum: Quorum) -> bool {
-        let mut answers = self.answers.clone();
-        answers.sort_by_key(|(_, entry)| entry.others.len());
-        answers.get(..quorum.needed().into()).is_some_and(|quorum| self.leaves_one(quorum))
-    }
-
-    /// Whether all permits are for those who were named and have waited for longer. Where too many have come at a time, who has
-    /// waited for longest is the one to stay.
-    pub fn yields(&self, waited: u64, token: &Token) -> bool {
+    /// Returns `true` if `most` of the clients named in this round have waited longer than we have.
+    pub fn yields(&self, most: u32, waited: u64, token: &Token) -> bool {
         let ours = (waited, token.as_bytes());
         let is_before = |other: &&Other| (other.waited, other.token.as_bytes()) > ours;
-        !self.is_left_by(self.answers.iter().flat_map(|(_, entry)| &entry.others).filter(is_before))
+        let others = self.answers.iter().flat_map(|(_, entry)| &entry.others);
+        !are_fewer_than(most, others.filter(is_before))
     }
 
-    /// Whether those whom these answers name have left a permit.
-    fn leaves_one(&self, answers: &[(NodeId, Entry)]) -> bool {
-        self.is_left_by(answers.iter().flat_map(|(_, entry)| &entry.others))
+    fn alone(&self) -> NodeSet {
+        let alone = self.answers.iter().filter(|(_, entry)| entry.others.is_empty());
+        alone.map(|(node, _)| *node).collect()
     }
 
-    fn is_left_by<'a>(&self, others: impl Iterator<Item = &'a Other>) -> bool {
-        let mut tokens: SmallVec<[&[u8]; 16]> =
-            others.map(|other| other.token.as_bytes()).collect();
-        tokens.sort_unstable();
-        tokens.dedup();
-        tokens.len() < usize::try_from(self.most).unwrap_or(usize::MAX)
+    /// Picks nodes, shortest list first, that together name fewer than `most` other clients.
+    fn collected(&self, most: u32, quorum: Quorum) -> NodeSet {
+        let is_eligible = |node: &NodeId| self.prior.contains(*node) || quorum.spare() == 0;
+        let mut set = NodeSet::default();
+        for node in self.answers.iter().map(|(node, _)| *node).filter(is_eligible) {
+            set.insert(node);
+            let picked = self.answers.iter().filter(|(node, _)| set.contains(*node));
+            if !are_fewer_than(most, picked.flat_map(|(_, entry)| &entry.others)) {
+                set.remove(node);
+            }
+        }
+        set
     }
+}
+
+/// Returns `true` if `others` has fewer than `most` distinct tokens.
+fn are_fewer_than<'a>(most: u32, others: impl Iterator<Item = &'a Other>) -> bool {
+    let mut tokens: SmallVec<[&[u8]; 16]> = others.map(|other| other.token.as_bytes()).collect();
+    tokens.sort_unstable();
+    tokens.dedup();
+    tokens.len() < usize::try_from(most).unwrap_or(usize::MAX)
 }
 
 #[cfg(test)]
@@ -87,57 +147,79 @@ mod tests {
         Token::from_random([number; Token::BYTES])
     }
 
-    /// What each node has named, in one round.
-    fn permits(most: u32, nodes: u8, named: &[&[u8]]) -> Permits {
-        let mut permits = Permits::default();
-        permits.begin(most, nodes.into());
-        for (node, named) in NodeId::all(nodes).zip(named) {
+    const END: Time = Time::from_nanos(100);
+
+    /// Feeds the replies of one round on three nodes, and returns the admitted nodes.
+    fn round(permits: &mut Permits, most: u32, named: &[&[u8]]) -> Vec<usize> {
+        permits.begin_round(END);
+        for (node, named) in NodeId::all(3).zip(named) {
             let others = named.iter().map(|name| Other { waited: 5, token: token(*name) });
-            permits.entered(node, Entry { others: others.collect(), ..Entry::default() });
+            let entry = Entry { round: 0, others: others.collect() };
+            permits.record_entry(Time::from_nanos(0), node, END);
+            permits.record_reply(node, entry, most, Quorum::of(3));
         }
-        permits
+        permits.admitted().map(NodeId::index).collect()
     }
 
     #[test]
-    fn one_round_is_enough_where_a_quorum_names_nobody_or_all_name_few() {
-        let quorum = Quorum::of(3);
-        for (most, named, at_once) in [
-            (1, &[&[][..], &[]][..], true),
-            (1, &[&[], &[1]], false),
-            (2, &[&[1], &[1]], false),
-            (2, &[&[1], &[1], &[1]], true),
-            (2, &[&[1], &[1], &[2]], false),
-            (3, &[&[1], &[1], &[2]], true),
-            (1, &[&[], &[], &[1]], true),
+    fn first_round_admits_only_empty_nodes() {
+        for (named, admitted) in [
+            (&[&[][..], &[]][..], &[0, 1][..]),
+            (&[&[], &[], &[]], &[0, 1, 2]),
+            (&[&[], &[], &[1]], &[0, 1]),
+            (&[&[], &[1]], &[]),
+            (&[&[1], &[1], &[1]], &[]),
         ] {
-            assert_eq!(permits(most, 3, named).at_once(quorum), at_once, "{most} {named:?}");
+            assert_eq!(round(&mut Permits::default(), 3, named), admitted, "{named:?}");
         }
     }
 
     #[test]
-    fn a_later_round_is_where_a_quorum_names_few() {
-        let quorum = Quorum::of(3);
-        for (most, named, is_had) in [
-            (2, &[&[1][..]][..], false),
-            (2, &[&[1], &[1]], true),
-            (2, &[&[1], &[2]], false),
-            (2, &[&[1, 2], &[1], &[1]], true),
-            (1, &[&[1], &[1], &[]], false),
+    fn later_round_admits_nodes_that_together_name_few() {
+        for (most, named, admitted) in [
+            (2, &[&[1][..]][..], &[][..]),
+            (2, &[&[1], &[1]], &[0, 1]),
+            (2, &[&[1], &[2]], &[]),
+            (2, &[&[1, 2], &[1], &[1]], &[1, 2]),
+            (3, &[&[1], &[1], &[2]], &[0, 1, 2]),
+            (1, &[&[1], &[1], &[]], &[]),
         ] {
-            assert_eq!(permits(most, 3, named).is_had(quorum), is_had, "{most} {named:?}");
+            let mut permits = Permits::default();
+            round(&mut permits, most, &[&[9], &[9], &[9]]);
+            assert_eq!(round(&mut permits, most, named), admitted, "{most} {named:?}");
         }
-        let mut permits = permits(2, 3, &[&[], &[]]);
-        permits.ask_again();
-        assert!(!permits.is_had(quorum), "what was asked before does not count");
     }
 
     #[test]
-    fn who_has_waited_for_longest_stays() {
-        let permits = permits(1, 3, &[&[3], &[3]]);
-        assert!(permits.yields(4, &token(9)));
-        assert!(!permits.yields(6, &token(1)));
-        assert!(permits.yields(5, &token(2)) && !permits.yields(5, &token(4)));
-        let permits = self::permits(2, 3, &[&[3], &[3]]);
-        assert!(!permits.yields(4, &token(9)), "there is another permit");
+    fn late_entry_needs_a_round_that_began_after_it() {
+        let mut permits = Permits::default();
+        round(&mut permits, 2, &[&[], &[]]);
+        assert_eq!(round(&mut permits, 2, &[&[1], &[1], &[1]]), [0, 1]);
+        assert_eq!(round(&mut permits, 2, &[&[1], &[1], &[1]]), [0, 1, 2]);
+    }
+
+    #[test]
+    fn new_admission_replaces_the_old_one() {
+        let mut permits = Permits::default();
+        round(&mut permits, 2, &[&[], &[], &[1]]);
+        assert_eq!(round(&mut permits, 2, &[&[2, 3], &[1], &[1]]), [1, 2]);
+    }
+
+    #[test]
+    fn entry_that_may_have_expired_is_no_longer_admitted() {
+        let mut permits = Permits::default();
+        round(&mut permits, 2, &[&[], &[], &[]]);
+        permits.record_entry(END, NodeId::all(3).next().unwrap(), Time::from_nanos(200));
+        assert_eq!(round(&mut permits, 2, &[]), [1, 2]);
+    }
+
+    #[test]
+    fn longest_waiter_does_not_yield() {
+        let mut permits = Permits::default();
+        round(&mut permits, 1, &[&[3], &[3]]);
+        assert!(permits.yields(1, 4, &token(9)));
+        assert!(!permits.yields(1, 6, &token(1)));
+        assert!(permits.yields(1, 5, &token(2)) && !permits.yields(1, 5, &token(4)));
+        assert!(!permits.yields(2, 4, &token(9)), "there is another permit");
     }
 }

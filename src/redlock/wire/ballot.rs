@@ -51,8 +51,6 @@ pub enum Ballot {
 pub struct Entry {
     /// To which of the lease's rounds.
     pub round: u32,
-    /// Whether he was there before.
-    pub is_kept: bool,
     pub others: SmallVec<[Other; 4]>,
 }
 
@@ -75,6 +73,7 @@ pub fn ballot(lock: Lock, verb: Verb, by: By, reply: Reply<'_>) -> Result<Ballot
         (_, Kind::Error(text) | Kind::BulkError(text)) => Some(refusal(script, by, text)),
         (Verb::Acquire, Kind::Simple(b"OK")) if script.is_none() => Some(Ballot::Granted),
         (Verb::Acquire, Kind::Null) if script.is_none() => Some(Ballot::Refused),
+        (_, Kind::Integer(_)) if script == Some(Script::ExtendPermit) => None,
         (Verb::Adopt | Verb::Extend, Kind::Integer(2)) => Some(Ballot::Granted),
         (Verb::Adopt | Verb::Extend, Kind::Integer(-2 | -3)) => Some(Ballot::Refused),
         (Verb::Release, Kind::Integer(1)) => Some(Ballot::Granted),
@@ -92,6 +91,7 @@ pub fn granted(lock: Lock, verb: Verb) -> Option<&'static [u8]> {
     match verb {
         Verb::Acquire if Script::of(lock, verb).is_none() => Some(b"+OK\r\n"),
         Verb::Acquire | Verb::AcquireFenced | Verb::Confirm => None,
+        Verb::Adopt | Verb::Extend if lock == Lock::Permit => None,
         Verb::Adopt | Verb::Extend => Some(b":2\r\n"),
         Verb::Release => Some(b":1\r\n"),
         Verb::Repair => Some(b":4\r\n"),
@@ -103,13 +103,12 @@ fn in_words(lock: Lock, verb: Verb, text: &[u8]) -> Option<Ballot> {
     let mut words = Words(std::str::from_utf8(text).ok()?.split(' '));
     let is_counted = verb != Verb::Acquire;
     let ballot = match (verb, words.next()?) {
-        (Verb::Acquire | Verb::AcquireFenced | Verb::Confirm, "in") if lock == Lock::Permit => {
-            words.entered()?
-        }
+        (Verb::Release | Verb::Repair, _) => return None,
+        (_, "in") if lock == Lock::Permit => words.entered()?,
         (Verb::Acquire | Verb::AcquireFenced, "taken") | (Verb::Confirm, "gone") => {
             words.refused(lock)?
         }
-        (Verb::Confirm, "taken") if lock == Lock::Permit => words.refused(lock)?,
+        (Verb::Adopt | Verb::Extend, "gone") if lock == Lock::Permit => words.refused(lock)?,
         (Verb::Acquire | Verb::AcquireFenced, "set") | (Verb::Confirm, "count")
             if lock != Lock::Permit =>
         {
@@ -148,12 +147,11 @@ impl<'a> Words<'a> {
         Some(Ballot::RefusedTo { id, what })
     }
 
-    /// Reads "ROUND ID KEPT", and the others.
+    /// Reads "ROUND ID", and the others.
     fn entered(&mut self) -> Option<Ballot> {
         let (round, id) = (self.number()?.try_into().ok()?, self.id()?);
-        let is_kept = self.number()? == 1;
         let others = self.0.by_ref().map(other).collect::<Option<_>>()?;
-        Some(Ballot::Entered { id, entry: Box::new(Entry { round, is_kept, others }) })
+        Some(Ballot::Entered { id, entry: Box::new(Entry { round, others }) })
     }
 }
 
@@ -263,14 +261,11 @@ mod tests {
         let token = "0123456789abcdef0123456789abcdef01234567";
         let other = |waited| Other { waited, token: token.parse().unwrap() };
         for (text, expected) in [
-            ("in 2 abcdefgh 0".into(), Some((2, false, vec![]))),
-            (
-                format!("in 0 abcdefgh 1 5:{token} 0:{token}"),
-                Some((0, true, vec![other(5), other(0)])),
-            ),
-            (format!("in 0 abcdefgh 1 5:{}", &token[1..]), None),
-            (format!("in 0 abcdefgh 1 {token}"), None),
-            ("in 0 abcdefgh".into(), None),
+            ("in 2 abcdefgh".into(), Some((2, vec![]))),
+            (format!("in 0 abcdefgh 5:{token} 0:{token}"), Some((0, vec![other(5), other(0)]))),
+            (format!("in 0 abcdefgh 5:{}", &token[1..]), None),
+            (format!("in 0 abcdefgh {token}"), None),
+            ("in 0".into(), None),
             ("set 0 abcdefgh".into(), None),
         ] {
             for verb in [Verb::Acquire, Verb::Confirm] {
@@ -279,7 +274,7 @@ mod tests {
                     Err(_) => None,
                     Ok(ballot) => panic!("{text}: {ballot:?}"),
                 };
-                let entry = entry.map(|entry| (entry.round, entry.is_kept, entry.others.to_vec()));
+                let entry = entry.map(|entry| (entry.round, entry.others.to_vec()));
                 assert_eq!(entry, expected, "{text}");
             }
         }

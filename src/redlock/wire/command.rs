@@ -120,6 +120,13 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: By, subject: Subject<'_>) {
         Script::Extend | Script::ExtendAll | Script::ExtendListed => {
             run_with(&[token, ttl().as_bytes()]);
         }
+        Script::ExtendPermit => {
+            run_with(&[token, ttl().as_bytes(), number(company.round).as_bytes()]);
+        }
+        Script::RepairListed if kind == Kind::Permit => {
+            run_with(&[value, ttl().as_bytes(), number(company.most).as_bytes()]);
+        }
+        Script::RepairListed => run_with(&[value, ttl().as_bytes()]),
         Script::ReleaseListed if !(outlives.is_zero() && company.wish.is_zero()) => {
             run_with(&[token, millis(outlives).as_bytes(), millis(company.wish).as_bytes()]);
         }
@@ -210,8 +217,10 @@ mod tests {
             (Writing, Verb::Extend, "", 0, Script::Extend, "1 k TOKEN 3000"),
             (Writing, Verb::Release, "", 0, Script::ReleaseListed, "1 k TOKEN 0 400"),
             (Permit, Verb::Acquire, "", 0, Script::Permit, "1 k TOKEN 3000 100 5 2 400"),
-            (Permit, Verb::Confirm, "", 0, Script::Permit, "1 k TOKEN 3000 100 5 2 400"),
-            (Permit, Verb::Extend, "", 0, Script::ExtendListed, "1 k TOKEN 3000"),
+            (Permit, Verb::Confirm, "", 0, Script::ExtendPermit, "1 k TOKEN 3000 2"),
+            (Permit, Verb::Extend, "", 0, Script::ExtendPermit, "1 k TOKEN 3000 2"),
+            (Permit, Verb::Repair, "", 0, Script::RepairListed, "1 k TOKEN 3000 100"),
+            (Shared, Verb::Repair, "c", 0, Script::RepairListed, "1 k TOKEN 3000"),
             (Permit, Verb::Release, "", 0, Script::ReleaseListed, "1 k TOKEN 0 400"),
         ] {
             let (key, counter) = (named(kind, "k"), named(kind, counter));

@@ -14,12 +14,14 @@ pub enum Script {
     Extend,
     ExtendAll,
     ExtendListed,
+    ExtendPermit,
     Permit,
     Release,
     ReleaseAll,
     ReleaseAny,
     ReleaseListed,
     Repair,
+    RepairListed,
 }
 
 /// The text of a script, of one file or of several, one behind the other.
@@ -30,7 +32,7 @@ macro_rules! lua {
 }
 
 impl Script {
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 16] = [
         Self::Acquire,
         Self::AcquireShared,
         Self::AcquireWriting,
@@ -39,12 +41,14 @@ impl Script {
         Self::Extend,
         Self::ExtendAll,
         Self::ExtendListed,
+        Self::ExtendPermit,
         Self::Permit,
         Self::Release,
         Self::ReleaseAll,
         Self::ReleaseAny,
         Self::ReleaseListed,
         Self::Repair,
+        Self::RepairListed,
     ];
 
     /// Those that a node is given when it is connected to. It gets the others with the first command that runs them.
@@ -60,18 +64,20 @@ impl Script {
             }
             (Verb::Acquire | Verb::AcquireFenced, Kind::Shared) => Self::AcquireShared,
             (Verb::Acquire | Verb::AcquireFenced, Kind::Writing) => Self::AcquireWriting,
-            (Verb::Acquire | Verb::AcquireFenced | Verb::Confirm, Kind::Permit) => Self::Permit,
+            (Verb::Acquire | Verb::AcquireFenced, Kind::Permit) => Self::Permit,
+            (Verb::Adopt | Verb::Confirm | Verb::Extend, Kind::Permit) => Self::ExtendPermit,
             (Verb::Confirm, Kind::Shared) => Self::ConfirmShared,
             (Verb::Confirm, _) => Self::Confirm,
             (Verb::Adopt | Verb::Extend, Kind::Exclusive | Kind::Any | Kind::Writing) => {
                 Self::Extend
             }
             (Verb::Adopt | Verb::Extend, Kind::Several) => Self::ExtendAll,
-            (Verb::Adopt | Verb::Extend, Kind::Shared | Kind::Permit) => Self::ExtendListed,
+            (Verb::Adopt | Verb::Extend, Kind::Shared) => Self::ExtendListed,
             (Verb::Release, Kind::Exclusive) => Self::Release,
             (Verb::Release, Kind::Any) => Self::ReleaseAny,
             (Verb::Release, Kind::Several) => Self::ReleaseAll,
             (Verb::Release, _) => Self::ReleaseListed,
+            (Verb::Repair, Kind::Shared | Kind::Permit) => Self::RepairListed,
             (Verb::Repair, _) => Self::Repair,
         })
     }
@@ -101,12 +107,14 @@ impl Script {
             Self::Extend => lua!("extend"),
             Self::ExtendAll => lua!("extend_all"),
             Self::ExtendListed => lua!("parts/list" "extend_listed"),
-            Self::Permit => lua!("permit" "parts/list" "permit_among"),
+            Self::ExtendPermit => lua!("parts/list" "parts/entered" "extend_permit"),
+            Self::Permit => lua!("permit" "parts/list" "parts/entered" "permit_among"),
             Self::Release => lua!("release"),
             Self::ReleaseAll => lua!("release_all"),
             Self::ReleaseAny => lua!("release_any"),
             Self::ReleaseListed => lua!("release_listed" "parts/list" "release_listed_among"),
-            Self::Repair => lua!("repair"),
+            Self::Repair => lua!("parts/vacant" "repair"),
+            Self::RepairListed => lua!("parts/list" "parts/vacant" "repair_listed"),
         }
     }
 
@@ -125,7 +133,7 @@ impl Script {
             };
         }
         digest!(Acquire AcquireShared AcquireWriting Confirm ConfirmShared Extend ExtendAll ExtendListed
-            Permit Release ReleaseAll ReleaseAny ReleaseListed Repair)
+            ExtendPermit Permit Release ReleaseAll ReleaseAny ReleaseListed Repair RepairListed)
     }
 }
 
@@ -140,7 +148,12 @@ impl Script {
     /// Whether it may take a lock that somebody else has, if the server has forgotten that.
     pub fn takes_locks(self) -> bool {
         match self {
-            Self::Acquire | Self::AcquireShared | Self::AcquireWriting | Self::Permit => true,
+            Self::Acquire
+            | Self::AcquireShared
+            | Self::AcquireWriting
+            | Self::Permit
+            | Self::Repair
+            | Self::RepairListed => true,
             Self::Confirm
             | Self::ConfirmShared
             | Self::Extend
@@ -150,7 +163,7 @@ impl Script {
             | Self::ReleaseAll
             | Self::ReleaseAny
             | Self::ReleaseListed
-            | Self::Repair => false,
+            | Self::ExtendPermit => false,
         }
     }
 

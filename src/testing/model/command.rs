@@ -135,14 +135,15 @@ impl Command {
         let [count, rest @ ..] = words else { panic!("without keys") };
         let (keys, rest) = rest.split_at(number(count).try_into().expect("a few"));
         let is_fenced = match script {
-            Script::Acquire => rest.len() > 2,
+            Script::Acquire | Script::Repair => rest.len() > 2,
             Script::Confirm | Script::ConfirmShared => true,
             Script::AcquireShared | Script::AcquireWriting => rest.len() > 3,
             _ => false,
         };
         let is_one_lock = match script {
             Script::Acquire | Script::Confirm => is_fenced && keys.len() == 2,
-            Script::Extend | Script::Release | Script::Repair => true,
+            Script::Extend | Script::Release => true,
+            Script::Repair => keys.len() == 1 + usize::from(is_fenced),
             _ => false,
         };
         if is_one_lock {
@@ -152,7 +153,7 @@ impl Command {
         let owned = |keys: &[&[u8]]| keys.iter().map(|key| key.to_vec()).collect();
         let (token, rest) = (&rest[0][..Token::LEN], &rest[1..]);
         // Last stands the server's run.
-        let numbers = &rest[..rest.len() - usize::from(is_fenced)];
+        let numbers = &rest[..rest.len() - usize::from(is_fenced && script != Script::Repair)];
         Self::Together(Call {
             script,
             keys: owned(keys),

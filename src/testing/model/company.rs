@@ -6,7 +6,7 @@ use super::{
     bulk,
     call::Call,
     list::{List, millis},
-    scripts::{Answer, COUNT_MAX, Count, Counter},
+    scripts::{Answer, COUNT_MAX, Count, Counter, Slot},
     server::{RUN, Server},
 };
 use crate::{redlock::wire::script::Script, terms::time::Time};
@@ -36,7 +36,10 @@ impl Call {
             Script::Permit => self.permit(now, server),
             Script::ExtendListed => self.extend_listed(now, server),
             Script::ReleaseListed => self.release_listed(now, server),
-            Script::Extend | Script::Release | Script::Repair => unreachable!("one lock's"),
+            Script::ExtendPermit => self.extend_permit(now, server),
+            Script::Repair => self.repair_all(now, server),
+            Script::RepairListed => self.repair_listed(now, server),
+            Script::Extend | Script::Release => unreachable!("one lock's"),
         }
     }
 }
@@ -68,6 +71,23 @@ impl Call {
         number(2)
     }
 
+    fn repair_all(&self, now: Time, server: &mut Server) -> Vec<u8> {
+        let absent: Vec<_> = self.keys.iter().filter(|key| !self.has(now, server, key)).collect();
+        if !absent.iter().all(|key| server.is_vacant(now, key)) {
+            return number(-4);
+        }
+        for name in &self.counters {
+            let counter = server.counters.get(name).copied().unwrap_or(Counter::NONE);
+            let mut slot = Slot::<()> { key: None, counter };
+            if let Err(error) = slot.raise(i64::try_from(self.rest[1]).expect("a count")) {
+                return error.reply(b"");
+            }
+            server.counters.insert(name.clone(), slot.counter);
+        }
+        absent.iter().for_each(|key| server.hold(now, key, self.token.as_bytes(), self.rest[0]));
+        number(4)
+    }
+
     fn release_all(&self, now: Time, server: &mut Server) -> Vec<u8> {
         let mut done = 1;
         for key in &self.keys {
@@ -95,7 +115,7 @@ impl Call {
             return bulk(&format!("set 0 {id}"));
         }
         let mut list = self.list(now, server);
-        if list.wish() > 0 || list.holders() >= index(self.rest[1]) {
+        if list.own.is_some() || list.wish() > 0 || list.holders() >= index(self.rest[1]) {
             return bulk(&format!("taken {id} 1"));
         }
         self.count(server, |server, count| {
@@ -111,6 +131,9 @@ impl Call {
             return bulk(&format!("taken {id}"));
         }
         let mut list = self.list(now, server);
+        if list.own.as_ref().is_some_and(|own| own.kind == 'r') {
+            return bulk(&format!("taken {id} 1"));
+        }
         if list.holders() > 0 {
             if list.wish() < millis(now) + self.rest[1].div_ceil(2) {
                 list.add(now, 'w', self.rest[1], &self.since(millis(now)));
@@ -132,12 +155,15 @@ impl Call {
         }
         if server.live(now, &self.keys[0]).is_none() {
             self.come_alone(now, server, (PERMITS, 'p'), waited);
-            return bulk(&format!("in {round} {id} 0"));
+            return bulk(&format!("in {round} {id}"));
         }
         let mut list = self.list(now, server);
-        let (is_kept, since) = (list.own.is_some(), millis(now).saturating_sub(waited));
+        if list.own.is_some() {
+            return bulk(&format!("taken {id}"));
+        }
+        let since = millis(now).saturating_sub(waited);
         let is_first = list.first().is_none_or(|first| since < first + 10);
-        if !is_kept && list.holders() + usize::from(!is_first) >= index(most) {
+        if list.holders() + usize::from(!is_first) >= index(most) {
             if is_first && wish > 0 && list.wish() < millis(now) + wish.div_ceil(2) {
                 list.add(now, 'w', wish, &self.since(since));
                 server.write(&self.keys[0], list.written(PERMITS));
@@ -145,14 +171,50 @@ impl Call {
             return bulk(&format!("taken {id}{}", if is_first { " 1" } else { "" }));
         }
         list.keep(|line| line.kind != 'w' || line.since + 10 <= since);
+        let reply = self.entered(now, round, &list);
+        list.add(now, 'p', ttl, &self.since(since));
+        server.write(&self.keys[0], list.written(PERMITS));
+        reply
+    }
+
+    fn extend_permit(&self, now: Time, server: &mut Server) -> Vec<u8> {
+        let mut list = self.list(now, server);
+        let Some(own) = list.own.take().filter(|own| own.kind == 'p') else {
+            return bulk(&format!("gone {}", &self.token[..8]));
+        };
+        let reply = self.entered(now, self.rest[1], &list);
+        list.add(now, 'p', self.rest[0], &own.rest);
+        server.write(&self.keys[0], list.written(PERMITS));
+        reply
+    }
+
+    /// Returns the reply that names the other entries of a semaphore.
+    fn entered(&self, now: Time, round: u64, list: &List) -> Vec<u8> {
         let others =
             list.others().iter().filter(|other| other.kind != 'w').map(|other| {
                 format!(" {}:{}", millis(now).saturating_sub(other.since), other.token)
             });
-        let reply = format!("in {round} {id} {}{}", u8::from(is_kept), others.collect::<String>());
-        list.add(now, 'p', ttl, &self.since(since));
-        server.write(&self.keys[0], list.written(PERMITS));
-        bulk(&reply)
+        bulk(&format!("in {round} {}{}", &self.token[..8], others.collect::<String>()))
+    }
+
+    fn repair_listed(&self, now: Time, server: &mut Server) -> Vec<u8> {
+        let (key, permits) = (&self.keys[0], self.rest.get(1));
+        let (heading, kind) = if permits.is_some() { (PERMITS, 'p') } else { (SHARED, 'r') };
+        let mut list = if self.is_listed(now, server, heading) {
+            self.list(now, server)
+        } else if server.is_vacant(now, key) {
+            List::default()
+        } else {
+            return number(if self.has(now, server, key) { 4 } else { -4 });
+        };
+        if list.own.as_ref().is_none_or(|own| own.kind != kind) {
+            if permits.is_some_and(|permits| list.holders() >= index(*permits)) {
+                return number(-4);
+            }
+            list.add(now, kind, self.rest[0], &self.since(millis(now)));
+            server.write(key, list.written(heading));
+        }
+        number(4)
     }
 
     fn extend_listed(&self, now: Time, server: &mut Server) -> Vec<u8> {
@@ -165,7 +227,7 @@ impl Call {
             _ if value == self.token.as_bytes() => {
                 (SHARED.to_owned(), 'r', self.since(millis(now)))
             }
-            Some(own) if own.kind != 'w' => (first_line(&value), own.kind, own.rest.clone()),
+            Some(own) if own.kind == 'r' => (first_line(&value), own.kind, own.rest.clone()),
             _ => return number(-3),
         };
         list.add(now, kind, self.rest[0], &rest);

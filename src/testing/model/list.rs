@@ -43,6 +43,14 @@ impl List {
         Line::read(line).map(|line| line.token)
     }
 
+    /// Returns `true` if `value` is a list in which every line is a reservation.
+    pub fn has_only_reservations(value: &[u8]) -> bool {
+        String::from_utf8_lossy(value).split_once("\nw ").is_some_and(|(heading, rest)| {
+            is_heading(heading)
+                && rest.split_terminator('\n').skip(1).all(|line| line.starts_with('w'))
+        })
+    }
+
     pub fn others(&self) -> &[Line] {
         &self.lines
     }

@@ -165,7 +165,7 @@ impl<T: Copy + Eq> Slot<T> {
     }
 
     /// Raises the counter to `least`, and gives what it is then.
-    fn raise(&mut self, least: i64) -> Result<i64, Answer> {
+    pub fn raise(&mut self, least: i64) -> Result<i64, Answer> {
         let count = match self.counter.count()? {
             Count::None => 0,
             Count::Number(number) => number,

@@ -8,6 +8,7 @@ use std::{
 use super::{
     HELLO, bulk,
     command::{Command, Key},
+    list::List,
     scripts::{Answer, Count, Counter, Slot},
 };
 use crate::terms::time::Time;
@@ -118,7 +119,9 @@ impl Server {
 
     /// Runs a script.
     fn run(&mut self, now: Time, command: &Command, claim: &Key) -> Answer {
+        let is_repair = matches!(command, Command::Repair { .. });
         let key = self.live(now, &claim.key).map(|(token, _)| token.clone());
+        let key = key.filter(|_| !(is_repair && self.is_vacant(now, &claim.key)));
         let counter = command.counter().and_then(|counter| self.counters.get(counter));
         let counter = counter.copied().unwrap_or(Counter::NONE);
         let mut slot = Slot { key: key.as_deref(), counter };
@@ -140,6 +143,7 @@ impl Server {
             self.counters.insert(name.to_vec(), counter);
         }
         match command {
+            Command::Repair { .. } if key.is_some() || !is_held => {}
             Command::SetFenced { ttl_ms, .. }
             | Command::Extend { ttl_ms, .. }
             | Command::Repair { ttl_ms, .. }
@@ -157,6 +161,11 @@ impl Server {
     /// Who holds a key now, and until when.
     pub fn live(&self, now: Time, key: &[u8]) -> Option<&(Vec<u8>, Time)> {
         self.keys.get(key).filter(|(_, until)| now <= *until)
+    }
+
+    /// Returns `true` if the key is absent or lists only reservations.
+    pub fn is_vacant(&self, now: Time, key: &[u8]) -> bool {
+        self.live(now, key).is_none_or(|(value, _)| List::has_only_reservations(value))
     }
 
     fn put(&mut self, now: Time, claim: &Key, ttl_ms: u64) {

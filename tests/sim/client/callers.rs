@@ -7,7 +7,7 @@ use quorlock::{
     internal::{
         Credentials, Secret,
         engine::{Event, Grant},
-        ids::LeaseId,
+        ids::{LeaseId, RequestId},
         keep_alive::{Care, Steps},
         kind::Kind,
         lease::Ownership,
@@ -49,7 +49,7 @@ impl World {
             }
         }
         let (pending, holds) = (self.clients[c].pending.len(), self.clients[c].holds.len());
-        if self.plan.company && self.reduce(c) {
+        if self.plan.company && self.reduce(c) || self.hand_on(c) {
             return;
         }
         let roll = self.rng.below(100);
@@ -87,11 +87,10 @@ impl World {
         Ttl::parse(Duration::from_millis(ms), self.plan.drift).unwrap()
     }
 
-    fn acquire(&mut self, c: usize) {
-        let now = self.clients[c].time(self.now);
-        let ttl = self.ttl();
+    /// Draws how a lock is supervised.
+    pub(super) fn care(&mut self, ttl: Ttl) -> Care {
         let steps = || Steps { ttl, every: ttl.duration() / 3, at_most: None };
-        let care = match self.rng.below(10) {
+        match self.rng.below(10) {
             0..4 => Care::Holder,
             4..6 => Care::Engine { keep_alive: None },
             6..8 => Care::Engine { keep_alive: Some(steps()) },
@@ -99,7 +98,13 @@ impl World {
                 let at_most = Some(ttl.duration() * self.rng.between(1, 4) as u32);
                 Care::Engine { keep_alive: Some(Steps { at_most, ..steps() }) }
             }
-        };
+        }
+    }
+
+    fn acquire(&mut self, c: usize) {
+        let now = self.clients[c].time(self.now);
+        let ttl = self.ttl();
+        let care = self.care(ttl);
         let patience = ttl.duration() * self.rng.between(1, 6) as u32 / 2;
         let deadline = self.rng.permille(600).then(|| now.after(patience));
         let min_validity = if self.rng.permille(100) { ttl.duration() / 2 } else { Duration::ZERO };
@@ -120,8 +125,6 @@ impl World {
         min_validity: Duration,
         care: Care,
     ) {
-        let now = self.clients[c].time(self.now);
-        let node_timeout = self.plan.node_timeout;
         let resource = lock.names();
         let fencing = if self.plan.mode.is_fenced() && lock.kind != Kind::Permit {
             use Fencing::{Confirmed, Off, OneRoundTrip};
@@ -129,28 +132,49 @@ impl World {
         } else {
             Fencing::Off
         };
-        let spec = Spec {
+        let spec = self.spec(lock, &resource, ttl, care);
+        self.submit(c, lock, Spec { deadline, min_validity, fencing, ..spec });
+    }
+
+    /// Returns a request for a single attempt without a fencing token.
+    pub(super) fn spec<'a>(
+        &self,
+        lock: Lock,
+        resource: &'a [u8],
+        ttl: Ttl,
+        care: Care,
+    ) -> Spec<'a> {
+        Spec {
             kind: lock.kind,
             most: self.most(lock),
-            resource: &resource,
+            resource,
             token: None,
             ttl,
-            deadline,
+            deadline: None,
             rest: Duration::ZERO,
             retry: RetryPolicy::jittered(self.plan.retry.0, self.plan.retry.1),
-            min_validity,
-            node_timeout,
+            min_validity: Duration::ZERO,
+            node_timeout: self.plan.node_timeout,
             care,
-            fencing,
-        };
+            fencing: Fencing::Off,
+        }
+    }
+
+    /// Passes a request to the engine of client `c`.
+    pub(super) fn submit(&mut self, c: usize, lock: Lock, spec: Spec<'_>) {
+        let now = self.clients[c].time(self.now);
+        let Spec { care, deadline, fencing, node_timeout, .. } = spec;
         trace!(self, "c{c} acquires: {spec:?}");
         let id = self.clients[c].engine.acquire(now, spec);
         if lock == Lock::on(1) {
             self.log_in(c, now);
         }
         let watched = matches!(care, Care::Engine { .. });
+        let kept_alive =
+            matches!(care, Care::Engine { keep_alive: Some(Steps { at_most: None, .. }) });
         let waits = deadline.is_some();
-        let mut pending = Pending { id, lock, watched, waits, settled_by: now, fencing };
+        let mut pending =
+            Pending { id, lock, watched, kept_alive, waits, settled_by: now, fencing };
         let rounds = if pending.has_one_round() { 1 } else { 2 };
         let one_attempt = self.takes(now, node_timeout * rounds);
         pending.settled_by = spec.last_call(now).unwrap_or(one_attempt);
@@ -266,31 +290,44 @@ impl World {
         }
     }
 
+    /// Checks a grant and records what its caller now believes.
+    fn granted(&mut self, c: usize, request: RequestId, grant: &Grant) {
+        let pending = &mut self.clients[c].pending;
+        let Some(place) = pending.iter().position(|pending| pending.id == request) else {
+            let now = self.clients[c].time(self.now);
+            return self.clients[c].engine.release(now, grant.lease, false);
+        };
+        let Pending { lock, watched, kept_alive, fencing, .. } = pending.swap_remove(place);
+        let lock = Lock { kind: grant.kind, ..lock };
+        self.tally.acquired += 1;
+        self.tally.count(lock);
+        let token = self.oracle.find(token_of(grant.token.as_bytes()));
+        self.check_grant(c, token, grant);
+        self.check_fencing(token, lock, fencing, grant.fencing_token);
+        let end = self.clients[c].clock.at(grant.valid_until.as_nanos());
+        let Grant { lease, token: own_token, valid_until: until, .. } = *grant;
+        let (lost, extending) = (false, 0);
+        let hold = Hold {
+            lease,
+            own_token,
+            token,
+            lock,
+            until,
+            end,
+            watched,
+            kept_alive,
+            lost,
+            extending,
+        };
+        self.clients[c].holds.push(hold);
+        self.check_hold(c, self.clients[c].holds.len() - 1);
+        self.clients[c].last = Some(Ok(()));
+    }
+
     pub fn told(&mut self, c: usize, event: Event) {
         trace!(self, "c{c} is told {event:?}");
         match event {
-            Event::Acquired { request, grant } => {
-                let pending = &mut self.clients[c].pending;
-                let Some(place) = pending.iter().position(|pending| pending.id == request) else {
-                    let now = self.clients[c].time(self.now);
-                    return self.clients[c].engine.release(now, grant.lease, false);
-                };
-                let Pending { lock, watched, fencing, .. } = pending.swap_remove(place);
-                let lock = Lock { kind: grant.kind, ..lock };
-                self.tally.acquired += 1;
-                self.tally.count(lock);
-                let token = self.oracle.find(token_of(grant.token.as_bytes()));
-                self.check_grant(c, token, &grant);
-                self.check_fencing(token, lock, fencing, grant.fencing_token);
-                let end = self.clients[c].clock.at(grant.valid_until.as_nanos());
-                let Grant { lease, token: own_token, valid_until: until, .. } = grant;
-                let (lost, extending) = (false, 0);
-                let hold =
-                    Hold { lease, own_token, token, lock, until, end, watched, lost, extending };
-                self.clients[c].holds.push(hold);
-                self.check_hold(c, self.clients[c].holds.len() - 1);
-                self.clients[c].last = Some(Ok(()));
-            }
+            Event::Acquired { request, grant } => self.granted(c, request, &grant),
             Event::Attempted { .. } => unreachable!("nobody wants to hear of attempts"),
             Event::NotAcquired { request, error } => {
                 self.tally.not_acquired += 1;

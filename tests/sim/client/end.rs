@@ -22,6 +22,7 @@ impl World {
         }
         trace!(self, "all faults heal");
         self.heal();
+        self.check_survival_after_faults();
         for c in 0..self.plan.clients {
             self.check_repairs(c);
             self.let_go(c);
@@ -49,6 +50,7 @@ impl World {
                 true => self.check_company(),
                 false => self.check_waiting(),
             }
+            self.check_survival_after_contention();
         }
     }
 

@@ -3,10 +3,12 @@
 //! A caller believes what a guard says: that it holds the lock from the moment it was told so, until its own
 //! clock shows the end it was told, it was told of a loss, or it let go.
 
+mod adoption;
 mod callers;
 mod company;
 mod driver;
 mod end;
+mod survival;
 mod waits;
 
 use std::time::Duration;
@@ -66,6 +68,7 @@ pub struct Pending {
     pub id: RequestId,
     lock: Lock,
     watched: bool,
+    kept_alive: bool,
     /// Whether it tries until a deadline.
     waits: bool,
     /// When it is settled at the latest, if the client is awake.
@@ -130,6 +133,8 @@ pub struct Hold {
     pub end: At,
     /// Whether the engine says when it is lost.
     pub watched: bool,
+    /// `true` if the engine extends it without a time limit.
+    pub kept_alive: bool,
     /// Whether it has said so.
     pub lost: bool,
     /// How many extensions its caller has asked for that are not settled.

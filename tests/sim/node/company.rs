@@ -85,7 +85,7 @@ impl World {
             reply = b"$-1\r\n".into();
         }
         trace!(self, "n{n} answers {:?} with {}", sent.command, reply.escape_ascii());
-        let said = self.said(n, sent, &reply);
+        let said = Self::said(sent, &reply);
         self.links[l].say(&reply, said);
         for key in self.keys_of(&asked).into_iter().filter(|_| is_remembered) {
             self.remember(l, key);
@@ -133,21 +133,11 @@ impl World {
         let Node { server: before, .. } = &self.nodes[n];
         let mut after = before.clone();
         after.execute(self.nodes[n].time(self.now), &self.call(call));
-        let value = |key| (before.keys.get(&name(key)), after.keys.get(&name(key)));
-        let is_set = |key| match value(key) {
-            (Some((before, _)), Some((after, _))) => before != after,
-            (None, after) => after.is_some(),
-            (Some(_), None) => false,
-        };
-        match before.keys == after.keys {
-            true => Does::Nothing,
-            false if (0..KEYS_MAX as u8).any(is_set) => Does::Set,
-            false => Does::End,
-        }
+        if before.keys == after.keys { Does::Nothing } else { Does::Write }
     }
 
     /// What a reply truly says.
-    fn said(&self, n: usize, sent: Sent, reply: &[u8]) -> Said {
+    fn said(sent: Sent, reply: &[u8]) -> Said {
         let (t, text) = (sent.token, std::str::from_utf8(reply).unwrap());
         let Command::Run { script, .. } = sent.command else {
             return match (sent.command, reply) {
@@ -164,17 +154,8 @@ impl World {
             (Script::Acquire, "set" | "in") => Said::Granted(t),
             (Script::Acquire, _) => Said::Refused(t),
             (Script::Confirm, "count") => Said::Confirmed(t, count(), sent.known),
-            (Script::Permit, "in") if words[3] == "1" => Said::Courtesy,
-            // If it had the token before, it has forgotten that. Else that had failed, and now it has, if that is true.
-            (Script::Permit, "in") if self.oracle.tokens[t].granted & (1 << n) == 0 => {
-                let is_his = |holder: &Holder| Some(holder.token) == sent.command.token();
-                match self.nodes[n].holders(self.now).iter().any(is_his) {
-                    true => Said::Granted(t),
-                    false => Said::Courtesy,
-                }
-            }
-            (Script::Extend, ":2") => Said::Extended(t),
-            (Script::Confirm | Script::Permit | Script::Extend, _) => Said::Denied(t),
+            (Script::Extend, ":2" | "in") => Said::Extended(t),
+            (Script::Confirm | Script::Extend, _) => Said::Denied(t),
             (Script::Release, ":1") => Said::Deleted(t),
             (Script::Repair, ":4") => Said::Repaired(t),
             _ => Said::Absent(t),

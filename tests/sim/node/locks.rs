@@ -92,7 +92,7 @@ impl World {
             Answer::CounterError | Answer::WrongType => panic!("nobody else writes counters"),
         };
         self.links[l].say(&reply, said);
-        if let Said::Counted(..) | Said::Repaired(_) = said {
+        if there.is_none() && matches!(said, Said::Counted(..) | Said::Repaired(_)) {
             self.grant(l, token, key, Some(ttl_ms));
         }
         if let Said::Repaired(_) = said {

@@ -259,9 +259,9 @@ impl World {
             return self.call_does(n, call);
         }
         match (script, self.nodes[n].keys[usize::from(key)]) {
-            (Script::Acquire, None) => Does::Set,
+            (Script::Acquire, None) => Does::Write,
             (Script::Acquire, Some(_)) | (_, None) => Does::Nothing,
-            (_, Some(_)) => Does::End,
+            (_, Some(_)) => Does::Write,
         }
     }
 

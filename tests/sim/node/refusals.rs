@@ -23,10 +23,7 @@ pub enum Refusal {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Does {
     Nothing,
-    /// It deletes them, or gives them another end.
-    End,
-    /// It takes memory.
-    Set,
+    Write,
 }
 
 impl Refusal {
@@ -78,7 +75,7 @@ impl Refusal {
             // Refused where it comes to a write.
             C::Run { .. } if self == Self::ReadOnly => does != Does::Nothing,
             C::Run { script: Script::Acquire, .. } => true,
-            C::Run { .. } => self != Self::Oom || does == Does::Set,
+            C::Run { .. } => self != Self::Oom,
         }
     }
 }
@@ -103,7 +100,7 @@ impl World {
         };
         match sent.command {
             Command::Set { .. } => self.oracle.tokens[sent.token].failed |= 1 << n,
-            Command::Run { script: Script::Acquire | Script::Confirm | Script::Permit, .. } => {
+            Command::Run { script: Script::Acquire | Script::Confirm | Script::Extend, .. } => {
                 self.oracle.tokens[sent.token].failed |= 1 << n;
             }
             Command::Run { script: Script::Release, .. } if !puts_off => {

@@ -20,6 +20,8 @@ impl World {
         if grant.valid_until <= now {
             self.violated(Check::Validity, format!("c{c} is given t{t}, which is over"));
         }
+        self.oracle.tokens[t].orphan &= !grant.adopted;
+        self.tally.adopted += u64::from(grant.adopted);
         if self.is_handed_over(c, t) {
             return;
         }
@@ -30,7 +32,7 @@ impl World {
                 Vote::Granted => token.heard_granted & bit != 0,
                 Vote::Refused => (token.heard_refused | token.heard_denied) & bit != 0,
                 Vote::Failed(_) => token.failed & bit != 0,
-                Vote::NotSent(_) => {
+                Vote::NotSent(_) if !grant.adopted => {
                     token.not_sent |= bit;
                     token.granted & bit == 0
                 }

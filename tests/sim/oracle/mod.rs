@@ -56,6 +56,8 @@ pub enum Check {
     Standing,
     /// Extensions are asked of nodes that hold the lock, in its lifetime, and never bring one back.
     Extension,
+    /// A kept-alive lock of any kind survives the loss of any minority of nodes.
+    Survival,
 }
 
 #[derive(Debug)]
@@ -87,7 +89,9 @@ pub struct Token {
     id: u128,
     pub client: usize,
     /// Its client is gone.
-    orphan: bool,
+    pub orphan: bool,
+    /// `client` took it over from its first owner, or tries to.
+    adopted: bool,
     /// Somebody else deleted a key of it.
     pub deleted: bool,
     /// How many holders it had, and since when.
@@ -141,6 +145,13 @@ pub struct Token {
 }
 
 impl Token {
+    /// Passes the token to `client`, which knows nothing of what the previous owner has read.
+    pub fn pass_to(&mut self, client: usize) {
+        let Self { id, orphan, deleted, written, granted, late, let_go, kept, .. } = *self;
+        let adopted = Self { client, adopted: true, ..Self::default() };
+        *self = Self { id, orphan, deleted, written, granted, late, let_go, kept, ..adopted };
+    }
+
     fn begin_extension(&mut self) {
         self.joined_before = self.joined;
         self.extended = 0;

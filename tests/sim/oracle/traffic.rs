@@ -37,8 +37,11 @@ impl World {
             Command::Run { script: Script::Repair, .. } => {
                 let is_released = token.release_written & bit != 0;
                 let is_there = token.heard_granted & !token.heard_denied & bit != 0;
-                let may_come =
-                    |link: &Link| link.node == n && link.to_come(t).any(|command| command.sets());
+                let may_come = |link: &Link| {
+                    link.node == n
+                        && link.client_open
+                        && link.to_come(t).any(|command| command.sets())
+                };
                 if is_released || is_there {
                     let what = format!("c{c} puts t{t} back, released: {is_released}");
                     self.violated(Check::Extension, what);
@@ -51,7 +54,6 @@ impl World {
             Command::Run { script: Script::Extend, by_source, .. } => {
                 self.check_extension(l, t, by_source);
             }
-            Command::Run { script: Script::Permit, .. } => {}
             // One of several is given up, and the others are not.
             _ if self.clients[c].holds.iter().any(|hold| hold.token == t) => {}
             _ => token.release_written |= bit,
@@ -128,7 +130,10 @@ impl World {
                     tokens[t].known_before[n] = known;
                 }
                 Said::Repaired(t) => tokens[t].repaired(bit, quorum),
-                Said::Extended(t) => tokens[t].extended |= bit,
+                Said::Extended(t) => {
+                    tokens[t].extended |= bit;
+                    tokens[t].heard_granted |= if tokens[t].adopted { bit } else { 0 };
+                }
                 Said::Refused(t) => tokens[t].heard_refused |= bit,
                 Said::SetFailed(t) => tokens[t].heard_failed |= bit,
                 Said::Denied(t) => {

@@ -1,0 +1,102 @@
+//! Brings a held lock onto every reachable node, so that it survives the loss of any minority.
+//!
+//! A node that lacks the lock is sent a repair. A repaired node, like one whose grant came after
+//! the fencing token or the permit was decided, counts only after a later extension. Any lock sends
+//! repairs along with its extensions. A kept-alive lock does not wait for those: it repairs at
+//! once, with backoff, and extends early when a node is ready to join.
+
+use super::Engine;
+use crate::{
+    error::Vote,
+    redlock::{
+        lease::{Lease, Phase},
+        parts::{
+            ids::LeaseId,
+            nodes::{NodeId, NodeSet},
+        },
+        rules::keep_alive::RepairTimer,
+        wire::{command::Verb, session::Command},
+    },
+    terms::time::Time,
+};
+
+impl Engine {
+    /// Takes the next step towards a kept-alive lock that counts on every connected node.
+    pub(super) fn spread(&mut self, now: Time, id: LeaseId) {
+        let is_idle = |lease: &&Lease| lease.phase == Phase::Held && lease.postponed.is_none();
+        let lease = self.leases.get(id).filter(is_idle);
+        let Some(lease) = lease.filter(|lease| lease.next_scheduled().is_some()) else {
+            return;
+        };
+        // After a failed extension the lock may have been deleted on purpose, and denials that are
+        // still in flight must be able to end it.
+        let missing =
+            if lease.extension_failed { NodeSet::default() } else { self.repairable(lease) };
+        let mut unadmitted = lease.mine.without(lease.admitted(lease.mine)).without(lease.asked);
+        let can_admit = unadmitted.any(|node| {
+            self.sessions[node.index()].is_ready() && self.forgetful(now, node).is_none()
+        });
+        let can_join = !lease.joining.without(lease.joined_before).is_empty();
+        let Some(lease) = self.leases.get_mut(id) else {
+            return;
+        };
+        let is_valid = now < lease.valid_until;
+        let has_work = is_valid && (can_admit || !missing.is_empty());
+        if !has_work {
+            lease.repair_timer.cancel();
+        }
+        let is_due = has_work && lease.repair_timer.fire(now, lease.took);
+        if is_valid && can_join || is_due && can_admit {
+            lease.schedule.iter_mut().for_each(|schedule| schedule.advance(now));
+        }
+        if is_due {
+            self.broadcast(now, id, Verb::Repair, missing);
+        }
+    }
+
+    /// Sends the repairs that accompany a regular extension, and resets the backoff if the lock
+    /// needs none.
+    pub(super) fn repair_with_extension(&mut self, now: Time, id: LeaseId) {
+        let missing = self.leases.get(id).map(|lease| self.repairable(lease)).unwrap_or_default();
+        let is_admitted = |lease: &&mut Lease| lease.admitted(lease.mine) == lease.mine;
+        if !missing.is_empty() {
+            self.broadcast(now, id, Verb::Repair, missing);
+        } else if let Some(lease) = self.leases.get_mut(id).filter(is_admitted) {
+            lease.repair_timer = RepairTimer::default();
+        }
+    }
+
+    /// Returns the connected nodes that should be sent a repair.
+    fn repairable(&self, lease: &Lease) -> NodeSet {
+        // Without a quorum that counts, no extension can succeed and let a repaired node join.
+        if !self.settings.repair || !self.quorum.is_met_by(lease.mine.without(lease.joining)) {
+            return NodeSet::default();
+        }
+        lease.missing(self.nodes().filter(|node| self.sessions[node.index()].is_ready()))
+    }
+
+    /// Withholds the vote of a node that was repaired during its restart quarantine. The repair may
+    /// have taken the place of a forgotten grant that another client still counts.
+    pub(super) fn screen_repaired(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        command: Command,
+        vote: Vote,
+    ) -> Vote {
+        if !matches!((command.verb, &vote), (Verb::Extend | Verb::Repair, Vote::Granted)) {
+            return vote;
+        }
+        let quarantine = self.forgetful(now, node);
+        let Some(lease) = self.leases.get_mut(command.lease) else {
+            return vote;
+        };
+        match quarantine {
+            None => lease.quarantined.remove(node),
+            Some(_) if command.verb == Verb::Repair => lease.quarantined.insert(node),
+            Some(error) if lease.quarantined.contains(node) => return Vote::Failed(error),
+            Some(_) => {}
+        }
+        vote
+    }
+}

@@ -1,0 +1,27 @@
+//! Asks the crate's own admission rule about the replies of a model.
+
+use quorlock::internal::{
+    ballot::{Entry, Other},
+    nodes::NodeId,
+    permits::Permits,
+    quorum::Quorum,
+    time::Time,
+};
+
+/// Returns `true` if the replies admit a quorum. Each reply is a bit set of the other clients that
+/// the node has named. `is_prior` says that the client's entries precede the round.
+pub fn admits(replies: &[Option<u8>], is_prior: bool, most: u32) -> bool {
+    let (now, end) = (Time::from_nanos(0), Time::from_nanos(1));
+    let (nodes, quorum) = (NodeId::all(replies.len() as u8), Quorum::of(replies.len() as u8));
+    let mut permits = Permits::default();
+    nodes.clone().for_each(|node| permits.record_entry(now, node, end));
+    if is_prior {
+        permits.begin_round(end);
+    }
+    for (node, named) in nodes.zip(replies).filter_map(|(node, named)| Some((node, (*named)?))) {
+        let other = |c| Other { waited: 0, token: format!("{c:040}").parse().unwrap() };
+        let others = (0..8).filter(|c| named & (1 << c) != 0).map(other).collect();
+        permits.record_reply(node, Entry { round: 0, others }, most, quorum);
+    }
+    quorum.is_met_by(permits.admitted())
+}
