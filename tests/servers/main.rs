@@ -10,5 +10,6 @@ mod restart;
 mod rotation;
 #[path = "../support/mod.rs"]
 mod support;
+mod survival;
 mod versions;
 mod wire;

@@ -10,6 +10,7 @@ pub mod cluster;
 pub mod fake;
 pub mod features;
 pub mod files;
+pub mod kinds;
 pub mod preload;
 pub mod watchdog;
 
