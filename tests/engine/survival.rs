@@ -218,3 +218,25 @@ fn early_extension_does_not_prevent_a_local_handoff() {
     assert!(matches!(world.events[..], [Event::Extended { result: Ok(_), .. }]));
     assert_survives_first_node(&mut world, &second);
 }
+
+#[test]
+fn longer_extension_prolongs_only_later_quarantines() {
+    let mut world = repairing(3);
+    let grant = world.acquired_by(kept("r", None));
+    let restart = |world: &mut World, node: usize| {
+        world.nodes[node].run_id = format!("another-{node}");
+        world.cut(node);
+        world.live(2 * TTL);
+    };
+    restart(&mut world, 0);
+    for step in 1..=6 {
+        world.extend(grant.lease, secs(600 * step)).unwrap();
+        world.live(ms(1));
+    }
+    restart(&mut world, 1);
+    let quarantine = |node| world.engine.stays_away(world.now, world.id(node));
+    assert_eq!(
+        [0, 1].map(|node| quarantine(node).map(|left| left.as_secs() / 60)),
+        [None, Some(60)]
+    );
+}

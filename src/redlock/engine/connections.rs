@@ -152,7 +152,13 @@ impl Engine {
     /// How long locks may live that a node has forgotten.
     pub fn forgotten(&self) -> Forgotten {
         let Settings { ttl_longest: longest, drift, left_within, .. } = self.settings;
-        Forgotten { longest, drift, left_within, has_other_nodes: self.nodes > 1 }
+        Forgotten {
+            longest,
+            prolonged: self.prolonged,
+            drift,
+            left_within,
+            has_other_nodes: self.nodes > 1,
+        }
     }
 
     /// Prepares for a caller that waits until `deadline` for pending releases and may then exit.

@@ -47,7 +47,7 @@ use crate::{
             timers::Timers,
         },
         request::{Request, Spec, retaken::Retaken, waiting_line::Lines},
-        rules::{quorum::Quorum, restart::Restarts},
+        rules::{forgotten::Prolonged, quorum::Quorum, restart::Restarts},
         wire::{handshake::Greeting, session::Session},
     },
     terms::{stats::Stats, time::Time, ttl::Ttl},
@@ -60,6 +60,7 @@ pub struct Engine {
     nodes: u8,
     sessions: Vec<Session>,
     restarts: Vec<Restarts>,
+    prolonged: Prolonged,
     requests: Slab<Request, RequestTag>,
     leases: Slab<Lease, LeaseTag>,
     /// How many of them are given up.
@@ -103,6 +104,7 @@ impl Engine {
         Self {
             settings,
             restarts,
+            prolonged: Prolonged::default(),
             quorum: Quorum::of(nodes),
             nodes,
             sessions,
@@ -131,7 +133,8 @@ impl Engine {
 impl Engine {
     /// Begins the first attempt at once, or when it is to. Ends in an `Acquired` or a `NotAcquired`.
     pub fn acquire(&mut self, now: Time, spec: Spec<'_>) -> RequestId {
-        self.reckon_with(spec.ttl);
+        // Other clients probably use this TTL too, and did so before any recent restart.
+        self.settings.ttl_longest = self.settings.ttl_longest.max(spec.ttl);
         let (id, request) = self.requests.claim();
         request.begin(&self.settings.key_prefix, spec, now);
         self.queue(now, id, spec.rest);
@@ -162,7 +165,7 @@ impl Engine {
         ttl: Ttl,
         node_timeout: Duration,
     ) -> Result<(), ExtendError> {
-        self.reckon_with(ttl);
+        self.prolonged.record(now, ttl);
         let Some(lease) = self.leases.get_mut(id) else {
             return Err(ExtendError::Expired);
         };
@@ -187,7 +190,7 @@ impl Engine {
         own: Ownership<'_>,
         reported: bool,
     ) -> LeaseId {
-        self.reckon_with(own.at_least);
+        self.prolonged.record(now, own.at_least);
         if let Some(lease) = self.leases.get_mut(id) {
             lease.outlive(now, own.at_least);
         }
@@ -239,13 +242,6 @@ impl Engine {
             self.release(now, id, true);
         }
         while self.change_postponed(now) {}
-    }
-
-    /// A lock may live for so long: from now on a node that was restarted stays away for at least as long.
-    fn reckon_with(&mut self, ttl: Ttl) {
-        if ttl.millis() > self.settings.ttl_longest.millis() {
-            self.settings.ttl_longest = ttl;
-        }
     }
 }
 

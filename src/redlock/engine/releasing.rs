@@ -218,7 +218,7 @@ impl Engine {
 
     /// Gives up one of several resources, whose name and token are here. The lock goes on without it.
     pub fn release_one(&mut self, now: Time, id: LeaseId, own: Ownership<'_>) {
-        self.reckon_with(own.at_least);
+        self.prolonged.record(now, own.at_least);
         // As a lock of its own, so that it is owed where a node does not answer.
         let one = self.take_up(now, own);
         let mut waits = None;
