@@ -274,7 +274,8 @@ impl Builder {
     /// in the last such moment, the next one may be 50 ms away, however many hand-overs that is.
     ///
     /// With 0 each guard's lock is acquired from the nodes. Each guard has a [fencing token](crate::LockRequest::fencing) of its own
-    /// if it asks for one: nodes count by as many as may have the lock in a row.
+    /// if it asks for one: an acquisition reserves one for each holder, but at most 8. The ninth guard
+    /// in a row acquires a fenced lock from the nodes.
     pub fn hand_overs(mut self, count: u32) -> Self {
         self.hand_overs = count;
         self
@@ -298,8 +299,10 @@ impl Builder {
     /// The longest ttl that any client of these nodes asks for, which is how long a restarted node stays away.
     /// Requests for more are refused. Set it to the same for all clients.
     ///
-    /// By default it is the longest that this locker was asked for so far, which is right where all clients use the
-    /// same.
+    /// The default is the longest TTL that this locker has requested so far, which is right if all
+    /// clients use the same. A request for a longer TTL can put a recently restarted node back into
+    /// quarantine. A longer extension or [`at_least`](crate::LockGuard::at_least) affects only later
+    /// restarts.
     pub fn ttl_max(mut self, ttl: Duration) -> Self {
         self.ttl_max = Some(ttl);
         self
@@ -317,16 +320,15 @@ impl Builder {
         self
     }
 
-    /// Whether extending a lock also puts it back on nodes that lost it, as they were restarted, or never had it, as
-    /// they were away. By default it does not, and a lock that is held through a few restarts is lost.
+    /// Sets whether a held lock is restored on nodes that lack it. The default is `true`.
     ///
-    /// Each extension then asks the nodes that do not hold the lock to take it (never where somebody else's key is).
-    /// What was put back counts for nothing until a later extension by the others has shown that the lock was held all
-    /// along. A node whose connection broke with such a command unanswered, which may therefore run at any time, is
-    /// left out until it is seen to have been restarted.
+    /// A node lacks a lock if a contender got there first, or if it was unreachable or restarted.
+    /// Without repair, such a lock can be lost to the failure of a minority of nodes.
     ///
-    /// Only a lock on one resource that one holder has is put back: none that is [shared](crate::LockRequest::shared), no permit, and
-    /// none on several resources.
+    /// Repair covers every kind of lock and never displaces another holder. A
+    /// [kept-alive](crate::KeepAlive) lock is repaired at once, and any other lock when it is
+    /// extended. A repaired node counts only after the other nodes have granted a later extension,
+    /// and after its [restart quarantine](Self::restart_guard).
     pub fn repair(mut self, repair: bool) -> Self {
         self.repair = repair;
         self

@@ -26,11 +26,11 @@ pub enum NodeError {
     Timeout,
     /// More was waiting to be sent to this node than it is allowed to.
     Backlog,
-    /// The node holds the lock, but came to it late (after the fencing token was taken, or by repair): it counts once
-    /// an extension by the others has shown that the lock was held all along.
+    /// The node holds the lock but does not count yet. It got the lock late or by repair, and counts
+    /// after a later extension. For a permit, the nodes may also list too many other clients.
     Joining,
-    /// The node was not asked, as its answer could not have counted: it had not granted the lock in time, or an
-    /// earlier, shorter extension may still reach it.
+    /// The node cannot count: it did not grant the lock in time, or an earlier, shorter extension
+    /// may still reach it.
     LeftOut,
     /// The server was restarted and may have forgotten what it granted: it is asked for no new lock while an old one
     /// may still be held. See [`RestartGuard`](crate::RestartGuard).

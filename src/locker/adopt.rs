@@ -13,12 +13,13 @@ impl LockRequest<'_, Locker> {
     /// Takes over the lock with this token, which another process took and [left](LockGuard::into_token), in one round trip:
     /// where it is still held, it is from now on for this request's ttl. The guard is like any other.
     ///
-    /// The token is all that it takes, whatever [label](crate::Builder::label) either process has. A lock that was
-    /// [shared](Self::shared), a permit, and a lock on several resources are each taken over by a request for the same; how many
-    /// permits there are makes no difference to that. Whoever had the lock must
-    /// have let go of it: to each of two guards it looks like its own. A [fencing token](crate::FencingToken) is not known
-    /// to the nodes by this one: hand it on beside it. And the lock is not [put back](crate::Builder::repair) where it is
-    /// missing.
+    /// Only the token is needed, whatever [label](crate::Builder::label) either process has. The
+    /// request must be for the same kind of lock, and the previous holder must have given up its
+    /// guard. The [fencing token](crate::FencingToken) is not recovered, so pass it on separately.
+    ///
+    /// A permit takes a second round trip if the semaphore has other holders. Give the semaphore's
+    /// true number of permits: with a lower one, adoption succeeds only if some node lists all of
+    /// the holders.
     ///
     /// # Errors
     ///

@@ -130,7 +130,8 @@ fn a_node_that_keeps_its_keys_on_disk_is_trusted_where_that_is_asked_for() {
 fn empty_nodes_make_a_second_holder_unless_they_stay_away_for_the_longest_ttl() {
     for (ttl, waits) in [(LONG, false), (secs(2), true)] {
         let mut servers = Servers::start(3).unwrap();
-        let locker = patient_shared(servers.tcp_urls());
+        // With repair the first holder would keep its lock through the slow restarts.
+        let locker = unhurried().repair(false).nodes(servers.tcp_urls()).connect().unwrap();
         let request = locker.lock("r").ttl(ttl).keep_alive(KeepAlive::default());
         let held = request.try_acquire().unwrap();
         all_have(&servers, "r");

@@ -28,10 +28,7 @@ impl Engine {
         let Some(lease) = lease.filter(|lease| lease.next_scheduled().is_some()) else {
             return;
         };
-        // After a failed extension the lock may have been deleted on purpose, and denials that are
-        // still in flight must be able to end it.
-        let missing =
-            if lease.extension_failed { NodeSet::default() } else { self.repairable(lease) };
+        let missing = self.repairable(lease);
         let mut unadmitted = lease.mine.without(lease.admitted(lease.mine)).without(lease.asked);
         let can_admit = unadmitted.any(|node| {
             self.sessions[node.index()].is_ready() && self.forgetful(now, node).is_none()
@@ -68,8 +65,11 @@ impl Engine {
 
     /// Returns the connected nodes that should be sent a repair.
     fn repairable(&self, lease: &Lease) -> NodeSet {
-        // Without a quorum that counts, no extension can succeed and let a repaired node join.
-        if !self.settings.repair || !self.quorum.is_met_by(lease.mine.without(lease.joining)) {
+        // A repaired node joins by a successful extension. If none is in sight, the lock may have
+        // been deleted on purpose, and denials that are still in flight must be able to end it.
+        let can_extend =
+            !lease.extension_failed && self.quorum.is_met_by(lease.mine.without(lease.joining));
+        if !self.settings.repair || !can_extend {
             return NodeSet::default();
         }
         lease.missing(self.nodes().filter(|node| self.sessions[node.index()].is_ready()))
