@@ -90,6 +90,19 @@ impl Driver {
         }
     }
 
+    /// Replaces silent idle connections early enough to resend their releases before `deadline`.
+    pub(crate) fn expedite_releases(&mut self, now: Time, deadline: Time) {
+        if self.engine.releasing() == 0 {
+            return;
+        }
+        self.engine.expedite_releases(now, deadline);
+        for node in self.engine.nodes() {
+            if let Some(behind) = self.clusters.of(node) {
+                behind.cluster.replace_if_idle(now, deadline);
+            }
+        }
+    }
+
     /// Whether this is a copy in a forked child: its sockets are its parent's, and so would be its tokens.
     pub(crate) fn is_foreign(&self) -> bool {
         std::process::id() != self.process

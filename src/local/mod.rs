@@ -185,7 +185,7 @@ impl LocalLocker {
         }
         driver.resume();
         let deadline = clock::now().after(timeout);
-        driver.engine().expedite_releases(clock::now(), deadline);
+        driver.expedite_releases(clock::now(), deadline);
         while driver.engine().releasing() > 0 && clock::now() < deadline {
             driver.turn(Some(deadline));
         }

@@ -22,7 +22,7 @@ impl Drop for Shared {
             return driver.keep_quiet();
         }
         let deadline = clock::now().after(self.config.linger);
-        driver.engine().expedite_releases(clock::now(), deadline);
+        driver.expedite_releases(clock::now(), deadline);
         while driver.engine().is_owed() && clock::now() < deadline {
             driver.turn(Some(deadline));
         }

@@ -229,7 +229,7 @@ impl Core {
                     self.is_closing = true;
                     self.driver.engine().close(now);
                 }
-                self.driver.engine().expedite_releases(now, flush.deadline);
+                self.driver.expedite_releases(now, flush.deadline);
                 self.flushes.begin(flush, self.driver.engine());
             }
             Message::Leave { lease } => {

@@ -37,14 +37,11 @@ fn is_quarantined(builder: Builder, resource: &str) -> bool {
     }
 }
 
-/// Ends the quarantine by moving the time in each marker into the distant past.
-fn backdate_markers(server: &Server) {
-    let keys = format!("{:?}", server.command(&["KEYS", "*quorlock:run*"]).unwrap());
-    for key in keys.split('"').filter(|part| part.contains(MARKER)) {
-        let marker = server.get(key).unwrap().unwrap();
-        let since = marker.split(' ').nth(2).unwrap();
-        server.command(&["SET", key, &marker.replace(since, "1000")]).unwrap();
-    }
+/// Ends the quarantine by moving the marker's time into the distant past.
+fn backdate_marker(server: &Server) {
+    let marker = server.get(MARKER).unwrap().unwrap();
+    let since = marker.split(' ').nth(2).unwrap();
+    server.command(&["SET", MARKER, &marker.replace(since, "1000")]).unwrap();
 }
 
 fn free_backlog(server: &Server) {
@@ -73,7 +70,7 @@ fn freed_backlog_does_not_quarantine_a_sentinel_master() {
     let sentinel = monitor(&master);
     let url = service_url(&[sentinel.port()]);
     assert!(is_quarantined(builder(&url), "r"));
-    backdate_markers(&master);
+    backdate_marker(&master);
     let running = builder(&url).connect().unwrap();
     free_backlog(&master);
     assert!(!is_quarantined(builder(&url), "r"));
@@ -102,9 +99,10 @@ fn freed_backlog_does_not_quarantine_a_cluster_master() {
     });
     cluster.await_ok();
     assert!(is_quarantined(builder(&url), &resource));
-    backdate_markers(promoted);
+    let short = || builder(&url).ttl(secs(2)).timeout(secs(60));
+    short().connect().unwrap().lock(&resource).acquire().unwrap().release().unwrap();
     free_backlog(promoted);
-    assert!(!is_quarantined(builder(&url), &resource));
+    assert!(!is_quarantined(short(), &resource));
 }
 
 /// The first replica of a master without a backlog also clears `master_replid2`.
@@ -119,7 +117,7 @@ fn second_promotion_is_not_mistaken_for_a_freed_backlog() {
     let sentinel = monitor(&master);
     let url = service_url(&[sentinel.port()]);
     assert!(is_quarantined(builder(&url), "r"));
-    backdate_markers(&master);
+    backdate_marker(&master);
     promote();
     replicate(&replica, &master);
     assert!(is_quarantined(builder(&url), "r"));

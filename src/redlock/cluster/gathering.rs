@@ -215,6 +215,10 @@ impl Cluster {
     pub(super) fn note_unreachable(&mut self, now: Time) {
         let limit = self.settings.connect_timeout / 2;
         for server in &mut self.servers {
+            // Silence on an idle connection does not show that a new one would fail.
+            if server.replace_during.take().is_some() && server.is_ready() {
+                continue;
+            }
             let since = server.connecting_since().or_else(|| server.silent_since());
             server.is_unreachable |= since.is_some_and(|since| now.since(since) >= limit);
         }
@@ -229,6 +233,9 @@ impl Cluster {
             return;
         }
         self.is_restless = true;
+        if self.next_replacement().is_some_and(|due| due <= now) {
+            return self.end(now, NodeError::Timeout);
+        }
         self.abandon_stalled(now);
         for index in 0..self.servers.len() {
             let server = &self.servers[index];

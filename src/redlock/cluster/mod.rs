@@ -253,7 +253,8 @@ impl Cluster {
 
     /// When to call [`handle_timeout`](Self::handle_timeout) if nothing comes.
     pub fn poll_timeout(&self) -> Option<Time> {
-        self.due.into_iter().chain(self.next_stall().map(|(_, due)| due)).min()
+        let stall = self.next_stall().map(|(_, due)| due);
+        self.due.into_iter().chain(stall).chain(self.next_replacement()).min()
     }
 }
 

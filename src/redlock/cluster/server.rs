@@ -1,6 +1,10 @@
 //! One server of a cluster: a connection that is made and greeted, and what is asked over it.
 
-use std::{collections::VecDeque, ops::RangeInclusive, time::Duration};
+use std::{
+    collections::VecDeque,
+    ops::{Range, RangeInclusive},
+    time::Duration,
+};
 
 use super::{
     history::History,
@@ -55,6 +59,10 @@ pub(super) struct Server {
     expected: VecDeque<Expected>,
     /// When it last replied, or was sent a command while idle.
     active_at: Time,
+    /// When it last replied.
+    pub(super) replied_at: Time,
+    /// Period in which the connection is replaced if it is silent. Cleared by any reply.
+    pub(super) replace_during: Option<Range<Time>>,
     failures: u32,
 }
 
@@ -138,6 +146,8 @@ impl Server {
             outbox: Outbox::default(),
             expected: VecDeque::new(),
             active_at: Time::from_nanos(0),
+            replied_at: Time::from_nanos(0),
+            replace_during: None,
             failures: 0,
         }
     }
@@ -181,6 +191,11 @@ impl Server {
         if self.expected.front().is_some_and(|first| first.end > self.outbox.written()) {
             self.active_at = self.active_at.max(now);
         }
+    }
+
+    /// Returns `true` if one of the session's commands is outstanding or was abandoned.
+    pub(super) fn has_unanswered_command(&self) -> bool {
+        self.is_stalled || self.expected.iter().any(|it| matches!(it.asked, Asked::Command(_)))
     }
 
     pub(super) fn owes(&self, number: Number) -> bool {
@@ -265,6 +280,7 @@ impl Server {
         let Some(reply) = self.decoder.decode()? else {
             return Ok(None);
         };
+        (self.replied_at, self.replace_during) = (now, None);
         if matches!(reply.kind(), Kind::Push(_)) {
             return Ok(Some(Said::Push(reply)));
         }

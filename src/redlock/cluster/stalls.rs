@@ -5,9 +5,30 @@
 //! open, so a release still follows the abandoned acquire.
 
 use super::{Cluster, commands::Place, ids::Number, routing::away, trust::Verdict, words::Effect};
-use crate::{error::NodeError, terms::time::Time};
+use crate::{error::NodeError, redlock::wire::session::IDLE_MIN, terms::time::Time};
 
 impl Cluster {
+    /// Schedules a reconnect for halfway to `deadline`, in case an idle server stays silent.
+    ///
+    /// The session cannot detect a dropped connection, because other servers and the router reply.
+    pub fn replace_if_idle(&mut self, now: Time, deadline: Time) {
+        let halfway = now.after(deadline.since(now) / 2);
+        for server in self.servers.iter_mut().filter(|it| now.since(it.replied_at) >= IDLE_MIN) {
+            server.replace_during = Some(halfway..deadline);
+        }
+    }
+
+    /// Returns when the reconnect that [`replace_if_idle`](Self::replace_if_idle) scheduled is due.
+    pub(super) fn next_replacement(&self) -> Option<Time> {
+        let due = self.servers.iter().filter_map(|server| {
+            let during =
+                server.replace_during.as_ref().filter(|_| server.has_unanswered_command())?;
+            let at = during.start.max(server.silent_since()?.after(self.settings.patience));
+            during.contains(&at).then_some(at)
+        });
+        due.min()
+    }
+
     /// Returns the oldest command and the time at which to abandon it, if there is such a time.
     pub(super) fn next_stall(&self) -> Option<(Number, Time)> {
         let (number, place) = self.commands.oldest()?;

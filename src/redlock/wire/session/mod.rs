@@ -436,4 +436,4 @@ impl Session {
 const KEPT_QUIET_MAX: u8 = 2;
 
 /// A connection with more recent input is assumed to be slow rather than dropped.
-const IDLE_MIN: Duration = Duration::from_secs(1);
+pub(crate) const IDLE_MIN: Duration = Duration::from_secs(1);
