@@ -85,3 +85,21 @@ fn granted_permission_takes_effect_without_a_reconnect() {
         assert!(locker.stats().unwrap().nodes[0].last_error.is_none());
     });
 }
+
+#[cfg(feature = "cli")]
+#[test]
+fn run_warns_only_if_asking_is_missing() {
+    with_node(|node, _| {
+        for removed in ["+asking", "nothing"] {
+            node.grant_all_except(removed);
+            let output = std::process::Command::new(env!("CARGO_BIN_EXE_quorlock"))
+                .args(["run", "--node", &node.url.replace("//", "//q:pw@")])
+                .args(["--key-prefix", "locks/", "--node-timeout", "5", "r", "true"])
+                .output()
+                .unwrap();
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            assert!(output.status.success(), "{stderr}");
+            assert_eq!(stderr.contains("lacks +asking"), removed == "+asking", "{stderr}");
+        }
+    });
+}
