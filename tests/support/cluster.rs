@@ -85,7 +85,10 @@ impl Cluster {
     pub fn promote(&self, replica: usize) {
         let all_see = |role: &str| {
             self.servers.iter().all(|server| {
-                let nodes = text(server, &["CLUSTER", "NODES"]);
+                // Redis 5 pauses all clients of the old master for 10 s, so this can time out.
+                let Ok(Answer::Text(nodes)) = server.command(&["CLUSTER", "NODES"]) else {
+                    return false;
+                };
                 nodes.lines().any(|it| it.starts_with(&self.ids[replica]) && it.contains(role))
             })
         };
