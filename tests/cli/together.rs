@@ -182,3 +182,26 @@ fn a_list_is_shown_as_what_it_is() {
         assert_eq!(lines(&json).len(), usize::from(is_found), "{json:?}");
     }
 }
+
+#[test]
+fn extend_needs_the_number_of_permits_only_if_no_node_lists_all_holders() {
+    let servers = servers(3);
+    let step = |args: &[&str]| output(&mut on(&servers, args));
+    let acquire =
+        || stdout(&step(&["acquire", "-t", "10m", "--permits", "3", "r"])).trim_end().to_owned();
+    let handles = [acquire(), acquire(), acquire()];
+    assert_code(&step(&["extend", &handles[0]]), 0);
+    for (server, handle) in servers.iter().zip(&handles) {
+        let list = server.get("r").unwrap().unwrap();
+        let others: Vec<_> = list.lines().filter(|line| !line.contains(&handle[..40])).collect();
+        server.command(&["SET", "r", &others.join("\n"), "EX", "600"]).unwrap();
+    }
+    let refused = step(&["extend", &handles[0]]);
+    assert!(
+        !refused.status.success() && stderr(&refused).contains("pass --permits N"),
+        "{refused:?}"
+    );
+    assert_code(&step(&["extend", "--permits", "3", &handles[0]]), 0);
+    let plain = step(&["acquire", "plain"]);
+    assert_code(&step(&["extend", "--permits", "3", stdout(&plain).trim_end()]), 64);
+}

@@ -37,8 +37,8 @@ pub(crate) struct Options {
     #[arg(long, value_name = "DURATION", default_value = "5s", allow_negative_numbers = true, value_parser = duration::parse, env = "QUORLOCK_KILL_AFTER", hide_env = true)]
     pub(crate) kill_after: Duration,
 
-    /// Put the lock back on nodes that were restarted while the command runs, so that it outlives restarts of all
-    /// nodes, one after another.
+    /// Restore the lock on nodes that lack it, so that it survives a rolling restart. This is the default;
+    /// QUORLOCK_REPAIR=false turns it off.
     #[arg(long)]
     repair: bool,
 
