@@ -50,7 +50,7 @@ fn a_shard_that_has_failed_over_has_no_vote_until_old_locks_are_over() {
 
 /// The master before may have let it end, and have given it to somebody who had not left that one yet.
 #[test]
-fn that_the_next_master_has_a_lock_does_not_count_before_everybody_has_left_the_last() {
+fn new_master_extends_only_a_lock_that_outlasts_the_old_master() {
     let mut cluster = Cluster::start(3, &[0]);
     let builder = unhurried().node(cluster.url_by(&[1, 2])).ttl(secs(30));
     let connect = || builder.clone().connect().unwrap();
@@ -64,14 +64,13 @@ fn that_the_next_master_has_a_lock_does_not_count_before_everybody_has_left_the_
         let (_, vote) = attempt.votes().next().unwrap();
         matches!(vote, Vote::Failed(NodeError::Restarted { .. }))
     };
-    eventually("it has it, and is not believed", || match held.extend(secs(30)) {
-        Err(ExtendError::NoQuorum { attempt, .. }) => is_doubted(&attempt),
-        _ => false,
-    });
-    let doubted_at = Instant::now();
-    eventually("it is", || held.extend(secs(30)).is_ok());
-    let doubted = doubted_at.elapsed();
-    assert!(secs(3) < doubted && doubted < secs(6), "{doubted:?}");
+    eventually("the lock is extended", || held.extend(secs(30)).is_ok());
+    // Clients may use the old master for five seconds, so a lock that ends sooner is in doubt.
+    let error = held.extend(secs(1)).unwrap_err();
+    assert!(
+        matches!(&error, ExtendError::NoQuorum { attempt, .. } if is_doubted(attempt)),
+        "{error}"
+    );
     // Who comes later is told by the marker.
     let attempt = no_quorum(connect().lock(&name).try_acquire().unwrap_err());
     let (_, vote) = attempt.votes().next().unwrap();

@@ -84,18 +84,26 @@ fn that_it_still_holds_a_lock_does_not_count_until_then() {
     assert_eq!(votes(&change.unwrap())[0], "granted");
 }
 
-/// Nobody can have had it from another one by then.
+/// The old master holds the key until every client has left it.
 #[test]
-fn a_lock_on_one_node_goes_on_once_the_master_before_is_left() {
+fn lock_that_outlasts_the_old_master_is_extended_at_once() {
     let (mut world, marker) = world(1);
     let grant = world.acquired("r");
     fail_over(&mut world, &marker);
-    let refused = world.extended_by_all(grant.lease).unwrap_err();
-    assert!(matches!(refused, ExtendError::NoQuorum { .. }), "{refused}");
-    world.live(ms(5052));
     world.extended_by_all(grant.lease).unwrap();
     world.acquire(spec("other"));
     assert!(world.not_acquired().to_string().contains("restarted"), "new locks wait for longer");
+}
+
+/// The old master may grant the lock again before every client has left it.
+#[test]
+fn lock_that_expires_while_the_old_master_is_in_use_is_not_extended() {
+    let (mut world, marker) = world(1);
+    let grant = world.acquired("r");
+    world.live(world.engine.valid_until(grant.lease).since(world.now) - secs(5));
+    fail_over(&mut world, &marker);
+    let refused = world.extended_by_all(grant.lease).unwrap_err();
+    assert!(matches!(refused, ExtendError::NoQuorum { .. }), "{refused}");
 }
 
 #[test]

@@ -4,6 +4,7 @@
 mod addresses;
 mod fleet;
 mod forgotten;
+mod held;
 mod idle;
 mod quarantine;
 #[cfg(feature = "tls-ring")]

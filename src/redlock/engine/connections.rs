@@ -16,7 +16,7 @@ use crate::{
             command::Verb,
             handshake::{Identity, Traits},
             kind::Kind,
-            session::Output,
+            session::{Command, Output},
         },
     },
     terms::time::Time,
@@ -211,7 +211,7 @@ impl Engine {
         loop {
             if let Some(command) = self.session(node).next_granted(now) {
                 let command = self.latest(command);
-                let doubt = self.doubted(now, node, command.verb);
+                let doubt = self.doubted(now, node, command);
                 self.voted(now, node, command, doubt.map_or(Vote::Granted, Vote::Failed));
                 continue;
             }
@@ -288,9 +288,24 @@ impl Engine {
     }
 
     /// Why it does not count that a node still holds a lock, if so.
-    pub(super) fn doubted(&self, now: Time, node: NodeId, verb: Verb) -> Option<NodeError> {
-        let is_of_before = matches!(verb, Verb::Confirm | Verb::Extend);
+    pub(super) fn doubted(&self, now: Time, node: NodeId, command: Command) -> Option<NodeError> {
+        let is_of_before = matches!(command.verb, Verb::Confirm | Verb::Extend);
         let restarts = Some(&self.restarts[node.index()]).filter(|_| is_of_before);
-        restarts.and_then(|restarts| self.forgotten().doubted(now, restarts))
+        let doubt = restarts.and_then(|restarts| self.forgotten().doubted(now, restarts));
+        doubt.filter(|doubt| !self.outlasts(now, command, doubt))
+    }
+
+    /// Returns `true` if an extension that the only node's new master granted counts despite `doubt`.
+    ///
+    /// The grant is in doubt while clients may still use the old master. If the lock's current
+    /// validity outlasts that period, the old master refuses all of them. Counting the grant now is
+    /// then equivalent to reading it at the end of the period.
+    pub(super) fn outlasts(&self, now: Time, command: Command, doubt: &NodeError) -> bool {
+        let NodeError::Restarted { stays_away } = doubt else {
+            return false;
+        };
+        self.nodes == 1
+            && command.verb == Verb::Extend
+            && now.after(*stays_away) < self.valid_until(command.lease)
     }
 }

@@ -11,6 +11,7 @@ use crate::{
         wire::{
             ballot::{Ballot, Entry},
             command::{By, Verb, encode},
+            kind::Kind,
             script::Script,
             server_error::ServerError,
             session::{Asked, Command, Delivery, Expected},
@@ -125,9 +126,17 @@ impl Engine {
     ) {
         let is_ours =
             matches!(ballot, Ballot::Granted | Ballot::Counted { .. } | Ballot::Entered { .. });
-        let doubted = if is_ours { self.doubted(now, node, command.verb) } else { None };
+        let doubted = if is_ours { self.doubted(now, node, command) } else { None };
         let ballot = doubted.map_or(ballot, Ballot::Failed);
         let vote = match ballot {
+            // A cluster's router replaces a doubted grant with the error.
+            Ballot::Failed(doubt) if self.outlasts(now, command, &doubt) => {
+                let lease = self.leases.get_mut(command.lease);
+                if let Some(permit) = lease.filter(|lease| lease.kind == Kind::Permit) {
+                    permit.record_entry(now, node, command.round, self.settings.drift);
+                }
+                Vote::Granted
+            }
             Ballot::Failed(error) => Vote::Failed(self.naming_what_is_denied(node, command, error)),
             Ballot::Granted => Vote::Granted,
             Ballot::Counted { count, .. } => self.counted(node, command, count),
