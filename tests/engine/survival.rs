@@ -240,3 +240,64 @@ fn longer_extension_prolongs_only_later_quarantines() {
         [None, Some(60)]
     );
 }
+
+#[test]
+fn slowest_node_gets_a_missing_script_although_the_extension_has_settled() {
+    for_each_kind(|world, spec| {
+        let grant = world.acquired_by(spec);
+        world.live(TTL / 3);
+        world.nodes[2].scripts.clear();
+        world.live(2 * TTL);
+        assert_survives_first_node(world, &grant);
+    });
+}
+
+#[test]
+fn node_that_missed_the_acquisition_is_repaired_when_it_reconnects() {
+    for_each_kind(|world, spec| {
+        world.nodes[2].up = false;
+        world.cut(2);
+        world.live(ms(1));
+        let grant = world.acquired_by(spec);
+        world.nodes[2].up = true;
+        world.live(secs(1));
+        assert_survives_first_node(world, &grant);
+    });
+}
+
+#[test]
+fn extension_abandoned_by_a_cluster_router_is_a_stray() {
+    let mut world = repairing(1);
+    let grant = world.acquired("r");
+    world.extend(grant.lease, TTL / 10).unwrap();
+    world.nodes[0].inbox.clear();
+    world.feed(0, b"-DONE timeout -\r\n");
+    world.extended().unwrap_err();
+    world.extended_by_all(grant.lease).unwrap_err();
+}
+
+#[test]
+fn grant_rejected_by_a_cluster_router_is_released_when_the_master_returns() {
+    let mut world = repairing(1);
+    world.acquire(spec("r"));
+    world.serve(0);
+    world.nodes[0].outbox.clear();
+    world.feed(0, b"-DONE away the master is down\r\n");
+    world.nodes[0].inbox.clear();
+    world.feed(0, b"-UNSENT away the master is down\r\n");
+    world.live(secs(2));
+    assert_eq!(world.holders("r"), [None]);
+}
+
+#[test]
+fn joining_nodes_do_not_displace_a_permits_admitted_nodes() {
+    let mut world = repairing(5);
+    let permit = Spec { kind: Kind::Permit, most: 2, ..spec("r") };
+    let grant = world.acquired_by(permit);
+    world.nodes[3..].iter_mut().for_each(|node| node.keys.clear());
+    // The first extension finds the loss and the second repairs it.
+    (0..2).for_each(|_| world.extended_by_all(grant.lease).unwrap());
+    let (list, _) = world.nodes[2].keys.get_mut(&b"lock:r"[..]).unwrap();
+    list.extend(format!("\np 99999 0 {:040}", 7).bytes());
+    world.extended_by(grant.lease, &[0, 1, 3, 4, 2]).unwrap();
+}

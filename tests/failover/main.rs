@@ -7,6 +7,7 @@ mod forgotten;
 mod held;
 mod idle;
 mod quarantine;
+mod repair;
 #[cfg(feature = "tls-ring")]
 mod secured;
 #[path = "../support/mod.rs"]

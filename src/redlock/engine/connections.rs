@@ -266,6 +266,7 @@ impl Engine {
         }
         self.changes.insert(node);
         self.send_parked(now, node);
+        self.spread_to(now, node);
         // Whatever has changed there since it was last connected, it has told nobody.
         self.invalidated(now, node, None);
         Ok(())

@@ -51,6 +51,17 @@ impl Engine {
         }
     }
 
+    /// Repairs the kept-alive locks that a newly connected node lacks, without backoff.
+    pub(super) fn spread_to(&mut self, now: Time, node: NodeId) {
+        for id in self.leases.ids().collect::<Vec<_>>() {
+            let lacks = |lease: &&mut Lease| lease.schedule.is_some() && !lease.mine.contains(node);
+            if let Some(lease) = self.leases.get_mut(id).filter(lacks) {
+                lease.repair_timer = RepairTimer::default();
+                self.settle(now, id);
+            }
+        }
+    }
+
     /// Sends the repairs that accompany a regular extension, and resets the backoff if the lock
     /// needs none.
     pub(super) fn repair_with_extension(&mut self, now: Time, id: LeaseId) {

@@ -137,6 +137,8 @@ impl Engine {
                 }
                 Vote::Granted
             }
+            // A cluster router has stopped waiting for a command that may still run.
+            Ballot::Failed(NodeError::Timeout) => Vote::Unknown(NodeError::Timeout),
             Ballot::Failed(error) => Vote::Failed(self.naming_what_is_denied(node, command, error)),
             Ballot::Granted => Vote::Granted,
             Ballot::Counted { count, .. } => self.counted(node, command, count),

@@ -58,7 +58,7 @@ impl Lease {
             // An adopter need not know the number of permits. No node lists more entries than that.
             self.most = self.most.max(u32::try_from(entry.others.len() + 1).unwrap_or(0));
         }
-        if entry.round == self.round {
+        if entry.round == self.round && !self.joining.contains(node) {
             self.permits.record_reply(node, entry, self.most, quorum);
         }
     }

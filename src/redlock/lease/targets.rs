@@ -74,7 +74,12 @@ impl Lease {
                     && !self.mine.contains(node)
                     && !self.setting.contains(node)
             }
-            Verb::Extend => self.is_extending(command.round) && self.change.is_pending(node),
+            // Also after the others have settled it, or the key would expire on the slowest node.
+            Verb::Extend => {
+                matches!(self.phase, Phase::Held | Phase::Extending { .. })
+                    && command.round == self.round
+                    && self.change.is_pending(node)
+            }
             Verb::Release => self.owed.contains(node),
         }
     }
@@ -106,7 +111,13 @@ impl Lease {
         set_since
             || self.adopted
             || self.repaired.contains(node)
-            || !matches!(self.claim.vote(node), Vote::Failed(_))
+            || match self.claim.vote(node) {
+                // A cluster router reports these for a grant that it has rejected.
+                Vote::Failed(error) => {
+                    matches!(error, NodeError::Io(_) | NodeError::Restarted { .. })
+                }
+                _ => true,
+            }
     }
 
     /// Where the `SET` was sent to and not granted, as far as is known: somebody else's key may be there. And is, for a permit,
