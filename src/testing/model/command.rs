@@ -260,6 +260,7 @@ pub struct Words<'a> {
 
 impl<'a> Words<'a> {
     /// Takes one whole command off the front: an array of bulks.
+    #[inline(always)] // Avoids copying the array out; the simulator calls this for every command.
     pub fn next(bytes: &mut &'a [u8]) -> Option<Self> {
         let mut rest = *bytes;
         let mut words = [&[][..]; WORDS_MAX];
@@ -314,7 +315,8 @@ fn known_script(body: &[u8]) -> Option<Script> {
 }
 
 pub fn number(digits: &[u8]) -> u64 {
-    std::str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok()).expect("a number")
+    assert!(!digits.is_empty() && digits.iter().all(u8::is_ascii_digit), "a number");
+    digits.iter().fold(0, |number, digit| number * 10 + u64::from(digit - b'0'))
 }
 
 /// How much of a token a reply repeats.

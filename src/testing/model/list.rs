@@ -111,7 +111,7 @@ impl Line {
         let (ends, rest) = line.split_once(' ')?;
         let (since, named) = rest.split_once(' ')?;
         let kind = kind.parse().ok().filter(char::is_ascii_lowercase)?;
-        let token: String = named.chars().take_while(char::is_ascii_hexdigit).collect();
+        let token = named[..named.bytes().take_while(u8::is_ascii_hexdigit).count()].to_owned();
         let (ends, since, rest) = (digits(ends)?, digits(since)?, rest.into());
         (!token.is_empty()).then_some(Self { kind, ends, since, token, rest })
     }

@@ -1,7 +1,7 @@
 //! A server in good order: its keys and counters, what commands do to them, and the answers.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     time::Duration,
 };
 
@@ -19,7 +19,7 @@ pub struct Server {
     pub up: bool,
     pub run_id: String,
     /// Who holds what there, and until when.
-    pub keys: HashMap<Vec<u8>, (Vec<u8>, Time)>,
+    pub keys: BTreeMap<Vec<u8>, (Vec<u8>, Time)>,
     pub counters: HashMap<Vec<u8>, Counter>,
     /// Locks that somebody waits for in vain.
     pub wanted: HashSet<Vec<u8>>,

@@ -9,7 +9,6 @@ use crate::{
     model::{
         NO_SCRIPT,
         command::{self, Words},
-        list::List,
         scripts::Counter,
         server::RUN,
     },
@@ -37,17 +36,23 @@ impl Node {
         let mut holders = Vec::new();
         let now = self.time(now);
         for key in 0..KEYS_MAX as u8 {
-            let Some((value, until)) = self.server.live(now, &name(key)) else {
+            let Some((value, until)) = self.server.live(now, name(key)) else {
                 continue;
             };
             let ends_ms = until.as_nanos() / MS;
             if !value.contains(&b'\n') {
                 holders.push(Holder { key, token: token_of(value), ends_ms });
             }
-            let list = List::read(now, (value, *until), "");
-            for line in list.others().iter().filter(|line| line.kind != 'w') {
-                let token = token_of(line.token.as_bytes());
-                holders.push(Holder { key, token, ends_ms: line.ends.min(ends_ms) });
+            // The oracle reads every list after every command, so this avoids `List`'s allocations.
+            for line in value.split(|byte| *byte == b'\n').skip(1).filter(|line| line[0] != b'w') {
+                let mut fields = line[2..].splitn(3, |byte| *byte == b' ');
+                let ends_ms = match command::number(fields.next().unwrap()) {
+                    0 => ends_ms,
+                    own => own.min(ends_ms),
+                };
+                if ends_ms >= now.as_nanos() / MS {
+                    holders.push(Holder { key, token: token_of(fields.nth(1).unwrap()), ends_ms });
+                }
             }
         }
         holders
@@ -92,7 +97,7 @@ impl World {
         }
         self.check_command(l, sent, said, &holders);
         for key in 0..KEYS_MAX as u8 {
-            if self.nodes[n].server.keys.get(&name(key)) != keys.get(&name(key)) {
+            if self.nodes[n].server.keys.get(name(key)) != keys.get(name(key)) {
                 self.changed(n, key, Some(l));
             }
         }
@@ -181,6 +186,7 @@ impl World {
 }
 
 /// The name of a key.
-pub fn name(key: u8) -> Vec<u8> {
-    [PREFIX, &[b'a' + key]].concat()
+pub fn name(key: u8) -> &'static [u8] {
+    const NAMES: [&[u8]; KEYS_MAX] = [b"k:a", b"k:b", b"k:c", b"k:d"];
+    NAMES[usize::from(key)]
 }

@@ -34,7 +34,7 @@ impl World {
     fn end_of_key(&self, n: usize, key: u8) -> At {
         let node = &self.nodes[n];
         if self.plan.company {
-            let until = node.server.keys.get(&name(key)).map(|(_, until)| until.as_nanos() / MS);
+            let until = node.server.keys.get(name(key)).map(|(_, until)| until.as_nanos() / MS);
             return until.map_or(At::MAX, |until| node.clock.at((until + 1) * MS));
         }
         node.keys[usize::from(key)].map_or(At::MAX, |found| node.end_of(found))
@@ -46,7 +46,7 @@ impl World {
         let in_company = if self.plan.company { KEYS_MAX as u8 } else { 0 };
         for key in 0..in_company {
             if self.end_of_key(n, key) <= self.now {
-                self.nodes[n].server.write(&name(key), None);
+                self.nodes[n].server.write(name(key), None);
                 self.changed(n, key, None);
             }
         }
@@ -69,7 +69,7 @@ impl World {
             self.nodes[n].trackers.swap_remove(i);
             if self.links[l].node_open && Some(l) != by && !self.nodes[n].mute {
                 self.tally.invalidations += 1;
-                self.links[l].say(&invalidation(&name(key)), Said::Push);
+                self.links[l].say(&invalidation(name(key)), Said::Push);
                 self.answer(l);
             }
         }
