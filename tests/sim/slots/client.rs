@@ -180,6 +180,10 @@ impl World {
                 client.is_open = true;
                 client.cluster.open(now);
             }
+            State::Waiting if self.random.coin() => {
+                client.state = State::Releasing { was_held: false };
+                client.say(Verb::Release, ttl);
+            }
             _ if !client.expected.is_empty() => {}
             State::Resting if fails_over && !is_over && self.random.permille(100) => {
                 *client = Client { count: client.count, ..Client::new(place, &mut self.random) };
@@ -303,6 +307,7 @@ impl World {
 
     fn told(&mut self, place: usize, (verb, token, said): (Verb, Token, Ballot)) {
         self.trace(|| format!("client {place} hears {said:?} to {verb:?}"));
+        let is_over = self.is_over();
         let client = &mut self.clients[place];
         if token.as_bytes() != client.token.as_bytes() {
             return;
@@ -322,6 +327,10 @@ impl World {
             }
             State::Releasing { was_held } if verb == Verb::Release && !has_failed => {
                 client.state = State::Resting;
+                // A stale handle of a released lock must not be adopted beside a new holder.
+                self.detached.extend(
+                    (self.plan.fails_over && is_granted && !is_over).then_some((client.key, token)),
+                );
                 if was_held && !is_granted {
                     self.violated(Check::Loss, format!("{place} has lost its key: {said:?}"));
                 }

@@ -32,7 +32,8 @@ impl World {
         self.trace(|| format!("server {} is a replica", self.spare));
         self.servers[self.spare].masters = self.masters;
         self.servers[self.spare].owners = self.master(0).owners;
-        let at = self.now + FAILBACK_MIN + self.random.below(15_000_000_000);
+        let spread = self.random.pick(&[500_000_000, 20_000_000_000]);
+        let at = self.now + FAILBACK_MIN + self.random.below(spread);
         self.at(at, Event::Failover);
     }
 }

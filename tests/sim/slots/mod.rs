@@ -158,10 +158,11 @@ impl World {
             violation: None,
         };
         (0..CLIENTS).for_each(|client| world.after(10, Event::Act(client)));
-        world.after(plan.pace * 2, Event::Move(Move::Begin));
+        let delay = if plan.fails_over { world.random.pick(&[2, 8, 20]) } else { 2 };
+        world.after(plan.pace * delay, Event::Move(Move::Begin));
         world.after(plan.pace * 40, Event::Break);
         if plan.fails_over {
-            world.after(plan.pace * 4, Event::Failover);
+            world.after(plan.pace * 7, Event::Failover);
         }
         world
     }

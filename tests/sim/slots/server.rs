@@ -24,6 +24,8 @@ pub struct Server {
     place: usize,
     pub shard: usize,
     data: server::Server,
+    /// The last released lock of each key, which a lagging replica still has.
+    released: BTreeMap<Vec<u8>, (Vec<u8>, Time)>,
     /// The markers and slot records.
     notes: BTreeMap<Vec<u8>, String>,
     /// The number of the failover that last promoted this server, or 0.
@@ -43,11 +45,12 @@ type Data = (Option<(Vec<u8>, Time)>, Option<Counter>, Option<String>);
 
 impl Server {
     pub fn new(place: usize, splits: bool) -> Self {
-        let (importing, migrating, notes) = Default::default();
+        let (importing, migrating, notes, released) = Default::default();
         Self {
             place,
             shard: place % SHARDS,
             data: server::Server::new(place),
+            released,
             notes,
             promotion: 0,
             owners: std::array::from_fn(|block| block * 3 / BLOCKS),
@@ -58,12 +61,13 @@ impl Server {
         }
     }
 
-    /// Returns the server at `place` as this master's successor, with some keys missing.
+    /// Returns the server at `place` as this master's successor, with some keys stale or missing.
     pub fn promoted_copy(&self, place: usize, promotion: u32, random: &mut Random) -> Self {
         let mut copy = Self { place, promotion, ..self.clone() };
         copy.data.run_id = place.to_string();
         for key in self.keys().into_iter().filter(|_| random.coin()) {
             copy.give(key);
+            copy.data.write(key, self.released.get(key).cloned());
         }
         copy
     }
@@ -148,7 +152,14 @@ impl Server {
                 self.notes.insert(key.into(), String::from_utf8(value.into()).unwrap());
                 b"+OK\r\n".into()
             }
-            _ => self.data.execute(now, &Command::parse(words)),
+            _ => {
+                let before = keys.first().and_then(|key| self.data.live(now, key).cloned());
+                let reply = self.data.execute(now, &Command::parse(words));
+                if let Some(lock) = before.filter(|_| self.data.live(now, keys[0]).is_none()) {
+                    self.released.insert(keys[0].into(), lock);
+                }
+                reply
+            }
         }
     }
 
