@@ -34,9 +34,7 @@ impl Cluster {
         let (number, place) = self.commands.oldest()?;
         let patience = self.settings.patience;
         let since = match place {
-            Place::Held(_, answered_at) if !self.commands.is_blocked() => {
-                return Some((number, answered_at.after(patience)));
-            }
+            Place::Held(_, answered_at) if !self.commands.is_blocked() => answered_at,
             _ if !self.commands.is_blocked() => return None,
             Place::Held(route, _) => route.sent_at,
             Place::Parked { server, until, .. } => {
