@@ -129,6 +129,7 @@ fn migrating_marker_does_not_restart_the_quarantine() {
     let cluster = Cluster::start(3, &[0]);
     let connect = || builder(&cluster).ttl(secs(1)).connect().unwrap();
     let name = cluster.name_at(0);
+    assert_available(&connect(), &name);
     cluster.promote(3);
     assert_available(&connect(), &name);
     cluster.move_slots(&[cluster.marker_slot(3)], 1);

@@ -5,6 +5,7 @@ use std::{
     io::{BufRead, BufReader, Write},
     ops::RangeInclusive,
     os::unix::net::UnixStream,
+    time::Instant,
 };
 
 use quorlock::{
@@ -96,7 +97,15 @@ impl Cluster {
         eventually("the replica is in sync", || {
             all_see("slave") && info(server, "replication").contains("master_link_status:up")
         });
-        ok(server, &["CLUSTER", "FAILOVER"]);
+        let mut requested_at: Option<Instant> = None;
+        eventually("the failover succeeds", || {
+            // The server gives up after 5 s.
+            if requested_at.is_none_or(|at| at.elapsed().as_secs() > 10) {
+                requested_at = Some(Instant::now());
+                server.command(&["CLUSTER", "FAILOVER"]).unwrap();
+            }
+            info(server, "replication").contains("role:master")
+        });
         eventually("the replica is promoted", || all_see("master"));
         self.await_ok();
     }
