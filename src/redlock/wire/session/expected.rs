@@ -177,6 +177,11 @@ impl ExpectedReplies {
         self.queue.front()
     }
 
+    /// Returns `true` if an acquire or adoption is unanswered.
+    pub(super) fn has_claim(&self) -> bool {
+        self.queue.iter().any(|it| matches!(it.asked, Asked::Command(sent) if sent.verb.is_claim()))
+    }
+
     /// From now on there may be something to wait for.
     pub(super) fn begin(&mut self, now: Time) {
         if self.queue.is_empty() {

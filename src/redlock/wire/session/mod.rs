@@ -214,10 +214,14 @@ impl Session {
 
     /// Brings the reply deadline forward to `at` if the connection has been idle.
     ///
-    /// A firewall or NAT may have dropped an idle connection without notifying either end.
+    /// A firewall or NAT may have dropped an idle connection without notifying either end. A
+    /// connection with an unanswered acquire is kept: a paused server could run that acquire after
+    /// the release on the new connection.
     pub fn replace_if_idle(&mut self, now: Time, at: Time) {
-        if self.is_awaiting() && now.since(self.input_at) >= IDLE_MIN {
-            self.replace_at = Some(self.replace_at.map_or(at, |earlier| earlier.min(at)));
+        let is_idle = self.is_awaiting() && now.since(self.input_at) >= IDLE_MIN;
+        let is_earlier = self.replace_at.is_none_or(|scheduled| at < scheduled);
+        if is_idle && is_earlier && !self.expected.has_claim() {
+            self.replace_at = Some(at);
         }
     }
 
