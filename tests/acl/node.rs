@@ -97,9 +97,11 @@ impl Node<'_> {
         let result = Self::lifecycle(lockers, lock);
         assert!(lockers.iter().all(|locker| locker.flush(secs(60)) == 0), "{lock:?}");
         let auxiliary = [":fencing-counter", ":somebody-waits", "quorlock:"];
-        let mut left: Vec<_> = self.servers.iter().flat_map(keys).collect();
-        left.retain(|key| !auxiliary.iter().any(|part| key.contains(part)));
-        assert!(left.is_empty(), "{lock:?} left {left:?}");
+        // A waiter's reservation may remain for 0.75 s. A leaked lock would outlast the wait.
+        eventually(&format!("no key of {lock:?} remains"), || {
+            let mut left = self.servers.iter().flat_map(keys);
+            left.all(|key| auxiliary.iter().any(|part| key.contains(part)))
+        });
         result
     }
 

@@ -8,11 +8,11 @@ use crate::support::files::sources;
 const SECTIONS: [(&str, char, usize); 7] = [
     ("Connect and transport", 'T', 20),
     ("Replies and protocol", 'R', 10),
-    ("Server state", 'S', 24),
+    ("Server state", 'S', 28),
     ("Crash, restart, time on the server", 'C', 9),
     ("The client process", 'P', 16),
     ("Configuration and identity", 'I', 9),
-    ("Inputs and load", 'L', 20),
+    ("Inputs and load", 'L', 22),
 ];
 
 /// How the reason begins why a row has no test.
