@@ -47,7 +47,9 @@ fn balance(ports: [u16; 2]) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     let forward = |mut from: TcpStream, mut to: TcpStream| {
-        thread::spawn(move || io::copy(&mut from, &mut to).and(to.shutdown(Shutdown::Both)));
+        thread::spawn(move || {
+            io::copy(&mut from, &mut to).and_then(|_| to.shutdown(Shutdown::Both))
+        });
     };
     thread::spawn(move || {
         for (client, port) in listener.incoming().flatten().zip(ports.into_iter().cycle()) {
