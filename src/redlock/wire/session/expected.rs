@@ -152,7 +152,7 @@ pub(super) struct ExpectedReplies {
     /// Whether the first answer is waited for longer, as nobody looked when it was overdue.
     excused: bool,
     /// Since when an answer has been owed, and none given.
-    silent_since: Time,
+    pub(super) silent_since: Time,
     /// Where the command ends that is being timed, and when it was sent. One at a time, as TCP has it, is enough.
     timed: Option<(u64, Time)>,
     pub(super) round_trip: Option<Duration>,

@@ -218,7 +218,9 @@ impl Session {
     /// connection with an unanswered acquire is kept: a paused server could run that acquire after
     /// the release on the new connection.
     pub fn replace_if_idle(&mut self, now: Time, at: Time) {
-        let is_idle = self.is_awaiting() && now.since(self.input_at) >= IDLE_MIN;
+        // Time spent waiting for a reply is not idle time: that connection may only be slow.
+        let idle_until = self.expected.silent_since.min(now);
+        let is_idle = self.is_awaiting() && idle_until.since(self.input_at) >= IDLE_MIN;
         let is_earlier = self.replace_at.is_none_or(|scheduled| at < scheduled);
         if is_idle && is_earlier && !self.expected.has_claim() {
             self.replace_at = Some(at);
