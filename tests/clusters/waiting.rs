@@ -2,6 +2,8 @@
 
 use std::thread;
 
+use quorlock::RetryPolicy;
+
 use crate::support::{
     calls,
     cluster::Cluster,
@@ -20,7 +22,9 @@ fn notification_does_not_overtake_a_delayed_reply() {
     }
     on_all(&cluster.servers, &["CONFIG", "SET", "cluster-node-timeout", "60000"]);
     let name = cluster.name_at(0);
-    let connect = || unhurried().node(cluster.url()).recheck(secs(3600)).connect().unwrap();
+    // Neither a retry nor a recheck may wake the waiter.
+    let builder = unhurried().retry(RetryPolicy::jittered(secs(30), secs(60))).recheck(secs(3600));
+    let connect = || builder.clone().node(cluster.url()).connect().unwrap();
     let (holder, waiter) = (connect(), connect());
     waiter.lock(&name).try_acquire().unwrap().release().unwrap();
     let guard = holder.lock(&name).ttl(secs(3600)).try_acquire().unwrap();

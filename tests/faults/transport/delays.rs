@@ -105,7 +105,8 @@ fn t5_replies_byte_by_byte_and_requests_byte_by_byte() {
         proxy.set(Plan { up: slow.clone(), down: slow.clone(), ..Plan::default() });
     }
     let builder = Builder::new().nodes(proxies.iter().map(Proxy::url));
-    let builder = builder.connect_timeout(secs(20)).node_timeout(secs(20));
+    // The handshake carries several kilobytes of scripts, and Redis 5 receives it twice.
+    let builder = builder.connect_timeout(secs(60)).node_timeout(secs(20));
     let locker = builder.connect_local().unwrap();
     let guard = locker.lock("r").try_acquire().unwrap();
     guard.extend(secs(20)).unwrap();
