@@ -54,6 +54,9 @@ impl Cluster {
         // Without an earlier record nothing indicates a migration. Assuming the worst would then
         // quarantine a whole cluster that is first used while one master is down.
         let has_migrated = history.has_record();
+        // A brief disconnect must not start a quarantine.
+        let may_skip =
+            !has_migrated || now.since(survey.started_at) >= self.settings.connect_timeout / 4;
         let (mut latest, mut assumed, mut is_complete) = (self.latest_failover, None, true);
         for master in &survey.masters {
             let server = &mut self.servers[master.index()];
@@ -62,7 +65,7 @@ impl Cluster {
             if let Some((_, Ok(()))) = outcome {
                 latest = latest.max(server.history.latest_recorded());
                 assumed = assumed.max(server.history.assumed_failover);
-            } else if *master != id && (outcome.is_some() || server.is_unreachable) {
+            } else if may_skip && *master != id && (outcome.is_some() || server.is_unreachable) {
                 assumed = Some(Moment::at(now));
             } else {
                 is_complete = false;

@@ -54,18 +54,30 @@ fn soak() {
 struct Plan {
     fails_over: bool,
     length: u64,
+    /// Time after the last fault within which every client must acquire a lock.
+    patience: u64,
     /// Mean time between a client's commands.
     pace: u64,
     ttl: Duration,
 }
 
 /// Dense traffic, in which commands race with migrations and no key expires.
-const MIGRATIONS: Plan =
-    Plan { fails_over: false, length: 100_000, pace: 500, ttl: Duration::from_secs(3600) };
+const MIGRATIONS: Plan = Plan {
+    fails_over: false,
+    length: 100_000,
+    patience: 5_000_000,
+    pace: 500,
+    ttl: Duration::from_secs(3600),
+};
 
 /// Sparse traffic that lasts for several quarantines.
-const FAILOVERS: Plan =
-    Plan { fails_over: true, length: 30_000_000, pace: 1_000_000, ttl: Duration::from_secs(6) };
+const FAILOVERS: Plan = Plan {
+    fails_over: true,
+    length: 30_000_000,
+    patience: 300_000_000,
+    pace: 1_000_000,
+    ttl: Duration::from_secs(6),
+};
 
 pub struct World {
     plan: Plan,
@@ -223,9 +235,9 @@ impl World {
             self.now = self.now.max(at);
             self.handle(event);
         } else {
-            self.now += PATIENCE;
+            self.now += self.plan.patience * 1000;
         }
-        if self.now > self.end() + PATIENCE {
+        if self.now > self.end() + self.plan.patience * 1000 {
             let busy = self.clients.iter().position(|client| !client.is_done());
             self.violated(Check::Progress, format!("client {busy:?} is not done"));
             return false;
@@ -304,7 +316,9 @@ impl World {
         // After a failover, the guarantees exclude these two if no client observes them.
         let drains = owners.iter().filter(|owner| **owner == from).count() == 1;
         let returns = self.departures.contains(&(block, to));
-        if from == to || self.plan.fails_over && (drains || returns) {
+        // Clients would take a new master that absorbs an initial one for its replacement.
+        let replaces = drains && from < SHARDS - 1;
+        if from == to || replaces || self.plan.fails_over && (drains || returns) {
             return self.after(self.plan.pace, Event::Move(Move::Begin));
         }
         self.departures.insert((block, from));
@@ -361,4 +375,3 @@ const KEYS: [&str; 4] = ["{a}1", "{a}2", "{b}1", "{b}2"];
 
 /// In nanoseconds.
 const START: u64 = 1_000_000_000;
-const PATIENCE: u64 = 300_000_000_000;
