@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorlock::internal::{keep_alive::Care, kind::Kind, lease::Ownership, ttl::Ttl};
+use quorlock::internal::{keep_alive::Care, kind::Kind, lease::Ownership, request::Spec, ttl::Ttl};
 
 use super::{Hold, Lock};
 use crate::{
@@ -99,6 +99,9 @@ impl World {
             return;
         }
         match self.rng.below(4) {
+            0 | 1 if self.plan.only_permits && self.plan.nodes == 5 => {
+                self.permits_on_moving_quorums()
+            }
             0 => self.writer_among_readers(),
             1 => self.sets_that_overlap(),
             2 => self.permit_that_comes_free(),
@@ -196,6 +199,32 @@ impl World {
         }
         self.want(1, permit, true);
         self.until_quiet() && !self.is_told(1)
+    }
+
+    /// Delays links so that two holders reach further nodes late, and extend while their entries
+    /// expire on one of their first nodes. A third client reaches that node last.
+    fn permits_on_moving_quorums(&mut self) {
+        let (permit, long) = (Lock { kind: Kind::Permit, keys: 1 }, self.longest_ttl());
+        let short = Ttl::parse(long.duration() / 4, self.plan.drift).unwrap();
+        let (start, ttl) = (self.now, short.millis() * MS);
+        for (c, n) in [(0, 3), (0, 4), (1, 3), (1, 4)] {
+            self.blocked[c][n][0] = start + self.rng.pick(&[ttl / 2, 2 * ttl]);
+        }
+        self.blocked[2][2][0] = start + ttl + self.rng.below(ttl);
+        for (c, ttl) in [short, short, long].into_iter().enumerate() {
+            let spec = self.spec(permit, b"a", ttl, Care::Holder);
+            self.submit(c, permit, Spec { node_timeout: long.duration(), ..spec });
+            self.pass(6 * self.plan.latency);
+        }
+        self.pass((start + ttl * 5 / 8).saturating_sub(self.now));
+        for c in 0..2 {
+            self.blocked[c][2][0] = start + 2 * ttl;
+            // A second extension can count a node that the first has found the entry on.
+            for _ in 0..2 * self.clients[c].holds.len() {
+                self.extend(c, 0, long);
+            }
+        }
+        self.pass(2 * ttl);
     }
 
     fn permit_that_comes_free(&mut self) {
