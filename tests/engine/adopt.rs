@@ -238,3 +238,16 @@ fn whoever_had_it_can_do_nothing_to_it() {
     world.settle();
     assert_eq!(world.holders("r"), vec![Some(grant.token.to_string()); 3]);
 }
+
+#[test]
+fn extension_that_overtakes_the_adoption_is_no_denial() {
+    let (mut world, token) = left();
+    let scripts = std::mem::take(&mut world.nodes[2].scripts);
+    adopt(&mut world, token, spec("r"));
+    world.serve(2);
+    world.nodes[2].scripts = scripts;
+    [0, 1].into_iter().for_each(|node| world.answer(node));
+    let grant = world.granted();
+    world.extended_by_all(grant.lease).unwrap();
+    world.extended_by(grant.lease, &[1, 2]).unwrap();
+}

@@ -72,6 +72,10 @@ impl Lease {
     fn credit_extension(&mut self, node: NodeId, round: u32, vote: Vote) {
         let is_shorter = self.strays.assured_ttl(node, round) < self.ttl;
         let vote = match vote {
+            // The extension overtook the adoption on this node, or the adoption failed there.
+            Vote::Granted if self.adopted && !self.mine.contains(node) => {
+                Vote::Failed(NodeError::LeftOut)
+            }
             // It had denied it before, in answer to an earlier extension that came late.
             Vote::Granted if !self.mine.contains(node) => Vote::Refused,
             Vote::Granted if self.joining.contains(node) => Vote::Failed(NodeError::Joining),

@@ -132,7 +132,8 @@ impl World {
                 Said::Repaired(t) => tokens[t].repaired(bit, quorum),
                 Said::Extended(t) => {
                     tokens[t].extended |= bit;
-                    tokens[t].heard_granted |= if tokens[t].adopted { bit } else { 0 };
+                    let is_adoption = tokens[t].adopted && tokens[t].holders == 0;
+                    tokens[t].heard_granted |= if is_adoption { bit } else { 0 };
                 }
                 Said::Refused(t) => tokens[t].heard_refused |= bit,
                 Said::SetFailed(t) => tokens[t].heard_failed |= bit,
