@@ -346,6 +346,8 @@ impl World {
                     let hold = self.clients[c].holds[i];
                     if !hold.watched {
                         self.check_extended(hold.token, result.is_ok());
+                    } else if result.is_ok() {
+                        self.record_unseen_extension(hold.token);
                     }
                     self.believe(c, i);
                 }

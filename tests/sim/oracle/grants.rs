@@ -98,8 +98,11 @@ impl World {
         self.tally.fenced += 1;
         self.tally.confirmed += u64::from(is_confirmed);
         token.fenced = true;
-        token.stands = if is_confirmed { confirmed } else { counted };
-        token.joined = token.heard_granted & !token.stands;
+        // A local handoff keeps the nodes that have joined since.
+        if token.holders == 1 {
+            token.stands = if is_confirmed { confirmed } else { counted };
+            token.joined = token.heard_granted & !token.stands;
+        }
         let before_asked = token.floor;
         let (highest, twice) = self.oracle.before(lock, number);
         let floor = match self.plan.mode {
@@ -138,6 +141,13 @@ impl World {
         if granted && is_seen && standing.count_ones() < quorum {
             self.violated(Check::Standing, format!("t{t} is extended by {standing:#b}"));
         }
+    }
+
+    /// Records a successful extension of a watched lock. The oracle does not see when that began, so
+    /// any node that has the lock by now may have joined.
+    pub fn record_unseen_extension(&mut self, t: usize) {
+        let token = &mut self.oracle.tokens[t];
+        token.stands |= token.joined;
     }
 
     pub fn check_released(&mut self, c: usize, t: usize, said: bool) {
