@@ -96,7 +96,7 @@ impl Driver {
             return;
         }
         self.engine.expedite_releases(now, deadline);
-        for node in self.engine.nodes() {
+        for node in self.engine.nodes().filter(|node| !self.engine.has_claim(*node)) {
             if let Some(behind) = self.clusters.of(node) {
                 behind.cluster.replace_if_idle(now, deadline);
             }

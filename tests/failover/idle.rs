@@ -94,6 +94,22 @@ fn locker_with_pending_releases(node: &Node) -> Locker {
 }
 
 #[test]
+fn flush_keeps_a_connection_with_an_unanswered_acquire() {
+    assert_released(|node| {
+        let locker = node.builder().connect().unwrap();
+        locker.lock("r").acquire().unwrap().release().unwrap();
+        thread::sleep(ms(1100));
+        node.servers[0].pause().unwrap();
+        locker.lock("r").try_acquire().unwrap_err();
+        locker.flush(secs(3));
+        let was_connected = locker.stats().unwrap().nodes[0].ready;
+        node.servers[0].resume().unwrap();
+        assert!(was_connected, "{}", node.url);
+        locker.close(secs(60)).unwrap();
+    });
+}
+
+#[test]
 fn close_reconnects() {
     assert_released(|node| locker_with_pending_releases(node).close(secs(4)).unwrap());
 }

@@ -175,6 +175,11 @@ impl Engine {
         }
     }
 
+    /// Returns `true` if a release on a new connection to `node` could overtake an unanswered acquire.
+    pub fn has_claim(&self, node: NodeId) -> bool {
+        self.sessions[node.index()].has_claim()
+    }
+
     /// Whether a connection is in the making.
     pub fn is_connecting(&self) -> bool {
         self.sessions.iter().any(|session| !session.is_ready() && !session.is_down())

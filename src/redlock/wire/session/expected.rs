@@ -177,9 +177,12 @@ impl ExpectedReplies {
         self.queue.front()
     }
 
-    /// Returns `true` if an acquire or adoption is unanswered.
+    /// Returns `true` if an acquire, adoption or repair is unanswered.
     pub(super) fn has_claim(&self) -> bool {
-        self.queue.iter().any(|it| matches!(it.asked, Asked::Command(sent) if sent.verb.is_claim()))
+        self.queue.iter().any(|it| match it.asked {
+            Asked::Command(sent) => sent.verb.is_claim() || sent.verb == Verb::Repair,
+            _ => false,
+        })
     }
 
     /// From now on there may be something to wait for.

@@ -212,6 +212,11 @@ impl Session {
         self.expected.excuse(now, self.connect_timeout);
     }
 
+    /// Returns `true` if an acquire, adoption or repair is unanswered.
+    pub fn has_claim(&self) -> bool {
+        self.expected.has_claim()
+    }
+
     /// Brings the reply deadline forward to `at` if the connection has been idle.
     ///
     /// A firewall or NAT may have dropped an idle connection without notifying either end. A
@@ -222,7 +227,7 @@ impl Session {
         let idle_until = self.expected.silent_since.min(now);
         let is_idle = self.is_awaiting() && idle_until.since(self.input_at) >= IDLE_MIN;
         let is_earlier = self.replace_at.is_none_or(|scheduled| at < scheduled);
-        if is_idle && is_earlier && !self.expected.has_claim() {
+        if is_idle && is_earlier && !self.has_claim() {
             self.replace_at = Some(at);
         }
     }
