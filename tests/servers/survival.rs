@@ -39,8 +39,11 @@ fn every_kind_survives_a_rolling_restart() {
     let mut servers = Servers::start(3).unwrap();
     let locker = connect(unhurried().ttl(secs(3)), servers.tcp_urls());
     let guards = hold_every_kind(&locker);
-    let extend_all =
-        || guards.iter().for_each(|guard| _ = guard.extend(secs(3)).expect(key_of(guard)));
+    let extend_all = || {
+        guards.iter().for_each(|guard| {
+            _ = guard.extend(secs(3)).unwrap_or_else(|error| panic!("{guard:?}: {error}"))
+        })
+    };
     for node in 0..3 {
         eventually("every node has every lock", || {
             guards.iter().all(|guard| servers.iter().all(|server| has(server, guard)))
@@ -74,7 +77,7 @@ fn every_kind_is_extended_and_released_when_memory_is_full() {
     assert!(refused.to_string().contains("OOM"), "{refused}");
     guards[0].downgrade(secs(60)).unwrap();
     for guard in &guards {
-        guard.extend(secs(60)).expect(key_of(guard));
+        guard.extend(secs(60)).unwrap_or_else(|error| panic!("{guard:?}: {error}"));
     }
     guards.into_iter().for_each(|guard| guard.release().unwrap());
     assert_eq!(size(&servers[0]), 5, "only the fencing counters are left");

@@ -92,6 +92,8 @@ pub struct Token {
     pub orphan: bool,
     /// `client` took it over from its first owner, or tries to.
     adopted: bool,
+    /// The resources that were released separately, a bit for each.
+    pub parts_released: u8,
     /// Somebody else deleted a key of it.
     pub deleted: bool,
     /// How many holders it had, and since when.

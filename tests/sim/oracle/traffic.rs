@@ -55,6 +55,7 @@ impl World {
                 self.check_extension(l, t, by_source);
             }
             // One of several is given up, and the others are not.
+            Command::Run { key, .. } if token.parts_released & (1 << key) != 0 => {}
             _ if self.clients[c].holds.iter().any(|hold| hold.token == t) => {}
             _ => token.release_written |= bit,
         }
