@@ -18,6 +18,8 @@ targets() {
     local target
     for target in tests/*.rs tests/*/main.rs; do
         target=${target%/main.rs}
+        # These use only the model of a server, so the version makes no difference to them.
+        case $target in tests/engine | tests/sim) continue ;; esac
         if grep -rqE '\btesting::' "$target"; then basename "$target" .rs; fi
     done
 }
