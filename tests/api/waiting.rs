@@ -13,7 +13,7 @@ use quorlock::{
 };
 
 use crate::support::{
-    all_have, block_on, calls, eventually,
+    all_have, all_vote, block_on, calls, eventually,
     fake::{Act, Command, Fake},
     features::{TRACKING, lacks},
     is_ready, ms, patient_shared, proxies,
@@ -28,6 +28,20 @@ const LONG: Duration = Duration::from_secs(300);
 
 fn patient(urls: &[String]) -> Builder {
     unhurried().nodes(urls).retry(RetryPolicy::jittered(HOUR, HOUR))
+}
+
+/// Connects to every server and resets the command counts, because a handshake also sends `PTTL`.
+fn connect_and_reset(builder: Builder, servers: &[Server]) -> Locker {
+    let locker = builder.connect().unwrap();
+    eventually("all are connected", || is_ready(&locker));
+    reset_calls(servers);
+    locker
+}
+
+/// Waits until every server has run a `PTTL` since its command counts were reset.
+#[track_caller]
+fn await_ttl_check(servers: &[Server]) {
+    eventually("the waiter reads the TTL", || servers.iter().all(|it| calls(it, "pttl") > 0));
 }
 
 /// A waiter that has been refused, and what it gets.
@@ -110,15 +124,17 @@ fn so_is_one_by_who_drives_the_sockets_itself() {
     let ours = patient_shared(servers.tcp_urls());
     let guard = ours.lock("r").ttl(HOUR).try_acquire().unwrap();
     all_have(&servers, "r");
+    let theirs = all_vote(patient(&servers.tcp_urls()).connect_local().unwrap(), &servers);
+    reset_calls(&servers);
     thread::scope(|scope| {
-        let waiter = scope.spawn(|| {
-            let theirs = patient(&servers.tcp_urls()).connect_local().unwrap();
-            theirs.lock("r").timeout(LONG).acquire().unwrap().release().unwrap();
+        let holder = scope.spawn(|| {
+            await_ttl_check(&servers);
+            let free = Instant::now();
+            guard.release().unwrap();
+            free
         });
-        eventually("it has asked", || servers.iter().all(|server| calls(server, "pttl") > 0));
-        let free = Instant::now();
-        guard.release().unwrap();
-        waiter.join().unwrap();
+        theirs.lock("r").timeout(LONG).acquire().unwrap().release().unwrap();
+        let free = holder.join().unwrap();
         assert!(free.elapsed() < LONG / 2, "that was its last chance, at the deadline");
     });
 }
@@ -139,12 +155,12 @@ fn who_will_be_told_asks_nothing() {
     }
     let ours = patient_shared(servers.tcp_urls());
     // One that would ask again some fifty times in this test.
-    let theirs = unhurried().nodes(servers.tcp_urls()).recheck(LONG).connect().unwrap();
+    let theirs = connect_and_reset(unhurried().nodes(servers.tcp_urls()).recheck(LONG), &servers);
     let guard = ours.lock("r").ttl(HOUR).try_acquire().unwrap();
     all_have(&servers, "r");
     thread::scope(|scope| {
         let waiter = wait_for(scope, &theirs, LONG);
-        eventually("it has asked", || servers.iter().all(|server| calls(server, "pttl") > 0));
+        await_ttl_check(&servers);
         thread::sleep(secs(1)); // Answers that are late on a busy machine.
         reset_calls(&servers);
         thread::sleep(secs(6));
@@ -164,7 +180,7 @@ fn a_lock_that_is_kept_alive_is_looked_at_once_for_each_extension() {
         return;
     }
     let ours = patient_shared(servers.tcp_urls());
-    let theirs = unhurried().nodes(servers.tcp_urls()).recheck(LONG).connect().unwrap();
+    let theirs = connect_and_reset(unhurried().nodes(servers.tcp_urls()).recheck(LONG), &servers);
     let request = ours.lock("r").ttl(secs(3)).keep_alive(KeepAlive::default().every(ms(200)));
     let guard = request.try_acquire().unwrap();
     all_have(&servers, "r");
@@ -224,14 +240,14 @@ fn a_lock_that_cannot_be_heard_of_is_asked_for_after_the_pause() {
     let servers = Servers::start(3).unwrap();
     let ours = patient_shared(servers.tcp_urls());
     let deaf = patient(&servers.tcp_urls()).node_timeout(secs(2)).tracking(false);
-    let deaf = deaf.connect().unwrap();
+    let deaf = connect_and_reset(deaf, &servers);
     let guard = ours.lock("r").try_acquire().unwrap();
     all_have(&servers, "r");
     thread::scope(|scope| {
         let started = Instant::now();
         let waiter = wait_for(scope, &deaf, secs(6));
         // Each node has said how long the lock is held: later it would say that it is free.
-        eventually("it has asked", || servers.iter().all(|server| calls(server, "pttl") > 0));
+        await_ttl_check(&servers);
         guard.release().unwrap();
         // Its one chance is the last attempt, which ends with the deadline at the latest.
         let guard = waiter.join().unwrap().unwrap();
