@@ -129,6 +129,10 @@ impl Driver {
         &mut self.engine
     }
 
+    pub(crate) fn is_spreading(&self) -> bool {
+        self.engine.is_spreading()
+    }
+
     pub(crate) fn counts(&self) -> IoCounts {
         self.network.counts()
     }

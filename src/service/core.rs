@@ -151,9 +151,13 @@ impl Core {
         self.driver.due().into_iter().chain(self.flushes.deadline()).min()
     }
 
-    /// Whether anybody waits for an answer.
+    /// Returns `true` if replies must be read as they arrive: a caller waits for one, or a
+    /// kept-alive lock needs one to bring another node in.
     pub(super) fn is_awaited(&self) -> bool {
-        self.owed > 0 || !self.flushes.is_empty() || !self.messages.is_empty()
+        self.owed > 0
+            || !self.flushes.is_empty()
+            || !self.messages.is_empty()
+            || self.driver.is_spreading()
     }
 
     /// The locker is closed, or has failed: whoever waits is told by being forgotten.
@@ -461,6 +465,31 @@ mod tests {
         while condition(core.driver.engine()) {
             core.driver.turn(None);
             core.tell();
+        }
+    }
+
+    /// Unless the loop is awaited, no thread watches the sockets for a while after a caller returns.
+    #[test]
+    fn late_grant_is_awaited_only_if_it_needs_an_extension() {
+        for fencing in [Fencing::Off, Fencing::OneRoundTrip, Fencing::Confirmed] {
+            let servers = Servers::start(3).unwrap();
+            let builder = Builder::new().nodes(servers.tcp_urls()).connect_timeout(TTL / 60);
+            let (driver, _) = connect::quorum(&builder.parse().unwrap()).unwrap();
+            let mut core = Core::new(driver, TTL);
+            turn_while(&mut core, |engine| engine.stats().nodes.iter().any(|node| !node.ready));
+            servers[2].pause().unwrap();
+            let (mut message, acquired) = acquire(None);
+            if let Message::Acquire { spec, .. } = &mut message {
+                spec.fencing = fencing;
+            }
+            core.take(message);
+            turn_while(&mut core, |_| !acquired.answer().is_over());
+            let is_fenced = fencing != Fencing::Off;
+            assert_eq!(core.is_awaited(), is_fenced, "{fencing:?}");
+
+            servers[2].resume().unwrap();
+            turn_while(&mut core, |engine| engine.stats().extended < u64::from(is_fenced));
+            assert!(!core.is_awaited(), "{fencing:?}");
         }
     }
 

@@ -82,6 +82,20 @@ fn bare_quorum_grows_once_the_contender_has_left() {
 }
 
 #[test]
+fn lock_is_spreading_while_a_repair_is_in_flight() {
+    for_each_kind(|world, spec| {
+        occupy_last(world);
+        world.acquired_by(spec);
+        world.delete(2, "r");
+        assert!(!world.engine.is_spreading(), "the next repair waits for its backoff");
+        world.pass(ms(2));
+        assert!(world.engine.is_spreading());
+        world.live(ms(1));
+        assert!(!world.engine.is_spreading());
+    });
+}
+
+#[test]
 fn refused_repairs_back_off() {
     let mut world = repairing(3);
     occupy_last(&mut world);

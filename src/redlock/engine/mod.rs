@@ -65,6 +65,8 @@ pub struct Engine {
     leases: Slab<Lease, LeaseTag>,
     /// How many of them are given up.
     releasing: usize,
+    /// The number of leases with `was_spreading` set.
+    spreading: usize,
     requests_due: Timers,
     leases_due: Timers,
     lines: Lines,
@@ -111,6 +113,7 @@ impl Engine {
             requests: Slab::new(),
             leases: Slab::new(),
             releasing: 0,
+            spreading: 0,
             requests_due: Timers::default(),
             leases_due: Timers::default(),
             lines: Lines::default(),

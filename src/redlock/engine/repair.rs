@@ -21,6 +21,21 @@ use crate::{
 };
 
 impl Engine {
+    /// Returns `true` if a kept-alive lock has a step to take as soon as the driver runs or a reply
+    /// arrives. Any delay widens the window in which a minority can cost that lock.
+    pub fn is_spreading(&self) -> bool {
+        self.spreading > 0
+    }
+
+    /// Updates the count behind [`is_spreading`](Self::is_spreading) after a lease has changed.
+    pub(super) fn count_spreading(&mut self, id: LeaseId) {
+        if let Some(lease) = self.leases.get_mut(id) {
+            self.spreading -= usize::from(lease.was_spreading);
+            lease.was_spreading = lease.is_spreading();
+            self.spreading += usize::from(lease.was_spreading);
+        }
+    }
+
     /// Takes the next step towards a kept-alive lock that counts on every connected node.
     pub(super) fn spread(&mut self, now: Time, id: LeaseId) {
         let is_idle = |lease: &&Lease| lease.phase == Phase::Held && lease.postponed.is_none();
@@ -33,7 +48,7 @@ impl Engine {
         let can_admit = unadmitted.any(|node| {
             self.sessions[node.index()].is_ready() && self.forgetful(now, node).is_none()
         });
-        let can_join = !lease.joining.without(lease.joined_before).is_empty();
+        let can_join = lease.has_node_to_join();
         let Some(lease) = self.leases.get_mut(id) else {
             return;
         };

@@ -106,6 +106,7 @@ impl Engine {
 
     /// Sets the lease's timer to what is due next, or forgets it if nobody waits for it and no node can hold it.
     pub(super) fn arm(&mut self, id: LeaseId) {
+        self.count_spreading(id);
         let Some(lease) = self.leases.get(id) else {
             return;
         };

@@ -114,6 +114,8 @@ pub struct Lease {
     /// Nodes that were repaired during their restart quarantine. They count once it has ended.
     pub quarantined: NodeSet,
     pub repair_timer: RepairTimer,
+    /// The result of [`is_spreading`](Self::is_spreading) that the engine last counted.
+    pub was_spreading: bool,
     pub strays: Strays,
     /// Nodes that count and have granted the latest extension for its whole TTL, in time or late.
     pub fully_extended: NodeSet,
@@ -399,6 +401,7 @@ impl Default for Lease {
             repaired: NodeSet::default(),
             quarantined: NodeSet::default(),
             repair_timer: RepairTimer::default(),
+            was_spreading: false,
             strays: Strays::new(Ttl::NONE),
             fully_extended: NodeSet::default(),
             accepts_shorter: false,

@@ -197,6 +197,25 @@ impl Lease {
         assured.min().filter(|ttl| *ttl < self.ttl)
     }
 
+    /// Returns `true` if a node got the lock after the latest round began, and does not count yet.
+    pub fn has_node_to_join(&self) -> bool {
+        !self.joining.without(self.joined_before).is_empty()
+    }
+
+    /// Returns `true` if the lock is kept alive and needs an early extension, either now or after a
+    /// reply that is in flight.
+    pub fn is_spreading(&self) -> bool {
+        let is_held = matches!(self.phase, Phase::Held | Phase::Extending { .. });
+        let Some(schedule) = self.schedule.as_ref().filter(|it| is_held && it.next().is_some())
+        else {
+            return false;
+        };
+        // A late grant counts at once for an unfenced lock, and for a permit without other holders.
+        let joins_late = self.fence.is_on() || self.kind == Kind::Permit && self.round > 0;
+        let in_flight = if joins_late { self.setting } else { self.setting.within(self.repaired) };
+        schedule.is_early() || self.has_node_to_join() || !in_flight.is_empty()
+    }
+
     /// The latest extension was granted: what was there before it began counts from now on.
     pub fn let_join(&mut self) {
         self.joining = self.joining.without(self.joined_before);

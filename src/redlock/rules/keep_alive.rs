@@ -73,6 +73,11 @@ impl Schedule {
         }
     }
 
+    /// Returns `true` if the next extension was [advanced](Self::advance).
+    pub fn is_early(&self) -> bool {
+        self.is_early
+    }
+
     /// Returns `true` if the extension that now begins was [advanced](Self::advance).
     pub fn take_early(&mut self) -> bool {
         std::mem::take(&mut self.is_early)

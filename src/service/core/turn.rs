@@ -21,6 +21,6 @@ pub(in crate::service) struct Left {
     pub(in crate::service) nap: Option<Duration>,
     /// When somebody has to look all the same.
     pub(in crate::service) due: Option<Time>,
-    /// Whether anybody waits for an answer.
+    /// `true` if replies must be read as they arrive.
     pub(in crate::service) is_awaited: bool,
 }

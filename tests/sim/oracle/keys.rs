@@ -59,6 +59,9 @@ impl World {
             if releasing > 0 {
                 self.violated(Check::Leftover, format!("c{c} still owes {releasing} releases"));
             }
+            if self.clients[c].engine.is_spreading() {
+                self.violated(Check::Leftover, format!("c{c} spreads a lock but holds none"));
+            }
         }
         for n in 0..self.plan.nodes {
             self.check_holders(n);
