@@ -55,6 +55,9 @@ pub struct Link {
     pub asked: VecDeque<u64>,
     /// Whether the client may close it whenever it likes.
     pub excused: bool,
+    /// Tokens that the node denied while commands were queued but not written, each with the end of
+    /// those commands in the stream. The client could not have known of the denial when it queued them.
+    pub queued_before_denial: Vec<(usize, u64)>,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -85,7 +85,7 @@ impl World {
         {
             done += len;
             let end = start + done as u64;
-            let token = self.asked(l, command);
+            let token = self.asked(l, command, end);
             let local = self.clients[c].clock.local(self.now);
             // A login has the time that a greeting has.
             let (connecting, answering) = (self.plan.connect_timeout, self.plan.node_timeout);

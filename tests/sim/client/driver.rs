@@ -2,6 +2,7 @@
 
 use crate::{
     clock::At,
+    link::Link,
     oracle::Check,
     world::{self, World, trace},
 };
@@ -38,28 +39,33 @@ impl World {
     }
 
     fn feed(&mut self, c: usize, l: usize) {
-        let wrong = self.heard(l);
-        let now = self.clients[c].time(self.now);
-        let link = &mut self.links[l];
-        let (id, here) = (self.ids[link.node], link.here);
-        let bytes = &link.down[std::mem::replace(&mut link.fed, here)..here];
-        let engine = &mut self.clients[c].engine;
+        let Link { fed, here, .. } = self.links[l];
+        let mut wrong = false;
         if self.rng.permille(50) {
-            let (first, second) = bytes.split_at(self.rng.below(bytes.len() as u64) as usize);
-            engine.handle_input(now, id, first);
-            // Unless that has ended the connection.
-            if engine.poll_close().is_none() {
-                engine.handle_input(now, id, second);
-            } else {
+            let split = fed + self.rng.below((here - fed) as u64) as usize;
+            wrong = self.read(c, l, split);
+            if self.clients[c].engine.poll_close().is_some() {
                 self.close(c, l);
             }
-        } else {
-            engine.handle_input(now, id, bytes);
+        }
+        if self.links[l].client_open {
+            wrong |= self.read(c, l, here);
         }
         self.carry(c);
         if wrong && self.links[l].client_open {
             self.violated(Check::Connection, format!("c{c} goes on after a wrong reply"));
         }
+    }
+
+    /// Passes the replies up to `end` to the oracle and the engine. Returns `true` if one of them
+    /// must close the connection.
+    fn read(&mut self, c: usize, l: usize, end: usize) -> bool {
+        let wrong = self.heard(l, end);
+        let now = self.clients[c].time(self.now);
+        let link = &mut self.links[l];
+        let bytes = &link.down[std::mem::replace(&mut link.fed, end)..end];
+        self.clients[c].engine.handle_input(now, self.ids[link.node], bytes);
+        wrong
     }
 
     /// Does what the engine wants done, and takes what it has to say.

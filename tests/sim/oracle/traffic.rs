@@ -10,8 +10,9 @@ use crate::{
 };
 
 impl World {
-    /// A client has written a command to its end. Gives the number of its token.
-    pub fn asked(&mut self, l: usize, command: Command) -> usize {
+    /// Checks a command that a client has written, up to `end` in the stream. Returns the number of
+    /// its token.
+    pub fn asked(&mut self, l: usize, command: Command, end: u64) -> usize {
         let Link { client: c, node: n, .. } = self.links[l];
         trace!(self, "c{c} > n{n} on link {l}: {command:?}");
         let Some(id) = command.token() else {
@@ -52,7 +53,9 @@ impl World {
                 }
             }
             Command::Run { script: Script::Extend, by_source, .. } => {
-                self.check_extension(l, t, by_source);
+                let queued = &self.links[l].queued_before_denial;
+                let was_queued = queued.iter().any(|(of, until)| *of == t && end <= *until);
+                self.check_extension(l, t, by_source || was_queued);
             }
             // One of several is given up, and the others are not.
             Command::Run { key, .. } if token.parts_released & (1 << key) != 0 => {}
@@ -76,15 +79,14 @@ impl World {
         }
     }
 
-    fn check_extension(&mut self, l: usize, t: usize, again: bool) {
+    fn check_extension(&mut self, l: usize, t: usize, was_decided_earlier: bool) {
         let Link { client: c, node: n, excused, .. } = self.links[l];
         if excused {
             return; // The socket was full, and may have kept it back.
         }
         let token = &self.oracle.tokens[t];
         let out = token.heard_refused | token.heard_failed | token.heard_denied;
-        // It was asked before that was heard.
-        if out & (1 << n) != 0 && !again {
+        if out & (1 << n) != 0 && !was_decided_earlier {
             let what = format!("c{c} extends t{t} on n{n}, which does not have it");
             return self.violated(Check::Extension, what);
         }
@@ -99,15 +101,22 @@ impl World {
         }
     }
 
-    /// A client has read what has come over a connection. Says whether that has to end it.
-    pub fn heard(&mut self, l: usize) -> bool {
+    /// Records the replies that a client is about to read, up to `end` in the stream. Returns `true`
+    /// if one of them must close the connection.
+    pub fn heard(&mut self, l: usize, end: usize) -> bool {
         let (n, quorum) = (self.links[l].node, self.quorum());
         let bit = 1 << n;
         while let Some(reply) = self.links[l].replies.front().copied() {
-            if reply.end > self.links[l].here {
+            if reply.end > end {
                 break;
             }
-            self.links[l].replies.pop_front();
+            let link = &mut self.links[l];
+            link.replies.pop_front();
+            if let Said::Refused(t) | Said::SetFailed(t) | Said::Denied(t) = reply.said {
+                let queued = self.clients[link.client].engine.outgoing(self.ids[n]).len() as u64;
+                link.queued_before_denial
+                    .extend((queued > 0).then_some((t, link.written + queued)));
+            }
             let tokens = &mut self.oracle.tokens;
             match reply.said {
                 Said::Push => continue,
