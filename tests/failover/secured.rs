@@ -8,7 +8,7 @@ use quorlock::{
 use crate::{
     fleet::sentinel,
     support::{
-        authority::Authority,
+        authority::{Authority, has_tls},
         features::{ACL, lacks},
         secs,
     },
@@ -18,12 +18,15 @@ const NAME_MASTER: &str = "+sentinel|get-master-addr-by-name";
 
 #[test]
 fn sentinels_and_master_are_trusted_and_logged_in_to() {
-    // Where there are users there is TLS.
     if lacks(&Server::start().unwrap(), ACL) {
         return;
     }
     let authority = Authority::new();
     let issued = authority.issue(&["127.0.0.1"]);
+    // A sentinel always runs the server under test, so the system's server cannot stand in.
+    if !has_tls(&issued.cert, &issued.key, &authority.ca()) {
+        return println!("skipped: this server was built without TLS");
+    }
     let server = || authority.server(&issued).config("tls-replication", "yes");
     let master = server().config("requirepass", "secret").start().unwrap();
     let sentinel = sentinel(server()).start().unwrap();

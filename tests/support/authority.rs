@@ -102,10 +102,14 @@ impl Authority {
 /// A server with these files. The one at hand may have been built without TLS: then it is the system's, as clients see no
 /// difference between versions in it.
 pub fn speaking_tls(cert: &Path, key: &Path, ca: &Path) -> ServerBuilder {
-    static IS_BUILT_IN: OnceLock<bool> = OnceLock::new();
     let server = Server::builder().tls(cert, key, ca);
-    let is_built_in = IS_BUILT_IN.get_or_init(|| server.clone().start().is_ok());
-    if *is_built_in { server } else { server.binary("redis-server") }
+    if has_tls(cert, key, ca) { server } else { server.binary("redis-server") }
+}
+
+/// Returns `true` if the server under test was built with TLS.
+pub fn has_tls(cert: &Path, key: &Path, ca: &Path) -> bool {
+    static IS_BUILT_IN: OnceLock<bool> = OnceLock::new();
+    *IS_BUILT_IN.get_or_init(|| Server::builder().tls(cert, key, ca).start().is_ok())
 }
 
 impl Drop for Authority {
