@@ -35,7 +35,7 @@ examples: setup
 	cargo clippy --manifest-path examples/service/Cargo.toml --target-dir target/examples --all-targets -- -D warnings
 	cargo test --manifest-path examples/service/Cargo.toml --target-dir target/examples -- --show-output
 
-# The tests that start real servers on every server version that can be had (ten minutes), or on one: ONLY=7.0.
+# The tests that start real servers on every server version that can be had (twenty minutes), or on one: ONLY=7.0.
 matrix:
 	scripts/matrix.sh $(if $(ONLY),ONLY=$(ONLY))
 
