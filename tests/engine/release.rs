@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use quorlock::{
-    AcquireError, ExtendError, LostReason, NodeError, ReleaseError, Vote,
-    internal::{engine::Event, request::Spec},
+    AcquireError, ExtendError, Fencing, LostReason, NodeError, ReleaseError, Vote,
+    internal::{engine::Event, kind::Kind, names, request::Spec},
 };
 
-use crate::world::{CONNECT_TIMEOUT, NODE_TIMEOUT, TTL, World, kept, ms, secs, spec, watched};
+use crate::world::{
+    CONNECT_TIMEOUT, NODE_TIMEOUT, TTL, World, kept, ms, secs, spec, votes, watched,
+};
 
 #[test]
 fn a_release_that_finds_the_lock_gone_says_so() {
@@ -159,6 +161,37 @@ fn a_release_does_not_wait_for_nodes_that_are_known_to_be_down_and_is_owed_to_th
     world.live(Duration::from_secs(3));
     assert_eq!(world.holders("r"), [None, None, None]);
     assert_eq!(world.engine.releasing(), 0);
+}
+
+/// The failed confirmation replaces the node's grant in the attempt's record, and the denial is
+/// about only one of the keys.
+#[test]
+fn deferred_release_is_retried_after_a_failed_confirmation_and_a_denial() {
+    let mut two = Vec::new();
+    [b"r", b"s"].iter().for_each(|name| names::push(&mut two, &[*name]));
+    let set_busy = |world: &mut World| {
+        world.nodes[1].instead = Some(Box::new(|_| Some("-BUSY Redis is busy\r\n".into())));
+    };
+    let mut world = World::new(3);
+    let several = Spec { kind: Kind::Several, resource: &two, ..spec("r") };
+    world.acquire(Spec { fencing: Fencing::Confirmed, ..several });
+    while world.holders("r")[..2].contains(&None) {
+        (0..2).for_each(|node| world.answer(node));
+    }
+    set_busy(&mut world);
+    world.settle();
+    let grant = world.granted();
+    assert!(votes(&grant.attempt)[1].contains("BUSY"), "{}", grant.attempt);
+
+    world.nodes[1].instead = None;
+    world.delete(1, "r");
+    world.extended_by_all(grant.lease).unwrap();
+    set_busy(&mut world);
+    world.release(grant.lease);
+    world.settle();
+    world.nodes[1].instead = None;
+    world.live(secs(2));
+    assert_eq!(world.holders("s"), [None, None, None]);
 }
 
 #[test]

@@ -111,6 +111,8 @@ impl Lease {
         set_since
             || self.adopted
             || self.repaired.contains(node)
+            // A failed confirmation may have replaced its grant, and it may have denied only one key.
+            || self.denied.contains(node)
             || match self.claim.vote(node) {
                 // A cluster router reports these for a grant that it has rejected.
                 Vote::Failed(error) => {
