@@ -105,6 +105,11 @@ pub enum Said {
 }
 
 impl Link {
+    /// Drops the client's bytes after `end`. Bytes that an earlier fault has dropped stay lost.
+    pub fn lose_after(&mut self, end: u64) {
+        self.up_limit = self.up_limit.min(end);
+    }
+
     /// As new, with the buffers it had.
     pub fn reset(&mut self, client: usize, node: usize, now: At) {
         self.frame.clear();

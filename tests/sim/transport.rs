@@ -218,7 +218,7 @@ impl World {
             }
             // A reset in the middle: some of what is under way is lost, both ways.
             2 => {
-                self.links[l].up_limit = some;
+                self.links[l].lose_after(some);
                 let link = &mut self.links[l];
                 let lost = link.sent - link.here;
                 link.down_limit = link.here + self.rng.below(lost as u64 + 1) as usize;
@@ -226,7 +226,7 @@ impl World {
             }
             // A part is lost, and nobody says so.
             _ => {
-                self.links[l].up_limit = some;
+                self.links[l].lose_after(some);
                 self.links[l].down_limit = self.links[l].here;
             }
         }

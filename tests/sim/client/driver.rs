@@ -108,7 +108,7 @@ impl World {
         if !self.calm && self.rng.permille(250) {
             // What was not read makes it a reset, which may overtake what was written.
             let (arrived, written) = (self.links[l].arrived, self.links[l].written);
-            self.links[l].up_limit = arrived + self.rng.below(written - arrived + 1);
+            self.links[l].lose_after(arrived + self.rng.below(written - arrived + 1));
         }
     }
 
