@@ -59,7 +59,13 @@ impl World {
         if !self.until_quiet() {
             return;
         }
-        self.pass(ttl.millis() * MS / 2);
+        let usual = ttl.millis() * MS / 2;
+        self.pass(usual);
+        if self.clients[1].last.is_none() && self.nodes[0].mute {
+            // The recheck interval grows with each refusal. A fenced acquisition follows the check.
+            let longest = RECHECK_GROWTH * self.plan.recheck.as_nanos() as u64;
+            self.pass((longest + 10 * self.plan.latency).saturating_sub(usual));
+        }
         if self.clients[1].last.is_none() {
             self.violated(Check::Progress, "c1 waits for a lock that is free".into());
         }
@@ -81,6 +87,9 @@ impl World {
         self.until_quiet() && self.clients[1].last.is_none() && !self.clients[0].holds.is_empty()
     }
 }
+
+/// The documented limit of the recheck interval, as a multiple of `Builder::recheck`.
+const RECHECK_GROWTH: u64 = 6;
 
 /// Within the time that the waiter has.
 const EXTENSIONS: u64 = 12;
