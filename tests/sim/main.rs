@@ -144,7 +144,7 @@ fn everything_is_counted() {
 #[test]
 fn a_cluster_is_one_node() {
     let first = fresh();
-    for seed in (0..CLUSTERS).chain(first..first + CLUSTERS) {
+    for seed in (0..CLUSTERS).chain([REPLACED_MASTER_ASKS]).chain(first..first + CLUSTERS) {
         if let Err(violation) = slots::run(seed, None, false) {
             panic!(
                 "{violation}\nSLOTS={seed} cargo test --release --test sim replay -- --nocapture"
@@ -320,4 +320,6 @@ const SCHEDULES: u64 = 2000;
 const COMPANIES: usize = 500;
 const COUNTED: u64 = 400;
 const CLUSTERS: u64 = 100;
+/// A cluster schedule in which a replaced master that has a lock redirects a fenced acquire for it.
+const REPLACED_MASTER_ASKS: u64 = 1_798_229_863_273_761_491;
 const CANCELLED: u64 = 12;

@@ -240,6 +240,12 @@ impl Cluster {
         if self.commands.get(number).effect != Effect::None && self.commands.is_overtaken(number) {
             return self.give_back(now, number, &redirection);
         }
+        // Before Redis 7, `ASK` means only that some key is missing. A replaced master may still
+        // have the lock, while the importer got the slot from a promoted replica that lost it.
+        let is_split = is_owner
+            && matches!(redirection, Redirection::Ask(_))
+            && Words::read(self.commands.bytes(number)).is_some_and(|it| it.creates_several_keys());
+        let redirection = if is_split { Redirection::TryAgain } else { redirection };
         let command = self.commands.get(number);
         match redirection {
             Redirection::Ask(ref to) if is_owner && !command.was_asked => {

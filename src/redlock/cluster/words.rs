@@ -81,6 +81,11 @@ impl<'a> Words<'a> {
         matches!(self.words[..], [b"AUTH" | b"CLIENT", ..])
     }
 
+    /// Returns `true` if the command acquires or repairs a fenced or multi-resource lock.
+    pub(super) fn creates_several_keys(&self) -> bool {
+        self.keys().len() > 1 && self.effect() == Effect::Takes
+    }
+
     /// Classifies the command. Only those listed as harmless skip the failover checks.
     pub(super) fn effect(&self) -> Effect {
         match self.words[..] {

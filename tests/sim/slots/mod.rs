@@ -94,6 +94,10 @@ pub struct World {
     failovers: u32,
     /// The blocks that have migrated, each with the shard that it left.
     departures: BTreeSet<(usize, usize)>,
+    /// The block and the start time of each migration.
+    migrations: Vec<(usize, u64)>,
+    /// Acquires that the router abandoned, each with its send time.
+    abandoned: Vec<(Token, u64)>,
     /// Locks that their holders have left for adoption.
     detached: Vec<(&'static str, Token)>,
     moves: u32,
@@ -164,6 +168,8 @@ impl World {
             spare: SHARDS,
             failovers: 0,
             departures: BTreeSet::new(),
+            migrations: Vec::new(),
+            abandoned: Vec::new(),
             detached: Vec::new(),
             moves: 0,
             only: None,
@@ -254,10 +260,25 @@ impl World {
     }
 
     fn look_for_leftovers(&mut self) {
-        let left = self.servers.iter().flat_map(|server| server.locks()).next();
-        if let Some(key) = left.filter(|_| !self.plan.fails_over) {
+        if self.plan.fails_over {
+            return;
+        }
+        let left = (self.servers.iter().flat_map(|server| server.locks()))
+            .find(|(key, (value, until))| !self.was_overtaken(key, value, *until));
+        if let Some((key, _)) = left {
             self.violated(Check::Leftover, format!("{} is left", key.escape_ascii()));
         }
+    }
+
+    /// Returns `true` for the leftover that the guarantees allow: an abandoned acquire ran only
+    /// after its slot had started to migrate again, so its release may have gone to another master.
+    fn was_overtaken(&self, key: &[u8], value: &[u8], until: Time) -> bool {
+        let ran_at = until.as_nanos() - self.plan.ttl.as_nanos() as u64;
+        let abandoned = self.abandoned.iter().find(|(token, _)| token.as_bytes() == value);
+        abandoned.is_some_and(|&(_, sent_at)| {
+            let mut migrations = self.migrations.iter();
+            migrations.any(|(block, at)| *block == block_of(key) && (sent_at..ran_at).contains(at))
+        })
     }
 
     fn handle(&mut self, event: Event) {
@@ -322,6 +343,7 @@ impl World {
             return self.after(self.plan.pace, Event::Move(Move::Begin));
         }
         self.departures.insert((block, from));
+        self.migrations.push((block, self.now));
         self.moves = SHARDS as u32;
         self.master(to).importing.insert(block);
         self.after(100, Event::Move(Move::Migrate { block, from, to }));
