@@ -6,7 +6,7 @@ use std::{
 };
 
 use quorlock::{
-    NodeError, RestartGuard,
+    RestartGuard,
     internal::{
         Credentials,
         ballot::{Ballot, ballot},
@@ -311,10 +311,6 @@ impl World {
         let client = &mut self.clients[place];
         if token.as_bytes() != client.token.as_bytes() {
             return;
-        }
-        let is_acquire = matches!(verb, Verb::Acquire | Verb::AcquireFenced);
-        if is_acquire && matches!(said, Ballot::Failed(NodeError::Timeout)) {
-            self.abandoned.push((token, client.sent_at));
         }
         let is_granted = matches!(said, Ballot::Granted | Ballot::Counted { .. });
         let has_failed = matches!(said, Ballot::Failed(_) | Ballot::Unsent(_));

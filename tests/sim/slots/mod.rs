@@ -94,10 +94,6 @@ pub struct World {
     failovers: u32,
     /// The blocks that have migrated, each with the shard that it left.
     departures: BTreeSet<(usize, usize)>,
-    /// The block and the start time of each migration.
-    migrations: Vec<(usize, u64)>,
-    /// Acquires that the router abandoned, each with its send time.
-    abandoned: Vec<(Token, u64)>,
     /// Locks that their holders have left for adoption.
     detached: Vec<(&'static str, Token)>,
     moves: u32,
@@ -168,8 +164,6 @@ impl World {
             spare: SHARDS,
             failovers: 0,
             departures: BTreeSet::new(),
-            migrations: Vec::new(),
-            abandoned: Vec::new(),
             detached: Vec::new(),
             moves: 0,
             only: None,
@@ -260,25 +254,10 @@ impl World {
     }
 
     fn look_for_leftovers(&mut self) {
-        if self.plan.fails_over {
-            return;
-        }
-        let left = (self.servers.iter().flat_map(|server| server.locks()))
-            .find(|(key, (value, until))| !self.was_overtaken(key, value, *until));
-        if let Some((key, _)) = left {
+        let left = self.servers.iter().flat_map(|server| server.locks()).next();
+        if let Some(key) = left.filter(|_| !self.plan.fails_over) {
             self.violated(Check::Leftover, format!("{} is left", key.escape_ascii()));
         }
-    }
-
-    /// Returns `true` for the leftover that the guarantees allow: an abandoned acquire ran only
-    /// after its slot had started to migrate again, so its release may have gone to another master.
-    fn was_overtaken(&self, key: &[u8], value: &[u8], until: Time) -> bool {
-        let ran_at = until.as_nanos() - self.plan.ttl.as_nanos() as u64;
-        let abandoned = self.abandoned.iter().find(|(token, _)| token.as_bytes() == value);
-        abandoned.is_some_and(|&(_, sent_at)| {
-            let mut migrations = self.migrations.iter();
-            migrations.any(|(block, at)| *block == block_of(key) && (sent_at..ran_at).contains(at))
-        })
     }
 
     fn handle(&mut self, event: Event) {
@@ -339,14 +318,27 @@ impl World {
         let returns = self.departures.contains(&(block, to));
         // Clients would take a new master that absorbs an initial one for its replacement.
         let replaces = drains && from < SHARDS - 1;
-        if from == to || replaces || self.plan.fails_over && (drains || returns) {
+        let is_excluded = self.plan.fails_over && (drains || returns);
+        if from == to || replaces || is_excluded || self.has_stale_command(block, to) {
             return self.after(self.plan.pace, Event::Move(Move::Begin));
         }
         self.departures.insert((block, from));
-        self.migrations.push((block, self.now));
         self.moves = SHARDS as u32;
         self.master(to).importing.insert(block);
         self.after(100, Event::Move(Move::Migrate { block, from, to }));
+    }
+
+    /// Returns `true` if a command for `block` is in flight to a shard that no longer has the block.
+    /// The guarantees exclude moving the block back before that command has run.
+    fn has_stale_command(&self, block: usize, shard: usize) -> bool {
+        let keys = || KEYS.iter().map(|key| key.as_bytes()).filter(|key| block_of(key) == block);
+        self.events.values().any(|event| match event {
+            Event::ToServer(line, bytes) if self.clients[line.client].has(*line) => {
+                self.clients[line.client].place_of(line.server) == self.masters[shard]
+                    && keys().any(|key| bytes.windows(key.len()).any(|window| window == key))
+            }
+            _ => false,
+        })
     }
 
     fn go_on(&mut self, step: Move) {

@@ -83,13 +83,13 @@ impl Server {
     }
 
     /// All locks that there are.
-    pub fn locks(&self) -> impl Iterator<Item = (&Vec<u8>, &(Vec<u8>, Time))> {
-        self.data.keys.iter()
+    pub fn locks(&self) -> impl Iterator<Item = &Vec<u8>> {
+        self.data.keys.keys()
     }
 
     /// Returns all keys, in an order that does not vary between runs.
     pub fn keys(&self) -> BTreeSet<&Vec<u8>> {
-        self.data.keys.keys().chain(self.data.counters.keys()).chain(self.notes.keys()).collect()
+        self.locks().chain(self.data.counters.keys()).chain(self.notes.keys()).collect()
     }
 
     pub fn give(&mut self, key: &[u8]) -> Data {
