@@ -62,8 +62,18 @@ pub struct Builder {
     pub(super) tls: Option<Tls>,
     pub(crate) naming: Naming,
     #[cfg(feature = "tokio")]
-    pub(super) runtime: Option<tokio::runtime::Handle>,
+    pub(super) runtime: Option<Runtime>,
 }
+
+/// A runtime handle that is unwind safe with every supported tokio, as `Handle` is from 1.45 on.
+#[cfg(feature = "tokio")]
+#[derive(Clone, Debug)]
+pub(crate) struct Runtime(pub(crate) tokio::runtime::Handle);
+
+#[cfg(feature = "tokio")]
+impl std::panic::RefUnwindSafe for Runtime {}
+#[cfg(feature = "tokio")]
+impl std::panic::UnwindSafe for Runtime {}
 
 impl Builder {
     /// A builder without nodes, and with the default for everything else.
@@ -372,7 +382,7 @@ impl Builder {
     /// ```
     #[cfg(feature = "tokio")]
     pub fn runtime(mut self, runtime: tokio::runtime::Handle) -> Self {
-        self.runtime = Some(runtime);
+        self.runtime = Some(Runtime(runtime));
         self
     }
 

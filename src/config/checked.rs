@@ -56,7 +56,7 @@ pub(crate) struct Config {
     pub(crate) ttl_max: Option<Ttl>,
     pub(crate) naming: Naming,
     #[cfg(feature = "tokio")]
-    pub(crate) runtime: Option<tokio::runtime::Handle>,
+    pub(crate) runtime: Option<super::builder::Runtime>,
 }
 
 impl Config {

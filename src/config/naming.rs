@@ -1,7 +1,11 @@
 //! How resources are called where people watch, which is for their owner to say: names may be secret, or too many.
 
 #[cfg(any(feature = "metrics", feature = "tracing"))]
-use std::{fmt, sync::Arc};
+use std::{
+    fmt,
+    panic::{RefUnwindSafe, UnwindSafe},
+    sync::Arc,
+};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Naming {
@@ -15,6 +19,12 @@ pub(crate) struct Naming {
 #[cfg(any(feature = "metrics", feature = "tracing"))]
 #[derive(Clone)]
 pub(crate) struct Names(Arc<Name>);
+
+// The callback only names resources in telemetry, so a panic in it cannot corrupt a lock.
+#[cfg(any(feature = "metrics", feature = "tracing"))]
+impl RefUnwindSafe for Names {}
+#[cfg(any(feature = "metrics", feature = "tracing"))]
+impl UnwindSafe for Names {}
 
 #[cfg(any(feature = "metrics", feature = "tracing"))]
 type Name = dyn Fn(&[u8]) -> Option<String> + Send + Sync;

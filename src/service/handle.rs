@@ -58,7 +58,7 @@ impl Handle {
         let (chair, watch) = (driver.watch()?, driver.watch()?);
         // It fails where the runtime has ended, and then there is the thread.
         #[cfg(feature = "tokio")]
-        let arrivals = config.runtime.as_ref().and_then(|runtime| driver.arrivals(runtime).ok());
+        let arrivals = config.runtime.as_ref().and_then(|runtime| driver.arrivals(&runtime.0).ok());
         let core = Core::new(driver, config.release_timeout());
         let drive = Arc::new(Drive::new(core, chair, &watch)?);
         let stand_by = drive.clone();
@@ -66,7 +66,7 @@ impl Handle {
         let join = thread.spawn(move || stand_by.stand_by(watch))?;
         #[cfg(feature = "tokio")]
         if let (Some(runtime), Some(arrivals)) = (&config.runtime, arrivals) {
-            in_runtime::spawn(drive.clone(), arrivals, runtime);
+            in_runtime::spawn(drive.clone(), arrivals, &runtime.0);
         }
         Ok(Arc::new(Self {
             credentials: Mutex::new(vec![None; config.nodes.len()]),

@@ -121,6 +121,11 @@ impl Drop for Trail {
 #[derive(Debug)]
 pub(crate) struct Step(Span);
 
+// `Span` lacks these traits because it refers to the subscriber. Enabling tracing must not remove
+// them from the public futures, and no lock depends on the state of a span.
+impl std::panic::RefUnwindSafe for Step {}
+impl std::panic::UnwindSafe for Step {}
+
 /// A span with what can be said of its end.
 macro_rules! step {
     ($name:literal $(, $field:literal = $value:expr)?) => {

@@ -24,5 +24,6 @@ mod support;
 mod testing;
 mod together;
 mod turns;
+mod upgrades;
 mod waiting;
 mod work;

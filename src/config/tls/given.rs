@@ -3,6 +3,7 @@
 use std::{
     ffi::OsString,
     os::unix::ffi::{OsStrExt, OsStringExt},
+    panic::{RefUnwindSafe, UnwindSafe},
     path::PathBuf,
     sync::Arc,
 };
@@ -48,6 +49,11 @@ pub struct Tls {
     /// Invariant, once parsed: in place of all but the name.
     pub(crate) config: Option<Arc<ClientConfig>>,
 }
+
+// `ClientConfig` lacks these traits because it holds trait objects. They are `Sync` and shared
+// between connections, and this crate never modifies the configuration.
+impl RefUnwindSafe for Tls {}
+impl UnwindSafe for Tls {}
 
 /// A PEM file, or what is in one.
 #[derive(Clone, Debug)]
