@@ -29,6 +29,7 @@ mod steps;
 mod terminal;
 mod tls;
 mod together;
+mod upgrades;
 mod usage;
 mod watch;
 

@@ -127,9 +127,9 @@ const MISTAKES: [(&str, &str, &str); 57] = [
         "invalid value '0' for '--max-hold <DURATION>': that is no time at all[help]",
     ),
     (
-        "QUORLOCK_TTL=10",
+        "QUORLOCK_TTL=-10",
         "run -N redis://a r true",
-        "QUORLOCK_TTL=10: the unit of a duration is missing: write 10s, or 10ms",
+        "QUORLOCK_TTL=-10: a duration is written as in 500ms, 0.5s, 30s, 5m, 1h or 1d",
     ),
     (
         "QUORLOCK_TTL=LONG",

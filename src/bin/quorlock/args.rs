@@ -7,7 +7,7 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, error::Erro
 
 use crate::{
     check,
-    config::{Nodes, strip_carriage_return},
+    config::{Nodes, normalize_variable},
     exit::Failure,
     manual,
     number::number,
@@ -100,7 +100,7 @@ impl Cli {
 
 /// What may be typed. Where `run` is given resources by `-r`, the first that is no option begins the command.
 fn definition(args: &[OsString]) -> clap::Command {
-    let definition = Cli::command().mut_subcommands(|it| it.mut_args(strip_carriage_return));
+    let definition = Cli::command().mut_subcommands(|it| it.mut_args(normalize_variable));
     let lenient = definition.clone().ignore_errors(true);
     let is_named = lenient.try_get_matches_from(args).is_ok_and(|found| {
         let run = found.subcommand_matches("run");
@@ -131,9 +131,11 @@ fn without_length(message: String, args: &[OsString]) -> String {
 
 const CONFIG_HELP: &str = r#"A setting is what an argument says, else the environment, else the file, else its
 default. Each has a variable: QUORLOCK_ and its name in capitals, as QUORLOCK_TTL;
-what --wait says is called timeout. There and in the file, durations have a unit
-(30s), and repair is true or false. What is said of one command (--fencing,
---on-lost, ...) has a variable and no place in the file.
+--wait is called timeout. A variable is ignored if it is empty or an argument
+overrides it. In a variable, a duration without a unit is in seconds, and a
+boolean may also be 1, 0, yes, no, on or off. In the file, durations need a unit
+("30s") and booleans are true or false. Options of a single command (--fencing,
+--on-lost, ...) have a variable but cannot be set in the file.
 QUORLOCK_NODES is a list of URLs, and QUORLOCK_NODES_FILE a file with one;
 QUORLOCK_USER and QUORLOCK_PASSWORD are for nodes whose URL has none. Where --node
 or QUORLOCK_NODES gives the nodes, the file counts only if its group is named

@@ -22,13 +22,20 @@ const PASSWORD: &str = "QUORLOCK_PASSWORD";
 /// Variables with passwords in them.
 pub(crate) const SECRETS: [&str; 2] = [NODES, PASSWORD];
 
-/// In this order, each variable and what it sets.
-pub(super) fn settings() -> Result<Vec<(String, Settings)>, Failure> {
+/// Returns each variable that is set, with the settings that it gives.
+///
+/// Skips the variables that `args` overrides, so that an invalid value in one is not an error.
+/// `selects_nodes` indicates that an argument selects the nodes, directly or through a file.
+pub(super) fn settings(
+    args: &Settings,
+    selects_nodes: bool,
+) -> Result<Vec<(String, Settings)>, Failure> {
+    let overridden = toml::Table::try_from(args).map_err(Failure::system)?;
     let mut layers = Vec::new();
-    if let Some(nodes) = nodes()? {
-        layers.push(nodes);
+    if !selects_nodes {
+        layers.extend(nodes()?);
     }
-    for key in KEYS {
+    for key in KEYS.into_iter().filter(|key| !overridden.contains_key(*key)) {
         let variable = format!("QUORLOCK_{}", key.to_ascii_uppercase());
         let value = text(&variable)?;
         if !value.is_empty() {
@@ -64,12 +71,17 @@ fn has_carriage_return(variable: impl AsRef<OsStr>) -> bool {
 }
 
 /// Applies [`value`] to an option whose variable clap would otherwise read unchanged.
-pub(crate) fn strip_carriage_return(option: clap::Arg) -> clap::Arg {
-    match option.get_env().filter(|variable| has_carriage_return(variable)).map(value) {
+pub(crate) fn normalize_variable(option: clap::Arg) -> clap::Arg {
+    let Some(variable) = option.get_env() else {
+        return option;
+    };
+    match value(variable) {
+        None => option.env(None),
         // clap only accepts static defaults.
-        Some(Some(value)) => option.env(None).default_value(&*Box::leak(value.into_boxed_os_str())),
-        Some(None) => option.env(None),
-        None => option,
+        Some(value) if has_carriage_return(variable) => {
+            option.env(None).default_value(&*Box::leak(value.into_boxed_os_str()))
+        }
+        Some(_) => option,
     }
 }
 
@@ -91,13 +103,24 @@ pub(super) fn text(variable: &str) -> Result<String, Failure> {
     })
 }
 
-/// A number or a truth value is written like a text.
+/// Parses `value` as the type of setting `key`. As with flags, a duration without a unit is in seconds.
 fn setting(key: &str, value: &str) -> Result<Settings, toml::de::Error> {
     let read = |value| toml::Table::from_iter([(key.into(), value)]).try_into();
     read(toml::Value::String(value.into())).or_else(|error| {
-        let plain = value.parse::<toml::Value>();
-        plain.ok().and_then(|value| read(value).ok()).ok_or(error)
+        let is_number = value.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+        let seconds = is_number.then(|| format!("{value}s").into());
+        let readings = [value.parse().ok(), seconds, boolean(value).map(Into::into)];
+        readings.into_iter().flatten().find_map(|value| read(value).ok()).ok_or(error)
     })
+}
+
+/// Accepts the spellings that clap knows for the variables of boolean flags.
+fn boolean(value: &str) -> Option<bool> {
+    match &*value.to_ascii_lowercase() {
+        "1" | "on" | "t" | "true" | "y" | "yes" => Some(true),
+        "0" | "off" | "f" | "false" | "n" | "no" => Some(false),
+        _ => None,
+    }
 }
 
 /// What to write instead, where the parser says that. None of these settings is a secret.

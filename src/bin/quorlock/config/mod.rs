@@ -16,7 +16,7 @@ use std::{
 use quorlock::{Builder, ConfigError, InvalidRequest, Settings, ShardedBuilder};
 
 pub(crate) use self::{
-    environment::{NODES, SECRETS, strip_carriage_return},
+    environment::{NODES, SECRETS, normalize_variable},
     nodes::Nodes,
 };
 use crate::{
@@ -37,15 +37,14 @@ pub(crate) struct Config {
 impl Config {
     /// Adds to what the arguments say; `nodes` are those of them that every command has.
     pub(crate) fn gather(nodes: &Nodes, args: Settings) -> Result<Self, Failure> {
-        let mut layers = vec![(String::from("argument"), nodes.settings()?.or(args))];
-        let mut environment = environment::settings()?;
+        let args = nodes.settings()?.or(args);
+        let selects_nodes =
+            !args.nodes.is_empty() || nodes.group.is_some() || nodes.config.is_some();
+        let environment = environment::settings(&args, selects_nodes)?;
         if nodes.key_prefix.is_none() {
             environment::warn_of_stripped_prefix();
         }
-        if nodes.group.is_some() || nodes.config.is_some() {
-            // An argument says which nodes are meant.
-            environment.retain(|(_, settings)| settings.nodes.is_empty());
-        }
+        let mut layers = vec![(String::from("argument"), args)];
         layers.extend(environment);
         // Who names other nodes does not mean the file's, nor is their password for others.
         let has_nodes = layers.iter().any(|(_, settings)| !settings.nodes.is_empty());
