@@ -118,7 +118,7 @@ fn a_command_does_not_wait_for_the_lock_that_it_runs_under() {
     assert_eq!(
         stderr(&nested),
         "quorlock: cannot lock \"r\": this runs under that lock, and would wait for itself; \
-         to wait in the background, unset QUORLOCK_TOKEN\n"
+         to wait in the background, pass --wait or unset QUORLOCK_TOKEN\n"
     );
     // Nor for one further out.
     let line =

@@ -85,3 +85,31 @@ fn empty_option_variables_count_as_unset() {
     }
     assert_code(&output(&mut command), 0);
 }
+
+#[test]
+fn background_run_with_bounded_wait_follows_its_parent() {
+    let (servers, scratch) = (servers(1), Scratch::new("follow-up"));
+    let (quorlock, code) = (env!("CARGO_BIN_EXE_quorlock"), scratch.text("code"));
+    let line = format!(
+        "({quorlock} run -w 200 r -- echo next; echo $? > {code}) & {}; echo first",
+        scratch.until_end()
+    );
+    let parent = start(&mut patient_run(&servers, &["-t", "1h", "r", "-c", &line]));
+    // The first SET is the parent's.
+    wait_until("the follow-up's attempt", || {
+        calls(&servers[0], &["set"]) >= 2 || scratch.path("code").exists()
+    });
+    scratch.end();
+    let output = parent.output();
+    assert_eq!((stdout(&output), &*scratch.line("code")), ("first\nnext\n", "0"), "{output:?}");
+}
+
+#[test]
+fn nested_run_that_times_out_names_the_enclosing_lock() {
+    let servers = servers(1);
+    let quorlock = env!("CARGO_BIN_EXE_quorlock");
+    let args = ["-t", "1h", "r", quorlock, "run", "-w", "10", "-E", "9", "r", "true"];
+    let output = output(&mut patient_run(&servers, &args));
+    assert_code(&output, 9);
+    assert!(stderr(&output).contains("this runs under that lock"), "{output:?}");
+}

@@ -116,7 +116,9 @@ Environment of the command:
   QUORLOCK_NODES          as it was, unless --clear-env takes it out
 
 The lock is held until the command has ended. What the command leaves behind
-in the background runs on without it.
+in the background runs on without it. A nested quorlock that requests the same
+lock fails at once, because it could wait for itself. With a time limit (--wait
+or QUORLOCK_TIMEOUT) it waits, so a background job can queue behind its parent.
 
 The command is in the same process group, as with flock(1). What a terminal
 sends reaches it without quorlock; what is sent to quorlock is passed on to it
@@ -127,9 +129,9 @@ others can have it, and the command is ended when it is continued.
 --on-lost kill ends the command and all that it has started, but for what has
 made a session of its own (setsid). Where extending fails, it is dead before the
 lock runs out. Where the lock is gone at once (its keys were deleted, the machine
-was suspended), it has the time of --kill-after from then on, and others may have
-the lock meanwhile. A command that runs as another user (sudo) cannot be ended by
-who may not signal it; quorlock says so as soon as it sees it.
+was suspended), it has the time of --kill-after, at most a quarter of the ttl, and
+others may have the lock meanwhile. A command that runs as another user (sudo)
+cannot be ended without permission to signal it; quorlock warns if that happens.
 
 If quorlock is killed (kill -9), the system kills the command too (Linux), but
 not the command's own children, nor a command with the set-user-ID bit. While

@@ -112,32 +112,43 @@ fn quarantine_hint(error: &AcquireError) -> Option<String> {
     ))
 }
 
-/// Fails if a lock is held by whoever has started this, for a command that we are a part of: it would wait for itself. Among several
-/// who have it together it would as soon as one more waits between the two.
-///
-/// The nodes know, whatever they are called here and there.
+/// Fails if an enclosing `quorlock run` holds one of the resources, because waiting for it could
+/// deadlock. That includes shared locks: a writer may be waiting between the two readers.
 pub(super) fn refuse_our_own(
     builder: &Builder,
     claim: &Claim,
     wanted: &Wanted,
     record: &mut Record,
 ) -> Result<(), Failure> {
-    let Some(tokens) = tokens_around_us() else {
+    let Some(resource) = enclosing_lock(builder, wanted)? else {
         return Ok(());
+    };
+    record.is_taken = true;
+    let resource = quoted(resource.as_bytes());
+    let message = format!(
+        "cannot lock {resource}: this runs under that lock, and would wait for itself; to wait in the background, pass --wait or unset {TOKEN}"
+    );
+    Err(Failure::new(claim.conflict_exit_code, message))
+}
+
+/// Returns the first wanted resource that an enclosing `quorlock run` holds.
+///
+/// Compares tokens on the nodes, because the two commands may name the same nodes differently.
+pub(super) fn enclosing_lock<'a>(
+    builder: &Builder,
+    wanted: &'a Wanted,
+) -> Result<Option<&'a OsStr>, Failure> {
+    let Some(tokens) = tokens_around_us() else {
+        return Ok(None);
     };
     let is_ours = |holder: &Holder| tokens.split(' ').any(|ours| *ours == *holder.token);
     for resource in wanted.resources.iter().filter(|resource| may_be_ours(resource)) {
         let nodes = builder.clone().status(resource.as_bytes()).map_err(Failure::usage)?;
         if nodes.iter().flat_map(|node| node.state().holders()).any(|holder| is_ours(&holder)) {
-            record.is_taken = true;
-            let resource = quoted(resource.as_bytes());
-            let message = format!(
-                "cannot lock {resource}: this runs under that lock, and would wait for itself; to wait in the background, unset {TOKEN}"
-            );
-            return Err(Failure::new(claim.conflict_exit_code, message));
+            return Ok(Some(resource));
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 /// What locks around the innermost are called is not known here.

@@ -24,7 +24,7 @@ use quorlock::{
 };
 
 use self::{
-    acquire::{acquire, connect, refuse_our_own},
+    acquire::{acquire, connect, enclosing_lock, refuse_our_own},
     child::Child,
     loss::Loss,
     supervise::Supervisor,
@@ -76,7 +76,11 @@ pub(crate) fn under_lock(
     let builder = config.builder_of_all(&wanted.resources)?;
     let settings = config.settings();
     warn_of_open_secrets(&settings);
-    refuse_our_own(&builder, claim, &wanted, record)?;
+    // A bounded wait cannot deadlock, and lets a background job queue behind its parent's lock.
+    let has_bounded_wait = settings.timeout.is_some_and(|timeout| !timeout.is_zero());
+    if !has_bounded_wait {
+        refuse_our_own(&builder, claim, &wanted, record)?;
+    }
     let (sender, events) = channel();
     signals::listen(sender.clone())
         .map_err(|error| Failure::system(format_args!("cannot listen for signals: {error}")))?;
@@ -85,7 +89,14 @@ pub(crate) fn under_lock(
     let locker = connect(&builder, longest, &mut patience, record)?;
     config.sizes().into_iter().find(|nodes| nodes % 2 == 0).into_iter().for_each(warn_of_even);
     warn_of_nodes(&locker, settings.restart_guard.unwrap_or_default());
-    let guard = acquire(&locker, claim, &wanted, keep_alive, &patience, record);
+    let mut guard = acquire(&locker, claim, &wanted, keep_alive, &patience, record);
+    if let Err(failure) = &mut guard {
+        let timed_out = has_bounded_wait && record.is_taken;
+        if timed_out && matches!(enclosing_lock(&builder, &wanted), Ok(Some(_))) {
+            failure.message +=
+                "; this runs under that lock, which the enclosing command still holds";
+        }
+    }
     let result = guard.and_then(|guard| {
         let waited = record.acquired();
         if claim.verbose {
