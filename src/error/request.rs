@@ -23,8 +23,8 @@ pub enum InvalidRequest {
     NotOneOfSeveral,
     /// A permit, a lock on several resources, or the lead of a [campaign](crate::LockRequest::campaign) was to be shared.
     NotShared,
-    /// The resource ended in `:fencing-counter`, which is where locks keep their fencing counters, in `:somebody-waits`, where
-    /// other processes leave word, or in `quorlock:run`, where it is noted when a node fails over.
+    /// The resource ends in a suffix that quorlock uses for its own keys: `:fencing-counter`,
+    /// `:somebody-waits` or, if any node is a Sentinel service or a cluster, `quorlock:run`.
     ResourceReserved,
     /// The resource was longer than 4 KiB; gives its length in bytes.
     ResourceTooLong(usize),

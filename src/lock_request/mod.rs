@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 pub use self::keep_alive::KeepAlive;
 use crate::{
-    config::{Config, RetryPolicy},
+    config::{Config, NodeConfig, RetryPolicy},
     error::{InvalidRequest, RESOURCE_LEN_MAX},
     redlock::{
         lease::COUNTER_SUFFIX,
@@ -239,7 +239,7 @@ impl<'a, L> LockRequest<'a, L> {
     }
 
     fn spec(&self, config: &Config, deadline: Option<Time>) -> Result<Spec<'_>, InvalidRequest> {
-        self.check_resources()?;
+        self.check_resources(config)?;
         let (kind, most) = self.check_kind()?;
         let ttl = config.parse_ttl(self.ttl.unwrap_or(config.ttl))?;
         let parse = |keep_alive: KeepAlive| keep_alive.parse(ttl, config.drift);
@@ -270,7 +270,7 @@ impl<'a, L> LockRequest<'a, L> {
         if self.is_shared { Kind::Shared } else { self.kind }
     }
 
-    fn check_resources(&self) -> Result<(), InvalidRequest> {
+    fn check_resources(&self, config: &Config) -> Result<(), InvalidRequest> {
         let mut count = 0;
         if self.kind == Kind::Any && !(1..=SLOTS_MAX).contains(&self.permits) {
             return Err(InvalidRequest::Slots(self.permits));
@@ -283,7 +283,11 @@ impl<'a, L> LockRequest<'a, L> {
             if resource.len() > RESOURCE_LEN_MAX {
                 return Err(InvalidRequest::ResourceTooLong(resource.len()));
             }
-            if [COUNTER_SUFFIX, WORD_SUFFIX, MARKER].iter().any(|end| resource.ends_with(end)) {
+            // Only nodes that fail over store the marker.
+            let is_marker =
+                resource.ends_with(MARKER) && config.nodes.iter().any(NodeConfig::fails_over);
+            if is_marker || [COUNTER_SUFFIX, WORD_SUFFIX].iter().any(|end| resource.ends_with(end))
+            {
                 return Err(InvalidRequest::ResourceReserved);
             }
         }

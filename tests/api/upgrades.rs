@@ -2,6 +2,7 @@
 
 use std::{
     borrow::Cow,
+    net::TcpListener,
     panic::{RefUnwindSafe, UnwindSafe},
 };
 
@@ -74,4 +75,30 @@ fn unwind_safe_types_stay_unwind_safe() {
         Token
     );
     check!(Answer, Data, Server, ServerBuilder, Servers);
+}
+
+#[test]
+fn failover_marker_name_is_an_ordinary_resource_on_plain_nodes() {
+    let servers = Servers::start(1).unwrap();
+    let locker = unhurried().nodes(servers.tcp_urls()).connect().unwrap();
+    for resource in ["quorlock:run", "my-quorlock:run"] {
+        let guard = locker.lock(resource).try_acquire().unwrap();
+        assert_eq!(servers[0].get(resource).unwrap().as_deref(), Some(guard.token().as_str()));
+        guard.release().unwrap();
+    }
+}
+
+#[test]
+fn failover_marker_name_is_reserved_if_any_node_fails_over() {
+    let silent = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let [plain, other] = silent.each_ref().map(|listener| listener.local_addr().unwrap());
+    for url in [format!("redis+sentinel://{other}/service"), format!("redis+cluster://{other}")] {
+        let builder = unhurried().node(format!("redis://{plain}")).node(&url);
+        let error = builder.connect_lazily().unwrap().lock("my-quorlock:run").try_acquire();
+        let error = error.unwrap_err();
+        assert!(
+            matches!(error, AcquireError::InvalidRequest(InvalidRequest::ResourceReserved)),
+            "{url}: {error}"
+        );
+    }
 }

@@ -176,7 +176,7 @@ const MISTAKES: [(&str, &str, &str); 57] = [
     (
         "",
         "run -N redis://a r:fencing-counter true",
-        "invalid value 'r:fencing-counter' for '[RESOURCE]': a resource cannot end in \":fencing-counter\", \":somebody-waits\" or \"quorlock:run\", as keys beside locks do[help]",
+        "invalid value 'r:fencing-counter' for '[RESOURCE]': a resource cannot end in \":fencing-counter\" or \":somebody-waits\", as keys beside locks do[help]",
     ),
     (
         "",

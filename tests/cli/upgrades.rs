@@ -113,3 +113,9 @@ fn nested_run_that_times_out_names_the_enclosing_lock() {
     assert_code(&output, 9);
     assert!(stderr(&output).contains("this runs under that lock"), "{output:?}");
 }
+
+#[test]
+fn failover_marker_name_can_be_locked_on_plain_nodes() {
+    let servers = servers(1);
+    assert_code(&output(&mut patient_run(&servers, &["my-quorlock:run", "true"])), 0);
+}

@@ -47,11 +47,12 @@ pub(crate) fn parse(resource: OsString) -> Result<OsString, String> {
     match resource.len() {
         0 => Err(String::from("a resource cannot be empty")),
         _ if RESERVED.iter().any(|end| resource.as_bytes().ends_with(end)) => Err(String::from(
-            "a resource cannot end in \":fencing-counter\", \":somebody-waits\" or \"quorlock:run\", as keys beside locks do",
+            "a resource cannot end in \":fencing-counter\" or \":somebody-waits\", as keys beside locks do",
         )),
         1..=LEN_MAX => Ok(resource),
         len => Err(format!("a resource of {len} bytes is too long (at most {LEN_MAX})")),
     }
 }
 
-const RESERVED: [&[u8]; 3] = [b":fencing-counter", b":somebody-waits", b"quorlock:run"];
+/// The library also refuses `quorlock:run`, but only on nodes that fail over.
+const RESERVED: [&[u8]; 2] = [b":fencing-counter", b":somebody-waits"];
