@@ -31,6 +31,8 @@ use crate::{oracle::Check, random::Random};
 
 pub struct Client {
     pub cluster: Cluster,
+    /// Since when it has had unanswered commands without interruption.
+    pub waiting_since: Option<u64>,
     /// By the server's place among those that the cluster knows: which it is, and what is on the way.
     lines: BTreeMap<usize, Open>,
     count: u64,
@@ -93,6 +95,7 @@ impl Client {
         };
         Self {
             cluster: Cluster::new(settings),
+            waiting_since: None,
             lines: BTreeMap::new(),
             count: 0,
             state: State::Resting,
@@ -248,6 +251,8 @@ impl World {
             };
             let written = client.cluster.write(now, &client.written, forgotten);
             client.written.drain(..written);
+            let since = client.waiting_since.unwrap_or(self.now);
+            client.waiting_since = (!client.expected.is_empty()).then_some(since);
             if written == 0 && !client.cluster.has_told() {
                 return self.fulfil(place);
             }

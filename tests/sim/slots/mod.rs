@@ -8,7 +8,7 @@ mod failover;
 mod server;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     time::{Duration, Instant},
 };
 
@@ -92,8 +92,8 @@ pub struct World {
     masters: [usize; SHARDS],
     spare: usize,
     failovers: u32,
-    /// The blocks that have migrated, each with the shard that it left.
-    departures: BTreeSet<(usize, usize)>,
+    /// When each block last began to migrate away from each shard.
+    departures: BTreeMap<(usize, usize), u64>,
     /// Locks that their holders have left for adoption.
     detached: Vec<(&'static str, Token)>,
     moves: u32,
@@ -163,7 +163,7 @@ impl World {
             masters: std::array::from_fn(|shard| shard),
             spare: SHARDS,
             failovers: 0,
-            departures: BTreeSet::new(),
+            departures: BTreeMap::new(),
             detached: Vec::new(),
             moves: 0,
             only: None,
@@ -315,22 +315,28 @@ impl World {
         let (from, to) = (owners[block], self.random.below(SHARDS as u64) as usize);
         // After a failover, the guarantees exclude these two if no client observes them.
         let drains = owners.iter().filter(|owner| **owner == from).count() == 1;
-        let returns = self.departures.contains(&(block, to));
+        let returns = self.departures.contains_key(&(block, to));
         // Clients would take a new master that absorbs an initial one for its replacement.
         let replaces = drains && from < SHARDS - 1;
         let is_excluded = self.plan.fails_over && (drains || returns);
         if from == to || replaces || is_excluded || self.has_stale_command(block, to) {
             return self.after(self.plan.pace, Event::Move(Move::Begin));
         }
-        self.departures.insert((block, from));
+        self.departures.insert((block, from), self.now);
         self.moves = SHARDS as u32;
         self.master(to).importing.insert(block);
         self.after(100, Event::Move(Move::Migrate { block, from, to }));
     }
 
-    /// Returns `true` if a command for `block` is in flight to a shard that no longer has the block.
-    /// The guarantees exclude moving the block back before that command has run.
+    /// Returns `true` if a command for `block` may be on its way to a shard that no longer has the
+    /// block. The guarantees exclude moving the block back before that command has run.
     fn has_stale_command(&self, block: usize, shard: usize) -> bool {
+        // A router holds commands back while it reconnects, so they need not be on the network.
+        let left_at = self.departures.get(&(block, shard));
+        let is_older = |since: u64| left_at.is_some_and(|left_at| since <= *left_at);
+        if self.clients.iter().filter_map(|client| client.waiting_since).any(is_older) {
+            return true;
+        }
         let keys = || KEYS.iter().map(|key| key.as_bytes()).filter(|key| block_of(key) == block);
         self.events.values().any(|event| match event {
             Event::ToServer(line, bytes) if self.clients[line.client].has(*line) => {
