@@ -11,7 +11,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut nodes: Vec<String> = std::env::args().skip(1).collect();
     let servers = if nodes.is_empty() { Some(Servers::start(3)?) } else { None };
     if let Some(servers) = &servers {
-        nodes = servers.tcp_urls();
+        nodes = servers.patient_urls();
     }
 
     let locker = LocalLocker::connect(&nodes)?;

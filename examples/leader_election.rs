@@ -21,7 +21,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         return campaign(name, arguments);
     }
     let servers = Servers::start(3)?;
-    let nodes = servers.tcp_urls();
+    let nodes = servers.patient_urls();
     let mut candidates = HashMap::new();
     for name in ["ann", "bob", "cyd"] {
         let process = Command::new(env::current_exe()?).arg(name).args(&nodes).spawn()?;

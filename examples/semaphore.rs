@@ -21,7 +21,8 @@ async fn import(locker: &Locker) -> Result<LockGuard, AcquireError> {
 async fn main() -> Result<(), Box<dyn Error>> {
     let servers = Servers::start(3)?;
     // As if on two hosts.
-    let (ann, bob) = (Locker::connect(servers.tcp_urls())?, Locker::connect(servers.tcp_urls())?);
+    let (ann, bob) =
+        (Locker::connect(servers.patient_urls())?, Locker::connect(servers.patient_urls())?);
     let (first, _second, _third) = (import(&ann).await?, import(&bob).await?, import(&ann).await?);
     println!("three imports run");
 

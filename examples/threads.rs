@@ -17,7 +17,7 @@ const ROUNDS: u32 = 5;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let servers = Servers::start(3)?;
-    let locker = Locker::connect(servers.tcp_urls())?;
+    let locker = Locker::connect(servers.patient_urls())?;
     let inside = [const { AtomicU32::new(0) }; 3];
     let worked = AtomicU32::new(0);
     thread::scope(|scope| {

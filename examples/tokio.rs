@@ -10,7 +10,7 @@ use tokio::{task::JoinSet, time::timeout};
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let servers = Servers::start(3)?;
-    let locker = Locker::connect(servers.tcp_urls())?;
+    let locker = Locker::connect(servers.patient_urls())?;
 
     let mut tasks = JoinSet::new();
     for i in 0..300 {

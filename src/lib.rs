@@ -8,7 +8,7 @@
 //!
 //! ```
 //! # let servers = quorlock::testing::Servers::start(3)?;
-//! # let urls = servers.tcp_urls();
+//! # let urls = servers.patient_urls();
 //! use std::time::Duration;
 //! use quorlock::Locker;
 //!

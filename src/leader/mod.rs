@@ -43,7 +43,7 @@ use crate::{
 ///
 /// ```
 /// # let servers = quorlock::testing::Servers::start(3)?;
-/// # let urls = servers.tcp_urls();
+/// # let urls = servers.patient_urls();
 /// use std::time::Duration;
 /// use quorlock::Locker;
 ///

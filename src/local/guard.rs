@@ -171,7 +171,7 @@ impl LocalGuard {
     ///
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
-    /// # let urls = servers.tcp_urls();
+    /// # let urls = servers.patient_urls();
     /// use std::time::Duration;
     /// use quorlock::LocalLocker;
     ///

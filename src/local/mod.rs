@@ -35,7 +35,7 @@ use crate::{
 /// ```
 /// # use std::time::Duration;
 /// # let servers = quorlock::testing::Servers::start(3)?;
-/// # let urls = servers.tcp_urls();
+/// # let urls = servers.patient_urls();
 /// use quorlock::LocalLocker;
 ///
 /// let locker = LocalLocker::connect(urls)?;
@@ -92,7 +92,7 @@ impl LocalLocker {
     ///
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
-    /// # let urls = servers.tcp_urls();
+    /// # let urls = servers.patient_urls();
     /// use quorlock::LocalLocker;
     ///
     /// let locker = LocalLocker::connect(urls)?;
@@ -121,7 +121,7 @@ impl LocalLocker {
     ///
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
-    /// # let urls = servers.tcp_urls();
+    /// # let urls = servers.patient_urls();
     /// use quorlock::LocalLocker;
     ///
     /// let locker = LocalLocker::connect(urls)?;
@@ -150,7 +150,7 @@ impl LocalLocker {
     ///
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
-    /// # let urls = servers.tcp_urls();
+    /// # let urls = servers.patient_urls();
     /// use quorlock::LocalLocker;
     ///
     /// let locker = LocalLocker::connect(urls)?;

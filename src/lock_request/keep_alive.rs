@@ -22,14 +22,14 @@ use crate::{
 ///
 /// ```
 /// # let servers = quorlock::testing::Servers::start(3)?;
-/// # let urls = servers.tcp_urls();
+/// # let urls = servers.patient_urls();
 /// use std::time::Duration;
 /// use quorlock::{KeepAlive, Locker};
 ///
 /// let locker = Locker::connect(urls)?;
-/// let request = locker.lock("leader").ttl(Duration::from_millis(300));
+/// let request = locker.lock("leader").ttl(Duration::from_secs(3));
 /// let guard = request.keep_alive(KeepAlive::default()).try_acquire()?;
-/// std::thread::sleep(Duration::from_secs(1));
+/// std::thread::sleep(Duration::from_secs(4));
 /// assert!(guard.is_valid());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```

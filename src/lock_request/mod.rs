@@ -30,7 +30,7 @@ use crate::{
 ///
 /// ```
 /// # let servers = quorlock::testing::Servers::start(3)?;
-/// # let urls = servers.tcp_urls();
+/// # let urls = servers.patient_urls();
 /// use quorlock::{LockRequest, Locker};
 ///
 /// struct Orders {
@@ -128,7 +128,7 @@ impl<'a, L> LockRequest<'a, L> {
     ///
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
-    /// # let urls = servers.tcp_urls();
+    /// # let urls = servers.patient_urls();
     /// use quorlock::Locker;
     ///
     /// let (one, other) = (Locker::connect(&urls)?, Locker::connect(&urls)?);

@@ -60,7 +60,7 @@ impl LockRequest<'_, Locker> {
     ///
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
-    /// # let urls = servers.tcp_urls();
+    /// # let urls = servers.patient_urls();
     /// use quorlock::{Locker, ReleaseError};
     ///
     /// let locker = Locker::connect(urls)?;

@@ -64,7 +64,7 @@ impl Builder {
     ///
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
-    /// # let urls = servers.tcp_urls();
+    /// # let urls = servers.patient_urls();
     /// use std::time::Duration;
     ///
     /// let locker = quorlock::Locker::builder().nodes(urls).connect_lazily()?;

@@ -122,7 +122,7 @@ impl LockGuard {
     ///
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
-    /// # let urls = servers.tcp_urls();
+    /// # let urls = servers.patient_urls();
     /// use std::time::Duration;
     /// use quorlock::{KeepAlive, Locker};
     ///
@@ -155,7 +155,7 @@ impl LockGuard {
     ///
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
-    /// # let urls = servers.tcp_urls();
+    /// # let urls = servers.patient_urls();
     /// use std::time::Duration;
     /// use quorlock::Locker;
     ///
@@ -212,7 +212,7 @@ impl LockGuard {
     ///
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
-    /// # let urls = servers.tcp_urls();
+    /// # let urls = servers.patient_urls();
     /// use std::time::Duration;
     /// use quorlock::{Locker, Token};
     ///

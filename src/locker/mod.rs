@@ -59,7 +59,7 @@ use crate::{
 /// ```
 /// # use std::time::Duration;
 /// # let servers = quorlock::testing::Servers::start(3)?;
-/// # let urls = servers.tcp_urls();
+/// # let urls = servers.patient_urls();
 /// use quorlock::Locker;
 ///
 /// let locker = Locker::connect(urls)?;
@@ -121,7 +121,7 @@ impl Locker {
     ///
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
-    /// # let urls = servers.tcp_urls();
+    /// # let urls = servers.patient_urls();
     /// use quorlock::Locker;
     ///
     /// let locker = Locker::connect(urls)?;
@@ -150,7 +150,7 @@ impl Locker {
     ///
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
-    /// # let urls = servers.tcp_urls();
+    /// # let urls = servers.patient_urls();
     /// use quorlock::Locker;
     ///
     /// let locker = Locker::connect(urls)?;
@@ -179,7 +179,7 @@ impl Locker {
     ///
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
-    /// # let urls = servers.tcp_urls();
+    /// # let urls = servers.patient_urls();
     /// use quorlock::Locker;
     ///
     /// let locker = Locker::connect(urls)?;

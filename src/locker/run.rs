@@ -28,7 +28,7 @@ impl LockGuard {
     ///
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
-    /// # let urls = servers.tcp_urls();
+    /// # let urls = servers.patient_urls();
     /// # tokio::runtime::Builder::new_current_thread().build()?.block_on(async {
     /// use quorlock::{KeepAlive, Locker};
     ///
@@ -59,7 +59,7 @@ impl LockGuard {
     ///
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
-    /// # let urls = servers.tcp_urls();
+    /// # let urls = servers.patient_urls();
     /// use quorlock::Locker;
     ///
     /// let locker = Locker::connect(urls)?;

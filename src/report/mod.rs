@@ -67,7 +67,7 @@ impl Builder {
     ///
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
-    /// # let urls = servers.tcp_urls();
+    /// # let urls = servers.patient_urls();
     /// use quorlock::{Builder, FindingKind};
     ///
     /// let report = Builder::new().nodes(&urls).node("redis://127.0.0.1:1").inspect()?;

@@ -77,7 +77,7 @@ use crate::{
 ///
 /// ```
 /// # let (first, second) = (quorlock::testing::Servers::start(3)?, quorlock::testing::Servers::start(3)?);
-/// # let (first, second) = (first.tcp_urls(), second.tcp_urls());
+/// # let (first, second) = (first.patient_urls(), second.patient_urls());
 /// use std::time::Duration;
 /// use quorlock::ShardedLocker;
 ///

@@ -42,7 +42,7 @@ impl Builder {
     ///
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
-    /// # let urls = servers.tcp_urls();
+    /// # let urls = servers.patient_urls();
     /// use quorlock::{Builder, LocalLocker};
     ///
     /// let locker = LocalLocker::connect(&urls)?;

@@ -51,7 +51,7 @@ impl NodeStatus {
     ///
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
-    /// # let urls = servers.tcp_urls();
+    /// # let urls = servers.patient_urls();
     /// use quorlock::{Builder, KeyState, NodeStatus};
     ///
     /// let builder = Builder::new().nodes(&urls).label("web-2");
@@ -80,7 +80,7 @@ impl NodeStatus {
     ///
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
-    /// # let urls = servers.tcp_urls();
+    /// # let urls = servers.patient_urls();
     /// use quorlock::{Builder, NodeStatus};
     ///
     /// let builder = Builder::new().nodes(&urls);

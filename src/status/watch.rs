@@ -46,7 +46,7 @@ impl Builder {
     ///
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
-    /// # let urls = servers.tcp_urls();
+    /// # let urls = servers.patient_urls();
     /// use std::time::Duration;
     /// use quorlock::{Builder, NodeStatus};
     ///

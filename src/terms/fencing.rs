@@ -8,7 +8,7 @@ use std::fmt;
 ///
 /// ```
 /// # let servers = quorlock::testing::Servers::start(3)?;
-/// # let urls = servers.tcp_urls();
+/// # let urls = servers.patient_urls();
 /// use quorlock::{Fencing, LocalLocker};
 ///
 /// let locker = LocalLocker::connect(urls)?;

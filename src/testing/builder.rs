@@ -94,8 +94,9 @@ fn find_binary() -> io::Result<PathBuf> {
         std::env::split_paths(&path).map(move |dir| dir.join(name)).collect::<Vec<_>>()
     });
     candidates.into_iter().find(|candidate| candidate.is_file()).ok_or_else(|| {
-        let text = "neither redis-server nor valkey-server is on the PATH, and QUORLOCK_SERVER is not set \
-                    (in its repository `make setup` gets one, and .tools/server says where it is)";
+        let text = "neither redis-server nor valkey-server is on the PATH: install one (for example \
+                    `apt install redis-server` or `brew install valkey`), or set QUORLOCK_SERVER \
+                    to its path";
         io::Error::new(io::ErrorKind::NotFound, text)
     })
 }

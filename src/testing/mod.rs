@@ -35,10 +35,12 @@
 //! | servers are restarted, with their data or without | [`Servers::restart`] |
 //!
 //! ```
-//! use quorlock::{LocalLocker, testing::Servers};
+//! use std::time::Duration;
+//! use quorlock::{Builder, testing::Servers};
 //!
 //! let mut servers = Servers::start(3)?;
-//! let locker = LocalLocker::connect(servers.tcp_urls())?;
+//! let builder = Builder::new().nodes(servers.tcp_urls()).connect_timeout(Duration::from_secs(10));
+//! let locker = builder.node_timeout(Duration::from_secs(2)).connect_local()?;
 //! servers[0].pause()?;
 //! assert!(locker.lock("r").try_acquire().is_ok());
 //! servers[1].pause()?;

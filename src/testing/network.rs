@@ -7,11 +7,13 @@ use super::proxy::{Fault, Proxy};
 /// A [`Proxy`] before each node. Derefs to a slice of them.
 ///
 /// ```
+/// use std::time::Duration;
 /// use quorlock::{AcquireError, Locker, testing::{Fault, Network, Servers}};
 ///
 /// let servers = Servers::start(3)?;
 /// let network = Network::before(servers.tcp_urls())?;
-/// let locker = Locker::connect(network.urls())?;
+/// let builder = Locker::builder().nodes(network.urls()).connect_timeout(Duration::from_secs(10));
+/// let locker = builder.node_timeout(Duration::from_secs(2)).connect()?;
 ///
 /// network[0].cause(Fault::Silence)?;
 /// assert!(locker.lock("r").try_acquire().is_ok());

@@ -54,8 +54,8 @@ impl Servers {
     /// use quorlock::{KeepAlive, Locker, LostReason, testing::Servers};
     ///
     /// let servers = Servers::start(3)?;
-    /// let locker = Locker::connect(servers.tcp_urls())?;
-    /// let request = locker.lock("r").ttl(Duration::from_millis(300)).keep_alive(KeepAlive::default());
+    /// let locker = Locker::connect(servers.patient_urls())?;
+    /// let request = locker.lock("r").ttl(Duration::from_secs(6)).keep_alive(KeepAlive::default());
     /// let guard = request.try_acquire()?;
     /// servers.take_away("r")?;
     /// assert_eq!(guard.lost_signal().wait(), LostReason::Refused);
@@ -72,6 +72,15 @@ impl Servers {
     /// The TCP URLs of all of them, in order.
     pub fn tcp_urls(&self) -> Vec<String> {
         self.iter().map(Server::tcp_url).collect()
+    }
+
+    /// Returns the TCP URLs with a node timeout and a connect timeout of 10 s.
+    ///
+    /// Use these in tests that are not about timeouts. By default a node has at most 50 ms to
+    /// reply, which a server on a busy CI machine can exceed.
+    pub fn patient_urls(&self) -> Vec<String> {
+        let patient = |url| format!("{url}?connect_timeout=10s&node_timeout=10s");
+        self.iter().map(Server::tcp_url).map(patient).collect()
     }
 
     /// The Unix URLs of all of them, in order.

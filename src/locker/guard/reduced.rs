@@ -32,7 +32,7 @@ impl LockGuard {
     ///
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
-    /// # let urls = servers.tcp_urls();
+    /// # let urls = servers.patient_urls();
     /// use std::time::Duration;
     /// use quorlock::Locker;
     ///
