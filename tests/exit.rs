@@ -4,20 +4,19 @@
 //! It has a `main` of its own, as the harness's would end otherwise, and runs itself again for each end.
 #![allow(clippy::unwrap_used)] // a test, though no function is marked as one
 
-mod support;
-
 use std::{
     env,
     process::{Command, exit},
     sync::OnceLock,
     thread,
+    time::Duration,
 };
 
+use libtest_mimic::{Arguments, Trial};
 use quorlock::{
     Builder, Locker,
     testing::{Answer, Servers},
 };
-use support::{secs, unhurried};
 
 const ENDS: [&str; 5] = [
     "a_local_locker",
@@ -30,23 +29,32 @@ const ENDS: [&str; 5] = [
 fn main() {
     if let (Ok(end), Ok(nodes)) = (env::var(END), env::var(NODES)) {
         // More patient than any machine is slow.
-        return live(&end, unhurried().nodes(nodes.split(',')).linger(secs(60)));
+        let patience = Duration::from_secs(60);
+        let builder = Builder::new().connect_timeout(patience).node_timeout(patience);
+        return live(&end, builder.nodes(nodes.split(',')).ttl(10 * patience).linger(patience));
     }
-    // As the harness does it: with a name, those that have it in theirs.
-    let part = env::args().skip(1).find(|argument| !argument.starts_with('-')).unwrap_or_default();
-    let servers = Servers::start(3).unwrap();
-    for end in ENDS.into_iter().filter(|end| end.contains(&part)) {
-        for run in 1..=RUNS {
-            let mut again = Command::new(env::current_exe().unwrap());
+    let trials = ENDS.into_iter().flat_map(|end| {
+        let long = trial(format!("long_{end}"), end, 20).with_ignored_flag(true);
+        [trial(end.into(), end, 2), long]
+    });
+    libtest_mimic::run(&Arguments::from_args(), trials.collect()).exit();
+}
+
+/// Returns a test that runs `runs` processes, and checks that none of them leaves a key behind.
+fn trial(name: String, end: &'static str, runs: usize) -> Trial {
+    Trial::test(name, move || {
+        let servers = Servers::start(3)?;
+        for run in 1..=runs {
+            let mut again = Command::new(env::current_exe()?);
             again.env(END, end).env(NODES, servers.tcp_urls().join(","));
-            assert!(again.status().unwrap().success());
+            assert!(again.status()?.success());
             for server in servers.iter() {
-                let keys = server.command(&["KEYS", "*"]).unwrap();
-                assert_eq!(keys, Answer::Array(Vec::new()), "left by {end}, run {run}");
+                let keys = server.command(&["KEYS", "*"])?;
+                assert_eq!(keys, Answer::Array(Vec::new()), "left by run {run}");
             }
         }
-        println!("test {end} ... ok");
-    }
+        Ok(())
+    })
 }
 
 /// The life of one process.
@@ -80,4 +88,3 @@ fn drop_many<G>(lock: impl Fn(&str) -> G) {
 
 const END: &str = "QUORLOCK_TEST_END";
 const NODES: &str = "QUORLOCK_TEST_NODES";
-const RUNS: usize = 20;

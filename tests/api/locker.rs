@@ -293,7 +293,8 @@ fn a_failing_extension_does_not_delay_the_signal() {
 // Much at a time.
 
 #[test]
-fn real_servers_grant_thirty_thousand_at_once() {
+#[ignore = "long: `make test-all`"]
+fn long_real_servers_grant_thirty_thousand_at_once() {
     let servers = Servers::start(3).unwrap();
     let locker = patient_shared(servers.tcp_urls());
     let begin = |i: u32| locker.lock(i.to_string()).ttl(secs(600)).try_acquire_async();

@@ -1,7 +1,11 @@
 //! A caller among many that share a locker: it holds what it is told of each node against what the server itself says.
 
 use std::{
-    sync::atomic::{AtomicBool, Ordering},
+    mem,
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
     thread,
     time::{Duration, Instant},
 };
@@ -30,11 +34,22 @@ pub(crate) struct Run {
     /// Whether somebody holds what is shared.
     held: [AtomicBool; SHARED.len()],
     pub(crate) over: AtomicBool,
+    /// The sum over all callers, which they update after each batch.
+    seen: Mutex<Seen>,
 }
 
 impl Run {
     pub(crate) fn new(servers: Servers) -> Self {
-        Self { servers, held: Default::default(), over: AtomicBool::new(false) }
+        Self {
+            servers,
+            held: Default::default(),
+            over: AtomicBool::new(false),
+            seen: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn seen(&self) -> Seen {
+        *self.seen.lock().unwrap()
     }
 
     pub(crate) fn is_over(&self) -> bool {
@@ -92,6 +107,9 @@ pub(crate) struct Caller<'a> {
     hands_over: bool,
     random: Random,
     name: u64,
+    /// The number of requests so far, which makes the caller's own resource names unique.
+    requests: u64,
+    /// Observations since the last batch.
     seen: Seen,
 }
 
@@ -102,15 +120,16 @@ impl<'a> Caller<'a> {
         name: u64,
         random: Random,
     ) -> Self {
-        Self { run, locker, hands_over, random, name, seen: Seen::default() }
+        Self { run, locker, hands_over, random, name, requests: 0, seen: Seen::default() }
     }
 
-    pub(crate) fn work(mut self) -> Seen {
+    pub(crate) fn work(mut self) {
         let _over = Over(&self.run.over);
         while !self.run.is_over() {
             self.batch();
+            let mut total = self.run.seen.lock().unwrap();
+            *total = total.and(mem::take(&mut self.seen));
         }
-        self.seen
     }
 
     /// Starts some requests at once, drops some of them at a moment of their own, and sees what comes of the others.
@@ -132,10 +151,11 @@ impl<'a> Caller<'a> {
     }
 
     fn request(&mut self) -> Request {
+        self.requests += 1;
         self.seen.requests += 1;
         let kind = self.random.below(16);
         let shared = (kind < 6).then(|| self.random.below(SHARED.len() as u64) as usize);
-        let own = || format!("{}-{}", self.name, self.seen.requests);
+        let own = || format!("{}-{}", self.name, self.requests);
         Request {
             resource: shared.map_or_else(own, |which| SHARED[which].into()),
             shared,

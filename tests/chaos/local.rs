@@ -1,10 +1,10 @@
-//! Ten thousand acquires through proxies that delay, stall and cut at random, with timeouts hitting many of
+//! Acquires through proxies that delay, stall and cut at random, with timeouts hitting many of
 //! them. Three things must hold whatever happens: a lock has one holder; a node's grant means that the node
 //! has that very token; and no key is left where the connection survived.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
-    time::{Duration, SystemTime},
+    time::{Duration, Instant, SystemTime},
 };
 
 use quorlock::{
@@ -24,6 +24,7 @@ use crate::support::{
 const CLIENTS: u64 = 3;
 const RESOURCES: [&str; 3] = ["a", "b", "c"];
 const TTL: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_secs(600);
 
 /// What happened, summed over the clients: proof that something did.
 #[derive(Default, Debug)]
@@ -36,19 +37,38 @@ struct Seen {
     extended: AtomicU64,
 }
 
+impl Seen {
+    /// Returns `true` once every outcome has occurred often enough for a run of `acquires` rounds.
+    fn is_enough(&self, acquires: u64, proxies: &[Proxy]) -> bool {
+        let at_least = |counter: &AtomicU64, bound| counter.load(Ordering::SeqCst) >= bound;
+        at_least(&self.granted, acquires / 10)
+            && at_least(&self.no_quorum, acquires / 100)
+            && at_least(&self.timed_out, acquires / 20)
+            && at_least(&self.abandoned, acquires / 50)
+            && proxies.iter().map(Proxy::ended).sum::<usize>() > 10
+    }
+}
+
 fn count(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::SeqCst);
 }
 
 #[test]
 fn nothing_is_mis_credited_and_nothing_is_left() {
+    hold(300, Servers::start(5).unwrap(), &Builder::new());
+}
+
+#[test]
+#[ignore = "long: `make test-all`"]
+fn long_nothing_is_mis_credited_and_nothing_is_left() {
     hold(10_200, Servers::start(5).unwrap(), &Builder::new());
 }
 
 /// The proxies cut records where they cut commands before.
 #[cfg(feature = "tls-ring")]
 #[test]
-fn nothing_is_mis_credited_by_tls() {
+#[ignore = "long: `make test-all`"]
+fn long_nothing_is_mis_credited_by_tls() {
     let authority = Authority::new();
     let builder = Builder::new().tls(quorlock::Tls::new().ca(authority.ca()));
     hold(3_000, authority.servers(5), &builder);
@@ -61,18 +81,24 @@ fn hold(acquires: u64, servers: Servers, builder: &Builder) {
     println!("SEED={seed}");
     let proxies: Vec<_> = servers.iter().map(|server| rough_proxy(server, seed)).collect();
     let (seen, held) = (Seen::default(), [const { AtomicBool::new(false) }; RESOURCES.len()]);
+    let begun = Instant::now();
     std::thread::scope(|scope| {
         for client in 0..CLIENTS {
             let (servers, proxies, seen, held) = (&servers, &proxies, &seen, &held);
             scope.spawn(move || {
                 let locker = connect(builder, proxies);
                 let mut random = Random(seed ^ client);
-                for _ in 0..acquires / CLIENTS {
+                let (mut rounds, mut abandoned_before) = (0, 0);
+                // How often each outcome occurs depends on the machine's load.
+                while rounds < acquires / CLIENTS || !seen.is_enough(acquires, proxies) {
+                    assert!(begun.elapsed() < LIMIT, "too few of some outcome: {seen:?}");
                     round(&locker, servers, &mut random, seen, held);
+                    rounds += 1;
+                    let (abandoned, protocol_errors) = locker.reply_counts();
+                    assert_eq!(protocol_errors, 0);
+                    seen.abandoned.fetch_add(abandoned - abandoned_before, Ordering::SeqCst);
+                    abandoned_before = abandoned;
                 }
-                let (abandoned, protocol_errors) = locker.reply_counts();
-                assert_eq!(protocol_errors, 0);
-                seen.abandoned.fetch_add(abandoned, Ordering::SeqCst);
                 proxies.iter().for_each(|proxy| proxy.set_live(Plan::default()));
                 eventually("every release is answered", || locker.flush(ms(100)) == 0);
             });
@@ -83,12 +109,6 @@ fn hold(acquires: u64, servers: Servers, builder: &Builder) {
     let left =
         servers.iter().zip(&proxies).map(|(server, proxy)| left(server, proxy)).sum::<usize>();
     println!("{left} keys left of connections that ended");
-    let at_least = |counter: &AtomicU64, bound| assert!(counter.load(Ordering::SeqCst) >= bound);
-    at_least(&seen.granted, acquires / 10);
-    at_least(&seen.no_quorum, acquires / 100);
-    at_least(&seen.timed_out, acquires / 20);
-    at_least(&seen.abandoned, acquires / 50);
-    assert!(ended > 10);
 }
 
 fn rough_proxy(server: &Server, seed: u64) -> Proxy {

@@ -5,7 +5,7 @@ use std::fmt;
 use quorlock::{Locker, Stats};
 
 /// What the callers saw: proof that there was something to see.
-#[derive(Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Seen {
     pub(crate) requests: u64,
     pub(crate) granted: u64,
@@ -33,11 +33,10 @@ impl Seen {
         }
     }
 
-    pub(crate) fn assert_enough(&self, injected: u64) {
-        assert!(self.grants_read > injected / 50 && self.outlived > 0, "{self:?}");
-        assert!(self.extensions_read > injected / 200, "{self:?}");
-        assert!(self.releases_read > injected / 200, "{self:?}");
-        assert!(self.changes_late > injected / 200, "{self:?}");
+    /// Returns `true` once every kind of vote has been checked often enough.
+    pub(crate) fn is_enough(&self, injected: u64) -> bool {
+        let rarest = self.extensions_read.min(self.releases_read).min(self.changes_late);
+        self.grants_read > injected / 50 && self.outlived > 0 && rarest > injected / 200
     }
 }
 

@@ -5,7 +5,6 @@
 //! No connection is lost here, so that every reply comes, late or not; the test that cuts them is in `local.rs`.
 
 use std::{
-    sync::atomic::Ordering,
     thread,
     time::{Duration, Instant, SystemTime},
 };
@@ -17,7 +16,7 @@ use quorlock::{
 
 use super::{
     caller::{Caller, NODES, Over, Run},
-    seen::{Seen, counted},
+    seen::counted,
 };
 #[cfg(feature = "tls-ring")]
 use crate::support::authority::Authority;
@@ -37,12 +36,19 @@ const LIMIT: Duration = secs(900);
 
 #[test]
 fn late_replies_are_credited_to_nobody_else() {
+    hold(200, || Servers::start(NODES).unwrap(), &Builder::new());
+}
+
+#[test]
+#[ignore = "long: `make test-all`"]
+fn long_late_replies_are_credited_to_nobody_else() {
     hold(2000, || Servers::start(NODES).unwrap(), &Builder::new());
 }
 
 #[cfg(feature = "tls-ring")]
 #[test]
-fn late_replies_by_tls_are_credited_to_nobody_else() {
+#[ignore = "long: `make test-all`"]
+fn long_late_replies_by_tls_are_credited_to_nobody_else() {
     let authority = Authority::new();
     let builder = Builder::new().tls(quorlock::Tls::new().ca(authority.ca()));
     hold(500, || authority.servers(NODES), &builder);
@@ -72,7 +78,7 @@ fn hold_with(seed: u64, injected: u64, servers: Servers, builder: &Builder) {
     });
     let run = Run::new(servers);
     let begun = Instant::now();
-    let seen = thread::scope(|scope| {
+    thread::scope(|scope| {
         let _over = Over(&run.over);
         scope.spawn(|| run.make_trouble(&proxies, Random(seed)));
         let caller = |name| {
@@ -81,15 +87,16 @@ fn hold_with(seed: u64, injected: u64, servers: Servers, builder: &Builder) {
             let caller = Caller::new(&run, (locker, hands_over), name, Random(seed ^ name));
             scope.spawn(|| caller.work())
         };
-        let callers: Vec<_> = (1..=CALLERS).map(caller).collect();
-        while !run.is_over() && !counted(&lockers).is_enough(injected) {
-            assert!(begun.elapsed() < LIMIT, "it takes too long: {}", counted(&lockers));
+        (1..=CALLERS).for_each(|name| drop(caller(name)));
+        // How often each outcome occurs depends on the machine's load.
+        let is_enough = || counted(&lockers).is_enough(injected) && run.seen().is_enough(injected);
+        while !run.is_over() && !is_enough() {
+            let (counted, seen) = (counted(&lockers), run.seen());
+            assert!(begun.elapsed() < LIMIT, "it takes too long: {counted}\n{seen:?}");
             thread::sleep(ms(20));
         }
-        run.over.store(true, Ordering::SeqCst);
-        let seen = callers.into_iter().map(|caller| caller.join().expect("no panic"));
-        seen.reduce(Seen::and).unwrap()
     });
+    let seen = run.seen();
     let took = begun.elapsed();
     let counted = counted(&lockers);
     println!("{counted}\n{seen:?}");
@@ -107,7 +114,6 @@ fn hold_with(seed: u64, injected: u64, servers: Servers, builder: &Builder) {
         assert_eq!(locks(server), Vec::<String>::new(), "nothing is left");
     }
     assert!(counted.late_replies > injected / 2, "{counted}");
-    seen.assert_enough(injected);
 }
 
 /// All keys but the word of those who waited in vain, which ends by itself.

@@ -4,6 +4,12 @@ use crate::*;
 
 #[test]
 fn no_update_is_lost() {
+    count_together(15);
+}
+
+#[test]
+#[ignore = "long: `make test-all`"]
+fn long_no_update_is_lost() {
     count_together(200);
 }
 

@@ -215,7 +215,8 @@ fn who_waits_for_nodes_that_refuse_is_told_why() {
         server.command(&["CONFIG", "SET", "maxmemory", "1"]).unwrap();
     }
     let scratch = Scratch::new("refusing");
-    let args = ["--restart-guard", "off", "r", "--", "echo", "done"];
+    // A connect timeout would use up the one message about unreachable nodes.
+    let args = ["--connect-timeout", "60", "--restart-guard", "off", "r", "--", "echo", "done"];
     let waiter = start_telling(&mut run(&servers, &args), &scratch);
     scratch.wait_until_told("trying again");
     assert!(scratch.told().starts_with("quorlock: no quorum: "), "{}", scratch.told());

@@ -175,8 +175,11 @@ fn that_there_may_be_other_locks_is_said() {
     assert!(stdout(&output).ends_with(": no answer\n"), "{output:?}");
     assert!(stderr(&output).ends_with(": Connection refused (os error 111)\n"), "{output:?}");
     // More than anybody wants to see.
-    let fill = "for lock = 1, 20000 do redis.call('SET', lock, ARGV[1], 'PX', 600000) end";
-    servers[1].command(&["EVAL", fill, "0", &"0a".repeat(20)]).expect("an answer");
+    let fill = "for i = 1, 1000 do redis.call('SET', ARGV[2] .. i, ARGV[1], 'PX', 600000) end";
+    for batch in 0..20 {
+        let (token, prefix) = ("0a".repeat(20), format!("{batch}/"));
+        servers[1].command(&["EVAL", fill, "0", &token, &prefix]).expect("an answer");
+    }
     let output = status(&servers, &["--connect-timeout", "60s", "--all"]);
     assert_code(&output, 69);
     let shown = stdout(&output).lines().count();

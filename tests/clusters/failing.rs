@@ -7,8 +7,9 @@ use std::{
 };
 
 use quorlock::{
-    Attempt, ExtendError, KeepAlive, Locker, NodeError, Vote, internal::hash_slot::slot_of,
-    testing::Servers,
+    Attempt, ExtendError, KeepAlive, Locker, NodeError, Vote,
+    internal::hash_slot::slot_of,
+    testing::{Server, Servers},
 };
 
 use crate::support::{cluster::Cluster, eventually, ms, no_quorum, said, secs, unhurried};
@@ -152,7 +153,9 @@ fn who_is_sent_on_to_a_dead_server_is_told_so() {
 
 #[test]
 fn a_master_that_has_left_the_cluster_is_missed_by_nobody() {
-    let mut cluster = Cluster::start(3, &[]);
+    // The master that leaves has few slots, because each one takes several commands to migrate.
+    let slots = [0..8000, 8000..16_300, 16_300..16_384].map(Vec::from_iter).into();
+    let mut cluster = Cluster::with_slots(&Server::builder(), slots, &[]);
     let locker = unhurried().node(cluster.url_by(&[0, 2])).connect().unwrap();
     let name = cluster.name_at(2);
     let held = locker.lock(&name).ttl(secs(60)).try_acquire().unwrap();

@@ -62,7 +62,8 @@ fn who_waits_hears_of_a_lock_whose_slot_has_moved() {
 
 /// Workers add one to counters that nothing else protects, each under its own lock.
 #[test]
-fn a_thousand_slots_that_move_under_load_lose_and_double_nothing() {
+#[ignore = "long: `make test-all`"]
+fn long_a_thousand_slots_that_move_under_load_lose_and_double_nothing() {
     let cluster = Cluster::start(3, &[]);
     let names: Vec<_> = (0..SLOTS_MOVED / 2).map(|slot| name_in(slot * 2)).collect();
     let (is_over, done) = (AtomicBool::new(false), AtomicU64::new(0));

@@ -308,7 +308,8 @@ fn error(text: &str) -> String {
 
 /// On the server at hand, and the others that `make setup` fetched.
 #[test]
-fn the_transcription_does_what_the_scripts_about_several_do() {
+#[ignore = "long: `make test-all`"]
+fn long_the_transcription_does_what_the_scripts_about_several_do() {
     let programs = programs().into_iter().map(Some);
     let mut done = Vec::new();
     for program in std::iter::once(None).chain(programs) {

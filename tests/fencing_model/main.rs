@@ -82,7 +82,7 @@ fn a_token_from_one_round_trip_is_not_in_the_order_of_holding() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes long without optimization: scripts/test.sh")]
+#[cfg_attr(debug_assertions, ignore = "needs an optimized build: `make test-all`")]
 fn restarted_nodes_that_go_on_from_their_clocks_do_no_harm() {
     holds(&Model { failures: 1, leftover: 1, ..Model::new(Confirmed, 2) }, Broken::ALL);
     holds(&Model { failures: 2, ..Model::new(Confirmed, 2) }, Broken::ALL);
@@ -90,7 +90,7 @@ fn restarted_nodes_that_go_on_from_their_clocks_do_no_harm() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes long without optimization: scripts/test.sh")]
+#[cfg_attr(debug_assertions, ignore = "needs an optimized build: `make test-all`")]
 fn nodes_that_go_on_from_what_they_have_make_one_token_twice() {
     for failure in [Failure::LostIncrement, Failure::LostCounter] {
         let model = Model { failures: 1, failure, leftover: 2, ..Model::new(Confirmed, 2) };
@@ -100,7 +100,8 @@ fn nodes_that_go_on_from_what_they_have_make_one_token_twice() {
 
 /// Those who read may have one number, and no writer has it.
 #[test]
-fn a_reader_and_a_writer_never_have_one_token() {
+#[ignore = "long: `make test-all`"]
+fn long_a_reader_and_a_writer_never_have_one_token() {
     let with_readers = |readers| Model { readers, ..Model::new(Confirmed, 2) };
     holds(&with_readers(1), TOKENS);
     holds(&Model { leftover: 1, ..with_readers(1) }, TOKENS);
@@ -123,7 +124,8 @@ fn numbers_that_are_taken_together_are_nobody_elses() {
 
 /// One number for several resources is above what each had, so that each counts by more than one.
 #[test]
-fn a_counter_may_skip_numbers() {
+#[ignore = "long: `make test-all`"]
+fn long_a_counter_may_skip_numbers() {
     holds(&Model { jumps: true, ..Model::new(Confirmed, 2) }, Broken::ALL);
 }
 
@@ -137,7 +139,7 @@ fn a_restarted_node_that_is_told_the_run_before_makes_one_token_twice() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes long without optimization: scripts/test.sh")]
+#[cfg_attr(debug_assertions, ignore = "needs an optimized build: `make test-all`")]
 fn without_any_of_the_rules_a_property_is_broken() {
     for (flaw, property) in FLAWS {
         for (attempts, leftover) in [(2, 2), (3, 0)] {
@@ -149,7 +151,7 @@ fn without_any_of_the_rules_a_property_is_broken() {
 
 /// Of the two rules, exact match and only members, either makes tokens unique, even where the other is left out.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes long without optimization: scripts/test.sh")]
+#[cfg_attr(debug_assertions, ignore = "needs an optimized build: `make test-all`")]
 fn either_of_two_rules_is_enough_for_unique_tokens() {
     for flaw in [Flaw::AnyAckOfMembers, Flaw::LateGrants] {
         let model = Model { leftover: 2, flaw: Some(flaw), ..Model::new(Confirmed, 2) };
@@ -159,7 +161,7 @@ fn either_of_two_rules_is_enough_for_unique_tokens() {
 
 /// While an extension can succeed nobody else has a higher token, also where nodes joined on the way.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes long without optimization: scripts/test.sh")]
+#[cfg_attr(debug_assertions, ignore = "needs an optimized build: `make test-all`")]
 fn a_lock_that_is_put_back_where_it_is_missing_is_not_superseded() {
     let repaired = Model { repairs: true, ..Model::new(Confirmed, 2) };
     let states = holds(&repaired, Broken::ALL);
@@ -172,7 +174,7 @@ fn a_lock_that_is_put_back_where_it_is_missing_is_not_superseded() {
 /// A node may come back with the key and the count of somebody who held the lock before others did. (Its key may be
 /// counted for an extension then: that is for the restart guard, and for time.)
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes long without optimization: scripts/test.sh")]
+#[cfg_attr(debug_assertions, ignore = "needs an optimized build: `make test-all`")]
 fn nodes_that_go_back_to_an_earlier_holder_confirm_no_token_twice() {
     let rewound = Model { failures: 1, failure: Failure::Rewind, ..Model::new(Confirmed, 2) };
     holds(&rewound, TOKENS);
@@ -181,7 +183,7 @@ fn nodes_that_go_back_to_an_earlier_holder_confirm_no_token_twice() {
 
 /// What the search leaves out of the states changes nothing about what it finds, nor how soon.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes long without optimization: scripts/test.sh")]
+#[cfg_attr(debug_assertions, ignore = "needs an optimized build: `make test-all`")]
 fn what_is_forgotten_makes_no_difference() {
     let small = Model::new(Confirmed, 2);
     let leftover = Model { leftover: 1, ..small };

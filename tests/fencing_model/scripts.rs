@@ -173,7 +173,8 @@ fn micros() -> i64 {
 
 /// The server at hand, and the others that `make setup` fetched.
 #[test]
-fn the_transcription_does_what_the_scripts_do() {
+#[ignore = "long: `make test-all`"]
+fn long_the_transcription_does_what_the_scripts_do() {
     let programs = programs().into_iter().map(Some);
     for program in std::iter::once(None).chain(programs) {
         let mut pair = Pair::start(program);

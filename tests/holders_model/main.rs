@@ -56,14 +56,14 @@ fn no_more_have_a_permit_than_there_are() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes long without optimization: scripts/test.sh")]
+#[cfg_attr(debug_assertions, ignore = "needs an optimized build: `make test-all`")]
 fn nor_where_there_are_more_than_one() {
     holds(&Model { nodes: 5, ..Model::new(&[Want::Permit(1); 2]) });
     is_broken(&Model { flaw: Some(Flaw::OneRound), ..Model::new(&[Want::Permit(2); 3]) });
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes long without optimization: scripts/test.sh")]
+#[cfg_attr(debug_assertions, ignore = "needs an optimized build: `make test-all`")]
 fn nodes_that_forget_do_no_harm_where_they_stay_away() {
     for clients in [
         &[READER, READER, WRITER][..],

@@ -92,7 +92,7 @@ fn most_holders(rule: Rule) -> usize {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes long without optimization: scripts/test.sh")]
+#[cfg_attr(debug_assertions, ignore = "needs an optimized build: `make test-all`")]
 fn moving_quorums_need_the_admission_rule() {
     assert_eq!(most_holders(Rule::Admitted), 2);
     assert_eq!(most_holders(Rule::AnyEntry), 3);

@@ -11,6 +11,18 @@ fn every_file_says_what_it_owns() {
     }
 }
 
+/// `make test-all` selects ignored tests by name, so one with another name would never run.
+#[test]
+fn tests_left_to_test_all_are_named_long() {
+    for (path, text) in sources(Path::new(ROOT)) {
+        for (attribute, function) in text.lines().map(str::trim).zip(text.lines().skip(1)) {
+            let is_long = attribute.starts_with("#[ignore") && attribute.contains("test-all");
+            let is_selected = path.ends_with("/long.rs") || function.contains("fn long_");
+            assert!(!is_long || is_selected, "{path}: {function}");
+        }
+    }
+}
+
 #[test]
 fn nothing_is_left_to_do_without_saying_where() {
     for (path, text) in sources(Path::new(ROOT)) {

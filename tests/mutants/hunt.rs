@@ -38,7 +38,7 @@ impl Workshop {
         // Only the library and the simulation are there.
         let manifest = fs::read_to_string(Path::new(ROOT).join("Cargo.toml")).unwrap();
         let mut manifest: Table = manifest.parse().unwrap();
-        for part in ["bench", "bin", "dev-dependencies", "example", "test"] {
+        for part in ["bench", "bin", "dev-dependencies", "example", "test", "workspace"] {
             manifest.remove(part);
         }
         manifest["package"].as_table_mut().unwrap().insert("autobins".into(), false.into());

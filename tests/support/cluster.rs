@@ -48,14 +48,8 @@ impl Cluster {
             if index < masters {
                 add_slots(server, &slots[index]);
             }
-            for other in &cluster.servers[..index] {
-                ok(server, &["CLUSTER", "MEET", "127.0.0.1", &other.port().to_string()]);
-            }
         }
-        let known = format!("cluster_known_nodes:{}", cluster.servers.len());
-        eventually("all know each other", || {
-            cluster.servers.iter().all(|server| state(server).contains(&known))
-        });
+        cluster.meet();
         for (replica, master) in cluster.servers[masters..].iter().zip(replicated) {
             eventually("the master is known", || {
                 let words = ["CLUSTER", "REPLICATE", &cluster.ids[*master]];
@@ -67,6 +61,31 @@ impl Cluster {
         }
         cluster.await_ok();
         cluster
+    }
+
+    /// Introduces the servers to each other and waits until each knows all the others.
+    fn meet(&self) {
+        let mut requested_at: Option<Instant> = None;
+        eventually("all know each other", || {
+            // A server abandons a handshake that outlasts the node timeout.
+            let is_due = requested_at.is_none_or(|at| at.elapsed().as_secs() >= 3);
+            if is_due {
+                requested_at = Some(Instant::now());
+            }
+            let mut is_complete = true;
+            for server in &self.servers {
+                let nodes = text(server, &["CLUSTER", "NODES"]);
+                for (other, id) in self.servers.iter().zip(&self.ids) {
+                    let is_known = nodes.lines().any(|line| line.starts_with(id));
+                    is_complete &= is_known;
+                    if !is_known && is_due {
+                        ok(server, &["CLUSTER", "MEET", "127.0.0.1", &other.port().to_string()]);
+                    }
+                }
+                is_complete &= !nodes.contains("handshake");
+            }
+            is_complete
+        });
     }
 
     /// Waits until every server that runs takes commands.
@@ -241,10 +260,6 @@ fn add_slots(server: &Server, slots: &[u16]) {
     let slots: Vec<_> = slots.iter().map(|slot| slot.to_string()).collect();
     let words = ["CLUSTER", "ADDSLOTS"].into_iter().chain(slots.iter().map(|slot| &**slot));
     ok(server, &words.collect::<Vec<_>>());
-}
-
-fn state(server: &Server) -> String {
-    text(server, &["CLUSTER", "INFO"])
 }
 
 /// What a server says that it has itself.

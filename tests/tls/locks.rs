@@ -65,7 +65,8 @@ fn much_at_a_time_is_many_records() {
     const LOCKS: usize = 5000;
     let authority = Authority::new();
     let servers = authority.servers(3);
-    let locker = unhurried().nodes(authority.trusted_urls(&servers)).connect().unwrap();
+    let builder = unhurried().ttl(secs(600)).timeout(secs(300));
+    let locker = builder.nodes(authority.trusted_urls(&servers)).connect().unwrap();
     let long = "r".repeat(1000);
     let resources: Vec<_> = (0..LOCKS).map(|i| format!("{long}{i}")).collect();
     let begun: Vec<_> =

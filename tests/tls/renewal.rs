@@ -154,7 +154,8 @@ fn a_password_that_is_given_takes_the_place_of_a_file_that_blocks() {
 
 /// Files and passwords change and connections end all the while, one node at a time. `PAIRS=100000` goes on for longer.
 #[test]
-fn locks_are_taken_while_certificates_and_passwords_are_renewed() {
+#[ignore = "long: `make test-all`"]
+fn long_locks_are_taken_while_certificates_and_passwords_are_renewed() {
     let pairs = std::env::var("PAIRS").ok().and_then(|pairs| pairs.parse().ok()).unwrap_or(2000);
     let (files, authority) = (Files { dir: Authority::new() }, Authority::new());
     files.put_all(&authority);

@@ -43,7 +43,8 @@ fn process() {
 }
 
 #[test]
-fn a_lock_has_one_holder_on_servers_that_keep_their_data() {
+#[ignore = "long: `make test-all`"]
+fn long_a_lock_has_one_holder_on_servers_that_keep_their_data() {
     contend(SHORT, Memory::Kept).assert_right();
 }
 
@@ -54,7 +55,8 @@ fn a_lock_has_one_holder_on_servers_that_forget_and_are_held_back() {
 
 /// Else the two before would prove nothing.
 #[test]
-fn two_holders_are_seen_on_servers_that_forget_and_vote_at_once() {
+#[ignore = "long: `make test-all`"]
+fn long_two_holders_are_seen_on_servers_that_forget_and_vote_at_once() {
     let seen = (0..50).any(|_| {
         let outcome = contend(secs(3), Memory::Lost);
         !history::overlaps(&outcome.history.claims).is_empty()
@@ -63,12 +65,14 @@ fn two_holders_are_seen_on_servers_that_forget_and_vote_at_once() {
 }
 
 #[test]
-fn a_set_under_a_lock_alone_loses_elements() {
+#[ignore = "long: `make test-all`"]
+fn long_a_set_under_a_lock_alone_loses_elements() {
     add_to_sets(SHORT, Protection::Lock).assert_right();
 }
 
 #[test]
-fn a_set_with_fencing_tokens_loses_nothing() {
+#[ignore = "long: `make test-all`"]
+fn long_a_set_with_fencing_tokens_loses_nothing() {
     add_to_sets(SHORT, Protection::FencingTokens).assert_right();
 }
 
@@ -318,7 +322,7 @@ const WRITERS: usize = 4;
 /// How many writers must come too late: more than a thousand in a soak of ten minutes.
 const STALE_WRITES_PER_SEC: u64 = 10;
 
-/// For `make test`.
+/// The length of a workload outside a soak.
 const SHORT: Duration = secs(5);
 
 /// For a soak.

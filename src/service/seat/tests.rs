@@ -560,7 +560,8 @@ fn explore_all(
 }
 
 #[test]
-fn everybody_is_answered_and_then_nobody_is_woken_again() {
+#[ignore = "long: `make test-all`"]
+fn long_everybody_is_answered_and_then_nobody_is_woken_again() {
     for has_runtime in [false, true] {
         let worlds = explore_all(has_runtime, Mutant::Nothing, None).unwrap();
         assert!(worlds > 10_000, "{worlds}");
@@ -568,7 +569,8 @@ fn everybody_is_answered_and_then_nobody_is_woken_again() {
 }
 
 #[test]
-fn a_caller_or_a_runtime_that_never_wakes_up_keeps_nobody_waiting() {
+#[ignore = "long: `make test-all`"]
+fn long_a_caller_or_a_runtime_that_never_wakes_up_keeps_nobody_waiting() {
     for (has_runtime, stopped) in [(false, 0), (true, RUNTIME), (true, ENDS), (true, TASK)] {
         let worlds = explore_all(has_runtime, Mutant::Nothing, Some(stopped)).unwrap();
         assert!(worlds > 1_000, "{worlds}");
@@ -576,7 +578,8 @@ fn a_caller_or_a_runtime_that_never_wakes_up_keeps_nobody_waiting() {
 }
 
 #[test]
-fn no_rule_is_for_nothing() {
+#[ignore = "long: `make test-all`"]
+fn long_no_rule_is_for_nothing() {
     use Mutant::*;
     let is_seen = |has_runtime, mutant, stopped| explore_all(has_runtime, mutant, stopped).is_err();
     let seen_by_all = [NoSecondLook, SeatKept, NeverTakesOver, NotLate, LeavesMessages];

@@ -1,20 +1,23 @@
 //! In a forked child a locker is closed: it sends nothing, its drops do nothing, and what it connects to anew
-//! draws other tokens. Exits non-zero, saying what was wrong, if not.
+//! draws other tokens.
 
 use std::{
     error::Error,
+    io::{self, Write},
     process::exit,
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::Duration,
 };
 
-use quorlock::{AcquireError, LocalLocker, Locker, testing::Servers};
+use quorlock::{AcquireError, Builder, LocalLocker, testing::Servers};
 
-fn main() -> Result<(), Box<dyn Error>> {
+#[test]
+fn fork_leaves_the_parents_locks_alone() -> Result<(), Box<dyn Error>> {
     let servers = Servers::start(3)?;
-    let urls = servers.tcp_urls();
-    let (local, shared) = (LocalLocker::connect(&urls)?, Locker::connect(&urls)?);
+    let urls = servers.patient_urls();
+    let builder = Builder::new().nodes(&urls).ttl(Duration::from_secs(600));
+    let (local, shared) = (builder.clone().connect_local()?, builder.connect()?);
     let guards = (local.lock("local").try_acquire()?, shared.lock("shared").try_acquire()?);
     let token = guards.0.token().to_string();
 
@@ -65,13 +68,13 @@ fn main() -> Result<(), Box<dyn Error>> {
     guards.1.extend(Duration::from_secs(5))?;
     guards.0.release()?;
     guards.1.release()?;
-    println!("a fork leaves the parent's locks alone");
     Ok(())
 }
 
 fn check(holds: bool, what: &str) {
     if !holds {
-        eprintln!("after a fork: not so: {what}");
+        // The harness captures `eprintln!`, and a forked child would take that output with it.
+        let _ = writeln!(io::stderr(), "check failed after a fork: {what}");
         exit(1);
     }
 }
