@@ -4,26 +4,32 @@
 QUORLOCK_SERVER ?= $(shell cat .tools/server 2>/dev/null)
 export QUORLOCK_SERVER
 
-.PHONY: search setup setup-tests demo check test interop matrix fuzz bench bench-test soak mutants cargo-mutants examples release-check
+.PHONY: search setup setup-tests demo check test test-all compat interop matrix fuzz bench bench-test soak mutants cargo-mutants examples release-check
 
 setup:
 	scripts/setup.sh
 
 # Five local servers, two contenders, a node killed and a node paused.
 demo: setup
-	@echo 'building, which takes some minutes the first time'
-	@cargo run --quiet --release --features cli -- demo
+	cargo run --profile demo --features cli -- demo
 
-# Within a minute, while you work: lints, unit tests, engine and simulation, and the main job on real servers.
-check: setup
-	scripts/test.sh quick
-
-# Every test: lints, unit, real servers, faults, command, documents.
+# Every feature on real servers, a short seeded simulation, rustfmt and clippy.
 test: setup-tests
 	scripts/test.sh
 
+check: test
+
+# Adds the long tests, the exhaustive searches, each feature alone, and builds of the benchmarks and other packages.
+test-all: test
+	scripts/setup.sh cargo-tools shellcheck
+	scripts/test-all.sh
+
+# Checks the API, the command and the stored formats against earlier releases, which it builds from git history.
+compat:
+	scripts/compat.sh
+
 setup-tests: setup
-	scripts/setup.sh tools valkey redis5
+	scripts/setup.sh tools nextest valkey redis5
 
 # Whether locks exclude those of redlock-py, pottery and node-redlock, which it installs.
 interop: setup
@@ -32,11 +38,12 @@ interop: setup
 
 # The examples with a web server and databases. PostgreSQL is tested where there is one.
 examples: setup
-	cargo clippy --manifest-path examples/service/Cargo.toml --target-dir target/examples --all-targets -- -D warnings
-	cargo test --manifest-path examples/service/Cargo.toml --target-dir target/examples -- --show-output
+	cargo clippy --manifest-path examples/service/Cargo.toml --target-dir target/packages --all-targets -- -D warnings
+	cargo test --manifest-path examples/service/Cargo.toml --target-dir target/packages -- --show-output
 
 # The tests that start real servers on every server version that can be had (twenty minutes), or on one: ONLY=7.0.
 matrix:
+	scripts/setup.sh cargo-tools
 	scripts/matrix.sh $(if $(ONLY),ONLY=$(ONLY))
 
 # Each fuzz target for SECONDS, or the one TARGET; RECORD=1 keeps count in fuzz/executions.tsv.
@@ -71,7 +78,7 @@ mutants:
 cargo-mutants:
 	scripts/cargo-mutants.sh
 
-# What a release is held to beyond `make test`: the oldest compiler, the lowest versions, pairs of features, the package, other
-# systems, licences. Half an hour the first time; ONLY="msrv deny" is some of it.
+# What a release is held to beyond `make test-all`: the oldest compiler, the lowest versions, pairs of features, the package, installing,
+# other systems, licences. Half an hour the first time; ONLY="msrv deny" is some of it.
 release-check:
 	scripts/release.sh $(ONLY)

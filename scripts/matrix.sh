@@ -11,7 +11,7 @@ only=${only#ONLY=}
 logs=$PWD/target/matrix
 rm -rf "$logs"
 mkdir -p "$logs"
-. scripts/tests.sh
+. scripts/results.sh
 
 # Those that start a server say so by what they use, in a file or in any file of their directory.
 targets() {
@@ -24,17 +24,18 @@ targets() {
     done
 }
 
-# Every test of theirs, and the examples in the documentation.
-jobs() {
-    local target
-    local chosen=()
-    for target in $(targets); do chosen+=(--test "$target"); done
-    programs --all-features "${chosen[@]}" >"$logs/jobs" || return
-    longest_first <"$logs/jobs"
-    printf 'documentation\tcargo test --all-features --doc\n'
+chosen=()
+for target in $(targets); do chosen+=(--test "$target"); done
+
+# Runs their tests, including the long ones, and the doctests.
+run_all() {
+    local status=0
+    nextest "$logs/tests.xml" default --all-features "${chosen[@]}" || status=1
+    nextest "$logs/long.xml" long --all-features --run-ignored only "${chosen[@]}" || status=1
+    logged "$logs/doctests.log" cargo test --all-features --doc || status=1
+    return $status
 }
 
-jobs=$(jobs)
 all=$logs
 table=()
 ran=0
@@ -51,9 +52,9 @@ while read -r name kind version; do
     mkdir "$logs"
     printf '\n== %s (%s)\n' "$label" "$program"
     ran=$((ran + 1))
-    QUORLOCK_SERVER=$program run_all "$jobs" || failed=$((failed + 1))
-    skips "$logs"/*.log | sed 's/^/skipped: /'
-    table+=("$label" "$origin" "$(figures "$logs"/*.log)")
+    QUORLOCK_SERVER=$program run_all || failed=$((failed + 1))
+    skips "$logs"/* | sed 's/^/skipped: /'
+    table+=("$label" "$origin" "$(totals "$logs"/*)")
 done <<'VERSIONS'
 redis5 Redis 5.0
 redis6 Redis 6.2

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# What a release is held to beyond `make test`: other compilers, other systems, other features and other versions of what we
+# What a release is held to beyond `make test-all`: other compilers, other systems, other features and other versions of what we
 # depend on, and the package as others get it. Ends with a line for each; what cannot be had here is skipped, and says why.
 #
 #   scripts/release.sh [STEP …]
 #
-# Steps: msrv siblings minimal features docs package systems deny. What they build is in target/release-check.
+# Steps: msrv minimal features docs package install systems deny. What they build is in target/release-check.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 export CARGO_TARGET_DIR=$PWD/target/release-check
@@ -27,14 +27,6 @@ msrv() {
     toolchain "$version" && cargo "+$version" check --quiet --all-features --lib --bins
 }
 
-# Programs that measure us beside others, and examples with databases: packages of their own, which `make test` does not build.
-siblings() {
-    local package
-    for package in benches/peers examples/service; do
-        cargo clippy --quiet --all-targets --manifest-path "$package/Cargo.toml" -- -D warnings || return
-    done
-}
-
 # The lowest version of each direct dependency that Cargo.toml allows. The tree is a copy, as its Cargo.lock is written.
 minimal() {
     toolchain nightly || return
@@ -46,23 +38,13 @@ minimal() {
 # What is packed, without what only tests use: their lowest versions are nobody's concern.
 copy() { # where to
     rm -rf "$1" && mkdir -p "$1" && cp -r src lua README.md "$1" &&
-        awk '/^\[/ { drop = /^\[(dev-dependencies|\[(test|bench|example)\])/ } !drop' Cargo.toml >"$1/Cargo.toml"
-}
-
-names() {
-    awk '/^\[/ { here = $0 == "[features]" } here && /^[a-z0-9_-]+ *=/ && $1 != "default" { print $1 }' Cargo.toml
+        awk '/^\[/ { drop = /^\[(workspace|dev-dependencies|\[(test|bench|example)\])/ } !drop' Cargo.toml >"$1/Cargo.toml"
 }
 
 # None, each by itself, and each with each other one.
 features() {
-    local one other
-    for one in '' $(names); do
-        for other in '' $(names); do
-            [[ $one < $other || $one$other = '' ]] || continue
-            cargo check --quiet --no-default-features --features "$one $other" ||
-                { echo "with the features: $one $other" && return 1; }
-        done
-    done
+    scripts/setup.sh cargo-tools &&
+        PATH=$PATH:$PWD/.tools/bin cargo hack check --quiet --feature-powerset --depth 2 --exclude-features default
 }
 
 # As docs.rs builds them.
@@ -76,6 +58,8 @@ package() {
         cargo build --quiet --all-features --examples \
             --manifest-path "$CARGO_TARGET_DIR/package/quorlock-$(field version)/Cargo.toml"
 }
+
+install() { scripts/install-check.sh; }
 
 # The library for other systems, without what takes their C compiler.
 systems() {
@@ -104,7 +88,7 @@ fetched_deny() {
     echo "$home/bin/cargo-deny"
 }
 
-[ $# -gt 0 ] || set -- msrv siblings minimal features docs package systems deny
+[ $# -gt 0 ] || set -- msrv minimal features docs package install systems deny
 for step in "$@"; do
     printf '\n== %s\n' "$step"
     begun=$SECONDS

@@ -1,0 +1,84 @@
+# shellcheck shell=bash
+# Functions that run tests and summarize their results. Other scripts source this file.
+#
+# A result file is either nextest's JUnit report or the output of `cargo test -- --show-output`.
+# Neither runner knows that a test skipped itself: such a test prints `skipped: REASON` and passes.
+
+export PATH=$PATH:$PWD/.tools/bin
+export QUORLOCK_SERVER=${QUORLOCK_SERVER:-$(cat .tools/server 2>/dev/null || true)}
+
+# Restores default signal handling for a command. Background jobs and `nohup` ignore some signals,
+# and the signal tests would inherit that.
+with_default_signals() {
+    if env --default-signal true 2>/dev/null; then env --default-signal "$@"; else "$@"; fi
+}
+
+nextest() { # result file, nextest profile, arguments...
+    local result=$1 profile=$2 status=0
+    local report=target/nextest/$profile/junit.xml
+    shift 2
+    rm -f "$report"
+    with_default_signals cargo nextest run --profile "$profile" "$@" || status=$?
+    [ ! -e "$report" ] || mv "$report" "$result"
+    return $status
+}
+
+# Writes a command's output to a result file, and prints it only if the command fails.
+logged() { # result file, command...
+    local result=$1
+    shift
+    with_default_signals "$@" >"$result" 2>&1 </dev/null && return
+    cat "$result"
+    return 1
+}
+
+# Lists the skipped tests, each with its first reason.
+skips() { # result file...
+    awk '/<testcase name=/ { split($0, quoted, "\""); test = quoted[2] }
+        /^---- .* stdout ----$/ { test = $2 }
+        test != "" && sub(/.*skipped: /, "") { gsub(/&apos;/, "\047"); print test ": " $0; test = "" }' "$@"
+}
+
+totals() { # result file...
+    awk -v skipped="$(skips "$@" | wc -l)" '
+        function attribute(name, rest) { rest = $0; sub(".* " name "=\"", "", rest); return rest + 0 }
+        /^<testsuites / {
+            failures = attribute("failures") + attribute("errors")
+            passed += attribute("tests") - failures
+            failed += failures
+        }
+        FILENAME !~ /\.xml$/ && /^test result: / { passed += $4; failed += $6 }
+        END { printf "%d passed, %d failed, %d skipped\n", passed - skipped, failed, skipped }' "$@"
+}
+
+# Prints the skipped tests and the totals. In CI as root, fails if a test lacked a program that
+# scripts/setup.sh could have installed.
+summarize() { # result file...
+    local skipped status=0
+    skipped=$(skips "$@")
+    [ -z "$skipped" ] || printf '\nskipped:\n%s\n' "$skipped"
+    if [ "${CI:-}" = true ] && [ "$(id -u)" = 0 ] && grep -qE 'is missing|there is no ' <<<"$skipped"; then
+        printf '\nscripts/setup.sh should have installed what is missing\n'
+        status=1
+    fi
+    printf '\n%s\n' "$(totals "$@")"
+    return $status
+}
+
+failed_steps=()
+
+# Runs one step. A failure is recorded, and later steps still run.
+step() { # command...
+    local started=$SECONDS
+    printf '\n== %s\n' "$*"
+    "$@" || failed_steps+=("$*")
+    printf '   %s s\n' $((SECONDS - started))
+}
+
+# Prints the summary and the failed steps, and fails if there are any.
+finish() { # result file...
+    summarize "$@" || failed_steps+=(setup)
+    [ ${#failed_steps[@]} = 0 ] && return
+    printf 'FAILED: %s\n' "${failed_steps[@]}"
+    return 1
+}
