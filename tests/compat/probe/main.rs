@@ -1,0 +1,161 @@
+//! A library client that the tests control through standard input. It is compiled once per version.
+//!
+//! The arguments are node URLs, or `--sharded` followed by pairs of a group name and a URL. The probe
+//! prints `ready` once it is connected, then answers each command with one line:
+//!
+//! | Command | Reply |
+//! | --- | --- |
+//! | `try KIND RESOURCE...` | `held`, followed by the fencing token if there is one, or `taken` |
+//! | `wait KIND RESOURCE...` | as for `try`, but waits for up to a minute |
+//! | `brief KIND RESOURCE...` | as for `try`, but waits for a second |
+//! | `extend`, `release` | `ok`; applies to all locks that the probe holds |
+//! | `group RESOURCE` | the name of the resource's group |
+//! | `metrics`, `stats` | JSON |
+//!
+//! Any failure is answered with `error` and a description.
+
+#[cfg(feature = "format-2")]
+mod recorder;
+#[cfg(feature = "format-2")]
+mod signatures;
+
+use std::{env, error::Error, io, time::Duration};
+
+use quorlock::{AcquireError, Builder, Fencing, LockGuard, Locker, ShardedLocker};
+
+type Result<T> = std::result::Result<T, Box<dyn Error>>;
+
+/// Long enough that no lock expires during a test.
+const TTL: Duration = Duration::from_secs(600);
+const NODE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The number of permits of a semaphore, and of slots.
+#[cfg(feature = "format-2")]
+const CAPACITY: u32 = 2;
+
+enum Client {
+    Plain(Locker),
+    Sharded(ShardedLocker),
+}
+
+struct Probe {
+    client: Client,
+    guards: Vec<LockGuard>,
+    #[cfg(feature = "format-2")]
+    leaders: Vec<quorlock::Leader>,
+}
+
+fn main() -> Result<()> {
+    #[cfg(feature = "format-2")]
+    recorder::install();
+    let args: Vec<_> = env::args().skip(1).collect();
+    let mut probe = Probe {
+        client: connect(&args)?,
+        guards: Vec::new(),
+        #[cfg(feature = "format-2")]
+        leaders: Vec::new(),
+    };
+    println!("ready");
+    for line in io::stdin().lines() {
+        let line = line?;
+        match probe.execute(&line.split(' ').collect::<Vec<_>>()) {
+            Ok(reply) => println!("{reply}"),
+            Err(error) if matches!(error.downcast_ref(), Some(AcquireError::Contended(_))) => {
+                println!("taken");
+            }
+            Err(error) => println!("error {}", error.to_string().replace('\n', " ")),
+        }
+    }
+    Ok(())
+}
+
+fn connect(args: &[String]) -> Result<Client> {
+    let builder = Builder::new()
+        .key_prefix("locks/")
+        .ttl(TTL)
+        .node_timeout(NODE_TIMEOUT)
+        .connect_timeout(NODE_TIMEOUT);
+    #[cfg(feature = "format-2")]
+    let builder = builder.resource_in_metrics(|_| Some("any".into()));
+    Ok(match args {
+        [flag, groups @ ..] if flag == "--sharded" => {
+            let sharded = ShardedLocker::builder().settings(builder);
+            let sharded = groups.chunks(2).fold(sharded, |it, pair| it.group(&pair[0], &pair[1..]));
+            Client::Sharded(sharded.connect()?)
+        }
+        urls => Client::Plain(builder.nodes(urls).connect()?),
+    })
+}
+
+impl Probe {
+    fn execute(&mut self, command: &[&str]) -> Result<String> {
+        match (command, &self.client) {
+            (["try", kind, resources @ ..], _) => return self.acquire(kind, resources, None),
+            (["brief", kind, resources @ ..], _) => {
+                return self.acquire(kind, resources, Some(Duration::from_secs(1)));
+            }
+            (["wait", kind, resources @ ..], _) => {
+                return self.acquire(kind, resources, Some(Duration::from_secs(60)));
+            }
+            (["extend"], _) => self.guards.iter().try_for_each(|it| it.extend(TTL).map(drop))?,
+            (["release"], _) => {
+                #[cfg(feature = "format-2")]
+                self.leaders.clear();
+                self.guards.drain(..).try_for_each(LockGuard::release)?;
+            }
+            (["group", resource], Client::Sharded(locker)) => {
+                return Ok(locker.group_of(resource).into());
+            }
+            #[cfg(feature = "format-2")]
+            (["metrics"], _) => return Ok(recorder::to_json()),
+            #[cfg(feature = "format-2")]
+            (["stats"], Client::Plain(locker)) => {
+                return Ok(serde_json::to_string(&locker.stats())?);
+            }
+            _ => return Err(format!("unknown command {command:?}").into()),
+        }
+        Ok("ok".into())
+    }
+
+    fn acquire(&mut self, kind: &str, names: &[&str], wait: Option<Duration>) -> Result<String> {
+        let (kind, fencing) = match kind.strip_prefix("fenced-") {
+            Some(kind) => (kind, Fencing::Confirmed),
+            None => (kind, Fencing::Off),
+        };
+        let name = names[0];
+        let request = match (kind, &self.client) {
+            ("exclusive", Client::Sharded(locker)) => locker.lock(name),
+            ("exclusive" | "downgraded", Client::Plain(locker)) => locker.lock(name),
+            #[cfg(feature = "format-2")]
+            (_, Client::Plain(locker)) => match kind {
+                "shared" => locker.lock(name).shared(),
+                "permit" => locker.semaphore(name, CAPACITY),
+                "slot" => locker.slots(name, CAPACITY),
+                "multi" => locker.lock_all(names.iter().copied()),
+                "leader" => {
+                    let leader = locker.lock(name.to_owned()).campaign()?;
+                    let term = match leader.elected(wait.unwrap_or(Duration::from_millis(100))) {
+                        // A campaign has no single attempt, so `try` ends with a timeout.
+                        Err(AcquireError::DeadlineExceeded(_)) => return Ok("taken".into()),
+                        result => result?,
+                    };
+                    self.leaders.push(leader);
+                    return Ok(format!("held {}", term.fencing_token()));
+                }
+                _ => return Err(format!("unknown kind {kind}").into()),
+            },
+            _ => return Err(format!("unknown kind {kind}").into()),
+        };
+        let request = request.fencing(fencing);
+        let guard = match wait {
+            Some(timeout) => request.timeout(timeout).acquire()?,
+            None => request.try_acquire()?,
+        };
+        let reply = guard.fencing_token().map_or("held".into(), |token| format!("held {token}"));
+        self.guards.push(guard);
+        #[cfg(feature = "format-2")]
+        if let ("downgraded", Some(guard)) = (kind, self.guards.last_mut()) {
+            guard.downgrade(TTL)?;
+        }
+        Ok(reply)
+    }
+}

@@ -1,0 +1,57 @@
+//! Metric names, kinds, units and labels, as a recorder receives them.
+
+use quorlock::testing::{Data, Server};
+
+use crate::support::{Build, Facts, Probe, assert_subset, eventually};
+
+#[test]
+fn metrics_are_preserved() {
+    for release in Build::releases(2) {
+        // Waiting for the documented series ensures that the scenario produces all of them.
+        let documented = documented(release);
+        let mut old = record(release, &documented);
+        // Node names and the reasons for node failures vary between runs.
+        old.retain(|fact| !fact.contains(" value node="));
+        old.retain(|fact| !(fact.contains("_node_") && fact.contains(" value reason=")));
+        assert_subset(release, &old, &record(Build::current(), &old));
+    }
+}
+
+/// Reads the metrics and their labels from the table in a release's `docs/telemetry.md`.
+fn documented(release: &Build) -> Facts {
+    let mut facts = Facts::new();
+    let page = release.source("docs/telemetry.md").replace('`', "");
+    for row in page.lines().filter(|line| line.starts_with("| quorlock_")) {
+        let cells: Vec<_> = row.split('|').map(str::trim).collect();
+        let (name, kind, labels) = (cells[1], cells[2], cells[4]);
+        facts.extend(labels.split(", ").map(|label| format!("{kind} {name} label {label}")));
+    }
+    assert!(!facts.is_empty(), "{release} documents no metrics");
+    facts
+}
+
+/// Runs a scenario that produces every metric, and waits until the expected facts are recorded.
+fn record(build: &Build, expected: &Facts) -> Facts {
+    let builder =
+        Server::builder().config("maxmemory", "1gb").config("maxmemory-policy", "allkeys-lru");
+    let mut server = builder.start().unwrap();
+    let [mut probe, mut rival] = [(); 2].map(|()| Probe::start(build, &[server.tcp_url()]));
+
+    rival.acquire("exclusive contended");
+    probe.expect_taken("exclusive contended");
+    probe.request("brief exclusive contended");
+
+    probe.acquire("exclusive lost");
+    server.take_away("locks/lost").unwrap();
+    assert_ne!(probe.request("extend"), "ok");
+
+    server.kill().unwrap();
+    probe.request("try exclusive down");
+    server.restart(Data::Wipe).unwrap();
+    eventually(|| {
+        probe.request("try exclusive restarted");
+        let facts: Facts = serde_json::from_str(&probe.request("metrics")).unwrap();
+        let missing: Vec<_> = expected.difference(&facts).cloned().collect();
+        missing.is_empty().then_some(facts).ok_or(format!("{build} does not record {missing:#?}"))
+    })
+}

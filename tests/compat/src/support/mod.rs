@@ -1,0 +1,95 @@
+//! The builds under test, and the processes and servers that they run with.
+
+mod build;
+mod deployment;
+mod process;
+
+use std::{
+    collections::BTreeSet,
+    env, fs,
+    path::{Path, PathBuf},
+    sync::atomic::{AtomicUsize, Ordering},
+    thread,
+    time::{Duration, Instant},
+};
+
+pub use self::{
+    build::{Build, Cli},
+    deployment::{Deployment, execute},
+    process::{Output, Probe, Process},
+};
+
+/// Limit for any single wait. Only a failing test reaches it.
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+/// Observations of one build, one per line of text.
+pub type Facts = BTreeSet<String>;
+
+/// Asserts that the current build keeps the facts of every release with at least the given format.
+pub fn assert_preserved(format: u32, observe: impl Fn(&Build) -> Facts) {
+    let releases: Vec<_> = Build::releases(format).map(|it| (it, observe(it))).collect();
+    let current = observe(Build::current());
+    for (release, facts) in releases {
+        assert_subset(release, &facts, &current);
+    }
+}
+
+#[track_caller]
+pub fn assert_subset(release: &Build, old: &Facts, current: &Facts) {
+    assert!(!old.is_empty(), "nothing was observed of {release}");
+    let list = |a: &Facts, b| a.difference(b).map(|it| format!("  {it}\n")).collect::<String>();
+    let (missing, added) = (list(old, current), list(current, old));
+    assert!(missing.is_empty(), "lost since {release}:\n{missing}added since {release}:\n{added}");
+}
+
+/// Polls until `check` succeeds, and panics with its last error after a timeout.
+#[track_caller]
+pub fn eventually<T>(mut check: impl FnMut() -> Result<T, String>) -> T {
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        match check() {
+            Ok(value) => return value,
+            Err(error) => assert!(Instant::now() < deadline, "timed out: {error}"),
+        }
+        thread::sleep(Duration::from_millis(10));
+    }
+}
+
+/// Returns a number that no other caller in this process gets.
+pub fn unique() -> usize {
+    static NEXT: AtomicUsize = AtomicUsize::new(0);
+    NEXT.fetch_add(1, Ordering::Relaxed)
+}
+
+/// A directory that is removed on drop.
+pub struct TempDir(PathBuf);
+
+impl TempDir {
+    pub fn new() -> Self {
+        let name = format!("quorlock-compat-{}-{}", std::process::id(), unique());
+        let path = env::temp_dir().join(name);
+        fs::create_dir_all(&path).unwrap();
+        Self(path)
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+
+    pub fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.0.join(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
+    }
+
+    pub fn write(&self, name: &str, text: &str) -> PathBuf {
+        let path = self.0.join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(&path, text).unwrap();
+        path
+    }
+}
+
+impl Drop for TempDir {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
