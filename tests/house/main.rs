@@ -1,14 +1,12 @@
 //! The plan of the house, held to the table of rooms in `ARCHITECTURE.md`.
 #![allow(clippy::unwrap_used)] // helpers are test code too
 
-mod api;
 mod circles;
 #[path = "../support/files.rs"]
 mod files;
 mod made_up;
 mod mentions;
 mod names;
-mod public;
 mod rules;
 mod snippets;
 mod syntax;

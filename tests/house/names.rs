@@ -66,7 +66,7 @@ pub(crate) fn uses(files: &[(String, String)]) -> Vec<Use> {
 }
 
 /// What a path means in a module: the path of a definition, of a module, or of what is no part of this crate.
-pub(crate) fn meaning(modules: &Modules, module: &[String], path: &[String]) -> Path {
+fn meaning(modules: &Modules, module: &[String], path: &[String]) -> Path {
     follow(modules, module, path, REEXPORTS_MAX)
 }
 
