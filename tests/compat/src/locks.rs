@@ -49,103 +49,139 @@ fn resource() -> String {
     format!("{{{}}}job", unique())
 }
 
-#[test]
-fn independent_nodes() {
-    Build::releases(1).for_each(|it| check_all(it, &Deployment::independent(it, 3)));
+/// Defines a module that runs a check on each type of deployment, against every release that has at
+/// least the given format.
+macro_rules! on_every_deployment {
+    ($check:ident, format $format:literal) => {
+        mod $check {
+            use super::{Build, Deployment, $check};
+
+            #[test]
+            fn independent_nodes() {
+                Build::releases($format).for_each(|it| $check(it, &Deployment::independent(it, 3)));
+            }
+
+            #[test]
+            fn sentinel() {
+                Build::releases(2).for_each(|it| $check(it, &Deployment::sentinel(it)));
+            }
+
+            #[test]
+            fn cluster() {
+                Build::releases(2).for_each(|it| $check(it, &Deployment::cluster(it)));
+            }
+        }
+    };
 }
 
-#[test]
-fn sentinel() {
-    Build::releases(2).for_each(|it| check_all(it, &Deployment::sentinel(it)));
-}
+on_every_deployment!(conflicting_locks_exclude_each_other, format 1);
+on_every_deployment!(readers_are_admitted_together, format 2);
+on_every_deployment!(permits_and_slots_share_one_limit, format 2);
+on_every_deployment!(fencing_tokens_rise, format 1);
+on_every_deployment!(commands_exclude_each_other, format 1);
+on_every_deployment!(concurrent_clients_never_overlap, format 1);
 
 #[test]
-fn cluster() {
+fn fencing_tokens_rise_in_a_cluster_without_a_hash_tag() {
     for release in Build::releases(2) {
         let deployment = Deployment::cluster(release);
-        check_all(release, &deployment);
-
-        // Without a hash tag, the fencing counter's key is outside the prefix that 82c5225 allows.
+        // The counter of an untagged key is outside the prefix, which 82c5225 did not document.
         for server in &deployment.servers {
             execute(server, &["ACL", "SETUSER", "quorlock", "~{locks/*"]);
         }
         let mut probes = [release, Build::current()].map(|it| Probe::start(it, &deployment.urls));
-        assert_tokens_rise(&mut probes, &["fenced-exclusive untagged".into()], "untagged");
+        assert_tokens_rise(&mut probes, &["fenced-exclusive untagged".into()], release);
     }
 }
 
-fn check_all(release: &Build, deployment: &Deployment) {
+/// Calls `check` for every pair of kinds, with each version as the first holder in turn.
+fn for_each_pair(
+    release: &Build,
+    deployment: &Deployment,
+    check: impl Fn(&mut [Probe; 2], &Kind, &Kind),
+) {
     for (first, second) in release.pairs() {
         let mut probes = [first, second].map(|build| Probe::start(build, &deployment.urls));
         for held in Kind::of(first) {
-            for requested in Kind::of(second) {
-                check_pair(&mut probes, held, requested);
+            Kind::of(second).for_each(|requested| check(&mut probes, held, requested));
+        }
+    }
+}
+
+fn can_share(held: &Kind, requested: &Kind) -> bool {
+    // A downgraded lock is requested as an exclusive one.
+    held.is_shared && requested.is_shared && requested.name != "downgraded"
+}
+
+fn conflicting_locks_exclude_each_other(release: &Build, deployment: &Deployment) {
+    for_each_pair(release, deployment, |[holder, waiter], held, requested| {
+        if can_share(held, requested) {
+            return;
+        }
+        let resource = resource();
+        let lock = requested.on(&resource);
+        holder.acquire(&held.on(&resource));
+        waiter.expect_taken(&lock);
+        holder.expect("extend", "ok");
+        waiter.send(&format!("wait {lock}"));
+        holder.release();
+        waiter.expect_held();
+        waiter.release();
+    });
+}
+
+fn readers_are_admitted_together(release: &Build, deployment: &Deployment) {
+    for_each_pair(release, deployment, |[first, second], held, requested| {
+        if !can_share(held, requested) {
+            return;
+        }
+        let resource = resource();
+        first.acquire(&held.on(&resource));
+        second.acquire(&requested.on(&resource));
+        first.expect("extend", "ok");
+        second.expect("extend", "ok");
+        first.release();
+        // The remaining reader still holds the resource.
+        first.expect_taken(&format!("exclusive {resource}"));
+        second.release();
+    });
+}
+
+/// The probe's semaphores and slots admit two holders.
+fn permits_and_slots_share_one_limit(release: &Build, deployment: &Deployment) {
+    for (first, second) in release.pairs() {
+        let [mut first, mut second] = [first, second].map(|it| Probe::start(it, &deployment.urls));
+        for kind in ["permit", "slot"] {
+            let lock = format!("{kind} {}", resource());
+            first.acquire(&lock);
+            second.acquire(&lock);
+            for probe in [&mut first, &mut second] {
+                probe.expect("extend", "ok");
+                probe.expect_taken(&lock);
             }
+            first.release();
+            second.acquire(&lock);
+            first.expect_taken(&lock);
+            second.release();
         }
-        if release.format >= 2 {
-            check_capacity(&mut probes, "permit");
-            check_capacity(&mut probes, "slot");
-        }
-        check_fencing(&mut probes, release);
-        check_commands(first, second, deployment);
     }
-    check_contention(release, deployment);
 }
 
-/// Checks that two readers hold a resource together, and that any other pair takes turns.
-fn check_pair([holder, other]: &mut [Probe; 2], held: &Kind, requested: &Kind) {
-    let resource = resource();
-    holder.acquire(&held.on(&resource));
-    let lock = requested.on(&resource);
-    if held.is_shared && requested.is_shared {
-        if requested.name == "downgraded" {
-            // This kind starts as an exclusive lock.
-            other.expect_taken(&lock);
-            return holder.release();
-        }
-        other.acquire(&lock);
-        holder.expect("extend", "ok");
-        other.expect("extend", "ok");
-        holder.release();
-        // The remaining reader still blocks writers.
-        holder.expect_taken(&format!("exclusive {resource}"));
-    } else {
-        other.expect_taken(&lock);
-        holder.expect("extend", "ok");
-        other.send(&format!("wait {lock}"));
-        holder.release();
-        other.expect_held();
+fn fencing_tokens_rise(release: &Build, deployment: &Deployment) {
+    for (first, second) in release.pairs() {
+        let mut probes = [first, second].map(|build| Probe::start(build, &deployment.urls));
+        let resource = resource();
+        let kinds = Kind::of(release).filter(|kind| kind.name.starts_with("fenced-"));
+        let locks: Vec<_> = kinds.map(|kind| kind.on(&resource)).collect();
+        assert_tokens_rise(&mut probes, &locks, release);
     }
-    other.release();
-}
-
-/// Checks that both versions count towards the same limit of two holders.
-fn check_capacity([first, second]: &mut [Probe; 2], kind: &str) {
-    let lock = format!("{kind} {}", resource());
-    first.acquire(&lock);
-    second.acquire(&lock);
-    for probe in [&mut *first, &mut *second] {
-        probe.expect("extend", "ok");
-        probe.expect_taken(&lock);
-    }
-    first.release();
-    second.acquire(&lock);
-    first.expect_taken(&lock);
-    second.release();
-}
-
-fn check_fencing(probes: &mut [Probe; 2], release: &Build) {
-    let resource = resource();
-    let kinds = Kind::of(release).filter(|kind| kind.name.starts_with("fenced-"));
-    let locks: Vec<_> = kinds.map(|kind| kind.on(&resource)).collect();
-    assert_tokens_rise(probes, &locks, &release.to_string());
 }
 
 /// Alternates between the versions several times.
 ///
 /// A new counter starts from the server's clock, so a single handover would rise even if the versions
 /// used different counters.
-fn assert_tokens_rise(probes: &mut [Probe; 2], locks: &[String], context: &str) {
+fn assert_tokens_rise(probes: &mut [Probe; 2], locks: &[String], release: &Build) {
     let mut tokens = Vec::new();
     for lock in locks.iter().cycle().take(3 * locks.len()) {
         for probe in &mut *probes {
@@ -153,23 +189,25 @@ fn assert_tokens_rise(probes: &mut [Probe; 2], locks: &[String], context: &str) 
             probe.release();
         }
     }
-    assert!(tokens.is_sorted_by(|a, b| a < b), "{context}: tokens do not rise: {tokens:?}");
+    assert!(tokens.is_sorted_by(|a, b| a < b), "{release}: tokens do not rise: {tokens:?}");
 }
 
-/// Checks the commands, which unlike the probes store a label with the token.
-fn check_commands(first: &Build, second: &Build, deployment: &Deployment) {
-    let [holder, other] = [first, second].map(|build| Cli::with_nodes(build, &deployment.urls));
-    let resource = resource();
-    let lock = ["--key-prefix", "locks/", &resource];
-    let running = holder.hold(&lock);
-    other.run(&[&["run", "-n"], &lock[..], &["--", "true"]].concat()).expect_code(1);
-    other.stdout(&[&["status"], &lock[..]].concat());
-    running.finish().expect_code(0);
-    other.stdout(&[&["run", "-w", "60"], &lock[..], &["--", "true"]].concat());
+/// Unlike the probe, the command stores a label with its token.
+fn commands_exclude_each_other(release: &Build, deployment: &Deployment) {
+    for (first, second) in release.pairs() {
+        let [holder, other] = [first, second].map(|build| Cli::with_nodes(build, &deployment.urls));
+        let resource = resource();
+        let lock = ["--key-prefix", "locks/", &resource];
+        let running = holder.hold(&lock);
+        other.run(&[&["run", "-n"], &lock[..], &["--", "true"]].concat()).expect_code(1);
+        other.stdout(&[&["status"], &lock[..]].concat());
+        running.finish().expect_code(0);
+        other.stdout(&[&["run", "-w", "60"], &lock[..], &["--", "true"]].concat());
+    }
 }
 
 /// Runs concurrent writers, readers and permit holders of both versions.
-fn check_contention(release: &Build, deployment: &Deployment) {
+fn concurrent_clients_never_overlap(release: &Build, deployment: &Deployment) {
     const ROUNDS: usize = 10;
     let (guarded, semaphore) = (resource(), resource());
     let [writers, readers, permits] = [0; 3].map(AtomicUsize::new);
