@@ -39,7 +39,12 @@ fn record(build: &Build, expected: &Facts) -> Facts {
 
     rival.acquire("exclusive contended");
     probe.expect_taken("exclusive contended");
-    probe.request("brief exclusive contended");
+    // If the node is slow, a short wait can end with another outcome.
+    eventually(|| {
+        probe.request("brief exclusive contended");
+        let is_counted = probe.request("metrics").contains("outcome=timed_out");
+        is_counted.then_some(()).ok_or(format!("{build} does not record outcome=timed_out"))
+    });
 
     probe.acquire("exclusive lost");
     server.take_away("locks/lost").unwrap();
