@@ -183,7 +183,8 @@ fn a_hand_over_sends_nothing_and_allocates_nothing() {
 /// that is kept: so the first pause costs two boxes for each lock that waited for it at a time, which is for as long
 /// as a node has to answer.)
 #[test]
-fn a_paused_node_costs_no_lock_an_allocation() {
+#[ignore = "long: `make test-all`"]
+fn long_a_paused_node_costs_no_lock_an_allocation() {
     const EVERY: Duration = Duration::from_millis(5);
     const LOCKS_A_SECOND: usize = 200;
     const SECONDS: usize = 60;
@@ -305,7 +306,8 @@ fn long_locks_that_several_have_or_on_several_resources_allocate_little() {
 /// Nor does the task that serves it in a runtime.
 #[cfg(feature = "tokio")]
 #[test]
-fn a_shared_locker_in_a_runtime_allocates_nothing() {
+#[ignore = "long: `make test-all`"]
+fn long_a_shared_locker_in_a_runtime_allocates_nothing() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let servers = Servers::start(5).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -487,7 +489,8 @@ fn long_a_caller_who_drives_wakes_nobody() {
 /// One record a command, and one write a record.
 #[cfg(feature = "tls-ring")]
 #[test]
-fn system_calls_of_a_pair_by_tls() {
+#[ignore = "long: `make test-all`"]
+fn long_system_calls_of_a_pair_by_tls() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let authority = support::authority::Authority::new();
     let servers = authority.servers(5);

@@ -18,7 +18,8 @@ fn with(outcome: Outcome) -> (Cluster, Locker) {
 }
 
 #[test]
-fn ten_thousand_locks_are_taken_and_none_is_waited_for() {
+#[ignore = "long: `make test-all`"]
+fn long_ten_thousand_locks_are_taken_and_none_is_waited_for() {
     let cluster = Cluster::new(3);
     let locker = LocalLocker::connect(cluster.urls()).unwrap();
     let before = locker.io_counts();

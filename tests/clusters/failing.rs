@@ -181,7 +181,8 @@ fn a_master_that_has_left_the_cluster_is_missed_by_nobody() {
 
 /// One of three nodes is a cluster, whose master fails while locks are taken as fast as they can be.
 #[test]
-fn a_failover_within_one_of_three_nodes_fails_nobody() {
+#[ignore = "long: `make test-all`"]
+fn long_a_failover_within_one_of_three_nodes_fails_nobody() {
     let (mut cluster, servers) = (Cluster::start(3, &[0]), Servers::start(2).unwrap());
     let urls = [vec![cluster.url()], servers.tcp_urls()].concat();
     let builder = || unhurried().nodes(&urls).ttl(secs(3)).node_timeout(ms(500));

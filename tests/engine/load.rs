@@ -56,7 +56,8 @@ fn hold(world: &mut World, count: usize, spec: impl Fn(&str) -> Spec<'_>) -> Vec
 }
 
 #[test]
-fn thirty_thousand_at_once_are_all_granted() {
+#[ignore = "long: `make test-all`"]
+fn long_thirty_thousand_at_once_are_all_granted() {
     let mut world = World::new(3);
     acquire(&mut world, (0..30_000).map(|i| i.to_string()));
     work(&mut world, &[0, 1, 2]);

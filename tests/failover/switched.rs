@@ -103,7 +103,8 @@ fn fails_over(how: fn(&mut Pair)) {
 }
 
 #[test]
-fn by_command() {
+#[ignore = "long: `make test-all`"]
+fn long_by_command() {
     fails_over(|pair| {
         pair.switch();
         eventually("it is another", || pair.is_switched());
@@ -123,7 +124,8 @@ fn by_a_kill() {
 }
 
 #[test]
-fn by_a_stop_that_ends() {
+#[ignore = "long: `make test-all`"]
+fn long_by_a_stop_that_ends() {
     fails_over(|pair| {
         pair.servers[0].pause().unwrap();
         eventually("it is another", || pair.is_switched());

@@ -109,7 +109,8 @@ fn whom_a_majority_names_is_the_master_and_nobody_else() {
 }
 
 #[test]
-fn a_master_of_which_nobody_tells_is_left_after_a_while() {
+#[ignore = "long: `make test-all`"]
+fn long_a_master_of_which_nobody_tells_is_left_after_a_while() {
     let server = Server::start().unwrap();
     let named = Word::Names(server.port());
     let sentinels = Sentinels::start(&server, &[named; 3]);

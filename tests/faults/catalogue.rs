@@ -90,7 +90,8 @@ fn every_test_of_a_row_is_named_by_it() {
     {
         for function in text.lines().filter_map(|line| line.strip_prefix("fn ")) {
             let function = function.split('(').next().unwrap();
-            let row = function.split('_').next().unwrap().to_uppercase();
+            let name = function.trim_start_matches("long_");
+            let row = name.split('_').next().unwrap().to_uppercase();
             let Some(row) = rows.iter().find(|known| known.name == row) else {
                 continue;
             };

@@ -94,7 +94,8 @@ pub fn overlay(path: &str, text: &str) {
 }
 
 fn prepared(mut command: Command, test: &str) -> Command {
-    command.args(["--exact", test, "--nocapture", "--test-threads", "1"]).env(IN_CHILD, test);
+    command.args(["--exact", test, "--include-ignored", "--nocapture", "--test-threads", "1"]);
+    command.env(IN_CHILD, test);
     command
 }
 

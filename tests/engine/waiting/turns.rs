@@ -27,7 +27,8 @@ fn shares(callers: usize, wanted: Spec<'_>, hold: Duration) -> [usize; 2] {
 }
 
 #[test]
-fn nobody_has_more_than_twice_as_many_locks_as_another() {
+#[ignore = "long: `make test-all`"]
+fn long_nobody_has_more_than_twice_as_many_locks_as_another() {
     for micros in [10, 200, 1_000, 20_000] {
         let hold = Duration::from_micros(micros);
         for (callers, wanted) in

@@ -192,9 +192,10 @@ impl Hosts {
 }
 
 #[test]
-fn t9_a_node_that_vanished_is_given_up_by_its_deadline_and_comes_back() {
+#[ignore = "long: `make test-all`"]
+fn long_t9_a_node_that_vanished_is_given_up_by_its_deadline_and_comes_back() {
     in_namespace(
-        "transport::breaks::t9_a_node_that_vanished_is_given_up_by_its_deadline_and_comes_back",
+        "transport::breaks::long_t9_a_node_that_vanished_is_given_up_by_its_deadline_and_comes_back",
         || {
             let hosts = Hosts::start();
             let builder = Builder::new().nodes(hosts.urls()).node_timeout(secs(4));
@@ -214,9 +215,10 @@ fn t9_a_node_that_vanished_is_given_up_by_its_deadline_and_comes_back() {
 
 /// The hosts crash while nothing is said, and are back, knowing of no connection, when the next lock is wanted.
 #[test]
-fn t9_connections_that_died_while_idle_cost_the_next_attempt_nothing() {
+#[ignore = "long: `make test-all`"]
+fn long_t9_connections_that_died_while_idle_cost_the_next_attempt_nothing() {
     in_namespace(
-        "transport::breaks::t9_connections_that_died_while_idle_cost_the_next_attempt_nothing",
+        "transport::breaks::long_t9_connections_that_died_while_idle_cost_the_next_attempt_nothing",
         || {
             let hosts = Hosts::start();
             let locker = unhurried().nodes(hosts.urls()).connect_local().unwrap();

@@ -67,7 +67,8 @@ fn t1_a_node_that_hangs_up_on_everybody_is_tried_less_and_less() {
 // T2: no answer to a connect.
 
 #[test]
-fn t2_a_connect_that_nobody_answers_is_one_connect_and_holds_up_nobody() {
+#[ignore = "long: `make test-all`"]
+fn long_t2_a_connect_that_nobody_answers_is_one_connect_and_holds_up_nobody() {
     let (full, servers) = (Full::start(), Servers::start(2).unwrap());
     let urls = [full.url(), servers[0].tcp_url(), servers[1].tcp_url()];
     let builder = unhurried().nodes(&urls).node_timeout(secs(30)).connect_timeout(secs(60));
