@@ -100,9 +100,10 @@ fn ours(decoder: &mut Decoder, bytes: &[u8]) -> usize {
 /// One value at a time: where each ends is told to it.
 fn redis_crate(bytes: &[u8], replies: usize) -> usize {
     let pieces = bytes.chunks(bytes.len() / replies);
-    pieces
-        .map(|piece| black_box(redis::parse_redis_value(black_box(piece)).expect("well-formed")))
-        .count()
+    pieces.fold(0, |count, piece| {
+        black_box(redis::parse_redis_value(black_box(piece)).expect("well-formed"));
+        count + 1
+    })
 }
 
 fn protocol_2(bytes: &[u8]) -> usize {
