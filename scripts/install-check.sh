@@ -9,7 +9,7 @@ scripts/setup.sh
 server=${QUORLOCK_SERVER:-$(cat .tools/server)}
 work=$(mktemp -d)
 server_pid=
-trap '[ -z "$server_pid" ] || kill "$server_pid"; rm -rf "$work"' EXIT
+trap '[ -z "$server_pid" ] || { kill "$server_pid" && wait; }; rm -rf "$work"' EXIT
 
 # The builds share their dependencies, and are not optimized.
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$root/target/release-check}/install
