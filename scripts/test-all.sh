@@ -25,7 +25,9 @@ step nextest "$results/models.xml" default --release --test fencing_model --test
 
 each_feature=(--each-feature --exclude-all-features --exclude-features default)
 step cargo hack clippy "${each_feature[@]}" -- -D warnings
-# These repeat the unit tests of `make test`, so they are not counted.
+# These repeat tests of `make test` with fewer features, so they are not counted.
+step with_default_signals cargo nextest run
+step cargo test --doc
 step cargo hack nextest run "${each_feature[@]}" --lib
 RUSTDOCFLAGS='-D warnings' step cargo doc --all-features --no-deps --document-private-items
 

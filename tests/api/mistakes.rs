@@ -105,6 +105,7 @@ fn each_setting_is_answered_with_what_it_may_be() {
             one().node_config(node("redis://b").user("me")),
             "b:6379: password: it is missing or empty",
         ),
+        #[cfg(feature = "tls")]
         (
             one().node("rediss://b?key=k"),
             "b:6379: tls: a certificate (cert) and its key (key) are given together",

@@ -8,6 +8,7 @@ mod moving;
 mod operations;
 mod plain;
 mod quarantine;
+#[cfg(feature = "tls-ring")]
 mod secured;
 #[path = "../support/mod.rs"]
 mod support;
