@@ -503,8 +503,10 @@ fn assert_system_calls(urls: &[String]) {
     if cannot_trace() {
         return;
     }
+    // The baseline has no further pairs. A busy machine merges replies into fewer reads, and any
+    // reads that the baseline saved would be charged to the longer run.
     let (few, many) =
-        (system_calls("pairs_for_strace", urls, 100), system_calls("pairs_for_strace", urls, 300));
+        (system_calls("pairs_for_strace", urls, 0), system_calls("pairs_for_strace", urls, 200));
     // What 200 pairs more have cost.
     let cost = |name: &str| many.get(name).unwrap_or(&0) - few.get(name).unwrap_or(&0);
     let (writes, reads, polls) = (cost("sendto"), cost("recvfrom"), cost("epoll_wait"));
