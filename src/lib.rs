@@ -55,11 +55,14 @@
 // An example must not drop a guard by accident.
 #![doc(test(attr(allow(unused), deny(unused_must_use))))]
 #![forbid(unsafe_code)]
+// Items that `internal` re-exports are `pub`, and are unreachable without that module.
+#![cfg_attr(not(feature = "internals"), allow(unreachable_pub))]
 #![cfg_attr(docsrs, feature(doc_cfg))] // on docs.rs each item says which feature it takes
 
 #[cfg(not(unix))]
 compile_error!("quorlock is for Unix systems");
 
+mod callbacks;
 mod config;
 mod driver;
 mod error;
@@ -68,7 +71,6 @@ mod local;
 mod lock_request;
 mod locker;
 pub mod manual;
-mod outside;
 #[doc(hidden)]
 mod redlock;
 mod report;
@@ -76,28 +78,32 @@ mod service;
 mod sharded;
 mod status;
 mod telemetry;
-mod terms;
 #[cfg(feature = "testing")]
 pub mod testing;
+mod types;
 
-/// For this crate's own tests, benchmarks and fuzz targets. May change in any release.
+/// Internals exported for this crate's tests, benchmarks and fuzz targets. Not a stable API.
+#[cfg(feature = "internals")]
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
         config::{Credentials, Secret},
         driver::{IoCounts, clock},
         redlock::{
-            cluster, engine, lease,
-            parts::{hash_slot, ids, names, nodes, random, sha1, slab, timers},
-            request,
-            rules::{fence, forgotten, keep_alive, master, permits, quorum, restart, series},
+            cluster,
+            connection::session,
+            engine, lease, request,
+            rules::{
+                fence, handoff_streak, keep_alive, master, permits, quarantine, quorum, restart,
+            },
+            util::{hash_slot, ids, names, nodes, random, sha1, slab, timers},
             wire::{
-                acl, ballot, command, comparing, failover, handshake, kind, notification, resp,
-                script, server_error, session, word,
+                acl, ballot, command, compare_commands, contention_marker, failover, handshake,
+                kind, notification, resp, script, server_error,
             },
         },
         telemetry::Nodes,
-        terms::{time, token, ttl},
+        types::{time, token, ttl},
     };
 }
 
@@ -117,8 +123,8 @@ pub use locker::{Acquire, Extend, LockGuard, Locker, Lost, LostSignal, Release};
 pub use report::{Finding, FindingKind, Report, Severity};
 pub use sharded::{ShardedBuilder, ShardedLocker};
 pub use status::{Locks, NodeStatus, Watch};
-pub use terms::stats::{Histogram, NodeStats, Stats};
-pub use terms::{
+pub use types::stats::{Histogram, NodeStats, Stats};
+pub use types::{
     drift::Drift,
     fencing::{Fencing, FencingToken},
     key_state::{Holder, KeyState},

@@ -12,8 +12,8 @@ use quorlock::{
     internal::{
         Credentials,
         cluster::{Cluster, Endpoint, Event, ServerId, Settings, Wish},
-        forgotten::Forgotten,
         handshake::Greeting,
+        quarantine::Forgotten,
         resp::{
             decode::{Decoder, Limits},
             encode::command,

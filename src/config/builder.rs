@@ -10,7 +10,7 @@ use super::{
     retry::RetryPolicy,
     tls::Tls,
 };
-use crate::{error::ConfigError, terms::drift::Drift};
+use crate::{error::ConfigError, types::drift::Drift};
 
 /// What a locker is built from: its nodes, and the settings that its requests fall back to.
 ///

@@ -10,7 +10,7 @@ use super::{
     builder::Builder, credentials::Credentials, node::NodeConfig, restart_guard::RestartGuard,
     retry::RetryPolicy,
 };
-use crate::terms::drift::Drift;
+use crate::types::drift::Drift;
 
 /// All that a [`Builder`] takes, to be read from a file: what is left out is as the builder has it by itself.
 ///

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::terms::time::Time;
+use crate::types::time::Time;
 
 /// The time now, by a clock that never jumps and goes on while the machine is suspended, as the servers'
 /// clocks do.

@@ -20,7 +20,7 @@ use crate::{
         rules::{quorum::Verdict, restart::LEFT_WITHIN},
         wire::{failover::marker::MARKER, handshake::Greeting},
     },
-    terms::{time::Time, token::Token, ttl::Ttl},
+    types::{time::Time, token::Token, ttl::Ttl},
 };
 
 /// The nodes' names, in the configured order.

@@ -19,7 +19,7 @@ use super::tls::Client;
 use crate::{
     config::{Config, Credentials, NodeConfig, Secret, Tls},
     error::{ConfigError, ConnectError, NodeError},
-    redlock::parts::nodes::NodeId,
+    redlock::util::nodes::NodeId,
 };
 
 /// An event loop's way to the files.

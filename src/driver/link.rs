@@ -15,8 +15,8 @@ use super::{
 use crate::{
     config::{Address, Host},
     error::NodeError,
-    redlock::parts::nodes::NodeId,
-    terms::time::Time,
+    redlock::util::nodes::NodeId,
+    types::time::Time,
 };
 
 /// Where a node is, and what it takes to be connected to it.

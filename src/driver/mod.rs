@@ -40,10 +40,10 @@ use crate::{
     config::Credentials,
     redlock::{
         engine::{Engine, Event},
-        parts::nodes::NodeId,
+        util::nodes::NodeId,
     },
     telemetry::{self, Nodes},
-    terms::{stats::Stats, time::Time},
+    types::{stats::Stats, time::Time},
 };
 
 #[derive(Debug)]
@@ -366,8 +366,8 @@ mod tests {
         config::{Builder, RetryPolicy},
         redlock::wire::kind::Kind,
         redlock::{request::Spec, rules::keep_alive::Care},
-        terms::{fencing::Fencing, ttl::Ttl},
         testing::{Server, Servers},
+        types::{fencing::Fencing, ttl::Ttl},
     };
 
     const TTL: Duration = Duration::from_secs(60);

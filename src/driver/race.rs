@@ -10,7 +10,7 @@ use mio::{Registry, Token};
 use super::socket::{Socket, Target};
 use crate::{
     config::{Address, Host},
-    terms::time::Time,
+    types::time::Time,
 };
 
 #[derive(Debug)]

@@ -17,7 +17,7 @@ use std::{
 use mio::Waker;
 
 use super::clock;
-use crate::{error::NodeError, terms::time::Time};
+use crate::{error::NodeError, types::time::Time};
 
 /// A host and its addresses, without ports.
 pub(super) type Resolved = (Arc<str>, Result<Vec<SocketAddr>, NodeError>);

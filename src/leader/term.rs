@@ -2,7 +2,7 @@
 
 use crate::{
     locker::{LockGuard, LostSignal},
-    terms::fencing::FencingToken,
+    types::fencing::FencingToken,
 };
 
 /// The time for which one candidate leads.

@@ -9,11 +9,11 @@ use crate::{
     redlock::{
         engine::{Event, Grant},
         lease::Ownership,
-        parts::ids::LeaseId,
+        util::ids::LeaseId,
         wire::kind::Kind,
     },
     telemetry::{Step, Trail},
-    terms::{fencing::FencingToken, time::Time, token::Token, ttl::Ttl},
+    types::{fencing::FencingToken, time::Time, token::Token, ttl::Ttl},
 };
 
 /// A lock held through a [`LocalLocker`](crate::LocalLocker). Dropping it releases the lock.

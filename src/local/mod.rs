@@ -14,7 +14,7 @@ use crate::{
     error::{ConfigError, ConnectError},
     lock_request::LockRequest,
     telemetry::Step,
-    terms::resource::Resource,
+    types::resource::Resource,
 };
 
 /// Locks over N independent masters, driven by the thread that uses them: the lowest latency there is, as

@@ -7,7 +7,7 @@ use crate::{
     lock_request::LockRequest,
     redlock::{engine::Event, request::Spec},
     telemetry::Trail,
-    terms::token::Token,
+    types::token::Token,
 };
 
 impl LockRequest<'_, LocalLocker> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::{
     error::InvalidRequest,
     redlock::rules::keep_alive::Steps,
-    terms::{drift::Drift, ttl::Ttl},
+    types::{drift::Drift, ttl::Ttl},
 };
 
 /// Extension of a held lock by the locker itself, until it is released: for holders that cannot say how long

@@ -10,12 +10,12 @@ use crate::{
     error::{InvalidRequest, RESOURCE_LEN_MAX},
     redlock::{
         lease::COUNTER_SUFFIX,
-        parts::names,
         request::Spec,
         rules::keep_alive::Care,
-        wire::{failover::marker::MARKER, kind::Kind, word::WORD_SUFFIX},
+        util::names,
+        wire::{contention_marker::WORD_SUFFIX, failover::marker::MARKER, kind::Kind},
     },
-    terms::{fencing::Fencing, resource::Resource, time::Time, token::Token},
+    types::{fencing::Fencing, resource::Resource, time::Time, token::Token},
 };
 
 /// A lock to be acquired. Made by a locker's `lock`; what it is not told, it takes from the locker's

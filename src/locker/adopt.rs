@@ -6,7 +6,7 @@ use crate::{
     lock_request::LockRequest,
     service::{Asker, Held, Message, Promise},
     telemetry::Step,
-    terms::{token::Token, ttl::Ttl},
+    types::{token::Token, ttl::Ttl},
 };
 
 impl LockRequest<'_, Locker> {

@@ -16,7 +16,7 @@ use crate::{
     error::{ConnectError, Vote},
     service::{Completion, Handle, Message, Promise},
     telemetry::Step,
-    terms::time::Time,
+    types::time::Time,
 };
 
 /// Nodes that are waited for.

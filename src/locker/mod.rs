@@ -26,7 +26,7 @@ use crate::{
     error::{CloseError, ConfigError, ConnectError},
     lock_request::LockRequest,
     service::{Asker, Flushing, Handle, Message, Promise, WaitFor},
-    terms::{resource::Resource, stats::Stats},
+    types::{resource::Resource, stats::Stats},
 };
 
 /// Locks over N independent masters for a whole service: cloned and shared at will, used from threads and from
@@ -342,6 +342,7 @@ impl Locker {
     }
 
     #[doc(hidden)]
+    #[cfg(feature = "internals")]
     pub fn panic_in_driver(&self) {
         // To which there is no answer.
         let (_promise, answer) = Promise::<()>::new();

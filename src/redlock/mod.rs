@@ -9,9 +9,10 @@
 #![allow(clippy::exhaustive_enums, clippy::exhaustive_structs, clippy::new_without_default)]
 
 pub mod cluster;
+pub(crate) mod connection;
 pub mod engine;
 pub mod lease;
-pub(crate) mod parts;
 pub mod request;
 pub(crate) mod rules;
+pub(crate) mod util;
 pub(crate) mod wire;

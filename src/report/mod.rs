@@ -16,7 +16,7 @@ use crate::{
     error::ConfigError,
     locker::Locker,
     service::Promise,
-    terms::node_report::NodeReport,
+    types::node_report::NodeReport,
 };
 
 /// What nodes are, and what is wrong with them. Made by [`Builder::inspect`] and [`Locker::inspect`].

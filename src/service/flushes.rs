@@ -11,9 +11,9 @@ use crate::{
     driver::connect::{Connected, Quorum},
     redlock::{
         engine::Engine,
-        parts::{ids::LeaseId, nodes::NodeSet},
+        util::{ids::LeaseId, nodes::NodeSet},
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 #[derive(Default)]

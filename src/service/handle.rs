@@ -20,7 +20,7 @@ use super::{
 use crate::{
     config::{Config, Credentials},
     driver::{Driver, clock},
-    terms::time::Time,
+    types::time::Time,
 };
 
 pub(crate) struct Handle {

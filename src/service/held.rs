@@ -16,11 +16,11 @@ use std::{
 
 use super::completion::{Completion, Promise};
 use crate::{
+    callbacks::wake,
     driver::clock,
     error::{Attempt, ExtendError, LostReason, ReleaseError},
-    outside::wake,
-    redlock::parts::{ids::Id, slab::Slab},
-    terms::time::Time,
+    redlock::util::{ids::Id, slab::Slab},
+    types::time::Time,
 };
 
 /// By default it is lost.

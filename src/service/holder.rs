@@ -5,7 +5,7 @@ use std::{collections::VecDeque, sync::Arc};
 use super::{completion::Promise, held::Held, message::Extended};
 use crate::{
     error::{ExtendError, LostReason},
-    redlock::parts::ids::LeaseId,
+    redlock::util::ids::LeaseId,
     telemetry::Trail,
 };
 

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     driver::{Alarm, Watch},
-    terms::time::Time,
+    types::time::Time,
 };
 
 pub(super) struct Inbox {

@@ -13,7 +13,7 @@ use crate::{
     error::{CloseError, ConfigError, InvalidRequest},
     lock_request::LockRequest,
     locker::Locker,
-    terms::{resource::Resource, stats::Stats},
+    types::{resource::Resource, stats::Stats},
 };
 
 /// Locks over several groups of N independent masters, for more of them per second than one group can give.

@@ -7,7 +7,7 @@ use crate::{
     config::Builder,
     driver::inspect::search::search,
     error::{ConfigError, NodeError},
-    terms::key_state::KeyState,
+    types::key_state::KeyState,
 };
 
 /// The locks that nodes have. Made by [`Builder::status_all`].

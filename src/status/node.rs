@@ -4,7 +4,7 @@ use std::{cmp::Reverse, time::Duration};
 
 use crate::{
     error::NodeError,
-    terms::key_state::{Holder, KeyState},
+    types::key_state::{Holder, KeyState},
 };
 
 /// What one node says of a resource. Made by [`Builder::status`](crate::Builder::status).

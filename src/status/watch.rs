@@ -13,7 +13,7 @@ use crate::{
     config::Builder,
     driver::inspect::follow::{Seen, Sight, follow},
     error::ConfigError,
-    terms::key_state::KeyState,
+    types::key_state::KeyState,
 };
 
 /// A resource that is watched. Made by [`Builder::watch`].

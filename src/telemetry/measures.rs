@@ -11,10 +11,10 @@ use metrics::{
 
 use super::kinds::Kind;
 use crate::{
+    callbacks::contained,
     config::Naming,
     error::{AcquireError, Attempt, LostReason},
-    outside::contained,
-    terms::{stats::NodeStats, time::Time},
+    types::{stats::NodeStats, time::Time},
 };
 
 #[derive(Debug)]

@@ -26,7 +26,7 @@ pub(crate) use self::traces::Step;
 use crate::{
     config::Naming,
     error::{AcquireError, Attempt, LostReason},
-    terms::time::Time,
+    types::time::Time,
 };
 
 /// Whether anybody can be told. What is gathered for that alone is not, else.

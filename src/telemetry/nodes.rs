@@ -3,7 +3,7 @@
 use std::{mem, time::Duration};
 
 use super::{measures, traces};
-use crate::terms::stats::NodeStats;
+use crate::types::stats::NodeStats;
 
 /// Those of a locker, in the configured order.
 #[derive(Debug, Default)]

@@ -11,10 +11,10 @@ use tracing::{Level, Span, debug, dispatcher, enabled, field, info, info_span, w
 
 use super::kinds::Kind;
 use crate::{
+    callbacks::later,
     config::Naming,
     error::{AcquireError, Attempt, LostReason},
-    outside::later,
-    terms::stats::NodeStats,
+    types::stats::NodeStats,
 };
 
 /// A span within the one that the thread is in, or within its `parent`.

@@ -12,10 +12,10 @@ use crate::{
     redlock::{
         cluster::{Cluster, Endpoint, Event, ServerId, Wish},
         engine::Engine,
-        parts::nodes::NodeId,
-        rules::forgotten::Forgotten,
+        rules::quarantine::Forgotten,
+        util::nodes::NodeId,
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 /// Those among a driver's nodes: mostly none.

@@ -31,7 +31,7 @@ use crate::{
         resp::encode::command,
         server_error::ServerError,
     },
-    terms::key_state::KeyState,
+    types::key_state::KeyState,
 };
 
 /// What a node says, after one look.

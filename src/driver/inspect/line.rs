@@ -26,7 +26,7 @@ use crate::{
         handshake::{Handshake, Progress},
         resp::decode::{Decoder, Kind, Limits, Reply},
     },
-    terms::node_report::Encryption,
+    types::node_report::Encryption,
 };
 
 /// A connection that has greeted the node. One that hangs up on one kind of greeting may take another.

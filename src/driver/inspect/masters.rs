@@ -17,7 +17,7 @@ use crate::{
     driver::{clusters::endpoint, connect::nobodys_key, files::credentials},
     error::{NodeError, ProtocolError},
     redlock::{
-        parts::hash_slot::{is_in, name_in, slot_of, without},
+        util::hash_slot::{is_in, name_in, slot_of, without},
         wire::{
             cluster::{
                 map::{QUESTION, Shard, shards},

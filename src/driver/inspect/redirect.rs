@@ -15,7 +15,7 @@ use crate::{
         key_query,
         resp::encode::command,
     },
-    terms::key_state::KeyState,
+    types::key_state::KeyState,
 };
 
 /// Reads `key` from the server named in `error`, or returns `error` if it is not a redirection.

@@ -29,7 +29,7 @@ use crate::{
             server_error::ServerError,
         },
     },
-    terms::node_report::{Clock, NodeReport, Reached},
+    types::node_report::{Clock, NodeReport, Reached},
 };
 
 /// Visits all nodes at once, each within its connect timeout for either visit. The reports are in the nodes' order: one of

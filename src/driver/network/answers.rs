@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Arrival, Network};
 use crate::{
     driver::{clock, files::Contents, link::State, sentinels::Known},
-    redlock::parts::nodes::NodeId,
+    redlock::util::nodes::NodeId,
 };
 
 impl Network {

@@ -1,6 +1,6 @@
 //! What can come from a node.
 
-use crate::{config::Credentials, error::NodeError, redlock::parts::nodes::NodeId};
+use crate::{config::Credentials, error::NodeError, redlock::util::nodes::NodeId};
 
 #[derive(Debug)]
 pub(in crate::driver) enum Arrival {

@@ -5,7 +5,7 @@ use crate::{
     config::Address,
     driver::link::{Link, NODE_BITS, Place},
     error::NodeError,
-    redlock::parts::nodes::NodeId,
+    redlock::util::nodes::NodeId,
 };
 
 impl Network {

@@ -22,11 +22,11 @@ use crate::{
     config::{Address, NodeConfig},
     error::{NodeError, ProtocolError},
     redlock::{
-        parts::nodes::NodeId,
         rules::{master::Words, restart::LEFT_WITHIN},
+        util::nodes::NodeId,
         wire::failover::sentinel::{Details, Place as Told, Sentinel, Word},
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 /// Begins to ask who is the master of a node, if sentinels know that. Each is given so long to answer.

@@ -14,7 +14,7 @@ use std::{
 use mio::Waker;
 
 use super::census::Census;
-use crate::{config::Address, driver::clock, error::NodeError, terms::time::Time};
+use crate::{config::Address, driver::clock, error::NodeError, types::time::Time};
 
 /// For whoever connects. Nobody asks any more when the last one is gone.
 #[derive(Clone, Debug)]

@@ -9,7 +9,7 @@ use crate::{
     config::{Address, Tls},
     driver::socket::Socket,
     error::{ConfigError, NodeError},
-    terms::node_report::Encryption,
+    types::node_report::Encryption,
 };
 
 #[derive(Clone, Debug)]

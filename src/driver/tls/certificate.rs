@@ -7,7 +7,7 @@ use std::{
 
 use rustls::{ClientConnection, StreamOwned};
 
-use crate::terms::node_report::Encryption;
+use crate::types::node_report::Encryption;
 
 /// How the connection is encrypted, once hands are shaken.
 pub(in crate::driver) fn encryption<S>(

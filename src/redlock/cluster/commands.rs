@@ -10,7 +10,7 @@ use super::{
     ids::{Number, ServerId},
     words::{Effect, Target, Words},
 };
-use crate::{redlock::wire::cluster::CLAIM, terms::time::Time};
+use crate::{redlock::wire::cluster::CLAIM, types::time::Time};
 
 #[derive(Debug)]
 pub(super) struct Command {

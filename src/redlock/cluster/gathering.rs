@@ -11,10 +11,10 @@ use crate::{
     error::NodeError,
     redlock::wire::{
         cluster::endpoint::Endpoint,
-        comparing::Comparing,
+        compare_commands::Comparing,
         handshake::{Greeting, Handshake},
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 // Connections.

@@ -8,7 +8,7 @@ use crate::{
         cluster::{probe::Findings, slot_record::SlotRecord},
         failover::marker::Marker,
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 /// A time in milliseconds on the client's clock. Negative if it precedes the clock's origin.

@@ -1,6 +1,6 @@
 //! Servers and commands by number.
 
-use crate::terms::time::Time;
+use crate::types::time::Time;
 
 /// A server, by its place among those that are known.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -11,8 +11,8 @@ use super::{
 };
 use crate::{
     error::NodeError,
-    redlock::{parts::hash_slot::SLOTS, wire::cluster::map::Shard},
-    terms::time::Time,
+    redlock::{util::hash_slot::SLOTS, wire::cluster::map::Shard},
+    types::time::Time,
 };
 
 // Asking.

@@ -40,13 +40,13 @@ use crate::{
     config::{Credentials, RestartGuard},
     error::NodeError,
     redlock::{
-        rules::forgotten::Forgotten,
+        rules::quarantine::Forgotten,
         wire::{
             cluster::map::shards,
             handshake::{Greeting, Traits},
         },
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 /// What a cluster is told once.

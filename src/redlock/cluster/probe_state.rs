@@ -5,10 +5,10 @@ use std::ops::RangeInclusive;
 use crate::{
     error::NodeError,
     redlock::{
-        parts::hash_slot::without,
+        util::hash_slot::without,
         wire::cluster::probe::{Findings, Keys, MIGRATING_SLOTS_MAX},
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 /// The state of probing on one connection.

@@ -5,8 +5,8 @@ use std::mem;
 use super::{Cluster, ids::ServerId, server::Asked};
 use crate::{
     error::NodeError,
-    redlock::{parts::hash_slot::slot_of, wire::cluster::probe},
-    terms::time::Time,
+    redlock::{util::hash_slot::slot_of, wire::cluster::probe},
+    types::time::Time,
 };
 
 impl Cluster {

@@ -18,9 +18,9 @@ use crate::{
     error::NodeError,
     redlock::wire::cluster::{
         endpoint::{Endpoint, Redirection},
-        instead,
+        router_error,
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 // On their way out.
@@ -161,7 +161,7 @@ impl Cluster {
     /// No server was told anything of it.
     pub(super) fn not_sent(&mut self, now: Time, number: Number, why: &NodeError) {
         let mut reply = BytesMut::new();
-        instead::not_sent(&mut reply, why);
+        router_error::not_sent(&mut reply, why);
         self.settle(now, number, &reply);
     }
 }
@@ -212,7 +212,7 @@ impl Cluster {
     /// Answers a command that was sent with the reason why it does not count.
     pub(super) fn reject(&mut self, now: Time, number: Number, why: &NodeError) {
         let mut reply = BytesMut::new();
-        instead::done(&mut reply, why);
+        router_error::done(&mut reply, why);
         self.settle(now, number, &reply);
     }
 

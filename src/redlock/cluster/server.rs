@@ -14,7 +14,8 @@ use super::{
 use crate::{
     error::{NodeError, ProtocolError},
     redlock::{
-        parts::hash_slot::name_in,
+        connection::session::outbox::Outbox,
+        util::hash_slot::name_in,
         wire::{
             cluster::{
                 endpoint::Endpoint,
@@ -26,10 +27,9 @@ use crate::{
                 decode::{Decoder, Kind, Reply},
                 encode::command,
             },
-            session::outbox::Outbox,
         },
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 #[derive(Debug)]

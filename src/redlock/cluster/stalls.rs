@@ -5,7 +5,7 @@
 //! open, so a release still follows the abandoned acquire.
 
 use super::{Cluster, commands::Place, ids::Number, routing::away, trust::Verdict, words::Effect};
-use crate::{error::NodeError, redlock::wire::session::IDLE_MIN, terms::time::Time};
+use crate::{error::NodeError, redlock::connection::session::IDLE_MIN, types::time::Time};
 
 impl Cluster {
     /// Schedules a reconnect for halfway to `deadline`, in case an idle server stays silent.

@@ -5,7 +5,7 @@
 //! a survey, because the maps of other servers lag behind.
 
 use super::{Cluster, history::Moment, ids::ServerId, server::Survey, trust::PROBE_VALIDITY};
-use crate::terms::time::Time;
+use crate::types::time::Time;
 
 impl Cluster {
     /// Requests a survey if a master's record disagrees with the slot map.

@@ -25,10 +25,10 @@ use crate::{
     config::RestartGuard,
     error::NodeError,
     redlock::rules::{
-        forgotten::Forgotten,
+        quarantine::Forgotten,
         restart::{LEFT_WITHIN, Restarts},
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 pub(super) enum Verdict {

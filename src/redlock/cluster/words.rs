@@ -4,7 +4,7 @@
 
 use smallvec::SmallVec;
 
-use crate::redlock::{parts::hash_slot::slot_of, wire::script::Script};
+use crate::redlock::{util::hash_slot::slot_of, wire::script::Script};
 
 #[derive(Debug)]
 pub(super) struct Words<'a> {

@@ -9,18 +9,16 @@ use super::{
 use crate::{
     error::{self, AcquireError},
     redlock::{
+        connection::session::{Command, Delivery},
         lease::{Lease, Phase},
-        parts::{
+        rules::{fence::Block, handoff_streak::Series, keep_alive::Care, quorum::Verdict},
+        util::{
             ids::{LeaseId, RequestId},
             nodes::{NodeId, NodeSet},
         },
-        rules::{fence::Block, keep_alive::Care, quorum::Verdict, series::Series},
-        wire::{
-            kind::Kind,
-            session::{Command, Delivery},
-        },
+        wire::kind::Kind,
     },
-    terms::{time::Time, ttl::valid_until},
+    types::{time::Time, ttl::valid_until},
 };
 
 impl Engine {

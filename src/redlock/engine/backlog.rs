@@ -11,9 +11,9 @@ use super::{Engine, settings::Room};
 use crate::{
     redlock::{
         lease::{Phase, Turn},
-        parts::ids::{LeaseId, RequestId},
+        util::ids::{LeaseId, RequestId},
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 impl Engine {

@@ -6,10 +6,10 @@ use super::Engine;
 use crate::{
     redlock::{
         lease::Phase,
-        parts::ids::{LeaseId, RequestId},
+        util::ids::{LeaseId, RequestId},
         wire::command::Verb,
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 impl Engine {

@@ -7,19 +7,19 @@ use crate::{
     config::Credentials,
     error::{NodeError, Vote},
     redlock::{
-        parts::nodes::{NodeId, NodeSet},
+        connection::session::{Command, Output},
         rules::{
-            forgotten::Forgotten,
+            quarantine::Forgotten,
             quorum::{Tally, Verdict},
         },
+        util::nodes::{NodeId, NodeSet},
         wire::{
             command::Verb,
             handshake::{Identity, Traits},
             kind::Kind,
-            session::{Command, Output},
         },
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 impl Engine {

@@ -3,10 +3,10 @@
 use crate::{
     error::{self, AcquireError, ExtendError, LostReason, ReleaseError},
     redlock::{
-        parts::ids::{LeaseId, RequestId},
+        util::ids::{LeaseId, RequestId},
         wire::kind::Kind,
     },
-    terms::{fencing::FencingToken, time::Time, token::Token},
+    types::{fencing::FencingToken, time::Time, token::Token},
 };
 
 /// What was settled. The large variant is the one that matters: boxing it would cost every lock an

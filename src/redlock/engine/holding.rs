@@ -10,14 +10,14 @@ use crate::{
     error::{self, ExtendError, LostReason},
     redlock::{
         lease::{Lease, Phase},
-        parts::ids::{LeaseId, RequestId},
         rules::{
             keep_alive::{Care, Schedule},
             quorum::Verdict,
         },
+        util::ids::{LeaseId, RequestId},
         wire::{command::Verb, kind::Kind},
     },
-    terms::{
+    types::{
         fencing::Fencing,
         time::Time,
         ttl::{Ttl, valid_until},

@@ -38,19 +38,20 @@ pub use self::{
 use crate::{
     error::{self, ExtendError, LostReason},
     redlock::{
+        connection::session::Session,
         lease::{Lease, Ownership, Phase},
-        parts::{
+        request::{Request, Spec, retaken::Retaken, waiting_line::Lines},
+        rules::{quarantine::Prolonged, quorum::Quorum, restart::Restarts},
+        util::{
             ids::{LeaseId, LeaseTag, RequestId, RequestTag},
             nodes::{NodeId, NodeSet},
             random::TokenSource,
             slab::Slab,
             timers::Timers,
         },
-        request::{Request, Spec, retaken::Retaken, waiting_line::Lines},
-        rules::{forgotten::Prolonged, quorum::Quorum, restart::Restarts},
-        wire::{handshake::Greeting, session::Session},
+        wire::handshake::Greeting,
     },
-    terms::{stats::Stats, time::Time, ttl::Ttl},
+    types::{stats::Stats, time::Time, ttl::Ttl},
 };
 
 #[derive(Debug)]

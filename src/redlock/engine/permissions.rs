@@ -6,10 +6,10 @@ use super::Engine;
 use crate::{
     error::{Attempt, ExtendError, NodeError, Vote},
     redlock::{
-        parts::ids::LeaseId,
+        util::ids::LeaseId,
         wire::{command::Verb, kind::Kind},
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 impl Engine {

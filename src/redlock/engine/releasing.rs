@@ -6,15 +6,16 @@ use super::{Engine, event::Event};
 use crate::{
     error::{ReleaseError, Vote},
     redlock::{
+        connection::session::Command,
         lease::{Ownership, Phase},
-        parts::{
+        rules::quorum::Verdict,
+        util::{
             ids::LeaseId,
             nodes::{NodeId, NodeSet},
         },
-        rules::quorum::Verdict,
-        wire::{command::Verb, kind::Kind, session::Command},
+        wire::{command::Verb, kind::Kind},
     },
-    terms::{time::Time, ttl::surely_over},
+    types::{time::Time, ttl::surely_over},
 };
 
 impl Engine {

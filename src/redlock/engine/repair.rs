@@ -9,15 +9,16 @@ use super::Engine;
 use crate::{
     error::Vote,
     redlock::{
+        connection::session::Command,
         lease::{Lease, Phase},
-        parts::{
+        rules::keep_alive::RepairTimer,
+        util::{
             ids::LeaseId,
             nodes::{NodeId, NodeSet},
         },
-        rules::keep_alive::RepairTimer,
-        wire::{command::Verb, session::Command},
+        wire::command::Verb,
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 impl Engine {

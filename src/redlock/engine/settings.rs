@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use crate::{
     config::RestartGuard,
-    terms::{drift::Drift, ttl::Ttl},
+    types::{drift::Drift, ttl::Ttl},
 };
 
 #[derive(Debug)]

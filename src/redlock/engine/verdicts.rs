@@ -5,11 +5,11 @@ use crate::{
     error::LostReason,
     redlock::{
         lease::{Lease, Phase},
-        parts::ids::LeaseId,
         rules::quorum::Verdict,
+        util::ids::LeaseId,
         wire::kind::Kind,
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 impl Engine {

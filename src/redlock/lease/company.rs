@@ -4,11 +4,11 @@ use super::{Lease, Phase};
 use crate::{
     error::{NodeError, Taken, Vote},
     redlock::{
-        parts::nodes::{NodeId, NodeSet},
         rules::quorum::{Quorum, Verdict},
+        util::nodes::{NodeId, NodeSet},
         wire::{ballot::Entry, kind::Kind},
     },
-    terms::{drift::Drift, time::Time, ttl::valid_until},
+    types::{drift::Drift, time::Time, ttl::valid_until},
 };
 
 impl Lease {

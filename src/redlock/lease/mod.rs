@@ -18,24 +18,24 @@ pub use self::terms::{Ownership, Turn, Wanted};
 use self::{round::Round, stray::Strays};
 use crate::{
     redlock::{
-        parts::{
-            ids::RequestId,
-            nodes::{NodeId, NodeSet},
-        },
+        connection::session::Command,
         rules::{
             fence::{Block, Fence},
+            handoff_streak::Series,
             keep_alive::{Care, RepairTimer, Schedule},
             permits::Permits,
             quorum::Quorum,
-            series::Series,
+        },
+        util::{
+            ids::RequestId,
+            nodes::{NodeId, NodeSet},
         },
         wire::{
             command::{Company, Subject, Verb},
             kind::Kind,
-            session::Command,
         },
     },
-    terms::{fencing::FencingToken, time::Time, token::Token, ttl::Ttl},
+    types::{fencing::FencingToken, time::Time, token::Token, ttl::Ttl},
 };
 
 #[derive(Debug)]

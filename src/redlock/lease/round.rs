@@ -9,10 +9,10 @@ use smallvec::SmallVec;
 use crate::{
     error::{self, NodeError, Vote},
     redlock::{
-        parts::nodes::{NodeId, NodeSet},
         rules::quorum::{Quorum, Tally, Verdict},
+        util::nodes::{NodeId, NodeSet},
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 #[derive(Debug)]

@@ -4,11 +4,12 @@ use super::{Lease, Phase};
 use crate::{
     error::{NodeError, Vote},
     redlock::{
-        parts::nodes::{NodeId, NodeSet},
+        connection::session::Command,
         rules::quorum::{Quorum, Verdict},
-        wire::{command::Verb, kind::Kind, session::Command},
+        util::nodes::{NodeId, NodeSet},
+        wire::{command::Verb, kind::Kind},
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 impl Lease {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::{
     redlock::{rules::keep_alive::Care, wire::kind::Kind},
-    terms::{fencing::Fencing, time::Time, token::Token, ttl::Ttl},
+    types::{fencing::Fencing, time::Time, token::Token, ttl::Ttl},
 };
 
 /// What an attempt asks of the nodes.

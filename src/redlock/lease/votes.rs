@@ -4,11 +4,12 @@ use super::{Lease, Phase};
 use crate::{
     error::{NodeError, Vote},
     redlock::{
-        parts::nodes::{NodeId, NodeSet},
+        connection::session::Command,
         rules::{fence::Block, quorum::Quorum},
-        wire::{command::Verb, kind::Kind, session::Command},
+        util::nodes::{NodeId, NodeSet},
+        wire::{command::Verb, kind::Kind},
     },
-    terms::ttl::Ttl,
+    types::ttl::Ttl,
 };
 
 impl Lease {

@@ -12,14 +12,14 @@ use smallvec::SmallVec;
 use self::{slots::Slots, when_free::Outlook};
 use super::{
     lease::Wanted,
-    parts::{ids::LeaseId, nodes::NodeId},
-    rules::{keep_alive::Care, series::Series},
+    rules::{handoff_streak::Series, keep_alive::Care},
+    util::{ids::LeaseId, nodes::NodeId},
     wire::kind::Kind,
 };
 use crate::{
     config::RetryPolicy,
     error::{self, NodeError, Vote},
-    terms::{fencing::Fencing, time::Time, token::Token, ttl::Ttl},
+    types::{fencing::Fencing, time::Time, token::Token, ttl::Ttl},
 };
 
 /// What to acquire, and how.

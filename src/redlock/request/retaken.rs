@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use crate::{redlock::rules::series::Series, terms::time::Time};
+use crate::{redlock::rules::handoff_streak::Series, types::time::Time};
 
 /// Each has its place by its key. Two that share one keep each other out of it, which costs others a turn and nobody a lock.
 #[derive(Debug)]

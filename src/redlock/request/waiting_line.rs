@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::redlock::{
-    parts::{by_slot::BySlot, ids::RequestId},
+    util::{by_slot::BySlot, ids::RequestId},
     wire::kind::Kind,
 };
 
@@ -130,7 +130,7 @@ const BUFFERS_MAX: usize = 256;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::redlock::parts::{
+    use crate::redlock::util::{
         ids::{COMPARISONS, RequestTag},
         slab::Slab,
     };

@@ -6,10 +6,10 @@ use smallvec::SmallVec;
 
 use crate::{
     redlock::{
-        parts::nodes::{NodeId, NodeSet},
         rules::quorum::Quorum,
+        util::nodes::{NodeId, NodeSet},
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 /// What a request that was refused knows of the nodes.

@@ -17,8 +17,8 @@ use smallvec::SmallVec;
 
 use super::quorum::Quorum;
 use crate::{
-    redlock::parts::nodes::{NodeId, NodeSet},
-    terms::fencing::{Fencing, FencingToken},
+    redlock::util::nodes::{NodeId, NodeSet},
+    types::fencing::{Fencing, FencingToken},
 };
 
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]

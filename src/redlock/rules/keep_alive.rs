@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::terms::{drift::Drift, time::Time, ttl::Ttl};
+use crate::types::{drift::Drift, time::Time, ttl::Ttl};
 
 /// Who looks after a lock that is held.
 #[derive(Clone, Copy, Debug, Default)]
@@ -149,7 +149,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(2);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::terms::drift::Drift;
+    use crate::types::drift::Drift;
 
     fn secs(secs: u64) -> Duration {
         Duration::from_secs(secs)

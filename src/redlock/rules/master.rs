@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crate::terms::time::Time;
+use crate::types::time::Time;
 
 /// What each sentinel has said last, if it has said anything.
 #[derive(Debug)]

@@ -30,10 +30,10 @@ use smallvec::SmallVec;
 use super::quorum::Quorum;
 use crate::{
     redlock::{
-        parts::nodes::{NodeId, NodeSet},
+        util::nodes::{NodeId, NodeSet},
         wire::ballot::{Entry, Other},
     },
-    terms::{time::Time, token::Token},
+    types::{time::Time, token::Token},
 };
 
 /// One client's admission state for a semaphore.

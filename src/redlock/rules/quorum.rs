@@ -1,6 +1,6 @@
 //! Counting votes. Pure arithmetic: who voted is the attempt's business.
 
-use crate::redlock::parts::nodes::NodeSet;
+use crate::redlock::util::nodes::NodeSet;
 
 /// `N / 2 + 1` of the configured N, reachable or not: two quorums always share a node.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -81,7 +81,7 @@ impl Quorum {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::redlock::parts::nodes::NodeId;
+    use crate::redlock::util::nodes::NodeId;
 
     #[derive(Clone, Copy, Debug)]
     enum Ballot {

@@ -16,7 +16,7 @@ use std::time::Duration;
 use crate::{
     config::RestartGuard,
     redlock::wire::{failover::marker::Marker, handshake::Identity},
-    terms::time::Time,
+    types::time::Time,
 };
 
 /// One node's restarts, as far as they can be seen.

@@ -3,7 +3,7 @@
 use smallvec::SmallVec;
 
 use super::{
-    cluster::instead::{self, Instead},
+    cluster::router_error::{self, Instead},
     command::By,
     kind::Kind as Lock,
     resp::decode::{Kind, Reply},
@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     error::{NodeError, ProtocolError},
-    terms::{fencing::FencingToken, token::Token},
+    types::{fencing::FencingToken, token::Token},
 };
 
 /// What a node's reply says.
@@ -167,7 +167,7 @@ fn digits(digits: &str) -> Option<u64> {
 }
 
 fn refusal(script: Option<Script>, by: By, text: &[u8]) -> Ballot {
-    match instead::heard(text) {
+    match router_error::heard(text) {
         Some(Instead::Done(why)) => return Ballot::Failed(why),
         Some(Instead::NotSent(why)) => return Ballot::Unsent(why),
         None => {}

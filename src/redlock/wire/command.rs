@@ -11,7 +11,7 @@ use super::{
     resp::encode::{Decimal, command, command_of},
     script::Script,
 };
-use crate::terms::{token::Token, ttl::Ttl};
+use crate::types::{token::Token, ttl::Ttl};
 
 /// What a command is about. Not every verb uses all of it.
 #[derive(Clone, Copy, Debug)]
@@ -167,7 +167,7 @@ const WORDS: usize = 5;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{redlock::parts::names, terms::drift::Drift};
+    use crate::{redlock::util::names, types::drift::Drift};
 
     #[test]
     fn every_command() {

@@ -1,6 +1,6 @@
 //! What a lock is to the nodes: how many may have it at a time, and of how many resources it is.
 
-use crate::redlock::parts::names;
+use crate::redlock::util::names;
 
 /// What a lock is to the nodes.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]

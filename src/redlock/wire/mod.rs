@@ -9,7 +9,8 @@ pub mod acl;
 pub mod ballot;
 pub(crate) mod cluster;
 pub mod command;
-pub mod comparing;
+pub mod compare_commands;
+pub mod contention_marker;
 pub mod failover;
 pub mod handshake;
 pub mod kind;
@@ -18,8 +19,6 @@ mod queries;
 pub mod resp;
 pub mod script;
 pub mod server_error;
-pub mod session;
 pub(crate) mod verb;
-pub mod word;
 
 pub(crate) use self::queries::{key_query, key_search, node_query};

@@ -1,7 +1,7 @@
 //! The Lua scripts and their digests.
 
 use super::{kind::Kind, verb::Verb};
-use crate::redlock::parts::sha1;
+use crate::redlock::util::sha1;
 
 /// A script that the servers cache, and run by its digest.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -5,7 +5,7 @@ use crate::{
     driver::sentinels::Census,
     redlock::wire::server_error::ServerError,
     report::finding::{Finding, FindingKind as Kind, Severity, finding},
-    terms::node_report::{NodeReport, Reached},
+    types::node_report::{NodeReport, Reached},
 };
 
 /// What keeps us from its master is no name that cannot be looked up, nor is it the node's that slots have no master.

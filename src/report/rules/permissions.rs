@@ -5,7 +5,7 @@ use crate::{
         FEATURES, Feature, LACKS, LOCKS, Permission, SCRIPTS, SLOT_MIGRATION, Scope,
     },
     report::finding::{Finding, FindingKind, Severity, finding},
-    terms::node_report::NodeReport,
+    types::node_report::NodeReport,
 };
 
 /// Returns one finding for each group of missing rules that have the same effect.

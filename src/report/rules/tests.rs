@@ -1,7 +1,7 @@
 //! Each rule by itself, on one node of three that is not as the others are.
 
 use super::*;
-use crate::{config::Builder, terms::node_report::Encryption};
+use crate::{config::Builder, types::node_report::Encryption};
 
 /// One about which there is nothing to say.
 fn well(number: u8) -> NodeReport {

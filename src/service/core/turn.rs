@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::terms::time::Time;
+use crate::types::time::Time;
 
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub(in crate::service) enum Turn {

@@ -8,7 +8,7 @@ use std::{
 
 use crate::{
     error::AcquireError,
-    redlock::{engine::Grant, parts::ids::RequestId},
+    redlock::{engine::Grant, util::ids::RequestId},
     service::{
         completion::{Completion, Promise, Spares},
         held::Held,

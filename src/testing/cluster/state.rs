@@ -8,8 +8,8 @@ use std::{
 use super::outcome::Outcome;
 use crate::{
     driver::near::Answers,
-    terms::{time::Time, token::Token},
     testing::model::{command::Command, invalidation, server::Server},
+    types::{time::Time, token::Token},
 };
 
 #[derive(Debug)]

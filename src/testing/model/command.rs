@@ -4,8 +4,8 @@ use std::ops::Deref;
 
 use super::{call::Call, tracking::Track};
 use crate::{
-    redlock::wire::{script::Script, word::WORD_SUFFIX},
-    terms::token::Token,
+    redlock::wire::{contention_marker::WORD_SUFFIX, script::Script},
+    types::token::Token,
 };
 
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -9,7 +9,7 @@ use super::{
     scripts::{Answer, COUNT_MAX, Count, Counter, Slot},
     server::{RUN, Server},
 };
-use crate::{redlock::wire::script::Script, terms::time::Time};
+use crate::{redlock::wire::script::Script, types::time::Time};
 
 impl Call {
     pub fn run(&self, now: Time, server: &mut Server) -> Vec<u8> {

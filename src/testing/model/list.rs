@@ -2,7 +2,7 @@
 
 use std::{fmt::Write, time::Duration};
 
-use crate::terms::time::Time;
+use crate::types::time::Time;
 
 /// Who is there, but for one who is asked about.
 #[derive(Debug, Default)]

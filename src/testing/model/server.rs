@@ -11,7 +11,7 @@ use super::{
     list::List,
     scripts::{Answer, Count, Counter, Slot},
 };
-use crate::terms::time::Time;
+use crate::types::time::Time;
 
 #[derive(Clone, Debug)]
 pub struct Server {

@@ -3,10 +3,11 @@
 use smallvec::SmallVec;
 
 use crate::redlock::{
+    connection::session::Session,
     engine::Engine,
     lease::{COUNTER_SUFFIX, Lease},
-    parts::{hash_slot::beside, names, nodes::NodeId},
-    wire::{acl::Permission, kind::Kind, session::Session},
+    util::{hash_slot::beside, names, nodes::NodeId},
+    wire::{acl::Permission, kind::Kind},
 };
 
 impl Engine {

@@ -7,22 +7,18 @@ use smallvec::SmallVec;
 use crate::{
     error::Vote,
     redlock::{
+        connection::session::{Command, Question},
         engine::Engine,
         lease::Lease,
-        parts::{
+        request::{waiting_line::Line, when_free::Outlook},
+        rules::handoff_streak::Series,
+        util::{
             ids::{LeaseId, RequestId},
             nodes::{NodeId, NodeSet},
         },
-        request::{waiting_line::Line, when_free::Outlook},
-        rules::series::Series,
-        wire::{
-            command::Verb,
-            kind::Kind,
-            notification::Remaining,
-            session::{Command, Question},
-        },
+        wire::{command::Verb, kind::Kind, notification::Remaining},
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 impl Engine {

@@ -11,15 +11,15 @@ use crate::{
     redlock::{
         engine::Engine,
         lease::Lease,
-        parts::{
+        request::{Request, retaken::mark},
+        rules::handoff_streak::Series,
+        util::{
             ids::{LeaseId, RequestId},
             nodes::NodeSet,
         },
-        request::{Request, retaken::mark},
-        rules::series::Series,
         wire::kind::Kind,
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 impl Engine {

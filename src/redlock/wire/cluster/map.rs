@@ -6,7 +6,7 @@ use super::endpoint::{Endpoint, UNKNOWN_HOST};
 use crate::{
     error::{NodeError, ProtocolError},
     redlock::{
-        parts::hash_slot::SLOTS,
+        util::hash_slot::SLOTS,
         wire::{
             resp::decode::{Kind, Limits, Reply},
             server_error::words,

@@ -1,9 +1,9 @@
 //! What servers of a cluster say of each other, and what is said in their place.
 
 pub(crate) mod endpoint;
-pub(crate) mod instead;
 pub(crate) mod map;
 pub(crate) mod probe;
+pub(crate) mod router_error;
 pub(crate) mod slot_record;
 
 /// The byte that a session writes before an adoption or a confirmation. These complete a new lock

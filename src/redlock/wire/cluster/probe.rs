@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use crate::{
     error::{NodeError, ProtocolError},
     redlock::{
-        parts::hash_slot::{alternate_name_in, name_in},
+        util::hash_slot::{alternate_name_in, name_in},
         wire::{
             failover::marker::{MARK, MARKER, Marker},
             handshake::Handshake,

@@ -17,7 +17,7 @@ use crate::{
         },
         server_error::{ServerError, refuses},
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 /// One connection to a sentinel, as bytes.

@@ -31,7 +31,7 @@ use self::{
 };
 use super::{
     acl::{self, Denied},
-    comparing::Comparing,
+    compare_commands::Comparing,
     resp::{
         decode::{Kind, Reply},
         encode::command,

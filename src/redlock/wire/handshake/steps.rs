@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use crate::{
     config::{Config, Credentials, NodeConfig},
     redlock::{
-        parts::hash_slot::name_in,
+        util::hash_slot::name_in,
         wire::{
             acl::Permission,
             cluster::map::QUESTION,

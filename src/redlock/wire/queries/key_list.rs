@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::terms::key_state::{Holder, KeyState};
+use crate::types::key_state::{Holder, KeyState};
 
 /// What stands above the entries, and says what those have.
 const SHARED: &[u8] = b"shared:1\n";

@@ -14,7 +14,7 @@ use crate::{
         },
         server_error::{ServerError, words},
     },
-    terms::{key_state::KeyState, token::Token},
+    types::{key_state::KeyState, token::Token},
 };
 
 /// Appends the two questions. Each is answered by one reply, in this order.

@@ -17,7 +17,7 @@ use crate::{
         },
         server_error::ServerError,
     },
-    terms::token::Token,
+    types::token::Token,
 };
 
 /// Where a search begins.

@@ -12,7 +12,7 @@ use crate::redlock::wire::{
     },
     server_error::{ServerError, words},
 };
-use crate::{error::NodeError, redlock::parts::hash_slot::beside, terms::node_report::NodeReport};
+use crate::{error::NodeError, redlock::util::hash_slot::beside, types::node_report::NodeReport};
 
 /// Appends two questions. Each is answered by one reply, in this order.
 pub(crate) fn ask(out: &mut impl BufMut) {

@@ -13,9 +13,9 @@ use crate::{
     config::Credentials,
     driver::connect::{Connected, Quorum},
     error::{Attempt, ExtendError},
-    redlock::{engine::Grant, parts::ids::LeaseId, request::Spec, wire::kind::Kind},
+    redlock::{engine::Grant, request::Spec, util::ids::LeaseId, wire::kind::Kind},
     telemetry::Trail,
-    terms::{stats::Stats, time::Time, token::Token, ttl::Ttl},
+    types::{stats::Stats, time::Time, token::Token, ttl::Ttl},
 };
 
 /// One that is dropped unread, or half done, tells whoever waits for its answer that there is none: the locker is

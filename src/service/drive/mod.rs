@@ -21,10 +21,10 @@ use super::{
     seat::{Duty, Pause, REST},
 };
 use crate::{
+    callbacks,
     driver::{Watch, clock},
-    outside,
     redlock::wire::kind::Kind,
-    terms::time::Time,
+    types::time::Time,
 };
 
 pub(super) struct Drive {
@@ -132,7 +132,7 @@ impl Drive {
         let mut message = Some(message);
         let visit =
             |core: &mut Core| Some((core.visit(&self.inbox, &mut message), core.is_awaited()));
-        let (is_due, is_awaited) = outside::holding_back(|| self.work(place, visit))?;
+        let (is_due, is_awaited) = callbacks::holding_back(|| self.work(place, visit))?;
         if message.is_none() {
             self.inbox.visited(is_due, is_awaited);
         }
@@ -141,7 +141,7 @@ impl Drive {
 
     /// `None` if the locker is closed.
     fn turn(&self, which: Turn, is_over: impl Fn() -> bool) -> Option<Left> {
-        outside::holding_back(|| {
+        callbacks::holding_back(|| {
             let place = self.core.lock().unwrap_or_else(PoisonError::into_inner);
             self.work(place, |core| core.turn(&self.inbox, which, &is_over))
         })
@@ -177,8 +177,8 @@ mod tests {
         config::Builder,
         driver::connect,
         service::{Asker, Completion, Handle, Promise},
-        terms::stats::Stats,
         testing::Servers,
+        types::stats::Stats,
     };
 
     const LONG: Duration = Duration::from_secs(60);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{error::NodeError, terms::time::Time};
+use crate::{error::NodeError, types::time::Time};
 
 #[derive(Debug)]
 pub(super) struct Backoff {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::restart::{LEFT_WITHIN, Restarts};
 use crate::{
     error::NodeError,
-    terms::{
+    types::{
         drift::Drift,
         time::Time,
         ttl::{Ttl, surely_over},

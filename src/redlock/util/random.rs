@@ -7,7 +7,7 @@ use rand_chacha::{
     rand_core::{Rng, SeedableRng},
 };
 
-use crate::terms::token::Token;
+use crate::types::token::Token;
 
 /// Draws tokens, and the random delays too, from one ChaCha20 stream.
 pub struct TokenSource {

@@ -28,8 +28,8 @@ use super::{
 use crate::{
     config::{Address, Host},
     error::{NodeError, ProtocolError},
-    redlock::parts::nodes::NodeId,
-    terms::time::Time,
+    redlock::util::nodes::NodeId,
+    types::time::Time,
 };
 
 #[derive(Debug)]

@@ -7,17 +7,17 @@ use super::{Engine, settings::Settings};
 use crate::{
     error::{NodeError, ProtocolError, Vote},
     redlock::{
-        parts::{ids::LeaseId, nodes::NodeId},
+        connection::session::{Asked, Command, Delivery, Expected},
+        util::{ids::LeaseId, nodes::NodeId},
         wire::{
             ballot::{Ballot, Entry},
             command::{By, Verb, encode},
             kind::Kind,
             script::Script,
             server_error::ServerError,
-            session::{Asked, Command, Delivery, Expected},
         },
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 impl Engine {

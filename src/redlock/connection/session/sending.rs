@@ -14,17 +14,16 @@ use crate::{
     config::Credentials,
     error::NodeError,
     redlock::{
-        parts::ids::RequestId,
+        util::ids::RequestId,
         wire::{
             cluster::CLAIM,
             command::{By, Verb},
-            notification,
+            contention_marker, notification,
             resp::encode,
             script::Script,
-            word,
         },
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 impl Session {
@@ -124,14 +123,18 @@ impl Session {
     /// Leaves word that somebody waits for a lock in vain.
     pub fn leave_word(&mut self, key: &[u8], request: RequestId, overdue: Time) {
         if self.takes_questions() {
-            self.expect(Asked::KeepWord(request), By::Digest, overdue, |out| word::leave(out, key));
+            self.expect(Asked::KeepWord(request), By::Digest, overdue, |out| {
+                contention_marker::leave(out, key)
+            });
         }
     }
 
     /// Asks whether there is any, of the lock that `mark` stands for.
     pub fn take_word(&mut self, key: &[u8], mark: u64, overdue: Time) {
         if self.takes_questions() {
-            self.expect(Asked::Word(mark), By::Digest, overdue, |out| word::take(out, key));
+            self.expect(Asked::Word(mark), By::Digest, overdue, |out| {
+                contention_marker::take(out, key)
+            });
         }
     }
 

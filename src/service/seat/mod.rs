@@ -11,7 +11,7 @@
 
 use std::{collections::VecDeque, mem, time::Duration};
 
-use crate::terms::time::Time;
+use crate::types::time::Time;
 
 /// `C` is what a caller needs to sleep in. There is one, so that there is one such caller at a time.
 #[derive(Debug)]

@@ -9,15 +9,16 @@ use super::{Engine, event::Event, settings::Settings};
 use crate::{
     error::{self, AcquireError, NodeError, Vote},
     redlock::{
-        parts::{
+        connection::session::Question,
+        request::{Next, Request, WISH_PAUSE_MAX},
+        rules::keep_alive::Care,
+        util::{
             ids::RequestId,
             nodes::{NodeId, NodeSet},
         },
-        request::{Next, Request, WISH_PAUSE_MAX},
-        rules::keep_alive::Care,
-        wire::{kind::Kind, session::Question},
+        wire::kind::Kind,
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 impl Engine {

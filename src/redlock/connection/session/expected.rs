@@ -8,20 +8,20 @@ use std::{collections::VecDeque, time::Duration};
 use crate::{
     error::{NodeError, ProtocolError},
     redlock::{
-        parts::ids::{LeaseId, RequestId},
+        util::ids::{LeaseId, RequestId},
         wire::{
             acl::{self, Permission},
             ballot::{Ballot, ballot, granted},
             command::{By, Verb},
+            contention_marker,
             handshake::logged_in,
             kind::Kind as Lock,
             notification::{self, Remaining},
             resp::decode::{Decoder, Kind, Reply},
             server_error::words,
-            word,
         },
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 /// What a reply is credited to.
@@ -101,11 +101,13 @@ impl Expected {
                 _ => return Err(ProtocolError::UnexpectedReply),
             },
             Asked::Tracking => Output::Tracking { is_refused: !notification::tells(reply)? },
-            Asked::Word(mark) => Output::Word(word::taken(reply)?.then_some(mark)),
+            Asked::Word(mark) => Output::Word(contention_marker::taken(reply)?.then_some(mark)),
             Asked::Who(request) => {
                 Output::Readers(notification::is_shared(reply)?.then_some(request))
             }
-            Asked::KeepWord(request) => Output::WordKept(word::left(reply)?.then_some(request)),
+            Asked::KeepWord(request) => {
+                Output::WordKept(contention_marker::left(reply)?.then_some(request))
+            }
         })
     }
 }

@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, time::Duration};
 
 use super::expected::Command;
-use crate::{error::NodeError, redlock::wire::command::Verb, terms::time::Time};
+use crate::{error::NodeError, redlock::wire::command::Verb, types::time::Time};
 
 /// What becomes of a command.
 #[derive(Debug)]

@@ -17,7 +17,7 @@ use crate::{
     config::{Config, RestartGuard},
     error::{NodeError, ProtocolError},
     redlock::wire::{acl::LACKS, server_error::ServerError},
-    terms::node_report::{Clock, NodeReport, Reached},
+    types::node_report::{Clock, NodeReport, Reached},
 };
 
 /// All findings, the worst first. What is said of several nodes in the same words is said once.

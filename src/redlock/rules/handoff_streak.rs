@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::terms::{time::Time, ttl::Ttl};
+use crate::types::{time::Time, ttl::Ttl};
 
 /// What a lock has behind it in this process.
 #[derive(Clone, Copy, Debug)]
@@ -58,7 +58,7 @@ const LEFT_MAX: Duration = Duration::from_millis(50);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::terms::drift::Drift;
+    use crate::types::drift::Drift;
 
     /// How many holders have the lock in a row, if each has it for so long.
     fn holders(series: Series, each: Duration) -> usize {

@@ -12,7 +12,7 @@ use crate::{
         kind::Kind,
         resp::encode,
     },
-    terms::time::Time,
+    types::time::Time,
 };
 
 impl Session {

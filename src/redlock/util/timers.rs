@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::by_slot::BySlot;
-use crate::terms::time::Time;
+use crate::types::time::Time;
 
 #[derive(Debug, Default)]
 pub struct Timers {

@@ -8,10 +8,10 @@ use super::{extend::Extend, lost::LostSignal, release::Release};
 use crate::{
     driver::clock,
     error::{Attempt, ExtendError, InvalidRequest, LostReason, ReleaseError},
-    redlock::{engine::Grant, parts::ids::LeaseId, wire::kind::Kind},
+    redlock::{engine::Grant, util::ids::LeaseId, wire::kind::Kind},
     service::{Asker, Granted, Handle, Held, Message, Promise},
     telemetry::Step,
-    terms::{fencing::FencingToken, token::Token, ttl::Ttl},
+    types::{fencing::FencingToken, token::Token, ttl::Ttl},
 };
 
 /// A lock held through a [`Locker`](crate::Locker), for use from any thread and any task. Dropping it releases

@@ -22,15 +22,15 @@ use crate::{
     redlock::{
         engine::{Event, Grant},
         lease::Ownership,
-        parts::{
+        request::Spec,
+        util::{
             by_slot::BySlot,
             ids::{LeaseId, RequestId},
         },
-        request::Spec,
         wire::kind::Kind,
     },
     telemetry::Trail,
-    terms::{time::Time, ttl::Ttl},
+    types::{time::Time, ttl::Ttl},
 };
 
 pub(super) struct Core {
@@ -411,8 +411,8 @@ mod tests {
             rules::keep_alive::{Care, Steps},
         },
         service::Promise,
-        terms::fencing::Fencing,
         testing::{Server, Servers},
+        types::fencing::Fencing,
     };
 
     const TTL: Duration = Duration::from_secs(3600);

@@ -18,17 +18,20 @@ pub use self::{
     expected::{Asked, Command, Expected, Output, Question},
     parked::Delivery,
 };
-use super::{
-    ballot::Ballot,
-    command::Verb,
-    comparing::Comparing,
-    handshake::{Greeting, Handshake, Identity, Progress, Traits},
-    notification,
-    resp::decode::{Decoder, Kind, Limits},
-    script::Script,
-    server_error::ServerError,
+use crate::{
+    error::NodeError,
+    redlock::wire::{
+        ballot::Ballot,
+        command::Verb,
+        compare_commands::Comparing,
+        handshake::{Greeting, Handshake, Identity, Progress, Traits},
+        notification,
+        resp::decode::{Decoder, Kind, Limits},
+        script::Script,
+        server_error::ServerError,
+    },
+    types::time::Time,
 };
-use crate::{error::NodeError, terms::time::Time};
 
 #[derive(Debug)]
 pub struct Session {

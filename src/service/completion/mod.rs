@@ -15,7 +15,7 @@ use std::{
 };
 
 pub(super) use self::spares::Spares;
-use crate::outside::wake;
+use crate::callbacks::wake;
 
 /// The side that answers.
 #[derive(Debug)]

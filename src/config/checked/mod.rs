@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     error::{ConfigError, InvalidRequest, NODES_MAX, clipped},
-    terms::{
+    types::{
         drift::Drift,
         ttl::{Ttl, exceeds_drift, surely_over},
     },

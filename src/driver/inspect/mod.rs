@@ -36,7 +36,7 @@ use crate::{
         key_query,
         server_error::ServerError,
     },
-    terms::key_state::KeyState,
+    types::key_state::KeyState,
 };
 
 /// What one node says of a key.

@@ -1,0 +1,3 @@
+//! Connection state for one server, without I/O.
+
+pub mod session;
