@@ -92,14 +92,16 @@ pub mod internal {
         redlock::{
             cluster,
             connection::session,
-            engine, lease, request,
+            engine,
+            kind::{self, script, semaphore},
+            lease, request,
             rules::{
-                fence, handoff_streak, keep_alive, master, permits, quarantine, quorum, restart,
+                fence, handoff_streak, keep_alive, master, quarantine, quorum, restart,
             },
             util::{hash_slot, ids, names, nodes, random, sha1, slab, timers},
             wire::{
                 acl, ballot, command, compare_commands, contention_marker, failover, handshake,
-                kind, notification, resp, script, server_error,
+                notification, resp, server_error,
             },
         },
         telemetry::Nodes,

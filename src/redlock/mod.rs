@@ -1,18 +1,39 @@
-//! The algorithm, and nothing else: no clock, no socket, no thread, no lock, no global.
+//! The Redlock protocol as a state machine without I/O.
 //!
-//! It is told the time and fed bytes, and says what to write and when to wake it. That is what lets a
-//! simulation drive it through any fault at any moment. [`engine`] is its face.
+//! Nothing here uses a clock, socket, thread, mutex or global. The caller passes in the time and
+//! the received bytes, and polls for bytes to write and for the next timeout. A simulator can
+//! therefore inject any fault at any moment. [`engine`] is the entry point.
 //!
-//! Its items are `pub` for the tests, benchmarks and fuzz targets, which reach them through the hidden
-//! `internal` module. They are no part of the crate's API.
+//! Items are `pub` so that the `internals` feature can export them to tests, benchmarks and fuzz
+//! targets. They are not part of the crate's API.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 #![allow(clippy::exhaustive_enums, clippy::exhaustive_structs, clippy::new_without_default)]
 
 pub mod cluster;
 pub(crate) mod connection;
 pub mod engine;
+pub mod kind;
 pub mod lease;
 pub mod request;
 pub(crate) mod rules;
+mod settings;
 pub(crate) mod util;
+mod wait;
 pub(crate) mod wire;
+
+// SHIM
+impl Default for crate::types::time::Time {
+    fn default() -> Self {
+        Self::from_nanos(0)
+    }
+}
+impl Default for crate::types::ttl::Ttl {
+    fn default() -> Self {
+        Self::NONE
+    }
+}
+impl Default for rules::handoff_streak::Series {
+    fn default() -> Self {
+        Self::NONE
+    }
+}

@@ -1,142 +1,168 @@
-//! What waits until the nodes can take it: attempts, extensions and reported releases of which more are wanted at a
-//! time than nodes answer.
+//! Flow control: defers attempts, extensions and reported releases while the nodes are congested.
 //!
-//! The time that nodes are given, and a lock's validity, begin with a command. So it must not lie behind thousands of
-//! others of ours, and none is refused for those. What waits here is woken by what makes room, which is an answer or a
-//! connection's end. By time only what a caller waits for is looked at again: nodes that are silent make no room.
+//! A command's timeout and a lock's validity start when the command is queued, so it must not sit
+//! after thousands of others. Deferred work resumes when a reply or a closed connection makes room.
+//! Work that a caller waits for is also rechecked by a timer, because silent nodes never make room.
 
-use std::time::Duration;
+use std::{collections::VecDeque, time::Duration};
 
-use super::{Engine, settings::Room};
+use super::{Engine, Room};
 use crate::{
     redlock::{
-        lease::{Phase, Turn},
-        util::ids::{LeaseId, RequestId},
+        lease::{DeferredSend, Phase},
+        util::{
+            ids::{LeaseId, RequestId},
+            timers::Timers,
+        },
     },
     types::time::Time,
 };
 
-impl Engine {
-    /// Whether anything waits.
-    pub(super) fn is_behind(&self) -> bool {
-        self.postponed_leases.next().is_some() || !self.postponed_requests.is_empty()
+/// The work that waits for room in the nodes' send windows.
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    /// The leases with a deferred extension or release, ordered by the end of their validity.
+    leases: Timers,
+    /// The requests with a deferred attempt, oldest first. Some may have ended or started since.
+    requests: VecDeque<RequestId>,
+}
+
+impl Backlog {
+    pub(super) fn is_empty(&self) -> bool {
+        !self.has_leases() && self.requests.is_empty()
     }
 
-    /// Whether a quorum of nodes could take a command that they are given `node_timeout` for, but not yet. A node that
-    /// hangs delays nobody whom the others are enough for, and no caller for longer than it would in answering him.
-    pub(super) fn is_crowded(
-        &self,
-        now: Time,
-        node_timeout: Duration,
-        is_waited_for: bool,
-    ) -> bool {
+    pub(super) fn has_leases(&self) -> bool {
+        self.leases.next().is_some()
+    }
+
+    pub(super) fn remove_lease(&mut self, id: LeaseId) {
+        self.leases.clear(id.slot());
+    }
+}
+
+impl Engine {
+    /// Returns `true` if a quorum could take a command with `node_timeout` later, but not now.
+    ///
+    /// A hung node causes no delay if the others form a quorum. If a caller waits (`is_awaited`), it
+    /// delays the command by no more than `node_timeout`.
+    pub(super) fn is_congested(&self, now: Time, node_timeout: Duration, is_awaited: bool) -> bool {
         let Room { bytes_per_ms, bytes_min, bytes_max } = self.settings.room;
         let millis = u64::try_from(node_timeout.as_millis()).unwrap_or(u64::MAX);
-        let bytes = millis.saturating_mul(bytes_per_ms).clamp(bytes_min, bytes_max);
+        let window = millis.saturating_mul(bytes_per_ms).clamp(bytes_min, bytes_max);
         let (mut free, mut full) = (0, 0);
         for session in self.sessions.iter().filter(|session| !session.is_down()) {
-            let is_hopeless = || is_waited_for && session.is_silent(now, node_timeout);
-            *if session.is_full(bytes) && !is_hopeless() { &mut full } else { &mut free } += 1;
+            let is_hung = || is_awaited && session.is_silent(now, node_timeout);
+            *if session.is_full(window) && !is_hung() { &mut full } else { &mut free } += 1;
         }
         let needed = self.quorum.needed();
         free < needed && free + full >= needed
     }
 
-    /// Has a request wait for its next attempt, until its deadline.
-    pub(super) fn postpone_attempt(&mut self, now: Time, id: RequestId) {
+    /// Starts the next attempt of a request, or appends the request to the backlog.
+    pub(super) fn attempt_or_defer(&mut self, now: Time, id: RequestId) {
+        let Some(request) = self.requests.get(id) else {
+            return;
+        };
+        let node_timeout = request.spec().node_timeout;
+        let has_room = self.backlog.is_empty() && !self.is_congested(now, node_timeout, true);
+        if has_room || request.is_over(now) {
+            self.begin_attempt(now, id);
+        } else {
+            self.defer_request(now, id);
+        }
+    }
+
+    fn defer_request(&mut self, now: Time, id: RequestId) {
         let Some(request) = self.requests.get_mut(id) else {
             return;
         };
-        if !std::mem::replace(&mut request.postponed, true) {
-            self.postponed_requests.push_back(id);
+        if request.set_deferred(true) {
+            self.backlog.requests.push_back(id);
         }
-        let look_again = now.after(request.node_timeout);
-        let due = request.last_call.map_or(look_again, |last| last.min(look_again));
-        self.requests_due.set(id.slot(), due);
+        // Recheck after one node timeout, or at the request's deadline if that is earlier.
+        self.request_timers.set(id.slot(), request.attempt_deadline(now));
     }
 
-    /// A request that waits for its turn is due: at its end, or as the nodes may have fallen silent.
-    pub(super) fn postponed_due(&mut self, now: Time, id: RequestId) {
+    /// Handles the timer of a deferred request: it is over, or the nodes may have gone silent.
+    pub(super) fn recheck_deferred_request(&mut self, now: Time, id: RequestId) {
         let Some(request) = self.requests.get(id) else {
             return;
         };
         if request.is_over(now) {
-            self.run_out(now, id);
-        } else if self.is_crowded(now, request.node_timeout, true) {
-            self.postpone_attempt(now, id);
+            self.time_out(now, id);
+        } else if self.is_congested(now, request.spec().node_timeout, true) {
+            self.defer_request(now, id);
         } else {
-            self.attempt_postponed(now, id);
+            self.resume_deferred_request(now, id);
         }
     }
 
-    /// Has a lock wait for its extension or release.
-    pub(super) fn postpone_change(
+    /// Adds a lease to the backlog, to send its extension or release later.
+    pub(super) fn defer_lease(
         &mut self,
         now: Time,
         id: LeaseId,
         node_timeout: Duration,
-        is_waited_for: bool,
+        is_awaited: bool,
     ) {
-        let looks_again_at = is_waited_for.then(|| now.after(node_timeout));
+        let recheck_at = is_awaited.then(|| now.after(node_timeout));
         if let Some(lease) = self.leases.get_mut(id) {
-            lease.postponed = Some(Turn { node_timeout, looks_again_at });
-            self.postponed_leases.set(id.slot(), lease.valid_until);
+            lease.set_deferred(Some(DeferredSend { node_timeout, recheck_at }));
+            self.backlog.leases.set(id.slot(), lease.valid_until());
         }
     }
 
-    /// Begins what there is room for by now. Locks that are held and new attempts take turns, lest one kind wait for
-    /// ever for the other. Says whether there was anything.
-    pub(super) fn catch_up(&mut self, now: Time) -> bool {
-        let mut any = false;
-        while self.begin_change(now) | self.begin_request(now) {
-            any = true;
+    /// Starts all deferred work that there is room for. Returns `true` if there was any.
+    ///
+    /// Leases and requests alternate, so that neither can starve the other.
+    pub(super) fn drain_backlog(&mut self, now: Time) -> bool {
+        let mut has_started = false;
+        while !self.backlog.is_empty() && self.drain_lease(now) | self.drain_request(now) {
+            has_started = true;
         }
-        any
+        has_started
     }
 
-    fn begin_change(&mut self, now: Time) -> bool {
-        let lease = self.postponed_leases.first().and_then(|slot| self.leases.id_at(slot));
-        let turn = lease.and_then(|id| self.leases.get(id)).and_then(|lease| lease.postponed);
-        let is_early =
-            |turn: Turn| self.is_crowded(now, turn.node_timeout, turn.looks_again_at.is_some());
-        !turn.is_some_and(is_early) && self.change_postponed(now)
+    fn drain_lease(&mut self, now: Time) -> bool {
+        let first = self.backlog.leases.first().and_then(|slot| self.leases.id_at(slot));
+        let send = first.and_then(|id| self.leases.get(id)?.deferred());
+        !send.is_some_and(|send| {
+            self.is_congested(now, send.node_timeout, send.recheck_at.is_some())
+        }) && self.resume_deferred_lease(now)
     }
 
-    fn begin_request(&mut self, now: Time) -> bool {
-        let Some(&id) = self.postponed_requests.front() else {
+    fn drain_request(&mut self, now: Time) -> bool {
+        let Some(&id) = self.backlog.requests.front() else {
             return false;
         };
-        // Others have ended, or begun, since.
-        let waits = self.requests.get(id).filter(|request| request.postponed);
-        if waits.is_some_and(|request| self.is_crowded(now, request.node_timeout, true)) {
+        let request = self.requests.get(id).filter(|request| request.is_deferred());
+        if request.is_some_and(|it| self.is_congested(now, it.spec().node_timeout, true)) {
             return false;
         }
-        self.postponed_requests.pop_front();
-        self.attempt_postponed(now, id);
+        self.backlog.requests.pop_front();
+        self.resume_deferred_request(now, id);
         true
     }
 
-    /// Sees to the first lock that waits. Says whether there was one.
-    pub(super) fn change_postponed(&mut self, now: Time) -> bool {
-        let slot = self.postponed_leases.pop();
+    /// Sends the extension or release of the first deferred lease. Returns `false` if there is none.
+    pub(super) fn resume_deferred_lease(&mut self, now: Time) -> bool {
+        let slot = self.backlog.leases.pop();
         if let Some(id) = slot.and_then(|slot| self.leases.id_at(slot)) {
-            let phase = self.leases.get(id).map(|lease| lease.phase);
-            if let Some(Phase::Releasing { .. }) = phase {
+            if let Some(Phase::Releasing { .. }) = self.leases.get(id).map(|lease| lease.phase()) {
                 self.send_release(now, id);
                 self.settle(now, id);
             } else {
-                self.lease_due(now, id);
+                self.lease_timeout(now, id);
             }
         }
         slot.is_some()
     }
 
-    fn attempt_postponed(&mut self, now: Time, id: RequestId) {
-        let Some(request) = self.requests.get_mut(id).filter(|request| request.postponed) else {
-            return;
-        };
-        request.postponed = false;
-        self.requests_due.clear(id.slot());
-        self.begin_attempt(now, id);
+    fn resume_deferred_request(&mut self, now: Time, id: RequestId) {
+        if self.requests.get_mut(id).is_some_and(|request| request.set_deferred(false)) {
+            self.request_timers.clear(id.slot());
+            self.begin_attempt(now, id);
+        }
     }
 }

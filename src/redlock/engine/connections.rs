@@ -1,44 +1,41 @@
-//! The nodes' connections: made, greeted, heard, given up.
+//! Handles the nodes' connections: handshakes, input, timeouts and disconnects.
 
 use std::{sync::Arc, time::Duration};
 
-use super::{Engine, settings::Settings};
+use super::Engine;
 use crate::{
     config::Credentials,
     error::{NodeError, Vote},
     redlock::{
-        connection::session::{Command, Output},
+        connection::session::{Asked, Output},
         rules::{
             quarantine::Forgotten,
             quorum::{Tally, Verdict},
         },
         util::nodes::{NodeId, NodeSet},
-        wire::{
-            command::Verb,
-            handshake::{Identity, Traits},
-            kind::Kind,
-        },
+        wire::handshake::{Identity, Traits},
     },
     types::time::Time,
 };
 
 impl Engine {
-    /// How long connecting to this node may take, where that is not as the settings have it.
+    /// Overrides the connect timeout of the settings for one node.
     pub fn set_connect_timeout(&mut self, node: NodeId, timeout: Duration) {
         self.session(node).set_connect_timeout(timeout);
     }
 
-    /// From now on the node knows us by these: the connection that there is as soon as it has answered what it was asked.
+    /// Replaces a node's credentials. An open connection logs in again after its queued commands.
     pub fn set_credentials(&mut self, now: Time, node: NodeId, credentials: Credentials) {
         self.session(node).set_credentials(now, credentials);
     }
 
-    /// What errors call the nodes now.
+    /// Returns the names by which errors currently refer to the nodes.
     pub fn names(&self) -> Arc<[Box<str>]> {
         self.settings.names.clone()
     }
 
-    /// Which server is a node's master from now on, where that changes: errors and statistics name it.
+    /// Records the address of a Sentinel node's new master, which errors and statistics then name.
+    // @rename set_master
     pub fn led_by(&mut self, node: NodeId, master: &str) {
         self.session(node).meet_another();
         let stats = &mut self.stats.nodes[node.index()];
@@ -48,82 +45,83 @@ impl Engine {
         self.settings.names = names.into();
     }
 
-    /// Records how long sentinels have named the node's master, for the next handshake.
+    /// Records how long the sentinels have named the node's master, for the next handshake.
     pub fn set_tenure(&mut self, node: NodeId, tenure: Duration) {
         self.session(node).set_tenure(tenure);
     }
 
-    /// The node's name was looked up, or files that it takes were read, and connecting goes on.
+    /// Reports progress in connecting: the host name was resolved, or the node's files were read.
     pub fn handle_resolved(&mut self, now: Time, node: NodeId) {
         self.session(node).progressed(now);
     }
 
+    /// Reports that the transport to `node` is open, which starts the handshake.
     pub fn handle_connected(&mut self, now: Time, node: NodeId) {
         self.session(node).connected(now);
     }
 
-    /// The node is a cluster, and all of its servers are greeted that count.
-    pub fn handle_greeted(&mut self, now: Time, node: NodeId, traits: Traits) {
-        self.session(node).greeted(now, traits);
-        if let Err(error) = self.ready(now, node) {
-            self.give_up(now, node, error);
+    /// Reports that the router of a cluster node has completed the handshakes with its servers.
+    // @rename handle_cluster_ready
+    pub fn handle_greeted(&mut self, now: Time, node: NodeId, capabilities: Traits) {
+        self.session(node).greeted(now, capabilities);
+        if let Err(error) = self.node_ready(now, node) {
+            self.disconnect(now, node, error);
         }
-        self.catch_up(now);
+        self.drain_backlog(now);
     }
 
-    /// `now` is a time after the bytes were read.
+    /// Processes bytes received from `node`. `now` must have been read after the bytes were.
     pub fn handle_input(&mut self, now: Time, node: NodeId, bytes: &[u8]) {
         if self.sessions[node.index()].is_ready() {
-            self.restarts[node.index()].heard(now);
+            self.quarantines.record_input(now, node);
         }
-        if let Err(error) = self.input(now, node, bytes) {
-            if matches!(error, NodeError::Protocol(_)) {
-                self.stats.protocol_errors += 1;
-            }
-            self.give_up(now, node, error);
+        if let Err(error) = self.read_replies(now, node, bytes) {
+            self.stats.protocol_errors += u64::from(matches!(error, NodeError::Protocol(_)));
+            self.disconnect(now, node, error);
         }
-        self.catch_up(now);
+        self.drain_backlog(now);
     }
 
-    /// The connection is gone, or could not be made.
+    /// Reports that the connection to `node` has closed or could not be opened.
     pub fn handle_disconnected(&mut self, now: Time, node: NodeId, error: NodeError) {
-        self.connects.remove(node);
-        self.changes.insert(node);
+        self.output.connects.remove(node);
+        self.output.changes.insert(node);
         let error = self.session(node).explain(error);
         let (min, max) = self.session(node).backoff(now, &error);
-        let retry_at = now.after(self.tokens.delay(min, max));
+        let retry_at = now.after(self.random.delay(min, max));
         let was_ready = self.session(node).is_ready();
-        let (expected, written) = self.session(node).fail(error.clone(), retry_at);
-        // One that has said why it is of no use is of no more use for being connected again.
+        let (unanswered, written) = self.session(node).fail(error.clone(), retry_at);
+        // Reconnecting does not cure a permanent error, so waiters must not rely on it.
         let is_hopeless = error.is_permanent() && self.connections().0 == Verdict::NoQuorum;
         if was_ready || is_hopeless {
-            self.gone_silent(now, node, !is_hopeless && !matches!(error, NodeError::Server(_)));
+            let may_return = !is_hopeless && !matches!(error, NodeError::Server(_));
+            self.waiting().node_disconnected(now, node, may_return);
         }
-        for lost in &expected {
-            self.unanswered(now, node, *lost, written, &error);
-        }
-        for command in self.session(node).take_parked() {
-            let command = self.latest(command);
-            match command.verb {
-                Verb::Release => self.owe(now, node, command),
-                _ => self.credit(now, node, command, Vote::NotSent(error.clone())),
+        for expected in &unanswered {
+            if let Asked::Command(command) = expected.asked {
+                self.command_lost(now, node, command, expected.was_sent(written), &error);
             }
         }
-        self.catch_up(now);
+        for command in self.session(node).take_parked() {
+            self.command_lost(now, node, command, false, &error);
+        }
+        self.drain_backlog(now);
     }
 
-    /// Why a node was silent that was given up for that, which only the driver can tell.
-    pub fn explain_silence(&mut self, node: NodeId, why: NodeError) {
-        self.session(node).explain_silence(why);
+    /// Replaces the timeout error of a silent node with a cause that only the driver knows.
+    pub fn explain_silence(&mut self, node: NodeId, cause: NodeError) {
+        self.session(node).explain_silence(cause);
     }
 
-    /// How long a node took for an answer that has come since this was last asked, if one was timed.
+    /// Takes the round-trip time of `node`, if one was measured since the last call.
     pub fn round_trip(&mut self, node: NodeId) -> Option<Duration> {
         self.session(node).round_trip()
     }
 
-    /// How connecting stands, as votes: granted is ready, failed is the last error of a node that is not. Its next try
-    /// may be under way by then; pending is its first.
+    /// Returns the state of the connections as one vote per node, and the verdict on those votes.
+    ///
+    /// A ready node is `Granted`, and a node on its first connection attempt is `Pending`. Any other
+    /// is `Failed` with its last error. Only permanent errors count against the quorum.
     pub fn connections(&self) -> (Verdict, Vec<Vote>) {
         let votes = self.sessions.iter().map(|session| match session.last_error() {
             _ if session.is_ready() => Vote::Granted,
@@ -139,26 +137,22 @@ impl Engine {
         (self.quorum.verdict(Tally { granted, refused: 0, failed }), votes)
     }
 
-    /// The nodes that have no connection, and none in the making.
+    /// Returns the nodes that are neither connected nor connecting.
+    // @rename disconnected_nodes
     pub fn away(&self) -> NodeSet {
         self.nodes().filter(|node| self.sessions[node.index()].is_down()).collect()
     }
 
-    /// For how long yet a node that was restarted is asked for no new lock.
+    /// Returns the time until a restarted node may grant new locks, or `None` if it may now.
+    // @rename quarantine_remaining
     pub fn stays_away(&self, now: Time, node: NodeId) -> Option<Duration> {
-        self.forgotten().stays_away(now, &self.restarts[node.index()])
+        self.quarantines.remaining(now, node)
     }
 
-    /// How long locks may live that a node has forgotten.
+    /// Returns the current quarantine rule, which cluster routers apply to their own servers.
+    // @rename quarantine_rule
     pub fn forgotten(&self) -> Forgotten {
-        let Settings { ttl_longest: longest, drift, left_within, .. } = self.settings;
-        Forgotten {
-            longest,
-            prolonged: self.prolonged,
-            drift,
-            left_within,
-            has_other_nodes: self.nodes > 1,
-        }
+        self.quarantines.rule()
     }
 
     /// Prepares for a caller that waits until `deadline` for pending releases and may then exit.
@@ -167,9 +161,9 @@ impl Engine {
     /// replaced. That leaves the other half to resend its releases.
     pub fn expedite_releases(&mut self, now: Time, deadline: Time) {
         let halfway = now.after(deadline.since(now) / 2);
-        for lease in self.leases.iter_mut() {
-            let at = halfway.max(lease.change.started().after(lease.node_timeout));
-            for node in lease.owed.into_iter().filter(|_| at < deadline) {
+        for (nodes, timeout) in self.leases.iter_mut().map(|lease| lease.unanswered_release()) {
+            let at = halfway.max(timeout);
+            for node in nodes.filter(|_| at < deadline) {
                 self.sessions[node.index()].replace_if_idle(now, at);
             }
         }
@@ -180,83 +174,57 @@ impl Engine {
         self.sessions[node.index()].has_claim()
     }
 
-    /// Whether a connection is in the making.
+    /// Returns `true` if any node is connecting or in its handshake.
     pub fn is_connecting(&self) -> bool {
         self.sessions.iter().any(|session| !session.is_ready() && !session.is_down())
     }
-}
 
-impl Engine {
+    /// Handles the timer of a session: resends a release, closes a silent connection or reconnects.
     pub(super) fn session_timeout(&mut self, now: Time, node: NodeId) {
         self.session(node).excuse(now);
         if !self.session(node).is_due(now) {
             return;
         }
         if self.session(node).is_to_ask_again(now) {
-            return self.ask_again(now, node);
+            return self.retry_parked(now, node);
         }
         if !self.session(node).is_down() {
-            self.give_up(now, node, NodeError::Timeout);
+            self.disconnect(now, node, NodeError::Timeout);
         }
-        // One that had worked is connected to again at once.
+        // A connection that has worked is reopened without backoff.
         if self.session(node).is_due(now) {
             self.session(node).connecting(now);
-            self.connects.insert(node);
+            self.output.connects.insert(node);
         }
     }
 
-    /// Ends a connection from our side.
-    fn give_up(&mut self, now: Time, node: NodeId, error: NodeError) {
-        self.closes.insert(node);
+    /// Closes a connection from this side.
+    fn disconnect(&mut self, now: Time, node: NodeId, error: NodeError) {
+        self.output.closes.insert(node);
         self.handle_disconnected(now, node, error);
     }
 
-    fn input(&mut self, now: Time, node: NodeId, bytes: &[u8]) -> Result<(), NodeError> {
+    fn read_replies(&mut self, now: Time, node: NodeId, bytes: &[u8]) -> Result<(), NodeError> {
         self.session(node).feed(bytes)?;
         loop {
             if let Some(command) = self.session(node).next_granted(now) {
-                let command = self.latest(command);
-                let doubt = self.doubted(now, node, command);
-                self.voted(now, node, command, doubt.map_or(Vote::Granted, Vote::Failed));
+                self.handle_grant(now, node, command);
                 continue;
             }
-            let Some(output) = self.session(node).next(now)? else {
-                return Ok(());
-            };
-            match output {
-                Output::Answer { command, by, ballot } => {
-                    let command = self.latest(command);
-                    self.check(command, &ballot)?;
-                    self.answer(now, node, command, by, ballot);
+            match self.session(node).next(now)? {
+                None => return Ok(()),
+                Some(Output::Answer { command, by, ballot }) => {
+                    self.handle_reply(now, node, command, by, ballot)?;
                 }
-                Output::Invalidated(key) => self.invalidated(now, node, key.as_deref()),
-                // The session knows it. It may have been the last answer that one which is to end has waited for.
-                Output::Login(_) => self.changes.insert(node),
-                Output::Tracking { is_refused: true } => self.tells_no_more(now, node),
-                Output::Permission { .. } | Output::Tracking { is_refused: false } => {}
-                Output::Ready => self.ready(now, node)?,
-                Output::Remaining { question, remaining } => {
-                    self.learned(now, node, question, remaining);
-                }
-                Output::Word(lock) => {
-                    lock.into_iter().for_each(|lock| self.retaken.of(lock).is_wanted = true);
-                }
-                Output::Readers(request) => {
-                    // A writer that may not record its intent keeps waiting for a plain lock.
-                    let request =
-                        request.filter(|_| self.check_permissions(now, Kind::Writing).is_ok());
-                    request.into_iter().for_each(|request| self.kept_out_by_readers(now, request));
-                }
-                Output::WordKept(request) => {
-                    let request = request.and_then(|request| self.requests.get_mut(request));
-                    request.into_iter().for_each(|request| request.is_next = true);
-                }
+                Some(Output::Ready) => self.node_ready(now, node)?,
+                Some(Output::Login(_)) => self.output.changes.insert(node),
+                Some(output) => self.waiting().message_received(now, node, output),
             }
         }
     }
 
-    /// A node that was reached may be one that has a vote already, under another address, or a copy of it.
-    fn ready(&mut self, now: Time, node: NodeId) -> Result<(), NodeError> {
+    /// Puts a node into service after its handshake, unless it duplicates or replicates another.
+    fn node_ready(&mut self, now: Time, node: NodeId) -> Result<(), NodeError> {
         if let Some(twin) = self.twin(node, |identity| identity.run_id.as_deref()) {
             return Err(NodeError::Config(format!("the same server as {twin}").into()));
         }
@@ -265,53 +233,30 @@ impl Engine {
             return Err(NodeError::Config(text.into()));
         }
         let session = &self.sessions[node.index()];
-        // Which of a cluster's servers may have forgotten what, it knows itself.
-        if !session.is_cluster() && self.restarts[node.index()].connected(now, session.identity()) {
-            self.leases.iter_mut().for_each(|lease| lease.restarted(node));
+        // A cluster router tracks the restarts of its servers itself.
+        if !session.is_cluster() && self.quarantines.record_handshake(now, node, session.identity())
+        {
+            self.leases.iter_mut().for_each(|lease| lease.record_restart(node));
         }
-        self.changes.insert(node);
+        self.output.changes.insert(node);
         self.send_parked(now, node);
-        self.spread_to(now, node);
-        // Whatever has changed there since it was last connected, it has told nobody.
-        self.invalidated(now, node, None);
+        for id in self.leases.ids().collect::<Vec<_>>() {
+            if self.leases.get_mut(id).is_some_and(|lease| lease.node_connected(node)) {
+                self.settle(now, id);
+            }
+        }
+        self.waiting().node_connected(now, node);
         Ok(())
     }
 
-    /// The name of another node that is ready and says the same of itself, if this one says anything.
-    fn twin(&self, node: NodeId, told: fn(&Identity) -> Option<&str>) -> Option<&str> {
-        let told_by = |node: NodeId| told(self.sessions[node.index()].identity());
-        let own = told_by(node)?;
+    /// Returns the name of another ready node that has the same value for `field`, if any.
+    fn twin(&self, node: NodeId, field: fn(&Identity) -> Option<&str>) -> Option<&str> {
+        let value_of = |node: NodeId| field(self.sessions[node.index()].identity());
+        let own = value_of(node)?;
         let is_twin = |other: &NodeId| {
             let is_ready = self.sessions[other.index()].is_ready();
-            *other != node && is_ready && told_by(*other) == Some(own)
+            *other != node && is_ready && value_of(*other) == Some(own)
         };
         self.nodes().find(is_twin).map(|twin| &*self.settings.names[twin.index()])
-    }
-
-    /// Why a node is not to be asked for a new lock: what it held before it was restarted may still be relied on.
-    pub(super) fn forgetful(&self, now: Time, node: NodeId) -> Option<NodeError> {
-        self.stays_away(now, node).map(|stays_away| NodeError::Restarted { stays_away })
-    }
-
-    /// Why it does not count that a node still holds a lock, if so.
-    pub(super) fn doubted(&self, now: Time, node: NodeId, command: Command) -> Option<NodeError> {
-        let is_of_before = matches!(command.verb, Verb::Confirm | Verb::Extend);
-        let restarts = Some(&self.restarts[node.index()]).filter(|_| is_of_before);
-        let doubt = restarts.and_then(|restarts| self.forgotten().doubted(now, restarts));
-        doubt.filter(|doubt| !self.outlasts(now, command, doubt))
-    }
-
-    /// Returns `true` if an extension that the only node's new master granted counts despite `doubt`.
-    ///
-    /// The grant is in doubt while clients may still use the old master. If the lock's current
-    /// validity outlasts that period, the old master refuses all of them. Counting the grant now is
-    /// then equivalent to reading it at the end of the period.
-    pub(super) fn outlasts(&self, now: Time, command: Command, doubt: &NodeError) -> bool {
-        let NodeError::Restarted { stays_away } = doubt else {
-            return false;
-        };
-        self.nodes == 1
-            && command.verb == Verb::Extend
-            && now.after(*stays_away) < self.valid_until(command.lease)
     }
 }

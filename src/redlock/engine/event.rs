@@ -1,32 +1,33 @@
-//! What the engine has to tell.
+//! The outcomes that the engine reports to its driver.
 
 use crate::{
-    error::{self, AcquireError, ExtendError, LostReason, ReleaseError},
+    error::{AcquireError, Attempt, ExtendError, LostReason, ReleaseError},
     redlock::{
+        kind::{Kind, slots},
         util::ids::{LeaseId, RequestId},
-        wire::kind::Kind,
     },
     types::{fencing::FencingToken, time::Time, token::Token},
 };
 
-/// What was settled. The large variant is the one that matters: boxing it would cost every lock an
-/// allocation.
+/// The outcome of a request, or a change to a held lock.
 #[derive(Debug)]
-#[allow(clippy::large_enum_variant)]
+#[allow(clippy::large_enum_variant)] // Boxing the grant would cost every lock an allocation.
 pub enum Event {
     Acquired {
         request: RequestId,
         grant: Grant,
     },
-    /// An attempt was lost, and the request goes on: for an engine that is to
-    /// [`tell_attempts`](super::Engine::tell_attempts).
+    /// An attempt failed and the request will retry. Sent only after
+    /// [`report_attempts`](super::Engine::report_attempts).
     Attempted {
         request: RequestId,
-        attempt: Box<error::Attempt>,
+        attempt: Box<Attempt>,
     },
-    /// `asked_for` by the holder, or done by the schedule.
+    /// An extension has ended. On success, `result` is the new end of the lock's validity.
     Extended {
         lease: LeaseId,
+        /// `true` if the holder requested the extension, `false` if keep-alive started it.
+        // @rename is_requested
         asked_for: bool,
         result: Result<Time, ExtendError>,
     },
@@ -34,8 +35,8 @@ pub enum Event {
         request: RequestId,
         error: AcquireError,
     },
-    /// Once for each lock that the engine cares for, and at the moment it is. The lease is forgotten then: see
-    /// [`let_go`](super::Engine::let_go).
+    /// A supervised lock was lost. The engine frees the lease, so the holder must release any
+    /// remaining keys with [`release_owned`](super::Engine::release_owned).
     Lost {
         lease: LeaseId,
         reason: LostReason,
@@ -44,33 +45,32 @@ pub enum Event {
         lease: LeaseId,
         result: Result<(), ReleaseError>,
     },
-    /// A lock is about to be given less time than it had: by an extension to an earlier end, whose answers may never be
-    /// seen.
+    /// An extension with a shorter TTL is about to be sent. The lock is valid only `until` then,
+    /// whether or not the nodes reply.
     Shortened {
         lease: LeaseId,
         until: Time,
     },
 }
 
-/// A lock: held by a quorum, with validity left.
+/// A lock that a quorum has granted and that has validity left.
 #[derive(Debug)]
 pub struct Grant {
     pub lease: LeaseId,
     pub kind: Kind,
-    /// Which one it is, where [any](Kind::Any) of several locks would do.
+    /// The index of the granted slot, if the request was for any of several slots.
     pub slot: Option<usize>,
     pub token: Token,
-    /// Whether another process took it.
+    /// `true` if another process acquired the lock.
     pub adopted: bool,
     pub valid_until: Time,
     pub fencing_token: Option<FencingToken>,
-    pub attempt: error::Attempt,
+    pub attempt: Attempt,
 }
 
 impl Grant {
-    /// What is locked, of what was asked for.
-    pub fn resource<'a>(&self, asked: &'a [u8]) -> &'a [u8] {
-        let one = self.slot.and_then(|slot| Kind::Any.each(asked).nth(slot));
-        one.unwrap_or(asked)
+    /// Returns the name of the locked resource, given the name or list of slots that was requested.
+    pub fn resource<'a>(&self, requested: &'a [u8]) -> &'a [u8] {
+        slots::select(self.kind, requested, self.slot).1
     }
 }

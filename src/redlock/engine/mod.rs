@@ -1,276 +1,170 @@
-//! The face of the algorithm: N sessions, and the requests and leases that speak through them.
+//! The entry point of the protocol: requests and leases over one session per node.
 //!
-//! Like quinn-proto's connection it does nothing by itself. There are four kinds of methods:
+//! Like a quinn-proto connection, the engine does nothing by itself. It has four kinds of methods:
 //!
-//! - getters, on `&self`;
-//! - `handle_*`: what the network and the clock did. Every one is told the time, which never goes back;
-//! - commands: [`acquire`](Engine::acquire), [`cancel`](Engine::cancel), [`extend`](Engine::extend),
-//!   [`release`](Engine::release);
-//! - `poll_*`: what is to be done now. After any of the above a driver drains, in this order,
-//!   [`poll_event`](Engine::poll_event) (an earlier end of a lock is told before it is written),
-//!   [`poll_close`](Engine::poll_close), [`poll_connect`](Engine::poll_connect),
-//!   [`outgoing`](Engine::outgoing) of every node, and then sleeps until [`poll_timeout`](Engine::poll_timeout) or
-//!   input.
+//! - Getters, on `&self`.
+//! - `handle_*` methods report what the network and the clock did. Each takes the current time,
+//!   which must never decrease.
+//! - Commands, such as [`acquire`](Engine::acquire), [`cancel`](Engine::cancel),
+//!   [`extend`](Engine::extend) and [`release`](Engine::release).
+//! - `poll_*` methods return work for the driver.
 //!
-//! Before a `handle_timeout` the driver reads what has already come: an answer that lies in a socket's
-//! buffer is not late.
+//! After a command or `handle_*` call, the driver drains [`poll_event`](Engine::poll_event),
+//! [`poll_close`](Engine::poll_close), [`poll_connect`](Engine::poll_connect) and each node's
+//! [`outgoing`](Engine::outgoing) bytes, in this order. Events come first so that a holder learns
+//! of a shortened lock before the command is written. The driver then sleeps until input arrives or
+//! [`poll_timeout`](Engine::poll_timeout) is reached.
+//!
+//! The driver reads all available input before it calls `handle_timeout`, because a reply that is
+//! already in a socket's buffer is not late.
 
-mod attempts;
+mod acquire;
 mod backlog;
-mod confirming;
 mod connections;
+mod dispatch;
 mod event;
-mod holding;
-mod permissions;
-mod releasing;
-mod repair;
-mod sending;
-mod settings;
-mod verdicts;
-mod waiting;
+mod extend;
+mod quarantine;
+mod release;
+mod settle;
 
-use std::{collections::VecDeque, time::Duration};
+use std::collections::VecDeque;
 
-pub use self::{
-    event::{Event, Grant},
-    settings::{Room, Settings},
-};
+pub use self::event::{Event, Grant};
+use self::{backlog::Backlog, quarantine::Quarantines};
+pub use super::settings::{Room, Settings};
 use crate::{
-    error::{self, ExtendError, LostReason},
+    error::{AcquireError, Attempt, LostReason},
     redlock::{
         connection::session::Session,
-        lease::{Lease, Ownership, Phase},
-        request::{Request, Spec, retaken::Retaken, waiting_line::Lines},
-        rules::{quarantine::Prolonged, quorum::Quorum, restart::Restarts},
+        lease::Lease,
+        request::Request,
+        rules::quorum::Quorum,
         util::{
-            ids::{LeaseId, LeaseTag, RequestId, RequestTag},
+            ids::{LeaseId, LeaseTag, RequestTag},
             nodes::{NodeId, NodeSet},
             random::TokenSource,
             slab::Slab,
             timers::Timers,
         },
+        wait::{Waiters, Waiting},
         wire::handshake::Greeting,
     },
-    types::{stats::Stats, time::Time, ttl::Ttl},
+    types::{stats::Stats, time::Time},
 };
 
+/// The protocol state of one locker: all of its requests, leases and node sessions.
 #[derive(Debug)]
 pub struct Engine {
     settings: Settings,
     quorum: Quorum,
-    nodes: u8,
     sessions: Vec<Session>,
-    restarts: Vec<Restarts>,
-    prolonged: Prolonged,
+    quarantines: Quarantines,
     requests: Slab<Request, RequestTag>,
+    request_timers: Timers,
     leases: Slab<Lease, LeaseTag>,
-    /// How many of them are given up.
+    lease_timers: Timers,
+    /// The number of leases that are released or detached and still wait for replies.
     releasing: usize,
-    /// The number of leases with `was_spreading` set.
+    /// The number of leases that are spreading to more nodes.
     spreading: usize,
-    requests_due: Timers,
-    leases_due: Timers,
-    lines: Lines,
-    retaken: Retaken,
-    /// Locks whose extension or release waits until the nodes can take it. Which ends first comes first.
-    postponed_leases: Timers,
-    /// Requests whose attempt does, in order. Some may have ended since.
-    postponed_requests: VecDeque<RequestId>,
-    tokens: TokenSource,
-    events: VecDeque<Event>,
-    connects: NodeSet,
-    closes: NodeSet,
-    /// Whose connection has changed since anybody asked.
-    changes: NodeSet,
-    tells_attempts: bool,
+    waiters: Waiters,
+    backlog: Backlog,
+    /// The source of tokens and of all random delays.
+    random: TokenSource,
+    output: Output,
     stats: Stats,
-    /// Where commands are built: once per attempt, for all nodes.
+    /// The buffer in which a command is encoded once for all nodes.
     scratch: Vec<u8>,
 }
 
+/// The work that the driver has yet to poll for.
+#[derive(Debug, Default)]
+struct Output {
+    events: VecDeque<Event>,
+    connects: NodeSet,
+    closes: NodeSet,
+    /// The nodes whose connection state has changed.
+    changes: NodeSet,
+    /// `true` if failed attempts are reported as [`Event::Attempted`].
+    includes_attempts: bool,
+}
+
 impl Engine {
-    /// One greeting for each of the settings' names.
+    /// Creates an engine, given one handshake configuration for each of `settings.names`.
     pub fn new(
         settings: Settings,
-        greetings: impl IntoIterator<Item = Greeting>,
+        handshakes: impl IntoIterator<Item = Greeting>,
         seed: [u8; 32],
         now: Time,
     ) -> Self {
         let timeout = settings.connect_timeout;
         let sessions: Vec<_> =
-            greetings.into_iter().map(|greeting| Session::new(greeting, timeout, now)).collect();
+            handshakes.into_iter().map(|config| Session::new(config, timeout, now)).collect();
         let nodes = u8::try_from(sessions.len()).expect("the configuration caps the nodes");
-        assert_eq!(sessions.len(), settings.names.len(), "a greeting for each node");
-        let stats = Stats::new(&settings.names);
-        let restarts =
-            sessions.iter().map(|_| Restarts::new(settings.restart_guard, now)).collect();
+        assert_eq!(sessions.len(), settings.names.len(), "each node needs one handshake");
         Self {
-            settings,
-            restarts,
-            prolonged: Prolonged::default(),
             quorum: Quorum::of(nodes),
-            nodes,
             sessions,
+            quarantines: Quarantines::new(&settings, now),
             requests: Slab::new(),
+            request_timers: Timers::default(),
             leases: Slab::new(),
+            lease_timers: Timers::default(),
             releasing: 0,
             spreading: 0,
-            requests_due: Timers::default(),
-            leases_due: Timers::default(),
-            lines: Lines::default(),
-            retaken: Retaken::default(),
-            postponed_leases: Timers::default(),
-            postponed_requests: VecDeque::new(),
-            tokens: TokenSource::new(seed),
-            events: VecDeque::new(),
-            connects: NodeSet::default(),
-            closes: NodeSet::default(),
-            changes: NodeSet::default(),
-            tells_attempts: false,
-            stats,
+            waiters: Waiters::default(),
+            backlog: Backlog::default(),
+            random: TokenSource::new(seed),
+            output: Output::default(),
+            stats: Stats::new(&settings.names),
             scratch: Vec::new(),
-        }
-    }
-}
-
-// What callers want.
-impl Engine {
-    /// Begins the first attempt at once, or when it is to. Ends in an `Acquired` or a `NotAcquired`.
-    pub fn acquire(&mut self, now: Time, spec: Spec<'_>) -> RequestId {
-        // Other clients probably use this TTL too, and did so before any recent restart.
-        self.settings.ttl_longest = self.settings.ttl_longest.max(spec.ttl);
-        let (id, request) = self.requests.claim();
-        request.begin(&self.settings.key_prefix, spec, now);
-        self.queue(now, id, spec.rest);
-        id
-    }
-
-    /// Forgets a request. What its attempt took is released, behind the `SET`s; there is no event, but of a request
-    /// that was settled before: a grant that nobody polled for yet is to be released by whoever does.
-    pub fn cancel(&mut self, now: Time, id: RequestId) {
-        let Some(request) = self.requests.get(id) else {
-            return;
-        };
-        let lease = request.lease;
-        self.stats.cancelled += 1;
-        self.leave_line(now, id, Duration::ZERO);
-        self.forget(id);
-        if let Some(lease) = lease {
-            self.give_back(now, lease);
+            settings,
         }
     }
 
-    /// Asks the nodes that hold the lock to let it live for `ttl` from now. Ends in an `Extended`, unless it
-    /// is refused here and now. One that is asked for while another is under way comes after it.
-    pub fn extend(
-        &mut self,
-        now: Time,
-        id: LeaseId,
-        ttl: Ttl,
-        node_timeout: Duration,
-    ) -> Result<(), ExtendError> {
-        self.prolonged.record(now, ttl);
-        let Some(lease) = self.leases.get_mut(id) else {
-            return Err(ExtendError::Expired);
-        };
-        match lease.phase {
-            Phase::Held if now < lease.valid_until => {
-                lease.extensions.push_back((ttl, node_timeout));
-                self.next_extension(now, id);
-                self.settle(now, id);
-            }
-            Phase::Extending { .. } => lease.extensions.push_back((ttl, node_timeout)),
-            _ => return Err(ExtendError::Expired),
-        }
-        Ok(())
-    }
-
-    /// Releases a lock that may have been lost meanwhile, and with that forgotten: keys may be left of it all the same.
-    /// Gives the lease that a `Released` will name.
-    pub fn let_go(
-        &mut self,
-        now: Time,
-        id: LeaseId,
-        own: Ownership<'_>,
-        reported: bool,
-    ) -> LeaseId {
-        self.prolonged.record(now, own.at_least);
-        if let Some(lease) = self.leases.get_mut(id) {
-            lease.outlive(now, own.at_least);
-        }
-        // One that was handed over is its next holder's.
-        let is_known = self.leases.latest(id).is_some();
-        let id = if is_known { id } else { self.take_up(now, own) };
-        self.release(now, id, reported);
-        id
-    }
-
-    /// Gives a lock an identity that has none here, to be released: it was forgotten, or another process took it.
-    pub fn take_up(&mut self, now: Time, own: Ownership<'_>) -> LeaseId {
-        let nodes = self.nodes().collect();
-        let (id, lease) = self.leases.claim();
-        lease.resume(&self.settings.key_prefix, own, nodes, now);
-        id
-    }
-
-    /// Hands a lock over to whoever waits for it here, or deletes its keys. Ends in a `Released` if that is to be
-    /// `reported`; either way it goes on until every node has answered.
-    pub fn release(&mut self, now: Time, id: LeaseId, reported: bool) {
-        if !self.hand_over(now, id, reported) {
-            self.begin_release(now, id, reported);
-            self.settle(now, id);
-        }
-    }
-
-    /// From now on each attempt is told of, not only the last.
+    /// Reports every failed attempt from now on, as [`Event::Attempted`].
+    // @rename report_attempts
     pub fn tell_attempts(&mut self) {
-        self.tells_attempts = true;
+        self.output.includes_attempts = true;
     }
 
-    /// The locker is being closed: nothing is held or waited for any more. Ends in a `Released` for each lock that was
-    /// held, as its holder may ask.
+    /// Fails all requests and releases all locks, because the locker is closing.
+    ///
+    /// Each held lock ends in an [`Event::Released`], in case its holder asks for the outcome.
     pub fn close(&mut self, now: Time) {
-        let requests: Vec<_> = self.requests.ids().collect();
-        for id in requests {
+        for id in self.requests.ids().collect::<Vec<_>>() {
             self.cancel(now, id);
-            let error = error::AcquireError::Closed;
-            self.events.push_back(Event::NotAcquired { request: id, error });
+            self.emit(Event::NotAcquired { request: id, error: AcquireError::Closed });
         }
-        let is_held = |id: &LeaseId| {
-            let lease = self.leases.get(*id);
-            lease.is_some_and(|lease| !lease.phase.is_given_up())
-        };
-        let held: Vec<_> = self.leases.ids().filter(is_held).collect();
-        for id in held {
+        for id in self.select_leases(|lease| !lease.phase().is_given_up()).collect::<Vec<_>>() {
             self.lose(now, id, LostReason::Closed);
             self.release(now, id, true);
         }
-        while self.change_postponed(now) {}
+        while self.resume_deferred_lease(now) {}
     }
-}
 
-// What is to be done, and when.
-impl Engine {
+    /// Returns the next event to deliver to a caller.
     pub fn poll_event(&mut self) -> Option<Event> {
-        self.events.pop_front()
+        self.output.events.pop_front()
     }
 
-    /// A node whose connection, if there is one, is to be closed.
+    /// Returns a node whose connection, if it has one, the driver must close.
     pub fn poll_close(&mut self) -> Option<NodeId> {
-        self.closes.pop()
+        self.output.closes.pop()
     }
 
-    /// A node to connect to.
+    /// Returns a node that the driver must connect to.
     pub fn poll_connect(&mut self) -> Option<NodeId> {
-        self.connects.pop()
+        self.output.connects.pop()
     }
 
-    /// A node whose connection was made or has ended, or could not be made, or has answered a login: for who tells people.
+    /// Returns a node that has connected, failed or answered a login, for telemetry.
     pub fn poll_change(&mut self) -> Option<NodeId> {
-        self.changes.pop()
+        self.output.changes.pop()
     }
 
-    /// Bytes to write to a node. [`wrote`](Self::wrote) says how many were.
+    /// Returns the bytes to write to `node`. Report the number written with [`wrote`](Self::wrote).
     pub fn outgoing(&self, node: NodeId) -> &[u8] {
         self.sessions[node.index()].outgoing()
     }
@@ -279,54 +173,42 @@ impl Engine {
         self.session(node).wrote(bytes);
     }
 
-    /// When to call [`handle_timeout`](Self::handle_timeout) if nothing comes.
+    /// Returns when to call [`handle_timeout`](Self::handle_timeout) if no input arrives.
     pub fn poll_timeout(&self) -> Option<Time> {
         let sessions = self.sessions.iter().filter_map(Session::timeout);
-        sessions.chain(self.leases_due.next()).chain(self.requests_due.next()).min()
+        sessions.chain(self.lease_timers.next()).chain(self.request_timers.next()).min()
     }
 
-    /// Sees to all that is due, each thing once. What is due next is later than `now`.
+    /// Runs every timer that is due. Afterwards the next timeout is later than `now`.
     pub fn handle_timeout(&mut self, now: Time) {
         for node in self.nodes() {
             self.session_timeout(now, node);
         }
-        // Each may make the others due: an attempt that begins when its deadline is over, say.
-        while self.lease_timeout(now) || self.request_timeout(now) || self.catch_up(now) {}
-    }
-
-    /// Sees to one lease that is due. Says whether there was one.
-    fn lease_timeout(&mut self, now: Time) -> bool {
-        let slot = self.leases_due.pop_due(now);
-        if let Some(id) = slot.and_then(|slot| self.leases.id_at(slot)) {
-            self.lease_due(now, id);
+        // One timer can make another due, for example by starting an attempt at its deadline.
+        loop {
+            if let Some(slot) = self.lease_timers.pop_due(now) {
+                self.leases.id_at(slot).into_iter().for_each(|id| self.lease_timeout(now, id));
+            } else if let Some(slot) = self.request_timers.pop_due(now) {
+                self.requests.id_at(slot).into_iter().for_each(|id| self.request_timeout(now, id));
+            } else if !self.drain_backlog(now) {
+                return;
+            }
         }
-        slot.is_some()
     }
 
-    fn request_timeout(&mut self, now: Time) -> bool {
-        let slot = self.requests_due.pop_due(now);
-        if let Some(id) = slot.and_then(|slot| self.requests.id_at(slot)) {
-            self.request_due(now, id);
-        }
-        slot.is_some()
-    }
-}
-
-// Getters.
-impl Engine {
     pub fn nodes(&self) -> impl ExactSizeIterator<Item = NodeId> + Clone + use<> {
-        NodeId::all(self.nodes)
+        NodeId::all(u8::try_from(self.sessions.len()).unwrap_or(u8::MAX))
     }
 
+    /// Returns the counters together with the current state of each connection.
     pub fn stats(&self) -> Stats {
         let mut stats = self.stats.clone();
-        let nodes = self.sessions.iter().zip(&self.restarts);
-        for (node, (session, restarts)) in stats.nodes.iter_mut().zip(nodes) {
+        for ((id, session), node) in self.nodes().zip(&self.sessions).zip(&mut stats.nodes) {
             node.ready = session.is_ready();
             node.tells = session.is_telling();
             node.identified = session.identity().is_told();
             node.evicts = session.identity().evicts;
-            node.restarts = restarts.seen();
+            node.restarts = self.quarantines.restarts_seen(id);
             node.missing_rights = session.denied_permissions().map(|it| it.rule().into()).collect();
             node.login_error = session.login_error().cloned();
             node.last_error = session.ended_by().cloned();
@@ -334,44 +216,52 @@ impl Engine {
         stats
     }
 
-    /// The counters, without the state of the connections.
+    /// Returns the counters, without the state of the connections.
     pub fn counts(&self) -> &Stats {
         &self.stats
     }
 
-    /// Until when a lock may be relied on, as of now.
+    /// Returns the end of a lock's validity, which is in the past for an unknown lease.
     pub fn valid_until(&self, id: LeaseId) -> Time {
-        self.leases.get(id).map_or(Time::from_nanos(0), |lease| lease.valid_until)
+        self.leases.get(id).map(Lease::valid_until).unwrap_or_default()
     }
 
-    /// What the nodes have said by now to a lock's `SET`, and to the latest extension if there was one.
-    pub fn votes(
-        &self,
-        now: Time,
-        id: LeaseId,
-    ) -> Option<(error::Attempt, Option<error::Attempt>)> {
-        let lease = self.leases.get(id)?;
-        let names = &self.settings.names;
-        let change = (lease.round > 0).then(|| lease.change.record(now, 1, names));
-        Some((lease.claim.record(now, 1, names), change))
+    /// Returns the votes so far on a lock's acquire, and on its latest extension if it had one.
+    pub fn votes(&self, now: Time, id: LeaseId) -> Option<(Attempt, Option<Attempt>)> {
+        Some(self.leases.get(id)?.votes(now, &self.settings))
     }
 
-    /// Whether there are events that nobody has polled for.
+    /// Returns `true` if [`poll_event`](Self::poll_event) would return an event.
     pub fn has_events(&self) -> bool {
-        !self.events.is_empty()
+        !self.output.events.is_empty()
     }
 
-    /// Whether anything waits to be written: for tests.
+    /// Returns `true` if a command is in the backlog or not yet written.
+    #[cfg(feature = "internals")]
     pub fn is_sending(&self) -> bool {
-        self.is_behind() || self.sessions.iter().any(|session| !session.outgoing().is_empty())
+        !self.backlog.is_empty() || self.sessions.iter().any(|it| !it.outgoing().is_empty())
     }
 
-    /// Whether a node is still to answer something.
+    /// Returns `true` if a reply from any node is outstanding.
     pub fn is_awaiting(&self) -> bool {
         self.sessions.iter().any(Session::is_awaiting)
     }
 
     fn session(&mut self, node: NodeId) -> &mut Session {
         &mut self.sessions[node.index()]
+    }
+
+    fn emit(&mut self, event: Event) {
+        self.output.events.push_back(event);
+    }
+
+    fn select_leases(&self, is_wanted: impl Fn(&Lease) -> bool) -> impl Iterator<Item = LeaseId> {
+        self.leases.ids().filter(move |id| self.leases.get(*id).is_some_and(&is_wanted))
+    }
+
+    fn waiting(&mut self) -> Waiting<'_> {
+        let Self { waiters, requests, leases, sessions, random, stats, settings, .. } = self;
+        let (timers, quorum) = (&mut self.request_timers, self.quorum);
+        Waiting { waiters, requests, leases, sessions, timers, random, stats, settings, quorum }
     }
 }

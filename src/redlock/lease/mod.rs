@@ -1,415 +1,342 @@
-//! One token's life: from the `SET` that goes out to all nodes until no node can hold it any more.
+//! The life of one token, from its acquire until no node can hold it.
 //!
-//! A lease is what the engine knows of a lock: also of one that nobody has yet, or any more. Whether the attempt is won
-//! or lost, it remembers which nodes its `SET` may have reached, and lives until each of them has answered its release.
+//! A lease exists for every attempt, whether it succeeds or not. It remembers which nodes its
+//! acquire may have reached, and lives until each of them has answered the release. It sends
+//! nothing itself: its transitions return the nodes that the engine has to send a command to.
+//!
+//! ```text
+//! Claiming ──▶ Confirming ──▶ Held ◀──▶ Extending
+//!     │            │           ├──▶ Lost, Detached
+//!     └────────────┴───────────┴──▶ Releasing
+//! ```
+//!
+//! `Confirming` is skipped unless a fencing token or a permit needs a second round.
 
-mod company;
-pub mod round;
-pub mod stray;
-mod targets;
-mod terms;
-mod votes;
+mod acquire;
+mod commands;
+mod extend;
+mod hold;
+mod nodes;
+mod repair;
+mod round;
+mod stray;
 
-use std::{collections::VecDeque, time::Duration};
+use std::time::Duration;
 
-use smallvec::SmallVec;
-
-pub use self::terms::{Ownership, Turn, Wanted};
-use self::{round::Round, stray::Strays};
+pub use self::{acquire::COUNTER_SUFFIX, extend::Extension, hold::Ownership, nodes::Membership};
+use self::{
+    acquire::FencingState, extend::Extensions, hold::Hold, nodes::NodeStates, repair::Repairs,
+    round::Round, stray::Strays,
+};
 use crate::{
+    error::Attempt,
     redlock::{
-        connection::session::Command,
+        kind::{Conflicts, Kind, KindState},
+        request::Request,
         rules::{
-            fence::{Block, Fence},
             handoff_streak::Series,
-            keep_alive::{Care, RepairTimer, Schedule},
-            permits::Permits,
-            quorum::Quorum,
+            quorum::{Quorum, Verdict},
         },
-        util::{
-            ids::RequestId,
-            nodes::{NodeId, NodeSet},
-        },
-        wire::{
-            command::{Company, Subject, Verb},
-            kind::Kind,
-        },
+        settings::Settings,
+        util::ids::RequestId,
     },
-    types::{fencing::FencingToken, time::Time, token::Token, ttl::Ttl},
+    types::{
+        time::Time,
+        token::Token,
+        ttl::{Ttl, valid_until},
+    },
 };
 
-#[derive(Debug)]
+/// The engine's record of one token: an attempt in progress, a held lock or a pending release.
+#[derive(Debug, Default)]
 pub struct Lease {
-    pub phase: Phase,
-    pub kind: Kind,
-    /// All of its [names](Kind::each), if there are several.
-    pub key: Vec<u8>,
-    /// Where the nodes count this lock's holders; empty for a lock without a fencing token.
-    pub counter: Vec<u8>,
-    pub token: Token,
-    /// Whether another process took it, and may have it on any node. Others know its token.
-    pub adopted: bool,
-    /// Whether it was begun here, with our label behind its token.
-    pub is_ours: bool,
-    /// The ttl last set, or being set, on the keys.
-    pub ttl: Ttl,
-    pub node_timeout: Duration,
-    /// Until when the lock may be relied on. Never moved forward but by an extension that a quorum granted.
-    pub valid_until: Time,
-    /// Whether the engine is to say so when it is lost. It says so once.
-    pub watched: bool,
-    pub schedule: Option<Schedule>,
-    /// Since when its holder has it, counted from the attempt if it is the first.
-    pub since: Time,
-    /// Until when its keys stay where they are, though it is released before.
-    pub stays_until: Time,
-    pub series: Series,
-    /// How long the nodes took to grant it.
-    pub took: Duration,
-    /// Set while its extension or release waits until the nodes can take it.
-    pub postponed: Option<Turn>,
-    /// Who asked for the extension under way: the holder, or the schedule.
-    pub asked_for: bool,
-    /// What else the holder asked for meanwhile.
-    pub extensions: VecDeque<(Ttl, Duration)>,
-    /// The `SET` and its votes.
-    pub claim: Round,
-    /// The latest confirmation, extension or release and its votes.
-    pub change: Round,
-    pub fence: Fence,
-    /// How many others are too many, and what nodes tell of them.
-    pub most: u32,
-    pub permits: Permits,
-    /// Since when the lock is asked for.
-    pub asked_at: Time,
-    /// For how long readers are asked to stay out.
-    pub wish: Duration,
-    /// What nodes that refused it have said is taken.
-    pub taken: SmallVec<[(NodeId, u16); 0]>,
-    /// How long a second round waits for those it went to, if there are others to ask.
-    pub round_timeout: Duration,
-    /// The token that the holder was given.
-    pub fencing_token: Option<FencingToken>,
-    /// How many holders in a row nodes have counted it for, and the tokens for those to come.
-    pub holders: u32,
-    pub block: Block,
-    /// Counts the changes: tells late answers to an earlier one from answers to this one.
-    pub round: u32,
-    /// Where the `SET` was sent to, and may have run or may yet run.
-    pub sent: NodeSet,
-    /// Nodes with an unanswered acquire or repair on their current connection.
-    pub setting: NodeSet,
-    /// Where the latest change was sent to, and is not answered.
-    pub asked: NodeSet,
-    /// Nodes that granted the lock and have said "mine" ever since: only these count for an extension. A
-    /// node that once said otherwise stays out, whatever it says later: somebody else may have had it in between.
-    pub mine: NodeSet,
-    /// Of `mine`, nodes that do not count yet, as it came to them too late: after the fencing token was taken,
-    /// or by repair. They count once an extension by the others has shown that the lock was held all along.
-    pub joining: NodeSet,
-    /// Those of them to which the lock had come when the latest change began.
-    pub joined_before: NodeSet,
-    /// Nodes that were ever sent a repair.
-    pub repaired: NodeSet,
-    /// Nodes that were repaired during their restart quarantine. They count once it has ended.
-    pub quarantined: NodeSet,
-    pub repair_timer: RepairTimer,
-    /// The result of [`is_spreading`](Self::is_spreading) that the engine last counted.
-    pub was_spreading: bool,
-    pub strays: Strays,
-    /// Nodes that count and have granted the latest extension for its whole TTL, in time or late.
-    pub fully_extended: NodeSet,
-    /// `true` if the current extension also counts nodes that assure less than its TTL.
-    pub accepts_shorter: bool,
-    /// `true` if the latest settled extension found no quorum.
-    pub extension_failed: bool,
-    /// Nodes that said that another token, or none, is there.
-    pub denied: NodeSet,
-    /// Nodes whose release is still to be answered.
-    pub owed: NodeSet,
-    /// Those of them where our user may not release it, and when they are asked again.
-    pub denied_release: NodeSet,
-    pub asks_again_at: Option<Time>,
+    phase: Phase,
+    kind: KindState,
+    /// The key with its prefix, or the encoded list of keys.
+    key: Vec<u8>,
+    owner: Owner,
+    /// The TTL that the latest acquire or extension sets.
+    ttl: Ttl,
+    node_timeout: Duration,
+    /// The end of the lock's validity. Only an extension that a quorum granted moves it forward.
+    valid_until: Time,
+    nodes: NodeStates,
+    strays: Strays,
+    /// The votes on the acquire or adoption.
+    claim: Round,
+    /// The votes on the latest confirmation, extension or release.
+    change: Round,
+    /// The number of changes started so far. It tells late replies from those to `change`.
+    round: u32,
+    /// Set while an extension or release waits in the engine's backlog.
+    deferred: Option<DeferredSend>,
+    fencing: FencingState,
+    extensions: Extensions,
+    repairs: Repairs,
+    hold: Hold,
 }
 
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+/// The stage that a lease has reached.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Phase {
-    /// The votes on the `SET` are coming in.
+    /// The lease is collecting votes on its acquire or adoption.
     Claiming {
         request: RequestId,
     },
-    /// A quorum has granted it, and is to confirm its fencing token.
+    /// A quorum has granted the lock, and a second round is confirming its fencing token or permit.
     Confirming {
         request: RequestId,
     },
-    /// A quorum extends it until `until`, or does not.
+    Held,
+    /// The lock is held, and an extension that would make it valid `until` then is in progress.
     Extending {
         until: Time,
     },
-    Held,
-    /// Another process has it, or will. It is here until the nodes have answered what took it.
-    Left,
-    /// Not to be relied on any more, and forgotten: its holder's release needs nothing of this.
+    /// The lock was left to another process. The lease remains until its commands are answered.
+    Detached,
+    /// The lock must not be relied on. The lease is freed; a later release recovers a new one.
+    #[default]
     Lost,
-    /// Cancelled or released. `reported` if somebody waits to be told of the release.
+    /// The keys are being deleted. `reported` is `true` while a caller waits for the outcome.
     Releasing {
         reported: bool,
     },
 }
 
 impl Phase {
-    /// Whether nobody here has it any more, but for the nodes' answers.
-    pub fn is_given_up(self) -> bool {
-        matches!(self, Self::Left | Self::Releasing { .. })
+    /// Returns `true` if the lock is held, with or without an extension in progress.
+    pub fn is_held(self) -> bool {
+        matches!(self, Self::Held | Self::Extending { .. })
     }
+
+    /// Returns `true` if the lock was released or detached, and only replies are outstanding.
+    pub fn is_given_up(self) -> bool {
+        matches!(self, Self::Detached | Self::Releasing { .. })
+    }
+}
+
+/// A lease's token, and how this engine came by it.
+#[derive(Debug)]
+struct Owner {
+    token: Token,
+    origin: Origin,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Origin {
+    /// This engine generated the token, so the keys carry its label.
+    Acquired,
+    /// Another process acquired the lock. It knows the token, and any node may have the key.
+    Adopted,
+    /// A caller supplied the token only to release the lock.
+    Recovered,
+}
+
+impl Default for Owner {
+    fn default() -> Self {
+        Self { token: Token::NONE, origin: Origin::Recovered }
+    }
+}
+
+/// An extension or release that waits for room in the nodes' send windows.
+#[derive(Clone, Copy, Debug)]
+pub struct DeferredSend {
+    /// The time that the nodes will get to reply.
+    pub node_timeout: Duration,
+    /// When to check again if the nodes have gone silent. `None` if no caller is waiting.
+    pub recheck_at: Option<Time>,
 }
 
 impl Lease {
-    /// Starts over: with this token, which is a new one, or with that of the lock to take over.
+    /// Resets the lease for the current attempt of `request`, reusing its buffers.
+    ///
+    /// `token` is used unless the request adopts a lock. Validity is counted from `now`, which must
+    /// be earlier than the first write.
     pub fn begin(
         &mut self,
-        request: RequestId,
-        wanted: Wanted<'_>,
+        now: Time,
+        (id, request): (RequestId, &Request),
         token: Token,
-        nodes: usize,
-        now: Time,
+        streak: Series,
+        settings: &Settings,
     ) {
-        self.phase = Phase::Claiming { request };
-        self.kind = wanted.kind;
+        let (spec, (kind, key), nodes) = (request.spec(), request.target(), settings.names.len());
+        self.phase = Phase::Claiming { request: id };
+        self.kind.begin(kind, spec.most, request.requested_at(), request.reservation_ttl());
         self.key.clear();
-        self.key.extend_from_slice(wanted.key);
-        self.counter.clear();
-        self.fence.begin(wanted.fencing, nodes);
-        self.fencing_token = None;
-        self.holders = if self.fence.is_on() { wanted.holders } else { 1 };
-        self.block = Block::default();
-        if self.fence.is_on() {
-            self.kind.put(&mut self.counter, b"", wanted.key, COUNTER_SUFFIX);
-        }
-        self.most = wanted.most;
-        self.permits.begin();
-        self.asked_at = wanted.asked_at;
-        self.wish = wanted.wish;
-        self.taken.clear();
-        self.token = wanted.token.unwrap_or(token);
-        self.adopted = wanted.token.is_some();
-        self.is_ours = !self.adopted;
-        self.ttl = wanted.ttl;
-        self.node_timeout = wanted.node_timeout;
-        self.begin_hold(wanted.care, now);
-        self.postponed = None;
-        self.extensions.clear();
-        self.claim.begin(nodes, now, wanted.deadline);
-        self.round = 0;
-        self.sent = NodeSet::default();
-        self.setting = NodeSet::default();
-        self.asked = NodeSet::default();
-        self.mine = NodeSet::default();
-        self.joining = NodeSet::default();
-        self.joined_before = NodeSet::default();
-        self.repaired = NodeSet::default();
-        self.quarantined = NodeSet::default();
-        self.repair_timer = RepairTimer::default();
-        self.strays = Strays::new(wanted.ttl);
-        self.fully_extended = NodeSet::default();
-        self.extension_failed = false;
-        self.denied = NodeSet::default();
-        self.owed = NodeSet::default();
-        self.denied_release = NodeSet::default();
-        self.asks_again_at = None;
-    }
-
-    /// Whoever has it from now on is looked after as he wants it.
-    pub fn begin_hold(&mut self, care: Care, now: Time) {
-        self.since = now;
-        self.stays_until = now;
-        self.watched = matches!(care, Care::Engine { .. });
-        self.schedule = match care {
-            Care::Engine { keep_alive: Some(steps) } => Some(Schedule::new(steps, now)),
-            Care::Engine { keep_alive: None } | Care::Holder => None,
+        self.key.extend_from_slice(key);
+        self.owner = match spec.token {
+            Some(token) => Owner { token, origin: Origin::Adopted },
+            None => Owner { token, origin: Origin::Acquired },
         };
+        (self.ttl, self.node_timeout) = (spec.ttl, spec.node_timeout);
+        self.valid_until = valid_until(now, spec.ttl, settings.drift);
+        self.nodes.begin(nodes);
+        self.strays = Strays::new(spec.ttl);
+        self.claim.begin(nodes, now, request.attempt_deadline(now));
+        (self.round, self.deferred) = (0, None);
+        self.fencing.begin(request, settings);
+        self.extensions.begin();
+        self.repairs.reset_backoff();
+        self.begin_hold(now, spec.care, streak.begin(now));
     }
 
-    /// Takes up a lock that nothing is known of here, to be released wherever it may be.
-    pub fn resume(&mut self, prefix: &[u8], own: Ownership<'_>, nodes: NodeSet, now: Time) {
-        let mut key = Vec::new();
-        own.kind.put(&mut key, prefix, own.resource, b"");
-        *self = Self {
-            phase: Phase::Lost,
-            kind: own.kind,
-            key,
-            token: own.token,
-            node_timeout: own.node_timeout,
-            sent: nodes,
-            series: Series::NONE.begin(now),
-            ..Self::default()
-        };
-        self.claim.begin(nodes.count(), now, now);
+    pub fn phase(&self) -> Phase {
+        self.phase
     }
 
-    /// Has its keys outlive its release. Not those of a lock that was lost: others may have it.
-    pub fn outlive(&mut self, now: Time, at_least: Ttl) {
-        if now < self.valid_until {
-            self.stays_until = self.since.after(at_least.duration());
-        }
+    pub fn kind(&self) -> Kind {
+        self.kind.kind()
     }
 
-    /// When something is to be done if no vote comes first.
-    pub fn due(&self, quorum: Quorum) -> Option<Time> {
-        match self.phase {
-            Phase::Claiming { .. } => Some(self.claim.deadline()),
-            // Not after the validity's end.
-            Phase::Confirming { .. } => {
-                let deadline = self.change.deadline();
-                Some(self.proposes_again_at(quorum).map_or(deadline, |at| at.min(deadline)))
-            }
-            Phase::Extending { .. } => Some(self.change.deadline()),
-            Phase::Releasing { reported: true } => match self.postponed {
-                Some(turn) => turn.looks_again_at,
-                None => Some(self.change.deadline()),
+    /// Returns the key with its prefix, or the encoded list of keys.
+    pub fn key(&self) -> &[u8] {
+        &self.key
+    }
+
+    /// Iterates over the lock's keys.
+    pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.kind().each(&self.key)
+    }
+
+    pub fn token(&self) -> &Token {
+        &self.owner.token
+    }
+
+    /// Returns `true` if another process acquired the lock.
+    pub fn is_adopted(&self) -> bool {
+        self.owner.origin == Origin::Adopted
+    }
+
+    pub fn node_timeout(&self) -> Duration {
+        self.node_timeout
+    }
+
+    pub fn valid_until(&self) -> Time {
+        self.valid_until
+    }
+
+    /// Returns the detail codes with which nodes refused the acquire.
+    pub fn conflicts(&self) -> &Conflicts {
+        self.kind.conflicts()
+    }
+
+    pub fn deferred(&self) -> Option<DeferredSend> {
+        self.deferred
+    }
+
+    /// Marks the next extension or the release as deferred or not. Returns `true` if it was before.
+    pub fn set_deferred(&mut self, deferred: Option<DeferredSend>) -> bool {
+        std::mem::replace(&mut self.deferred, deferred).is_some()
+    }
+
+    /// Returns the votes on the acquire, and those on the latest later round if there was one.
+    pub fn votes(&self, now: Time, settings: &Settings) -> (Attempt, Option<Attempt>) {
+        let change = (self.round > 0).then(|| self.change.record(now, 1, &settings.names));
+        (self.claim.record(now, 1, &settings.names), change)
+    }
+
+    /// Returns the verdict on the round in progress, or `None` if there is none or it is undecided.
+    pub fn verdict(&self, quorum: Quorum) -> Option<Verdict> {
+        let verdict = match self.phase {
+            Phase::Claiming { .. } => self.claim.verdict(quorum),
+            Phase::Confirming { .. } => match self.change.verdict(quorum) {
+                Verdict::Won => self.admission_verdict(quorum),
+                Verdict::Open => Verdict::Open,
+                // The remaining grants may still be enough for another confirmation round.
+                Verdict::Contended | Verdict::NoQuorum => self.claim.verdict(quorum),
             },
-            Phase::Releasing { reported: false } => self.asks_again_at,
-            Phase::Left => Some(self.valid_until),
-            Phase::Held => {
-                let next = match self.postponed {
-                    Some(turn) => turn.looks_again_at,
-                    None => self
-                        .next_scheduled()
-                        .map(|next| self.repair_timer.due().map_or(next, |due| due.min(next))),
-                };
-                Some(next.map_or(self.valid_until, |next| next.min(self.valid_until)))
+            Phase::Extending { .. } => match self.change.verdict(quorum) {
+                Verdict::Won if self.kind().has_admission_rule() => self.admission_verdict(quorum),
+                // Denials of earlier extensions count too.
+                _ if self.is_denied(quorum) => Verdict::Contended,
+                verdict => verdict,
+            },
+            Phase::Releasing { reported: true } if self.deferred.is_none() => {
+                self.change.verdict_on_release(quorum)
             }
-            Phase::Lost => None,
-        }
-    }
-
-    /// Returns the time of the next keep-alive extension, if there will be one.
-    pub fn next_scheduled(&self) -> Option<Time> {
-        self.schedule.as_ref().and_then(Schedule::next)
-    }
-
-    /// Whether its keys have the value that we would give them, and are to be gone with it.
-    pub fn knows_value(&self, now: Time) -> bool {
-        self.is_ours && self.stays_until <= now
-    }
-
-    pub fn validity(&self, now: Time) -> Duration {
-        self.valid_until.since(now)
-    }
-
-    /// The verb that takes it.
-    pub fn claim_verb(&self) -> Verb {
-        match self.fence.is_on() {
-            _ if self.adopted => Verb::Adopt,
-            true => Verb::AcquireFenced,
-            false => Verb::Acquire,
-        }
-    }
-
-    /// What this command is about, to a node at this run. The label is the same for all locks here, and so is how long counters stay.
-    pub fn subject<'a>(
-        &'a self,
-        now: Time,
-        command: Command,
-        label: &'a str,
-        counter_ttl: Duration,
-        run: &'a str,
-    ) -> Subject<'a> {
-        let &Self { ref key, ref counter, ref token, ttl, stays_until, .. } = self;
-        let company = Company {
-            most: self.most,
-            waited: now.since(self.asked_at),
-            wish: self.wish,
-            round: command.round,
-            holders: self.holders,
+            Phase::Held | Phase::Detached | Phase::Lost | Phase::Releasing { .. } => Verdict::Open,
         };
-        let count = self.fencing_token.map_or_else(|| self.fence.proposed(), |_| self.block.last());
-        let outlives = stays_until.since(now);
-        Subject {
-            kind: command.kind,
-            key,
-            counter,
-            counter_ttl,
-            token,
-            label,
-            ttl,
-            outlives,
-            count,
-            run,
-            company,
+        (verdict != Verdict::Open).then_some(verdict)
+    }
+
+    /// Applies the kind's admission rule to a confirmation or extension that a quorum has granted.
+    fn admission_verdict(&self, quorum: Quorum) -> Verdict {
+        match self.phase {
+            _ if quorum.is_met_by(self.kind.admitted(self.change.granted())) => Verdict::Won,
+            _ if self.change.is_open() => Verdict::Open,
+            // The claim stands, and another round can include the nodes that granted it late.
+            Phase::Confirming { .. } if self.has_late_grants() => Verdict::Won,
+            _ => Verdict::Contended,
         }
     }
 
-    /// Whether a quorum of nodes has said that it does not hold the lock.
+    /// Returns `true` if a quorum of nodes has replied that it does not have the lock.
     pub fn is_denied(&self, quorum: Quorum) -> bool {
-        self.denied.len() >= u32::from(quorum.needed())
+        quorum.is_met_by(self.nodes.with(Membership::Denied))
     }
 
-    fn is_confirming(&self, round: u32) -> bool {
-        matches!(self.phase, Phase::Confirming { .. }) && round == self.round
+    /// Returns the time at which the lease needs attention if no reply arrives first.
+    pub fn due(&self, quorum: Quorum) -> Option<Time> {
+        let earliest =
+            |time: Time, other: Option<Time>| other.map_or(time, |other| other.min(time));
+        match (self.phase, self.deferred) {
+            (Phase::Claiming { .. }, _) => Some(self.claim.deadline()),
+            (Phase::Confirming { .. }, _) => {
+                Some(earliest(self.change.deadline(), self.reconfirm_at(quorum)))
+            }
+            (Phase::Held, Some(send)) => Some(earliest(self.valid_until, send.recheck_at)),
+            (Phase::Held, None) => {
+                let next = self.extensions.next().map(|next| earliest(next, self.repairs.due()));
+                Some(earliest(self.valid_until, next))
+            }
+            (Phase::Releasing { reported: true }, Some(send)) => send.recheck_at,
+            (Phase::Extending { .. } | Phase::Releasing { reported: true }, _) => {
+                Some(self.change.deadline())
+            }
+            (Phase::Releasing { reported: false }, _) => self.hold.release_retry_at(),
+            (Phase::Detached, _) => Some(self.valid_until),
+            (Phase::Lost, _) => None,
+        }
     }
 
-    fn is_extending(&self, round: u32) -> bool {
-        matches!(self.phase, Phase::Extending { .. }) && round == self.round
+    /// Moves the current round's deadline, once, if the driver was not running when it passed.
+    ///
+    /// An acquire is not prolonged beyond `request_deadline`. Returns `true` if the deadline moved.
+    pub fn excuse(&mut self, now: Time, request_deadline: Option<Time>) -> bool {
+        let (round, limit) = match self.phase {
+            _ if self.deferred.is_some() => return false,
+            Phase::Claiming { .. } => (&mut self.claim, request_deadline),
+            Phase::Extending { .. } => (&mut self.change, Some(self.valid_until)),
+            Phase::Releasing { reported: true } => (&mut self.change, None),
+            _ => return false,
+        };
+        round.excuse(now, self.node_timeout, limit)
     }
 }
 
-/// What a counter's key has behind its lock's.
-pub const COUNTER_SUFFIX: &[u8] = b":fencing-counter";
-
-impl Default for Lease {
-    fn default() -> Self {
-        Self {
-            phase: Phase::Held,
-            kind: Kind::Exclusive,
-            key: Vec::new(),
-            counter: Vec::new(),
-            token: Token::NONE,
-            adopted: false,
-            is_ours: false,
-            ttl: Ttl::NONE,
-            node_timeout: Duration::ZERO,
-            valid_until: Time::from_nanos(0),
-            watched: false,
-            schedule: None,
-            since: Time::from_nanos(0),
-            stays_until: Time::from_nanos(0),
-            series: Series::NONE,
-            took: Duration::ZERO,
-            postponed: None,
-            asked_for: false,
-            extensions: VecDeque::new(),
-            claim: Round::default(),
-            change: Round::default(),
-            fence: Fence::default(),
-            most: 0,
-            permits: Permits::default(),
-            asked_at: Time::from_nanos(0),
-            wish: Duration::ZERO,
-            taken: SmallVec::new(),
-            round_timeout: Duration::ZERO,
-            fencing_token: None,
-            holders: 1,
-            block: Block::default(),
-            round: 0,
-            sent: NodeSet::default(),
-            setting: NodeSet::default(),
-            asked: NodeSet::default(),
-            mine: NodeSet::default(),
-            joining: NodeSet::default(),
-            joined_before: NodeSet::default(),
-            repaired: NodeSet::default(),
-            quarantined: NodeSet::default(),
-            repair_timer: RepairTimer::default(),
-            was_spreading: false,
-            strays: Strays::new(Ttl::NONE),
-            fully_extended: NodeSet::default(),
-            accepts_shorter: false,
-            extension_failed: false,
-            denied: NodeSet::default(),
-            owed: NodeSet::default(),
-            denied_release: NodeSet::default(),
-            asks_again_at: None,
+/// Entry points for `tests/fencing_model`, which stores its own compact state between steps.
+#[cfg(feature = "internals")]
+impl Lease {
+    /// Creates a fenced lock with an extension in progress, whose acquires have all timed out.
+    ///
+    /// Each of `nodes` is a membership, and `true` if an acquire or repair may still run there.
+    pub fn extending(nodes: &[(Membership, bool)]) -> Self {
+        let start = Time::default();
+        let mut lease = Self { phase: Phase::Extending { until: start }, ..Self::default() };
+        lease.nodes.begin(nodes.len());
+        for (state, (membership, is_setting)) in lease.nodes.iter_mut().zip(nodes) {
+            *state = nodes::NodeState::new(*membership, *is_setting);
         }
+        lease.claim.begin(nodes.len(), start, start);
+        lease.change.begin(nodes.len(), start, start);
+        lease.claim.expire(lease.nodes.ids().collect());
+        lease.fencing = FencingState::with_token();
+        lease
+    }
+
+    /// Returns the membership of `node`, and `true` if it has voted for the current extension.
+    pub fn standing(&self, node: super::util::nodes::NodeId) -> (Membership, bool) {
+        (self.nodes[node].membership(), self.change.granted().contains(node))
     }
 }

@@ -1,6 +1,4 @@
-//! One parallel command to all nodes, and what they vote.
-//!
-//! Knows no bytes and no connections: it is told of votes, and counts each node's first one.
+//! Counts the votes on one command that is sent to all nodes.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,20 +13,21 @@ use crate::{
     types::time::Time,
 };
 
-#[derive(Debug)]
-pub struct Round {
+/// The votes on one command, with its deadline. Only the first vote of each node counts.
+#[derive(Debug, Default)]
+pub(super) struct Round {
     started: Time,
     deadline: Time,
-    /// Whether the deadline was moved, as nobody looked when it came.
+    /// `true` if the deadline was moved because the driver was not running when it passed.
     excused: bool,
     votes: SmallVec<[Vote; 7]>,
-    /// Invariant: what `votes` adds up to, counting neither what came after the deadline nor `Pending`.
+    /// The totals of `votes`, without those that are `Pending`.
     tally: Tally,
 }
 
 impl Round {
-    /// `started` is a time before the first byte is written.
-    pub fn begin(&mut self, nodes: usize, started: Time, deadline: Time) {
+    /// Resets the round for `nodes` voters. `started` must be earlier than the first write.
+    pub(super) fn begin(&mut self, nodes: usize, started: Time, deadline: Time) {
         self.started = started;
         self.deadline = deadline;
         self.excused = false;
@@ -37,16 +36,17 @@ impl Round {
         self.tally = Tally::default();
     }
 
-    pub fn started(&self) -> Time {
+    pub(super) fn started(&self) -> Time {
         self.started
     }
 
-    pub fn deadline(&self) -> Time {
+    pub(super) fn deadline(&self) -> Time {
         self.deadline
     }
 
-    /// Moves a deadline that nobody looked at in time, once and to `last` at most. Says whether it did.
-    pub fn excuse(&mut self, now: Time, longest: Duration, last: Option<Time>) -> bool {
+    /// Moves a deadline that passed while the driver was not running, by at most `longest` and not
+    /// beyond `last`. Returns `true` if it moved, which happens at most once.
+    pub(super) fn excuse(&mut self, now: Time, longest: Duration, last: Option<Time>) -> bool {
         let until =
             self.deadline.excused(now, longest).map(|until| last.unwrap_or(until).min(until));
         let Some(until) = until.filter(|until| *until > now && !self.excused) else {
@@ -57,8 +57,8 @@ impl Round {
         true
     }
 
-    /// Counts a node's vote; only its first one.
-    pub fn cast(&mut self, node: NodeId, vote: Vote) {
+    /// Counts a node's vote, unless the node has already voted.
+    pub(super) fn cast(&mut self, node: NodeId, vote: Vote) {
         let Some(slot @ Vote::Pending) = self.votes.get_mut(node.index()) else {
             return;
         };
@@ -71,8 +71,8 @@ impl Round {
         *slot = vote;
     }
 
-    /// A node that had granted it does not count any more, but votes as given.
-    pub fn revoke(&mut self, node: NodeId, vote: Vote) {
+    /// Replaces the grant of `node` with `vote`. Any other vote stays unchanged.
+    pub(super) fn revoke(&mut self, node: NodeId, vote: Vote) {
         let slot = self.votes.get_mut(node.index());
         if let Some(slot) = slot.filter(|slot| matches!(slot, Vote::Granted)) {
             *slot = Vote::Pending;
@@ -81,32 +81,40 @@ impl Round {
         }
     }
 
-    /// Who has granted it.
-    pub fn granted(&self) -> NodeSet {
+    /// Returns the nodes that have voted `Granted`.
+    pub(super) fn granted(&self) -> NodeSet {
         NodeId::all(self.nodes()).filter(|node| matches!(self.vote(*node), Vote::Granted)).collect()
     }
 
-    pub fn nodes(&self) -> u8 {
+    fn nodes(&self) -> u8 {
         u8::try_from(self.votes.len()).unwrap_or(u8::MAX)
     }
 
-    /// Whether anybody is still to vote.
-    pub fn is_open(&self) -> bool {
+    /// Returns `true` if some node has not voted yet.
+    pub(super) fn is_open(&self) -> bool {
         self.votes.iter().any(|vote| matches!(vote, Vote::Pending))
     }
 
-    pub fn is_pending(&self, node: NodeId) -> bool {
+    pub(super) fn is_pending(&self, node: NodeId) -> bool {
         matches!(self.votes.get(node.index()), Some(Vote::Pending))
     }
 
-    pub fn vote(&self, node: NodeId) -> &Vote {
+    pub(super) fn vote(&self, node: NodeId) -> &Vote {
         &self.votes[node.index()]
     }
 
-    /// The deadline has come: whoever has not voted has failed. `sent` tells of whom the command was sent
-    /// to, and may yet run; for the others it is kept until they are connected.
-    pub fn expire(&mut self, nodes: impl Iterator<Item = NodeId>, sent: NodeSet) {
-        for node in nodes {
+    /// Revokes the grants of all nodes outside `counted`, and reports them as failed with `reason`.
+    pub(super) fn retain_grants(&mut self, counted: NodeSet, reason: &NodeError) {
+        for node in self.granted().without(counted) {
+            self.revoke(node, Vote::Failed(reason.clone()));
+        }
+    }
+
+    /// Fails every node that has not voted, because the deadline has passed.
+    ///
+    /// The command may still run on the nodes in `sent`. The others were not yet connected.
+    pub(super) fn expire(&mut self, sent: NodeSet) {
+        for node in NodeId::all(self.nodes()) {
             if sent.contains(node) {
                 self.cast(node, Vote::Unknown(NodeError::Timeout));
             } else {
@@ -115,35 +123,22 @@ impl Round {
         }
     }
 
-    pub fn verdict(&self, quorum: Quorum) -> Verdict {
+    pub(super) fn verdict(&self, quorum: Quorum) -> Verdict {
         quorum.verdict(self.tally)
     }
 
-    pub fn verdict_on_release(&self, quorum: Quorum) -> Verdict {
+    pub(super) fn verdict_on_release(&self, quorum: Quorum) -> Verdict {
         quorum.verdict_on_release(self.tally)
     }
 
-    /// The public record, as of `now`.
-    pub fn record(&self, now: Time, number: u32, names: &Arc<[Box<str>]>) -> error::Attempt {
+    /// Returns a snapshot of the votes for the caller, as attempt `number` of its request.
+    pub(super) fn record(&self, now: Time, number: u32, names: &Arc<[Box<str>]>) -> error::Attempt {
         error::Attempt {
             elapsed: now.since(self.started),
             names: names.clone(),
             number,
             taken: None,
             votes: self.votes.clone(),
-        }
-    }
-}
-
-impl Default for Round {
-    fn default() -> Self {
-        let epoch = Time::from_nanos(0);
-        Self {
-            started: epoch,
-            deadline: epoch.after(Duration::ZERO),
-            excused: false,
-            votes: SmallVec::new(),
-            tally: Tally::default(),
         }
     }
 }
@@ -159,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_has_one_vote() {
+    fn only_the_first_vote_of_a_node_counts() {
         let (mut round, nodes) = round(3);
         round.cast(nodes[0], Vote::Granted);
         round.cast(nodes[0], Vote::Granted);
@@ -170,13 +165,13 @@ mod tests {
     }
 
     #[test]
-    fn at_the_deadline_the_silent_have_failed() {
+    fn silent_nodes_fail_at_the_deadline() {
         let (mut round, nodes) = round(3);
         round.cast(nodes[0], Vote::Granted);
         let mut sent = NodeSet::default();
         sent.insert(nodes[0]);
         sent.insert(nodes[1]);
-        round.expire(nodes.iter().copied(), sent);
+        round.expire(sent);
         assert!(matches!(round.vote(nodes[0]), Vote::Granted));
         assert!(matches!(round.vote(nodes[1]), Vote::Unknown(NodeError::Timeout)));
         assert!(matches!(round.vote(nodes[2]), Vote::NotSent(NodeError::Connecting)));

@@ -6,8 +6,8 @@
 use crate::{redlock::util::nodes::NodeId, types::ttl::Ttl};
 
 /// The stray extensions of one lease.
-#[derive(Debug)]
-pub struct Strays {
+#[derive(Debug, Default)]
+pub(super) struct Strays {
     /// The shortest stray TTL of each node that has one.
     by_node: Vec<(NodeId, Ttl)>,
     /// The TTL that has been sent since round `latest_since`.
@@ -19,12 +19,12 @@ pub struct Strays {
 
 impl Strays {
     /// Creates the record for a lease that is acquired with `ttl`.
-    pub fn new(ttl: Ttl) -> Self {
+    pub(super) fn new(ttl: Ttl) -> Self {
         Self { by_node: Vec::new(), latest: ttl, latest_since: 0, shortest: ttl }
     }
 
     /// Records that `round` sets `ttl`.
-    pub fn begin_round(&mut self, round: u32, ttl: Ttl) {
+    pub(super) fn begin_round(&mut self, round: u32, ttl: Ttl) {
         if ttl != self.latest {
             (self.latest, self.latest_since) = (ttl, round);
             self.shortest = self.shortest.min(ttl);
@@ -32,19 +32,19 @@ impl Strays {
     }
 
     /// Records that the command of `round` may still run on `node`.
-    pub fn insert(&mut self, node: NodeId, round: u32) {
+    pub(super) fn insert(&mut self, node: NodeId, round: u32) {
         let ttl = self.assured_ttl(node, round);
         self.remove(node);
         self.by_node.push((node, ttl));
     }
 
     /// Forgets the strays of a node whose server has restarted.
-    pub fn remove(&mut self, node: NodeId) {
+    pub(super) fn remove(&mut self, node: NodeId) {
         self.by_node.retain(|(of, _)| *of != node);
     }
 
     /// Returns a lower bound on how long `node` keeps the lock after it has run `round`.
-    pub fn assured_ttl(&self, node: NodeId, round: u32) -> Ttl {
+    pub(super) fn assured_ttl(&self, node: NodeId, round: u32) -> Ttl {
         let sent = if round >= self.latest_since { self.latest } else { self.shortest };
         let stray = self.by_node.iter().find(|(of, _)| *of == node);
         stray.map_or(sent, |(_, ttl)| sent.min(*ttl))

@@ -1,10 +1,9 @@
-//! The rules of the algorithm: pure arithmetic and verdicts.
+//! The rules of the algorithm, as pure functions of votes and times.
 
 pub mod fence;
 pub mod handoff_streak;
 pub mod keep_alive;
 pub mod master;
-pub mod permits;
 pub mod quarantine;
 pub mod quorum;
 pub mod restart;

@@ -1,76 +1,68 @@
-//! What a node's reply to a command of a lock says.
-
-use smallvec::SmallVec;
+//! Parses the replies to lock commands.
 
 use super::{
     cluster::router_error::{self, Instead},
     command::By,
-    kind::Kind as Lock,
     resp::decode::{Kind, Reply},
-    script::Script,
     server_error::{ServerError, unwrapped},
-    verb::Verb,
 };
 use crate::{
     error::{NodeError, ProtocolError},
-    types::{fencing::FencingToken, token::Token},
+    redlock::kind::{
+        Kind as Lock, Verb,
+        script::Script,
+        semaphore::{Entry, Other},
+    },
+    types::fencing::FencingToken,
 };
 
-/// What a node's reply says.
+/// A node's parsed reply to a lock command.
+///
+/// Where a variant has an `id`, it is the start of the token as the script echoed it. The engine
+/// compares it with the lease's token to detect a reply that belongs to another command.
 #[derive(Debug)]
 pub enum Ballot {
+    /// The server replied with an error.
     Failed(NodeError),
     Granted,
-    /// Granted or confirmed, with the fencing counter at `count`, in answer to the token that begins with `id`. It is 0 for
-    /// a lock without.
+    /// The lock was granted or confirmed, and its fencing counter is `count` (0 if unfenced).
     Counted {
         count: u64,
         id: [u8; ID_LEN],
     },
-    /// Entered among those who have or want a permit, in answer to the token that begins with `id`.
+    /// The node lists this client among the holders and candidates of a semaphore.
+    // @rename Listed
     Entered {
         id: [u8; ID_LEN],
         entry: Box<Entry>,
     },
-    /// The server does not have the script (any more), or takes none by its digest.
+    /// The command must be sent again with `EVAL`: the server has no cached script for it, or does
+    /// not accept this form of the command.
     NoScript,
     Refused,
-    /// Refused or not confirmed, in answer to the token that begins with `id`.
+    /// A script refused to grant or confirm the lock.
+    // @rename RefusedByScript
     RefusedTo {
         id: [u8; ID_LEN],
-        /// Which of several locks is taken, from 1. Of one that several may have: 1 if it is by them. Of a permit: 1 if the next one
-        /// is kept for us. Else 0.
+        /// The detail code (see [`Conflicts`](crate::redlock::kind::Conflicts)), or 0 for none.
+        // @rename detail
         what: u16,
     },
-    /// No server was told anything of it.
+    /// A cluster router reports that the command reached no server.
     Unsent(NodeError),
 }
 
-/// A node's answer to one who wants a permit.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Entry {
-    /// To which of the lease's rounds.
-    pub round: u32,
-    pub others: SmallVec<[Other; 4]>,
-}
-
-/// Somebody else who has a permit or wants one.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Other {
-    /// For how many milliseconds he has wanted it.
-    pub waited: u64,
-    pub token: Token,
-}
-
-/// How much of the token such a reply repeats.
+/// The number of leading token characters that a script echoes in its reply.
 pub const ID_LEN: usize = 8;
 
-/// Reads a reply. Each verb has replies of its own shape, so that a reply that was meant for
-/// another command is noticed, and closes the connection, rather than believed.
-pub fn ballot(lock: Lock, verb: Verb, by: By, reply: Reply<'_>) -> Result<Ballot, ProtocolError> {
-    let script = Script::of(lock, verb);
+/// Parses the reply to a lock command.
+///
+/// Each verb has replies of a distinct shape. A reply meant for another command is therefore an
+/// error, which closes the connection.
+pub fn ballot(kind: Lock, verb: Verb, by: By, reply: Reply<'_>) -> Result<Ballot, ProtocolError> {
+    let script = Script::of(kind, verb);
     let ballot = match (verb, reply.kind()) {
-        (_, Kind::Error(text) | Kind::BulkError(text)) => Some(refusal(script, by, text)),
+        (_, Kind::Error(text) | Kind::BulkError(text)) => Some(parse_error(script, by, text)),
         (Verb::Acquire, Kind::Simple(b"OK")) if script.is_none() => Some(Ballot::Granted),
         (Verb::Acquire, Kind::Null) if script.is_none() => Some(Ballot::Refused),
         (_, Kind::Integer(_)) if script == Some(Script::ExtendPermit) => None,
@@ -80,37 +72,37 @@ pub fn ballot(lock: Lock, verb: Verb, by: By, reply: Reply<'_>) -> Result<Ballot
         (Verb::Release, Kind::Integer(0 | -1)) => Some(Ballot::Refused),
         (Verb::Repair, Kind::Integer(4)) => Some(Ballot::Granted),
         (Verb::Repair, Kind::Integer(-4)) => Some(Ballot::Refused),
-        (_, Kind::Bulk(text)) if script.is_some() => in_words(lock, verb, text),
+        (_, Kind::Bulk(text)) if script.is_some() => parse_words(kind, verb, text),
         _ => None,
     };
     ballot.ok_or(ProtocolError::UnexpectedReply)
 }
 
-/// The reply of a node that did as asked, where that has but one.
-pub fn granted(lock: Lock, verb: Verb) -> Option<&'static [u8]> {
+/// Returns the exact bytes of a successful reply, if the command has only one such reply.
+pub fn granted(kind: Lock, verb: Verb) -> Option<&'static [u8]> {
     match verb {
-        Verb::Acquire if Script::of(lock, verb).is_none() => Some(b"+OK\r\n"),
+        Verb::Acquire if Script::of(kind, verb).is_none() => Some(b"+OK\r\n"),
         Verb::Acquire | Verb::AcquireFenced | Verb::Confirm => None,
-        Verb::Adopt | Verb::Extend if lock == Lock::Permit => None,
+        Verb::Adopt | Verb::Extend if kind == Lock::Permit => None,
         Verb::Adopt | Verb::Extend => Some(b":2\r\n"),
         Verb::Release => Some(b":1\r\n"),
         Verb::Repair => Some(b":4\r\n"),
     }
 }
 
-/// Reads what is said in words, each of them once and with a space between.
-fn in_words(lock: Lock, verb: Verb, text: &[u8]) -> Option<Ballot> {
+/// Parses a script reply that consists of words separated by single spaces.
+fn parse_words(kind: Lock, verb: Verb, text: &[u8]) -> Option<Ballot> {
     let mut words = Words(std::str::from_utf8(text).ok()?.split(' '));
     let is_counted = verb != Verb::Acquire;
     let ballot = match (verb, words.next()?) {
         (Verb::Release | Verb::Repair, _) => return None,
-        (_, "in") if lock == Lock::Permit => words.entered()?,
+        (_, "in") if kind == Lock::Permit => words.entered()?,
         (Verb::Acquire | Verb::AcquireFenced, "taken") | (Verb::Confirm, "gone") => {
-            words.refused(lock)?
+            words.refused(kind)?
         }
-        (Verb::Adopt | Verb::Extend, "gone") if lock == Lock::Permit => words.refused(lock)?,
+        (Verb::Adopt | Verb::Extend, "gone") if kind == Lock::Permit => words.refused(kind)?,
         (Verb::Acquire | Verb::AcquireFenced, "set") | (Verb::Confirm, "count")
-            if lock != Lock::Permit =>
+            if kind != Lock::Permit =>
         {
             let (count, id) = (words.number()?, words.id()?);
             let least = u64::from(is_counted);
@@ -137,17 +129,17 @@ impl<'a> Words<'a> {
         self.next()?.as_bytes().try_into().ok()
     }
 
-    /// Reads "ID", and what is taken where that can be one or the other.
-    fn refused(&mut self, lock: Lock) -> Option<Ballot> {
+    /// Parses `ID [DETAIL]`. The scripts of an exclusive lock send no detail code.
+    fn refused(&mut self, kind: Lock) -> Option<Ballot> {
         let id = self.id()?;
-        let what = match lock {
+        let what = match kind {
             Lock::Exclusive => 0,
             _ => self.next().map_or(Some(0), |word| digits(word)?.try_into().ok())?,
         };
         Some(Ballot::RefusedTo { id, what })
     }
 
-    /// Reads "ROUND ID", and the others.
+    /// Parses `ROUND ID [WAITED:TOKEN]...`.
     fn entered(&mut self) -> Option<Ballot> {
         let (round, id) = (self.number()?.try_into().ok()?, self.id()?);
         let others = self.0.by_ref().map(other).collect::<Option<_>>()?;
@@ -155,18 +147,18 @@ impl<'a> Words<'a> {
     }
 }
 
-/// Reads "WAITED:TOKEN".
+/// Parses `WAITED:TOKEN`.
 fn other(word: &str) -> Option<Other> {
     let (waited, token) = word.split_once(':')?;
     Some(Other { waited: digits(waited)?, token: token.parse().ok()? })
 }
 
-/// Reads a number without a sign.
+/// Parses a decimal number that has no sign.
 fn digits(digits: &str) -> Option<u64> {
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
 }
 
-fn refusal(script: Option<Script>, by: By, text: &[u8]) -> Ballot {
+fn parse_error(script: Option<Script>, by: By, text: &[u8]) -> Ballot {
     match router_error::heard(text) {
         Some(Instead::Done(why)) => return Ballot::Failed(why),
         Some(Instead::NotSent(why)) => return Ballot::Unsent(why),
@@ -175,11 +167,11 @@ fn refusal(script: Option<Script>, by: By, text: &[u8]) -> Ballot {
     let text = unwrapped(text);
     match ServerError::of(text) {
         ServerError::NoDigest | ServerError::NoScript if script.is_some() => Ballot::NoScript,
-        // Another server may answer by now, or the user may not use it any more. There is the script.
+        // The server or the ACL may have changed since the probe, so fall back to the script.
         error if by.is_special() && (error == ServerError::Denied || !error.puts_off()) => {
             Ballot::NoScript
         }
-        // What stands where the counter should be: only a person can tell what it is.
+        // The counter key holds a foreign value, which only an operator can resolve.
         ServerError::NotALock if matches!(script, Some(Script::Acquire | Script::Confirm)) => {
             Ballot::Failed(ServerError::Counter.to_node_error(text))
         }
@@ -196,7 +188,7 @@ mod tests {
         [Lock::Exclusive, Lock::Writing, Lock::Several, Lock::Shared, Lock::Permit];
 
     #[test]
-    fn each_verb_has_replies_of_its_own() {
+    fn each_verb_accepts_only_its_own_replies() {
         let replies = [
             ("+OK", "Acquire Granted"),
             ("_", "Acquire Refused"),
@@ -218,15 +210,15 @@ mod tests {
         ];
         for (reply, expected) in replies {
             let all = Verb::ALL.iter().filter_map(|verb| {
-                let ballot = told(Lock::Exclusive, *verb, reply).ok()?;
+                let ballot = summary(Lock::Exclusive, *verb, reply).ok()?;
                 Some(format!("{verb:?} {ballot}"))
             });
             assert_eq!(all.collect::<Vec<_>>().join(", "), expected, "{reply}");
             let line = format!("{reply}\r\n");
-            for (lock, verb) in LOCKS.iter().flat_map(|lock| Verb::ALL.map(|verb| (*lock, verb))) {
-                let is_granted = told(lock, verb, reply).is_ok_and(|ballot| ballot == "Granted");
-                let is_known = granted(lock, verb) == Some(line.as_bytes());
-                assert_eq!(is_known, is_granted, "{lock:?} {verb:?} {reply}");
+            for (kind, verb) in LOCKS.iter().flat_map(|kind| Verb::ALL.map(|verb| (*kind, verb))) {
+                let is_granted = summary(kind, verb, reply).is_ok_and(|ballot| ballot == "Granted");
+                let is_known = granted(kind, verb) == Some(line.as_bytes());
+                assert_eq!(is_known, is_granted, "{kind:?} {verb:?} {reply}");
             }
         }
     }
@@ -249,15 +241,15 @@ mod tests {
             ("taken", None),
             ("", None),
         ] {
-            let told = told(Lock::Several, Verb::AcquireFenced, &bulk(text));
-            assert_eq!(told.as_deref().ok(), expected, "{text}");
+            let summary = summary(Lock::Several, Verb::AcquireFenced, &bulk(text));
+            assert_eq!(summary.as_deref().ok(), expected, "{text}");
         }
-        let told = told(Lock::Shared, Verb::Acquire, &bulk("set 0 abcdefgh"));
-        assert_eq!(told.as_deref(), Ok("0 for abcdefgh"), "it has no counter");
+        let summary = summary(Lock::Shared, Verb::Acquire, &bulk("set 0 abcdefgh"));
+        assert_eq!(summary.as_deref(), Ok("0 for abcdefgh"), "it has no counter");
     }
 
     #[test]
-    fn who_wants_a_permit_is_told_of_the_others() {
+    fn permit_reply_lists_the_other_clients() {
         let token = "0123456789abcdef0123456789abcdef01234567";
         let other = |waited| Other { waited, token: token.parse().unwrap() };
         for (text, expected) in [
@@ -281,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_is_no_refusal() {
+    fn error_reply_is_not_a_refusal() {
         let server = |text| format!("Failed(Server({text:?}))");
         for (verbs, reply, expected) in [
             (&Verb::ALL[..1], "-NOSCRIPT x", server("NOSCRIPT x")),
@@ -292,8 +284,8 @@ mod tests {
             (&Verb::ALL[..], "!6\r\nBUSY x", server("BUSY x")),
         ] {
             for verb in verbs {
-                let told = told(Lock::Exclusive, *verb, reply).unwrap();
-                assert_eq!(told, expected, "{verb:?} {reply}");
+                let summary = summary(Lock::Exclusive, *verb, reply).unwrap();
+                assert_eq!(summary, expected, "{verb:?} {reply}");
             }
         }
     }
@@ -302,15 +294,15 @@ mod tests {
         format!("${}\r\n{text}", text.len())
     }
 
-    fn read(lock: Lock, verb: Verb, reply: &str) -> Result<Ballot, ProtocolError> {
+    fn read(kind: Lock, verb: Verb, reply: &str) -> Result<Ballot, ProtocolError> {
         let mut decoder = Decoder::new(Limits::default());
         decoder.feed(format!("{reply}\r\n").as_bytes()).unwrap();
-        ballot(lock, verb, By::Digest, decoder.decode().unwrap().unwrap())
+        ballot(kind, verb, By::Digest, decoder.decode().unwrap().unwrap())
     }
 
-    /// What the node has said, in a word or a few.
-    fn told(lock: Lock, verb: Verb, reply: &str) -> Result<String, ProtocolError> {
-        Ok(match read(lock, verb, reply)? {
+    /// Parses a reply and summarizes the result.
+    fn summary(kind: Lock, verb: Verb, reply: &str) -> Result<String, ProtocolError> {
+        Ok(match read(kind, verb, reply)? {
             Ballot::Counted { count, id } => format!("{count} for {}", id.escape_ascii()),
             Ballot::RefusedTo { id, what: 0 } => format!("no for {}", id.escape_ascii()),
             Ballot::RefusedTo { id, what } => format!("{what} is, not for {}", id.escape_ascii()),

@@ -1,79 +1,73 @@
-//! The commands of a lock, and their bytes.
+//! Encodes lock commands.
 
 use std::time::Duration;
 
 use bytes::BufMut;
 use smallvec::SmallVec;
 
-pub use super::verb::Verb;
-use super::{
-    kind::Kind,
-    resp::encode::{Decimal, command, command_of},
-    script::Script,
+use super::resp::encode::{Decimal, command, command_of};
+pub use crate::redlock::kind::{Company, Verb};
+use crate::{
+    redlock::kind::{Kind, script::Script},
+    types::{token::Token, ttl::Ttl},
 };
-use crate::types::{token::Token, ttl::Ttl};
 
-/// What a command is about. Not every verb uses all of it.
+/// The keys and arguments of a lock command. Each verb uses only some of them.
 #[derive(Clone, Copy, Debug)]
+// @rename CommandArgs
 pub struct Subject<'a> {
     pub kind: Kind,
-    /// All of the [names](Kind::each), if there are several.
+    /// The lock's key, or its [encoded list](LockKind::split) of keys.
     pub key: &'a [u8],
-    /// The keys of the fencing counters, likewise; empty for a lock without.
+    /// The fencing counter's key, encoded like `key`. Empty for an unfenced lock.
     pub counter: &'a [u8],
-    /// How long those stay after they have counted.
+    /// How long a fencing counter lives after its last increment.
     pub counter_ttl: Duration,
     pub token: &'a Token,
-    /// Stands behind the token in the key, for people to read. May be empty.
+    /// Text stored after the token to identify the holder to operators. May be empty.
     pub label: &'a str,
     pub ttl: Ttl,
-    /// How long the key is to outlive its release.
+    /// How long a release keeps the key instead of deleting it. Zero deletes it at once.
+    // @rename keep_for
     pub outlives: Duration,
-    /// The count to be confirmed, or to be put back; zero for a lock without.
+    /// The counter value to confirm or restore. Zero for an unfenced lock.
     pub count: u64,
-    /// Which run of its server the node is at, if that is known for sure; else empty, and the script asks.
+    /// The server's run ID, or empty if it is uncertain, in which case the script looks it up.
+    // @rename run_id
     pub run: &'a str,
+    // @rename script_args
     pub company: Company,
 }
 
-/// What else a command says where several may have the lock at a time.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Company {
-    /// How many may have it.
-    pub most: u32,
-    /// For how long he has waited.
-    pub waited: Duration,
-    /// For how long others are to be kept out, as he goes on waiting: readers, if he is to write.
-    pub wish: Duration,
-    /// Which of the lease's rounds this is.
-    pub round: u32,
-    /// For how many holders in a row it is counted; 0 for one.
-    pub holders: u32,
-}
-
-/// How a server is told what to do: by a script that it has or is given, or by a command of its own that does the same.
+/// The form in which a lock command is sent.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
+// @rename Invocation
 pub enum By {
+    /// `EVALSHA`, or a plain `SET` if the operation has no script.
     Digest,
+    /// `EVAL` with the script's source.
     Source,
+    /// Redis's `DELEX key IFEQ value`, in place of the release script.
     DelEx,
+    /// Valkey's `DELIFEQ key value`, in place of the release script.
     DelIfEq,
 }
 
 impl By {
-    /// Whether it is a command that not all servers have.
+    /// Returns `true` for a native compare-and-delete command, which only some servers have.
+    // @rename is_native
     pub fn is_special(self) -> bool {
         !matches!(self, Self::Digest | Self::Source)
     }
 }
 
-/// Appends the command.
-pub fn encode(out: &mut impl BufMut, verb: Verb, by: By, subject: Subject<'_>) {
-    let Subject { kind, key, counter, count, outlives, company, .. } = subject;
-    let (token, run) = (subject.token.as_bytes(), subject.run.as_bytes());
-    let labelled = (!subject.label.is_empty()).then(|| labelled(subject));
+/// Appends the command that performs `verb` to `out`.
+pub fn encode(out: &mut impl BufMut, verb: Verb, by: By, args: Subject<'_>) {
+    let Subject { kind, key, counter, count, outlives, company, .. } = args;
+    let (token, run) = (args.token.as_bytes(), args.run.as_bytes());
+    let labelled = (!args.label.is_empty()).then(|| labelled(args));
     let value = labelled.as_deref().unwrap_or(token);
-    let ttl = || number(subject.ttl.millis());
+    let ttl = || number(args.ttl.millis());
     let Some(script) = Script::of(kind, verb) else {
         return command(out, &[b"SET", key, value, b"NX", b"PX", ttl().as_bytes()]);
     };
@@ -89,24 +83,24 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: By, subject: Subject<'_>) {
     words.push(count_of_keys.as_bytes());
     words.extend(keys);
     let mut run_with = |arguments: &[&[u8]]| command_of(out, &words, arguments);
-    let stays = || millis(subject.counter_ttl);
+    let counter_ttl = || millis(args.counter_ttl);
     match script {
         Script::Acquire if counter.is_empty() => run_with(&[value, ttl().as_bytes()]),
         Script::Acquire if company.holders > 1 => {
-            let numbers = [ttl(), stays(), number(company.holders)];
-            let [ttl, stays, holders] = numbers.each_ref().map(Decimal::as_bytes);
-            run_with(&[value, ttl, stays, holders, run]);
+            let numbers = [ttl(), counter_ttl(), number(company.holders)];
+            let [ttl, counter_ttl, holders] = numbers.each_ref().map(Decimal::as_bytes);
+            run_with(&[value, ttl, counter_ttl, holders, run]);
         }
-        Script::Acquire => run_with(&[value, ttl().as_bytes(), stays().as_bytes(), run]),
+        Script::Acquire => run_with(&[value, ttl().as_bytes(), counter_ttl().as_bytes(), run]),
         Script::AcquireShared | Script::AcquireWriting => {
-            let rule = match kind {
-                Kind::Shared => number(company.most),
+            let rule = match script {
+                Script::AcquireShared => number(company.most),
                 _ => millis(company.wish),
             };
-            let numbers = [ttl(), rule, stays()];
-            let [ttl, rule, stays] = numbers.each_ref().map(Decimal::as_bytes);
+            let numbers = [ttl(), rule, counter_ttl()];
+            let [ttl, rule, counter_ttl] = numbers.each_ref().map(Decimal::as_bytes);
             let count = if counter.is_empty() { 3 } else { 5 };
-            run_with(&[value, ttl, rule, stays, run][..count]);
+            run_with(&[value, ttl, rule, counter_ttl, run][..count]);
         }
         Script::Permit => {
             let Company { most, waited, wish, round, .. } = company;
@@ -123,7 +117,7 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: By, subject: Subject<'_>) {
         Script::ExtendPermit => {
             run_with(&[token, ttl().as_bytes(), number(company.round).as_bytes()]);
         }
-        Script::RepairListed if kind == Kind::Permit => {
+        Script::RepairListed if kind.has_admission_rule() => {
             run_with(&[value, ttl().as_bytes(), number(company.most).as_bytes()]);
         }
         Script::RepairListed => run_with(&[value, ttl().as_bytes()]),
@@ -135,21 +129,27 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: By, subject: Subject<'_>) {
         Script::Release | Script::ReleaseAll => run_with(&[token, millis(outlives).as_bytes()]),
         Script::Repair if counter.is_empty() => run_with(&[value, ttl().as_bytes()]),
         Script::Repair => {
-            run_with(&[value, ttl().as_bytes(), number(count).as_bytes(), stays().as_bytes()]);
+            run_with(&[
+                value,
+                ttl().as_bytes(),
+                number(count).as_bytes(),
+                counter_ttl().as_bytes(),
+            ]);
         }
     }
 }
 
-/// What stands in the key where there is a label: the token, and that behind it. Whoever has the token can extend and release
-/// the lock, whatever his own label is.
-fn labelled(subject: Subject<'_>) -> SmallVec<[u8; VALUE_LEN_MAX]> {
-    let mut value = SmallVec::from_slice(subject.token.as_bytes());
+/// Returns the key's value for a lock with a label: the token, a space and the label.
+///
+/// Scripts compare only the token, so a client with another label can extend and release the lock.
+fn labelled(args: Subject<'_>) -> SmallVec<[u8; VALUE_LEN_MAX]> {
+    let mut value = SmallVec::from_slice(args.token.as_bytes());
     value.push(b' ');
-    value.extend_from_slice(subject.label.as_bytes());
+    value.extend_from_slice(args.label.as_bytes());
     value
 }
 
-/// None is shorter than it was meant to be.
+/// Formats a duration as milliseconds, rounded up.
 fn millis(time: Duration) -> Decimal {
     Decimal::new(Ttl::covering(time).millis())
 }
@@ -158,10 +158,10 @@ fn number(number: impl TryInto<u64>) -> Decimal {
     Decimal::new(number.try_into().unwrap_or(u64::MAX))
 }
 
-/// Room for a token and the longest label.
+/// The inline capacity for a key's value, which fits a token and the longest label.
 const VALUE_LEN_MAX: usize = 128;
 
-/// Those up to the keys. None but a lock on several resources has more.
+/// The inline capacity for a command's words up to its last key. Only multi-resource locks exceed it.
 const WORDS: usize = 5;
 
 #[cfg(test)]
@@ -170,7 +170,7 @@ mod tests {
     use crate::{redlock::util::names, types::drift::Drift};
 
     #[test]
-    fn every_command() {
+    fn encodes_every_kind_and_verb() {
         use Kind::{Exclusive, Permit, Several, Shared, Writing};
         for (kind, verb, counter, outlives_ms, script, arguments) in [
             (Exclusive, Verb::AcquireFenced, "c", 0, Script::Acquire, "2 k c TOKEN 3000 60000 run"),
@@ -225,7 +225,7 @@ mod tests {
         ] {
             let (key, counter) = (named(kind, "k"), named(kind, counter));
             let outlives = Duration::from_millis(outlives_ms);
-            let subject = Subject { kind, key: &key, counter: &counter, outlives, ..subject("") };
+            let args = Subject { kind, key: &key, counter: &counter, outlives, ..args("") };
             let arguments = arguments.replace("TOKEN", &"0".repeat(Token::LEN));
             for (by, eval, body) in [
                 (By::Digest, "EVALSHA", &script.digest()[..]),
@@ -233,17 +233,17 @@ mod tests {
             ] {
                 let mut words = vec![eval.as_bytes(), body];
                 words.extend(arguments.split(' ').map(str::as_bytes));
-                assert_encoded(verb, by, subject, &words);
+                assert_encoded(verb, by, args, &words);
             }
         }
         let digits = "0".repeat(Token::LEN);
         for (label, value) in [("", digits.clone()), ("me@here:1", digits + " me@here:1")] {
             let set = [b"SET", &b"k"[..], value.as_bytes(), b"NX", b"PX", b"3000"];
-            assert_encoded(Verb::Acquire, By::Digest, subject(label), &set);
+            assert_encoded(Verb::Acquire, By::Digest, args(label), &set);
         }
     }
 
-    /// One name, or two where there are several.
+    /// Returns `name`, or a list of two names for a multi-resource lock.
     fn named(kind: Kind, name: &str) -> Vec<u8> {
         if kind != Kind::Several || name.is_empty() {
             return name.into();
@@ -255,7 +255,7 @@ mod tests {
         several
     }
 
-    fn subject(label: &str) -> Subject<'_> {
+    fn args(label: &str) -> Subject<'_> {
         Subject {
             kind: Kind::Exclusive,
             key: b"k",
@@ -277,11 +277,11 @@ mod tests {
         }
     }
 
-    fn assert_encoded(verb: Verb, by: By, subject: Subject<'_>, words: &[&[u8]]) {
+    fn assert_encoded(verb: Verb, by: By, args: Subject<'_>, words: &[&[u8]]) {
         let (mut out, mut expected) = (Vec::new(), Vec::new());
-        encode(&mut out, verb, by, subject);
+        encode(&mut out, verb, by, args);
         command(&mut expected, words);
         let (out, expected) = (out.escape_ascii(), expected.escape_ascii());
-        assert_eq!(out.to_string(), expected.to_string(), "{verb:?} {:?}", subject.kind);
+        assert_eq!(out.to_string(), expected.to_string(), "{verb:?} {:?}", args.kind);
     }
 }

@@ -1,9 +1,7 @@
-//! One node as it is spoken to: bytes out, bytes in, and what they mean.
+//! The wire protocol: encodes commands and parses replies, without sockets or lock state.
 //!
-//! Owns RESP (`resp`), the commands of a lock and their scripts, the handshake that makes a connection usable, the
-//! session that credits each reply to what it answers, the notifications that a server sends unasked, the look at a key
-//! that touches nothing, what else is asked of a node that fails over, and the only table of servers' errors. Knows no socket,
-//! and no lock beyond one command.
+//! It covers RESP, lock commands, the handshake, invalidation notifications, read-only queries,
+//! Sentinel and cluster messages, and the one table that classifies server errors.
 
 pub mod acl;
 pub mod ballot;
@@ -13,12 +11,13 @@ pub mod compare_commands;
 pub mod contention_marker;
 pub mod failover;
 pub mod handshake;
-pub mod kind;
 pub mod notification;
 mod queries;
 pub mod resp;
-pub mod script;
 pub mod server_error;
-pub(crate) mod verb;
 
 pub(crate) use self::queries::{key_query, key_search, node_query};
+pub use super::kind::{self, script}; // SHIM
+pub(crate) mod verb {
+    pub(crate) use crate::redlock::kind::Verb;
+} // SHIM

@@ -1,4 +1,8 @@
-//! The admission rule of semaphores: which nodes may count towards a permit's quorum.
+//! The semaphore, and its admission rule: which nodes may count towards a permit's quorum.
+//!
+//! `permit.lua` adds the client to each node's list. If a quorum lists no other client, the client
+//! has a permit. Otherwise a confirmation round runs `extend_permit.lua` on the nodes that list it.
+//! If that round does not admit it either, the longest waiter repeats it and the others withdraw.
 //!
 //! Each node lists the clients that hold or want one of the k permits. A limit per node is not
 //! enough, because every holder may use a different quorum. So each reply names the other entries,
@@ -27,17 +31,53 @@
 
 use smallvec::SmallVec;
 
-use super::quorum::Quorum;
+use super::{Profile, Script, rwlock};
 use crate::{
     redlock::{
+        rules::quorum::Quorum,
         util::nodes::{NodeId, NodeSet},
-        wire::ballot::{Entry, Other},
     },
     types::{time::Time, token::Token},
 };
 
+pub(super) const PROFILE: Profile = Profile {
+    acquire: Some(Script::Permit),
+    acquire_fenced: Script::Permit,
+    confirm: Script::ExtendPermit,
+    extend: Script::ExtendPermit,
+    has_admission_rule: true,
+    ..rwlock::READER_PROFILE
+};
+
+/// Returns the limit on confirmation rounds in one attempt.
+///
+/// After a few rounds a later arrival has probably won, so the client backs off. An adoption gets
+/// more rounds, because it does not yield to candidates and is not retried.
+pub(super) fn max_rounds(adopts: bool) -> u32 {
+    if adopts { 16 } else { 4 }
+}
+
+/// A node's reply that it lists this client, with the other clients on that list.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+// @rename Listing
+pub struct Entry {
+    /// The lease round that the reply answers.
+    pub round: u32,
+    pub others: SmallVec<[Other; 4]>,
+}
+
+/// Another client that holds or wants a permit.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+// @rename Rival
+pub struct Other {
+    /// The milliseconds since that client requested its permit.
+    pub waited: u64,
+    pub token: Token,
+}
+
 /// One client's admission state for a semaphore.
 #[derive(Clone, Debug, Default)]
+// @rename Admission
 pub struct Permits {
     /// The nodes known to have our entry, each with the earliest time at which it can expire.
     entries: Vec<(NodeId, Time)>,
@@ -83,15 +123,15 @@ impl Permits {
         self.admitted.remove(node);
     }
 
-    /// Records a reply to the current round, for a semaphore of `most` permits. Replaces the
+    /// Records a reply to the current round, for a semaphore of `limit` permits. Replaces the
     /// admitted set if the replies so far admit a node outside it.
-    pub fn record_reply(&mut self, node: NodeId, entry: Entry, most: u32, quorum: Quorum) {
+    pub fn record_reply(&mut self, node: NodeId, entry: Entry, limit: u32, quorum: Quorum) {
         self.answers.push((node, entry));
         if self.answers.iter().all(|(node, _)| self.admitted.contains(*node)) {
             return;
         }
         self.answers.sort_unstable_by_key(|(_, entry)| entry.others.len());
-        let (alone, collected) = (self.alone(), self.collected(most, quorum));
+        let (alone, collected) = (self.alone(), self.collected(limit, quorum));
         let set = if alone.len() > collected.len() { alone } else { collected };
         if quorum.is_met_by(set) && !set.without(self.admitted).is_empty() {
             self.admitted = set;
@@ -103,12 +143,12 @@ impl Permits {
         self.admitted
     }
 
-    /// Returns `true` if `most` of the clients named in this round have waited longer than we have.
-    pub fn yields(&self, most: u32, waited: u64, token: &Token) -> bool {
+    /// Returns `true` if `limit` of the clients named in this round have waited longer than we have.
+    pub fn yields(&self, limit: u32, waited: u64, token: &Token) -> bool {
         let ours = (waited, token.as_bytes());
         let is_before = |other: &&Other| (other.waited, other.token.as_bytes()) > ours;
         let others = self.answers.iter().flat_map(|(_, entry)| &entry.others);
-        !are_fewer_than(most, others.filter(is_before))
+        !are_fewer_than(limit, others.filter(is_before))
     }
 
     fn alone(&self) -> NodeSet {
@@ -116,14 +156,14 @@ impl Permits {
         alone.map(|(node, _)| *node).collect()
     }
 
-    /// Picks nodes, shortest list first, that together name fewer than `most` other clients.
-    fn collected(&self, most: u32, quorum: Quorum) -> NodeSet {
+    /// Picks nodes, shortest list first, that together name fewer than `limit` other clients.
+    fn collected(&self, limit: u32, quorum: Quorum) -> NodeSet {
         let is_eligible = |node: &NodeId| self.prior.contains(*node) || quorum.spare() == 0;
         let mut set = NodeSet::default();
         for node in self.answers.iter().map(|(node, _)| *node).filter(is_eligible) {
             set.insert(node);
             let picked = self.answers.iter().filter(|(node, _)| set.contains(*node));
-            if !are_fewer_than(most, picked.flat_map(|(_, entry)| &entry.others)) {
+            if !are_fewer_than(limit, picked.flat_map(|(_, entry)| &entry.others)) {
                 set.remove(node);
             }
         }
@@ -131,12 +171,12 @@ impl Permits {
     }
 }
 
-/// Returns `true` if `others` has fewer than `most` distinct tokens.
-fn are_fewer_than<'a>(most: u32, others: impl Iterator<Item = &'a Other>) -> bool {
+/// Returns `true` if `others` has fewer than `limit` distinct tokens.
+fn are_fewer_than<'a>(limit: u32, others: impl Iterator<Item = &'a Other>) -> bool {
     let mut tokens: SmallVec<[&[u8]; 16]> = others.map(|other| other.token.as_bytes()).collect();
     tokens.sort_unstable();
     tokens.dedup();
-    tokens.len() < usize::try_from(most).unwrap_or(usize::MAX)
+    tokens.len() < usize::try_from(limit).unwrap_or(usize::MAX)
 }
 
 #[cfg(test)]
@@ -150,13 +190,13 @@ mod tests {
     const END: Time = Time::from_nanos(100);
 
     /// Feeds the replies of one round on three nodes, and returns the admitted nodes.
-    fn round(permits: &mut Permits, most: u32, named: &[&[u8]]) -> Vec<usize> {
+    fn round(permits: &mut Permits, limit: u32, named: &[&[u8]]) -> Vec<usize> {
         permits.begin_round(END);
         for (node, named) in NodeId::all(3).zip(named) {
             let others = named.iter().map(|name| Other { waited: 5, token: token(*name) });
             let entry = Entry { round: 0, others: others.collect() };
             permits.record_entry(Time::from_nanos(0), node, END);
-            permits.record_reply(node, entry, most, Quorum::of(3));
+            permits.record_reply(node, entry, limit, Quorum::of(3));
         }
         permits.admitted().map(NodeId::index).collect()
     }
@@ -176,7 +216,7 @@ mod tests {
 
     #[test]
     fn later_round_admits_nodes_that_together_name_few() {
-        for (most, named, admitted) in [
+        for (limit, named, admitted) in [
             (2, &[&[1][..]][..], &[][..]),
             (2, &[&[1], &[1]], &[0, 1]),
             (2, &[&[1], &[2]], &[]),
@@ -185,8 +225,8 @@ mod tests {
             (1, &[&[1], &[1], &[]], &[]),
         ] {
             let mut permits = Permits::default();
-            round(&mut permits, most, &[&[9], &[9], &[9]]);
-            assert_eq!(round(&mut permits, most, named), admitted, "{most} {named:?}");
+            round(&mut permits, limit, &[&[9], &[9], &[9]]);
+            assert_eq!(round(&mut permits, limit, named), admitted, "{limit} {named:?}");
         }
     }
 

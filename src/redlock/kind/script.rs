@@ -1,9 +1,8 @@
-//! The Lua scripts and their digests.
+//! The catalogue of Lua scripts, with their sources and digests. Several kinds share some scripts.
 
-use super::{kind::Kind, verb::Verb};
 use crate::redlock::util::sha1;
 
-/// A script that the servers cache, and run by its digest.
+/// A Lua script that servers cache and run with `EVALSHA`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Script {
     Acquire,
@@ -24,7 +23,7 @@ pub enum Script {
     RepairListed,
 }
 
-/// The text of a script, of one file or of several, one behind the other.
+/// Concatenates the named files in `lua/` into the source of one script.
 macro_rules! lua {
     ($($file:literal)+) => {
         concat!($(include_str!(concat!("../../../lua/", $file, ".lua"))),+)
@@ -51,38 +50,17 @@ impl Script {
         Self::RepairListed,
     ];
 
-    /// Those that a node is given when it is connected to. It gets the others with the first command that runs them.
+    /// The scripts that the handshake loads. Any other is loaded with the first command that uses it.
     pub const LOADED: [Self; 5] =
         [Self::Acquire, Self::Confirm, Self::Extend, Self::Release, Self::Repair];
 
-    /// What a command runs, if it is no plain one.
-    pub fn of(kind: Kind, verb: Verb) -> Option<Self> {
-        Some(match (verb, kind) {
-            (Verb::Acquire, Kind::Exclusive | Kind::Any) => return None,
-            (Verb::Acquire | Verb::AcquireFenced, Kind::Exclusive | Kind::Any | Kind::Several) => {
-                Self::Acquire
-            }
-            (Verb::Acquire | Verb::AcquireFenced, Kind::Shared) => Self::AcquireShared,
-            (Verb::Acquire | Verb::AcquireFenced, Kind::Writing) => Self::AcquireWriting,
-            (Verb::Acquire | Verb::AcquireFenced, Kind::Permit) => Self::Permit,
-            (Verb::Adopt | Verb::Confirm | Verb::Extend, Kind::Permit) => Self::ExtendPermit,
-            (Verb::Confirm, Kind::Shared) => Self::ConfirmShared,
-            (Verb::Confirm, _) => Self::Confirm,
-            (Verb::Adopt | Verb::Extend, Kind::Exclusive | Kind::Any | Kind::Writing) => {
-                Self::Extend
-            }
-            (Verb::Adopt | Verb::Extend, Kind::Several) => Self::ExtendAll,
-            (Verb::Adopt | Verb::Extend, Kind::Shared) => Self::ExtendListed,
-            (Verb::Release, Kind::Exclusive) => Self::Release,
-            (Verb::Release, Kind::Any) => Self::ReleaseAny,
-            (Verb::Release, Kind::Several) => Self::ReleaseAll,
-            (Verb::Release, _) => Self::ReleaseListed,
-            (Verb::Repair, Kind::Shared | Kind::Permit) => Self::RepairListed,
-            (Verb::Repair, _) => Self::Repair,
-        })
+    /// Returns `true` if the script resets the expiry of a lock that the node already has.
+    pub fn resets_expiry(self) -> bool {
+        matches!(self, Self::Extend | Self::ExtendAll | Self::ExtendListed | Self::ExtendPermit)
     }
 
-    /// Whether the fencing counters are among its keys, if there are any.
+    /// Returns `true` if a fenced lock passes its counter keys to this script.
+    // @rename takes_counter_keys
     pub fn knows_counters(self) -> bool {
         matches!(
             self,
@@ -118,9 +96,9 @@ impl Script {
         }
     }
 
-    /// The SHA-1 of the source, as 40 hex digits: the name a server caches it by.
+    /// Returns the SHA-1 of the source as 40 hex digits, which is the argument of `EVALSHA`.
     pub fn digest(self) -> &'static [u8; 40] {
-        // Statics, so that the compiler computes them once and for all.
+        // Statics make the compiler compute the digests at build time.
         macro_rules! digest {
             ($($script:ident)+) => {
                 match self {
@@ -135,17 +113,16 @@ impl Script {
         digest!(Acquire AcquireShared AcquireWriting Confirm ConfirmShared Extend ExtendAll ExtendListed
             ExtendPermit Permit Release ReleaseAll ReleaseAny ReleaseListed Repair RepairListed)
     }
-}
 
-impl Script {
-    /// The one that goes by this digest, or is this source.
+    /// Returns the script whose digest or source is `word`.
     pub fn named(word: &[u8]) -> Option<Self> {
         let is_meant =
             |script: &Self| word == script.digest() || word == script.source().as_bytes();
         Self::ALL.into_iter().find(is_meant)
     }
 
-    /// Whether it may take a lock that somebody else has, if the server has forgotten that.
+    /// Returns `true` if the script can create a lock, and so is unsafe to count on a server that
+    /// may have forgotten another holder.
     pub fn takes_locks(self) -> bool {
         match self {
             Self::Acquire
@@ -167,7 +144,8 @@ impl Script {
         }
     }
 
-    /// The commands that a user must be allowed to run for it, as `ACL SETUSER` has them.
+    /// Lists the commands that the script calls, in `ACL SETUSER` syntax such as `+get +set`.
+    // @rename acl_rules
     pub fn rights(self) -> String {
         let mut rights: Vec<_> = self.source().split("call('").skip(1).collect();
         rights.iter_mut().for_each(|call| *call = call.split('\'').next().unwrap_or_default());
@@ -181,7 +159,7 @@ impl Script {
     }
 }
 
-/// A script that does nothing, to see whether the server runs any.
+/// A script without effect, which checks that the server runs scripts at all.
 pub const PROBE: &str = "return 1";
 
 pub fn probe_digest() -> &'static [u8; 40] {

@@ -1,18 +1,19 @@
-//! What is done about a lock on a node.
+//! The operations that a lease performs on a node.
 
+/// An operation on one lock. Together with the lock kind, it selects the command or script.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Verb {
-    /// Takes the lock: by `SET key token NX PX ttl` where one key is all there is to it.
+    /// Acquires the lock. For an exclusive lock this is `SET key token NX PX ttl`.
     Acquire,
-    /// The same, and counts it.
+    /// Acquires the lock and increments its fencing counter.
     AcquireFenced,
-    /// Extends a lock that another process took.
+    /// Takes over a lock that another process acquired, by extending it with that lock's token.
     Adopt,
-    /// The second round of a lock that takes one.
+    /// Runs the second round of an acquire, which confirms a fencing token or a permit.
     Confirm,
     Extend,
     Release,
-    /// Puts a lock back on a node that lost it.
+    /// Restores a held lock on a node that lacks it.
     Repair,
 }
 
@@ -28,12 +29,13 @@ impl Verb {
         Self::Adopt,
     ];
 
-    /// Whether it takes the lock, from nobody or from another process.
+    /// Returns `true` for the first command of a lease: an acquire or an adoption.
     pub fn is_claim(self) -> bool {
         matches!(self, Self::Acquire | Self::AcquireFenced | Self::Adopt)
     }
 
-    /// Whether it says which run of the server it is meant for, so that each node has bytes of its own.
+    /// Returns `true` if the command includes the server's run ID, so it is encoded per node.
+    // @rename includes_run_id
     pub fn names_the_run(self) -> bool {
         matches!(self, Self::AcquireFenced | Self::Confirm)
     }
@@ -44,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn three_verbs_take_the_lock() {
+    fn acquires_and_adoptions_are_claims() {
         let claims = Verb::ALL.into_iter().filter(|verb| verb.is_claim());
         assert!(claims.eq([Verb::Acquire, Verb::AcquireFenced, Verb::Adopt]));
     }

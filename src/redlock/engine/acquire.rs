@@ -1,0 +1,216 @@
+//! Runs a request's attempts, and grants the lock. No other module creates a [`Grant`].
+
+use super::{Engine, Event, Grant};
+use crate::{
+    error::{AcquireError, Attempt, Vote},
+    redlock::{
+        kind::{Kind, Verb},
+        request::Spec,
+        rules::quorum::Verdict,
+        util::{
+            ids::{LeaseId, RequestId},
+            nodes::NodeSet,
+        },
+        wait::Step,
+    },
+    types::time::Time,
+};
+
+impl Engine {
+    /// Starts a request, which ends in [`Event::Acquired`] or [`Event::NotAcquired`].
+    pub fn acquire(&mut self, now: Time, spec: Spec<'_>) -> RequestId {
+        self.quarantines.record_acquire(spec.ttl);
+        let (id, request) = self.requests.claim();
+        request.begin(&self.settings.key_prefix, spec, now);
+        let step = self.waiting().request_started(now, id);
+        self.take_step(now, id, step);
+        id
+    }
+
+    /// Cancels a request without an event, and releases whatever its attempt acquired.
+    ///
+    /// If the request has already ended, its event is still delivered. The receiver must then
+    /// [`decline`](Self::decline) a grant.
+    pub fn cancel(&mut self, now: Time, id: RequestId) {
+        let Some(request) = self.requests.get_mut(id) else {
+            return;
+        };
+        let lease = request.take_lease();
+        self.stats.cancelled += 1;
+        self.end_request(now, id, None);
+        if let Some(lease) = lease {
+            self.abandon_attempt(now, lease);
+        }
+    }
+
+    /// Returns `true` if a new exclusive request for `resource` would queue after a local waiter.
+    // @rename has_queue
+    pub fn has_line(&mut self, kind: Kind, resource: &[u8]) -> bool {
+        if self.waiters.is_empty() || !kind.is_exclusive() {
+            return false;
+        }
+        kind.put(&mut self.scratch, &self.settings.key_prefix, resource, b"");
+        self.waiters.head(&self.scratch).is_some()
+    }
+
+    /// Handles the timer of a request.
+    pub(super) fn request_timeout(&mut self, now: Time, id: RequestId) {
+        if self.requests.get(id).is_some_and(|request| request.is_deferred()) {
+            return self.recheck_deferred_request(now, id);
+        }
+        let step = self.waiting().timer_fired(now, id);
+        self.take_step(now, id, step);
+    }
+
+    pub(super) fn take_step(&mut self, now: Time, id: RequestId, step: Step) {
+        match step {
+            Step::Wait => {}
+            Step::Attempt => self.attempt_or_defer(now, id),
+            Step::TimeOut => self.time_out(now, id),
+        }
+    }
+
+    /// Starts an attempt: sends the claim to every node that is not quarantined.
+    pub(super) fn begin_attempt(&mut self, now: Time, id: RequestId) {
+        if self.requests.get(id).is_some_and(|request| request.is_over(now)) {
+            return self.time_out(now, id);
+        }
+        let (streak, nodes) = (self.waiting().attempt_started(id), self.nodes());
+        let Some(request) = self.requests.get_mut(id) else {
+            return;
+        };
+        let (lease_id, lease) = self.leases.claim();
+        request.begin_attempt(lease_id, || self.random.number());
+        lease.begin(now, (id, request), self.random.token(), streak, &self.settings);
+        self.stats.attempts += 1;
+        let (command, mut targets) =
+            (lease.command(lease_id, lease.claim_verb()), NodeSet::default());
+        for node in nodes {
+            match self.quarantines.error(now, node) {
+                None => targets.insert(node),
+                Some(error) => lease.record_vote(node, command, Vote::NotSent(error), None),
+            }
+        }
+        self.broadcast(now, lease_id, command.verb, targets);
+        self.settle(now, lease_id);
+    }
+
+    /// Starts a confirmation round for lease `id`. Returns `false` if no time is left for one.
+    pub(super) fn begin_confirmation(&mut self, now: Time, id: LeaseId, by: RequestId) -> bool {
+        let (Some(lease), Some(request)) = (self.leases.get_mut(id), self.requests.get(by)) else {
+            return false;
+        };
+        let targets = lease.begin_confirmation(now, by, request.attempt_deadline(now));
+        targets.map(|targets| self.broadcast(now, id, Verb::Confirm, targets)).is_some()
+    }
+
+    /// Acts on the verdict on a claim or confirmation: confirms it, grants the lock, or releases it.
+    pub(super) fn settle_claim(&mut self, now: Time, id: LeaseId, by: RequestId, verdict: Verdict) {
+        let Some(lease) = self.leases.get_mut(id) else {
+            return;
+        };
+        let is_complete = verdict == Verdict::Won && lease.try_complete(self.quorum);
+        let needs_round = !is_complete && (verdict == Verdict::Won || lease.retries_admission(now));
+        if needs_round && self.begin_confirmation(now, id, by) {
+            return;
+        }
+        let (Some(lease), Some(request)) = (self.leases.get_mut(id), self.requests.get_mut(by))
+        else {
+            return;
+        };
+        let mut attempt = lease.end_claim(now, verdict, request.attempts(), &self.settings);
+        for (node, vote) in self.stats.nodes.iter_mut().zip(&attempt.votes) {
+            node.count(vote);
+        }
+        let validity = lease.valid_until().since(now);
+        let is_in_time = request.final_deadline().is_none_or(|deadline| now <= deadline);
+        let is_valid = is_in_time && !validity.is_zero() && validity >= request.spec().min_validity;
+        if is_complete && is_valid {
+            lease.acquired(now, attempt.elapsed);
+            return self.grant(now, id, by, attempt);
+        }
+        match verdict {
+            Verdict::Won => self.stats.expired += 1,
+            Verdict::Contended => self.stats.contended += 1,
+            Verdict::NoQuorum | Verdict::Open => self.stats.no_quorum += 1,
+        }
+        lease.name_conflicts(&mut attempt, &self.settings);
+        request.end_attempt(attempt.elapsed);
+        let contended = lease.contended_nodes();
+        if !self.waiting().attempt_failed(now, by, id) {
+            self.leases.get_mut(id).into_iter().for_each(|lease| lease.cancel_reservation());
+        }
+        self.begin_release(now, id, false);
+        self.retry_or_fail(now, by, verdict, attempt, contended);
+    }
+
+    /// Gives lease `id` to request `by`, and ends that request.
+    pub(super) fn grant(&mut self, now: Time, id: LeaseId, by: RequestId, attempt: Attempt) {
+        let (Some(lease), Some(request)) = (self.leases.get(id), self.requests.get(by)) else {
+            return;
+        };
+        self.stats.acquired += 1;
+        self.stats.waits.add(now.since(request.requested_at()));
+        let grant = Grant {
+            lease: id,
+            kind: request.target().0,
+            slot: request.slots().current(),
+            token: *lease.token(),
+            adopted: lease.is_adopted(),
+            valid_until: lease.valid_until(),
+            fencing_token: lease.fencing_token(),
+            attempt,
+        };
+        self.emit(Event::Acquired { request: by, grant });
+        self.end_request(now, by, Some(id));
+    }
+
+    /// Continues a request after a failed attempt, or ends it with an error.
+    fn retry_or_fail(
+        &mut self,
+        now: Time,
+        id: RequestId,
+        verdict: Verdict,
+        attempt: Attempt,
+        contended: NodeSet,
+    ) {
+        let Some(request) = self.requests.get_mut(id) else {
+            return;
+        };
+        if verdict == Verdict::Contended && request.slots().has_more() && !request.is_over(now) {
+            return self.attempt_or_defer(now, id);
+        }
+        let can_succeed = attempt.permanently_failed() <= self.quorum.spare();
+        if can_succeed && request.latest_retry(now).is_some() {
+            self.waiting().plan_retry(now, id, contended, &attempt);
+            if self.output.includes_attempts {
+                self.emit(Event::Attempted { request: id, attempt: Box::new(attempt.clone()) });
+            }
+            if let Some(request) = self.requests.get_mut(id) {
+                request.replace_failure(Some(Box::new(attempt)));
+            }
+            return;
+        }
+        let timed_out = can_succeed && request.spec().deadline.is_some();
+        self.stats.timed_out += u64::from(timed_out);
+        let error = request.error(verdict, attempt, timed_out);
+        self.emit(Event::NotAcquired { request: id, error });
+        self.end_request(now, id, None);
+    }
+
+    /// Fails a request that has no time for another attempt, and reports its latest votes.
+    pub(super) fn time_out(&mut self, now: Time, id: RequestId) {
+        let last = self.requests.get_mut(id).and_then(|request| request.replace_failure(None));
+        self.stats.timed_out += 1;
+        self.emit(Event::NotAcquired { request: id, error: AcquireError::DeadlineExceeded(last) });
+        self.end_request(now, id, None);
+    }
+
+    /// Takes a request out of its queue and frees it. `granted` is the lease it got, if any.
+    fn end_request(&mut self, now: Time, id: RequestId, granted: Option<LeaseId>) {
+        self.waiting().request_ended(now, id, granted);
+        self.request_timers.forget(id.slot());
+        self.requests.get_mut(id).and_then(|request| request.replace_failure(None));
+        self.requests.free(id);
+    }
+}

@@ -1,0 +1,399 @@
+//! Sends lease commands to the nodes, and turns each reply or failure into a vote.
+
+use smallvec::SmallVec;
+
+use super::Engine;
+use crate::{
+    error::{NodeError, ProtocolError, Vote},
+    redlock::{
+        connection::session::{Command, Delivery, Session},
+        kind::{Kind, Verb, script::Script},
+        lease::{COUNTER_SUFFIX, Lease},
+        util::{
+            hash_slot::beside,
+            ids::LeaseId,
+            names,
+            nodes::{NodeId, NodeSet},
+        },
+        wire::{
+            acl::Permission,
+            ballot::Ballot,
+            command::{By, Subject, encode},
+            server_error::ServerError,
+        },
+    },
+    types::time::Time,
+};
+
+// Sending.
+impl Engine {
+    /// Sends one command of lease `id` to `targets`, encoding it only once where possible.
+    ///
+    /// This can cast votes, so the caller must [`settle`](Self::settle) the lease afterwards.
+    pub(super) fn broadcast(&mut self, now: Time, id: LeaseId, verb: Verb, targets: NodeSet) {
+        let Some(lease) = self.leases.get_mut(id) else {
+            return;
+        };
+        let (command, overdue) =
+            (lease.command(id, verb), lease.overdue(now, self.settings.connect_timeout));
+        // The run ID and the name of the counter can differ between nodes.
+        let is_per_node =
+            verb.names_the_run() || verb == Verb::Repair && !lease.counter_key().is_empty();
+        let (knows_value, mut encoded) = (lease.knows_value(now), None);
+        for node in targets {
+            let session = &mut self.sessions[node.index()];
+            let by =
+                if knows_value { session.comparing().way(command.kind, verb) } else { By::Digest };
+            if encoded.replace(by) != Some(by) || is_per_node {
+                let args = lease.command_args(now, command, &self.settings, session.run());
+                encode_for(&mut self.scratch, session, verb, by, args);
+            }
+            let delivery = session.deliver(now, &self.scratch, command, by, overdue);
+            record_delivery(lease, node, command, delivery);
+        }
+    }
+
+    /// Sends the commands that were parked while `node` could not take them.
+    pub(super) fn send_parked(&mut self, now: Time, node: NodeId) {
+        for command in self.session(node).take_parked() {
+            self.resend(now, node, command);
+        }
+    }
+
+    /// Sends one parked command to test whether `node` has recovered.
+    ///
+    /// A cluster gets all of them, because one reply says nothing about its other servers.
+    pub(super) fn retry_parked(&mut self, now: Time, node: NodeId) {
+        if self.sessions[node.index()].is_cluster() {
+            return self.send_parked(now, node);
+        }
+        while let Some(command) = self.session(node).take_first_parked() {
+            if self.resend(now, node, command) {
+                return;
+            }
+        }
+    }
+
+    /// Sends a parked command if its lease still wants it, and returns `true` in that case.
+    fn resend(&mut self, now: Time, node: NodeId, command: Command) -> bool {
+        let command = self.current(command);
+        if let Some(error) = self.quarantines.error(now, node).filter(|_| command.verb.is_claim()) {
+            self.record_vote(now, node, command, Vote::NotSent(error));
+            return false;
+        }
+        let lease = self.leases.get_mut(command.lease);
+        let Some(lease) = lease.filter(|lease| lease.wants(now, node, command)) else {
+            return false;
+        };
+        let session = &mut self.sessions[node.index()];
+        let native = session.comparing().way(command.kind, command.verb);
+        let by = if lease.knows_value(now) { native } else { By::Digest };
+        let args = lease.command_args(now, command, &self.settings, session.run());
+        encode_for(&mut self.scratch, session, command.verb, by, args);
+        let overdue = lease.overdue(now, self.settings.connect_timeout);
+        record_delivery(
+            lease,
+            node,
+            command,
+            session.deliver(now, &self.scratch, command, by, overdue),
+        );
+        self.settle(now, command.lease);
+        true
+    }
+
+    /// Resends a command with `EVAL` after `NOSCRIPT`, within the deadline of the original.
+    fn send_source(&mut self, now: Time, node: NodeId, command: Command) {
+        let mut lease = self.leases.get_mut(command.lease);
+        lease.iter_mut().for_each(|lease| lease.command_settled(node, command));
+        let Some(lease) = lease.filter(|lease| lease.wants(now, node, command)) else {
+            self.stats.abandoned_replies += 1;
+            return self.settle(now, command.lease);
+        };
+        let session = &mut self.sessions[node.index()];
+        let args = lease.command_args(now, command, &self.settings, session.run());
+        encode_for(&mut self.scratch, session, command.verb, By::Source, args);
+        let overdue = lease.overdue(now, self.settings.connect_timeout);
+        match session.send(&self.scratch, command, By::Source, overdue) {
+            Ok(()) => lease.command_sent(node, command.verb),
+            Err(error) => self.record_vote(now, node, command, Vote::NotSent(error)),
+        }
+    }
+
+    /// Parks a release until `node` can take it, unless the acquire never reached that node.
+    fn requeue_release(&mut self, now: Time, node: NodeId, command: Command) {
+        match self.leases.get_mut(command.lease) {
+            Some(lease) if lease.has_reached(node) => {
+                record_delivery(lease, node, command, self.sessions[node.index()].park(command));
+                self.settle(now, command.lease);
+            }
+            _ => self.record_vote(now, node, command, Vote::NotSent(NodeError::Closed)),
+        }
+    }
+
+    /// Updates the lease ID of a command that was sent before a handoff. Its reply concerns the same
+    /// keys, so it counts for the new holder.
+    fn current(&self, command: Command) -> Command {
+        Command { lease: self.leases.latest(command.lease).unwrap_or(command.lease), ..command }
+    }
+}
+
+// Receiving.
+impl Engine {
+    /// Handles a successful reply that needed no decoding.
+    pub(super) fn handle_grant(&mut self, now: Time, node: NodeId, command: Command) {
+        let command = self.current(command);
+        let vote = self.doubt(now, node, command).map_or(Vote::Granted, Vote::Failed);
+        self.handle_vote(now, node, command, vote);
+    }
+
+    /// Handles a decoded reply. Fails if it has the right shape but belongs to another command.
+    pub(super) fn handle_reply(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        command: Command,
+        by: By,
+        ballot: Ballot,
+    ) -> Result<(), ProtocolError> {
+        let command = self.current(command);
+        self.check_echo(command, &ballot)?;
+        let is_grant =
+            matches!(ballot, Ballot::Granted | Ballot::Counted { .. } | Ballot::Entered { .. });
+        let doubt = is_grant.then(|| self.doubt(now, node, command)).flatten();
+        let (id, round, drift) = (command.lease, command.round, self.settings.drift);
+        let vote = match doubt.map_or(ballot, Ballot::Failed) {
+            // A cluster router replaces a doubted grant with the error.
+            Ballot::Failed(doubt) if self.outlasts(now, command, &doubt) => {
+                self.leases
+                    .get_mut(id)
+                    .into_iter()
+                    .for_each(|it| it.record_listed(now, node, round, drift));
+                Vote::Granted
+            }
+            // A cluster router has stopped waiting for a command that may still run.
+            Ballot::Failed(NodeError::Timeout) => Vote::Unknown(NodeError::Timeout),
+            Ballot::Failed(error) => Vote::Failed(self.explain(node, command, error)),
+            Ballot::Granted => Vote::Granted,
+            Ballot::Counted { count, .. } => {
+                let lease = self.leases.get_mut(id);
+                lease.map_or(Vote::Granted, |lease| {
+                    lease.record_count(node, command.verb, round, count)
+                })
+            }
+            Ballot::Entered { entry, .. } => {
+                if let Some(lease) = self.leases.get_mut(id) {
+                    lease.record_listed(now, node, round, drift);
+                    // A quarantined node may have forgotten other holders.
+                    if self.quarantines.remaining(now, node).is_none() {
+                        lease.record_holders(node, *entry, self.quorum);
+                    }
+                }
+                Vote::Granted
+            }
+            Ballot::NoScript if by == By::Source => {
+                Vote::Failed(NodeError::Server("NOSCRIPT, though the script was sent".into()))
+            }
+            Ballot::NoScript => {
+                self.send_source(now, node, command);
+                return Ok(());
+            }
+            Ballot::RefusedTo { what, .. } => {
+                self.leases
+                    .get_mut(id)
+                    .into_iter()
+                    .for_each(|lease| lease.record_conflict(node, what));
+                Vote::Refused
+            }
+            Ballot::Refused => Vote::Refused,
+            Ballot::Unsent(error) => Vote::NotSent(error),
+        };
+        self.handle_vote(now, node, command, vote);
+        Ok(())
+    }
+
+    /// Handles a command that was parked or unanswered when its connection closed.
+    ///
+    /// A release stays pending for the next connection. Any other command may still run if it
+    /// `was_sent`.
+    pub(super) fn command_lost(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        command: Command,
+        was_sent: bool,
+        error: &NodeError,
+    ) {
+        let command = self.current(command);
+        match command.verb {
+            Verb::Release => self.requeue_release(now, node, command),
+            _ if was_sent => self.record_vote(now, node, command, Vote::Unknown(error.clone())),
+            _ => self.record_vote(now, node, command, Vote::NotSent(error.clone())),
+        }
+    }
+
+    /// Checks that the round and token that a script echoed are those of `command`.
+    fn check_echo(&self, command: Command, ballot: &Ballot) -> Result<(), ProtocolError> {
+        let is_foreign = match ballot {
+            Ballot::Entered { entry, .. } if entry.round != command.round => true,
+            Ballot::Counted { id, .. }
+            | Ballot::Entered { id, .. }
+            | Ballot::RefusedTo { id, .. } => self
+                .leases
+                .get(command.lease)
+                .is_some_and(|it| !it.token().as_bytes().starts_with(id)),
+            _ => false,
+        };
+        if is_foreign { Err(ProtocolError::UnexpectedReply) } else { Ok(()) }
+    }
+
+    /// Returns why a grant from `node` cannot be trusted after a failover, if it cannot.
+    fn doubt(&self, now: Time, node: NodeId, command: Command) -> Option<NodeError> {
+        self.quarantines
+            .doubt(now, node, command.verb)
+            .filter(|it| !self.outlasts(now, command, it))
+    }
+
+    /// Returns `true` if an extension that the only node's new master granted counts despite `doubt`.
+    ///
+    /// The grant is in doubt while clients may still use the old master. If the lock's current
+    /// validity outlasts that period, the old master refuses all of them. Counting the grant now is
+    /// then equivalent to reading it at the end of the period.
+    fn outlasts(&self, now: Time, command: Command, doubt: &NodeError) -> bool {
+        let NodeError::Restarted { stays_away } = doubt else {
+            return false;
+        };
+        self.sessions.len() == 1
+            && command.verb == Verb::Extend
+            && now.after(*stays_away) < self.valid_until(command.lease)
+    }
+
+    /// Handles the vote in a node's reply. A release that the node could not run stays pending.
+    fn handle_vote(&mut self, now: Time, node: NodeId, command: Command, vote: Vote) {
+        if !self.waiters.is_empty() {
+            self.waiting().vote_received(now, node, command, &vote);
+        }
+        let (error, is_transient) = match &vote {
+            Vote::Failed(error) => {
+                let error = ServerError::told(error);
+                (error, error.is_some_and(ServerError::puts_off))
+            }
+            Vote::NotSent(error) => (None, !error.is_permanent()),
+            _ => (None, false),
+        };
+        let is_release = command.verb == Verb::Release;
+        if is_release && error == Some(ServerError::NotALock) {
+            self.stats.nodes[node.index()].not_locks += 1;
+        }
+        let Some(lease) = self.leases.get_mut(command.lease) else {
+            self.stats.abandoned_replies += 1;
+            return;
+        };
+        self.stats.abandoned_replies += u64::from(!lease.awaits(command));
+        if is_release && is_transient && lease.may_be_on(node) {
+            lease.release_delayed(node, vote);
+            self.requeue_release(now, node, command);
+            return self.session(node).put_off(now);
+        }
+        let is_forbidden = is_release && error == Some(ServerError::KeyDenied);
+        if is_forbidden && lease.retry_release_later(now, node, self.settings.drift) {
+            lease.release_delayed(node, vote);
+            self.settle(now, command.lease);
+        } else {
+            self.record_vote(now, node, command, vote);
+        }
+        // Any reply but a transient error shows that the node works again.
+        if !is_transient && self.session(node).takes_parked() {
+            self.send_parked(now, node);
+        }
+    }
+
+    /// Passes the outcome of a command to its lease, and acts on the result.
+    fn record_vote(&mut self, now: Time, node: NodeId, command: Command, vote: Vote) {
+        if let Some(lease) = self.leases.get_mut(command.lease) {
+            let is_upkeep =
+                matches!((command.verb, &vote), (Verb::Extend | Verb::Repair, Vote::Granted));
+            let quarantine = is_upkeep.then(|| self.quarantines.error(now, node)).flatten();
+            lease.record_vote(node, command, vote, quarantine);
+            self.settle(now, command.lease);
+        }
+    }
+
+    /// Adds the keys, commands or remedy to a server error that does not name them itself.
+    fn explain(&self, node: NodeId, command: Command, error: NodeError) -> NodeError {
+        let (session, prefix) = (&self.sessions[node.index()], &self.settings.key_prefix);
+        let script = Script::of(command.kind, command.verb);
+        let detail = match (ServerError::told(&error), script, self.leases.get(command.lease)) {
+            (Some(ServerError::Apart), _, Some(lease)) => {
+                return NodeError::Config(format!("{error}: {}", list_keys(session, lease)).into());
+            }
+            (Some(ServerError::Cluster | ServerError::Moved), ..)
+                if !session.identity().has_slots =>
+            {
+                return NodeError::Config(format!("{error}: {CLUSTER_HINT}").into());
+            }
+            (Some(ServerError::KeyDenied), _, Some(lease)) => {
+                let keys = list_keys(session, lease);
+                match counter_in_slot(session, lease.kind(), lease.key(), lease.counter_key()) {
+                    Some(counter) if !lease.kind().first(&counter).starts_with(prefix) => {
+                        let rule = Permission::CounterKeys.rule_for(prefix);
+                        format!("{keys} (the counter needs {rule})")
+                    }
+                    _ => keys,
+                }
+            }
+            (Some(ServerError::Denied), Some(script), _) => format!("it takes {}", script.rights()),
+            _ => return error,
+        };
+        NodeError::Auth(format!("{error}: {detail}").into())
+    }
+}
+
+/// The advice for a node that is configured as a single server but belongs to a cluster.
+const CLUSTER_HINT: &str = "one of a cluster, which is to be named as a whole by redis+cluster://";
+
+/// Replaces the contents of `out` with a command, using the counter names of `session`'s server.
+fn encode_for(out: &mut Vec<u8>, session: &Session, verb: Verb, by: By, args: Subject<'_>) {
+    let in_slot = counter_in_slot(session, args.kind, args.key, args.counter);
+    out.clear();
+    encode(out, verb, by, Subject { counter: in_slot.as_deref().unwrap_or(args.counter), ..args });
+}
+
+/// Records whether a session has sent, parked or rejected a command.
+fn record_delivery(lease: &mut Lease, node: NodeId, command: Command, delivery: Delivery) {
+    match delivery {
+        Delivery::Sent => lease.command_sent(node, command.verb),
+        Delivery::Owed(error) => lease.release_delayed(node, Vote::NotSent(error)),
+        Delivery::Parked => {}
+        Delivery::Refused(error) => lease.record_vote(node, command, Vote::NotSent(error), None),
+    }
+}
+
+/// Returns counter keys in the same hash slots as the lock's keys, if the server requires that.
+///
+/// Returns `None` if `counter` can be used as it is, or if no such name exists.
+fn counter_in_slot(
+    session: &Session,
+    kind: Kind,
+    key: &[u8],
+    counter: &[u8],
+) -> Option<SmallVec<[u8; 128]>> {
+    if counter.is_empty() || !session.identity().has_slots {
+        return None;
+    }
+    if !kind.has_many_keys() {
+        return beside(key, COUNTER_SUFFIX);
+    }
+    let mut counters = Vec::new();
+    for key in kind.each(key) {
+        names::push(&mut counters, &[&beside(key, COUNTER_SUFFIX)?]);
+    }
+    Some(counters.into())
+}
+
+/// Formats the keys and counter keys of a lock on `session`'s server for an error message.
+fn list_keys(session: &Session, lease: &Lease) -> String {
+    let in_slot = counter_in_slot(session, lease.kind(), lease.key(), lease.counter_key());
+    let counters = lease.kind().each(in_slot.as_deref().unwrap_or_else(|| lease.counter_key()));
+    let keys = lease.keys().chain(counters).map(|key| format!("\"{}\"", key.escape_ascii()));
+    keys.collect::<Vec<_>>().join(", ")
+}

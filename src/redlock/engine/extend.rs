@@ -1,0 +1,175 @@
+//! Keeps held locks alive: extensions, repairs, downgrades and the detection of loss.
+
+use std::time::Duration;
+
+use super::{Engine, Event};
+use crate::{
+    error::{Attempt, ExtendError, LostReason, NodeError, Vote},
+    redlock::{
+        kind::{Verb, rwlock},
+        lease::{Lease, Phase},
+        rules::quorum::Verdict,
+        util::{ids::LeaseId, nodes::NodeSet},
+    },
+    types::{time::Time, ttl::Ttl},
+};
+
+impl Engine {
+    /// Extends a lock to `ttl` from now, after any extension that is already in progress.
+    ///
+    /// Unless this returns an error, it ends in an [`Event::Extended`].
+    pub fn extend(
+        &mut self,
+        now: Time,
+        id: LeaseId,
+        ttl: Ttl,
+        node_timeout: Duration,
+    ) -> Result<(), ExtendError> {
+        self.quarantines.record_extension(now, ttl);
+        let lease = self.leases.get_mut(id).ok_or(ExtendError::Expired)?;
+        lease.request_extension(now, ttl, node_timeout)?;
+        if lease.phase() == Phase::Held {
+            self.next_extension(now, id);
+            self.settle(now, id);
+        }
+        Ok(())
+    }
+
+    /// Downgrades an exclusive lock to a read lock, effective with the extension that must follow.
+    ///
+    /// Each node converts the key in one step, so the lock is never free in between. Fails, and
+    /// leaves the lock exclusive, if the ACL user could not keep and release a read lock.
+    pub fn downgrade(&mut self, now: Time, id: LeaseId) -> Result<(), ExtendError> {
+        let votes = self.sessions.iter_mut().map(|session| {
+            let error = session.check_permissions(now, rwlock::READER, Verb::Acquire).err();
+            Vote::NotSent(error.unwrap_or(NodeError::LeftOut))
+        });
+        let (votes, names) = (votes.collect(), self.names());
+        let attempt = Attempt { elapsed: Duration::ZERO, names, number: 1, taken: None, votes };
+        let validity = self.valid_until(id).since(now);
+        if attempt.permanently_failed() > self.quorum.spare() && !validity.is_zero() {
+            return Err(ExtendError::NoQuorum { attempt: Box::new(attempt), validity });
+        }
+        let lease = self.leases.get_mut(id).and_then(|lease| lease.downgrade().then_some(lease));
+        if let Some(head) = lease.and_then(|lease| self.waiters.head(lease.key())) {
+            self.waiting().retry_now(now, head);
+        }
+        Ok(())
+    }
+
+    /// Returns `true` if a kept-alive lock has a step to take as soon as the driver runs or a reply
+    /// arrives. Any delay widens the window in which a minority of nodes can cost that lock.
+    pub fn is_spreading(&self) -> bool {
+        self.spreading > 0
+    }
+
+    /// Loses every lock on `resource`, as if a quorum had denied it. Returns `true` if there was one.
+    #[cfg(feature = "testing")]
+    pub fn lose_all(&mut self, now: Time, resource: &[u8]) -> bool {
+        let key = [&self.settings.key_prefix, resource].concat();
+        let is_held = |lease: &Lease| lease.phase().is_held() && lease.keys().any(|it| it == key);
+        let held: Vec<_> = self.select_leases(is_held).collect();
+        held.iter().for_each(|id| self.lose(now, *id, LostReason::Refused));
+        !held.is_empty()
+    }
+
+    /// Starts the extension that is due, if any, or defers it until the nodes have room for it.
+    pub(super) fn next_extension(&mut self, now: Time, id: LeaseId) {
+        let Some(lease) = self.leases.get_mut(id) else {
+            return;
+        };
+        let was_deferred = lease.set_deferred(None);
+        self.backlog.remove_lease(id);
+        let Some((node_timeout, is_requested)) = lease.due_extension(now) else {
+            return;
+        };
+        let is_first = was_deferred || !self.backlog.has_leases();
+        if !is_first || self.is_congested(now, node_timeout, is_requested) {
+            return self.defer_lease(now, id, node_timeout, is_requested);
+        }
+        let (lease, drift) = (self.leases.get_mut(id), self.settings.drift);
+        let Some(extension) = lease.and_then(|it| it.begin_extension(now, self.quorum, drift))
+        else {
+            return;
+        };
+        if let Some(until) = extension.shortened_to {
+            self.emit(Event::Shortened { lease: id, until });
+        }
+        self.broadcast(now, id, Verb::Extend, extension.targets);
+        if !extension.is_early {
+            match self.repair_targets(id) {
+                missing if !missing.is_empty() => self.broadcast(now, id, Verb::Repair, missing),
+                _ => self.leases.get_mut(id).into_iter().for_each(Lease::repairs_done),
+            }
+        }
+    }
+
+    /// Reports the outcome of an extension, and then loses the lock or starts its next extension.
+    pub(super) fn settle_extension(
+        &mut self,
+        now: Time,
+        id: LeaseId,
+        until: Time,
+        verdict: Verdict,
+    ) {
+        let Some(lease) = self.leases.get_mut(id) else {
+            return;
+        };
+        let (result, asked_for) =
+            lease.end_extension(now, until, verdict, self.quorum, &self.settings);
+        let loss = result.as_ref().err().and_then(ExtendError::loss);
+        match result {
+            Ok(_) => self.stats.extended += 1,
+            Err(_) => self.stats.not_extended += 1,
+        }
+        self.emit(Event::Extended { lease: id, asked_for, result });
+        match loss {
+            Some(reason) => self.lose(now, id, reason),
+            None => self.next_extension(now, id),
+        }
+    }
+
+    /// Takes the next step towards a kept-alive lock that counts on every connected node.
+    pub(super) fn spread(&mut self, now: Time, id: LeaseId) {
+        if !self.leases.get(id).is_some_and(Lease::can_spread) {
+            return;
+        }
+        let missing = self.repair_targets(id);
+        let can_vote = |node| {
+            self.quarantines.remaining(now, node).is_none()
+                && self.sessions[node.index()].is_ready()
+        };
+        if self.leases.get_mut(id).is_some_and(|lease| lease.spread(now, missing, can_vote)) {
+            self.broadcast(now, id, Verb::Repair, missing);
+        }
+    }
+
+    /// Returns the connected nodes that should be sent a repair.
+    fn repair_targets(&self, id: LeaseId) -> NodeSet {
+        let lease =
+            self.leases.get(id).filter(|it| self.settings.repair && it.can_repair(self.quorum));
+        let ready = self.nodes().filter(|node| self.sessions[node.index()].is_ready());
+        lease.map(|lease| lease.missing(ready)).unwrap_or_default()
+    }
+
+    /// Marks a held lock as lost for good. Its keys stay on the nodes until the holder releases it.
+    pub(super) fn lose(&mut self, now: Time, id: LeaseId, reason: LostReason) {
+        let Some(lease) = self.leases.get_mut(id).filter(|lease| lease.phase().is_held()) else {
+            return;
+        };
+        let failed_extensions = lease.lose(now);
+        self.backlog.remove_lease(id);
+        self.stats.holds.add(now.since(lease.held_since()));
+        if lease.is_supervised() {
+            self.stats.lost(reason);
+            self.emit(Event::Lost { lease: id, reason });
+            self.wake_successor(now, id);
+        }
+        // These follow `Event::Lost`, because they do not carry the reason.
+        for _ in 0..failed_extensions {
+            let is_closed = reason == LostReason::Closed;
+            let result = Err(if is_closed { ExtendError::Closed } else { ExtendError::Expired });
+            self.emit(Event::Extended { lease: id, asked_for: true, result });
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Acts on a lease after anything about it has changed: a vote, a command or its timer.
+
+use super::Engine;
+use crate::{
+    error::LostReason,
+    redlock::{
+        lease::{Lease, Phase},
+        util::ids::LeaseId,
+    },
+    types::time::Time,
+};
+
+impl Engine {
+    /// Acts on every verdict that a lease has reached, and then resets its timer or frees it.
+    ///
+    /// This is the only place where a round of voting ends.
+    pub(super) fn settle(&mut self, now: Time, id: LeaseId) {
+        let Some(lease) = self.leases.get(id) else {
+            return;
+        };
+        // A confirmation does not wait for a silent node if others have granted the lock since.
+        if let Phase::Confirming { request } = lease.phase() {
+            if lease.reconfirm_at(self.quorum).is_some_and(|at| at <= now) {
+                self.begin_confirmation(now, id, request);
+            }
+        }
+        while let Some(lease) = self.leases.get(id) {
+            match (lease.phase(), lease.verdict(self.quorum)) {
+                (Phase::Claiming { request } | Phase::Confirming { request }, Some(verdict)) => {
+                    self.settle_claim(now, id, request, verdict);
+                }
+                (Phase::Extending { until }, Some(verdict)) => {
+                    self.settle_extension(now, id, until, verdict);
+                }
+                (_, Some(verdict)) => self.settle_release(now, id, verdict),
+                // Denials count whenever they arrive, even after their extension has ended.
+                (Phase::Held, None)
+                    if now < lease.valid_until() && lease.is_denied(self.quorum) =>
+                {
+                    self.lose(now, id, LostReason::Refused);
+                }
+                (_, None) => break,
+            }
+        }
+        self.spread(now, id);
+        self.rearm(id);
+    }
+
+    /// Handles the timer of a lease.
+    pub(super) fn lease_timeout(&mut self, now: Time, id: LeaseId) {
+        let Some(lease) = self.leases.get_mut(id) else {
+            return;
+        };
+        let request_deadline = match lease.phase() {
+            Phase::Claiming { request } => {
+                self.requests.get(request).and_then(|it| it.final_deadline())
+            }
+            _ => None,
+        };
+        let is_excused = lease.excuse(now, request_deadline);
+        match lease.phase() {
+            _ if is_excused => {}
+            Phase::Held if lease.valid_until() <= now => self.lose(now, id, LostReason::Expired),
+            Phase::Held => self.next_extension(now, id),
+            Phase::Releasing { reported: false } => self.retry_release(now, id),
+            Phase::Releasing { reported: true } if lease.deferred().is_some() => {
+                self.send_or_defer_release(now, id, true);
+            }
+            _ => lease.expire(now),
+        }
+        self.settle(now, id);
+    }
+
+    /// Sets the timer of a lease, or frees the lease if no caller and no node is left to wait for.
+    pub(super) fn rearm(&mut self, id: LeaseId) {
+        let Some(lease) = self.leases.get_mut(id) else {
+            return;
+        };
+        let (was_spreading, is_spreading) = lease.update_spreading();
+        self.spreading = self.spreading + usize::from(is_spreading) - usize::from(was_spreading);
+        let is_done = is_unobserved(lease) && lease.pending_nodes().is_empty();
+        if is_done || lease.phase() == Phase::Lost {
+            self.releasing -= usize::from(is_done);
+            self.lease_timers.forget(id.slot());
+            self.leases.free(id);
+        } else if let Some(due) = lease.due(self.quorum) {
+            self.lease_timers.set(id.slot(), due);
+        } else {
+            self.lease_timers.clear(id.slot());
+        }
+    }
+}
+
+/// Returns `true` if the lock was given up and no caller waits for the outcome.
+fn is_unobserved(lease: &Lease) -> bool {
+    matches!(lease.phase(), Phase::Detached | Phase::Releasing { reported: false })
+}

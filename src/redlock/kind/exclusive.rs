@@ -1,0 +1,19 @@
+//! The exclusive lock: standard Redlock.
+//!
+//! The key holds the token, optionally followed by a label. Any quorum of grants admits the holder,
+//! because two quorums share a node and that node's key has only one value.
+
+use super::{Profile, Script};
+
+pub(super) const PROFILE: Profile = Profile {
+    acquire: None,
+    acquire_fenced: Script::Acquire,
+    confirm: Script::Confirm,
+    extend: Script::Extend,
+    release: Script::Release,
+    repair: Script::Repair,
+    is_exclusive: true,
+    has_many_keys: false,
+    reserves_tokens: true,
+    has_admission_rule: false,
+};

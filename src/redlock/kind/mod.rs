@@ -1,0 +1,141 @@
+//! Lock kinds: everything in which one kind of lock differs from another.
+//!
+//! Each kind has a module with a `Profile`, which names its scripts and properties, and with any
+//! state or admission rule of its own. Leases and the engine read the profile through [`LockKind`]
+//! and keep per-lock data in a [`KindState`]. They never match on a particular kind.
+
+mod exclusive;
+mod multi;
+pub mod rwlock;
+pub mod script;
+pub mod semaphore;
+pub mod slots;
+mod state;
+mod verb;
+
+use self::script::Script;
+pub use self::{
+    state::{Company, Conflicts, KindState},
+    verb::Verb,
+};
+use crate::redlock::util::names;
+
+/// The kind of lock that a request or lease is for.
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
+// @rename LockKind
+pub enum Kind {
+    /// A standard Redlock lock: one key whose value is the holder's token.
+    #[default]
+    Exclusive,
+    /// An exclusive lock whose waiter has found readers, and asks the nodes to admit no new ones.
+    // @rename WriteIntent
+    Writing,
+    /// An exclusive lock on several resources, which each node grants together or not at all.
+    // @rename MultiResource
+    Several,
+    /// A read lock. The key holds a list of the readers.
+    Shared,
+    /// A semaphore permit. The key holds a list of the permit holders.
+    Permit,
+    /// A request for any one of several exclusive locks. The lock it acquires is `Exclusive`.
+    // @rename AnySlot
+    Any,
+}
+
+/// The scripts and fixed properties of one lock kind.
+struct Profile {
+    /// The script that acquires an unfenced lock, or `None` for a plain `SET NX PX`.
+    acquire: Option<Script>,
+    acquire_fenced: Script,
+    confirm: Script,
+    extend: Script,
+    release: Script,
+    repair: Script,
+    /// `true` if a holder excludes all other holders.
+    is_exclusive: bool,
+    /// `true` if a lock's name is a list of names, encoded by [`names`].
+    has_many_keys: bool,
+    /// `true` if `acquire_fenced` can reserve several fencing tokens, for local handoffs.
+    reserves_tokens: bool,
+    /// `true` if a quorum of grants must also pass the rule in [`semaphore`].
+    has_admission_rule: bool,
+}
+
+impl Kind {
+    fn profile(self) -> &'static Profile {
+        match self {
+            Self::Exclusive => &exclusive::PROFILE,
+            Self::Writing => &rwlock::WRITER_PROFILE,
+            Self::Several => &multi::PROFILE,
+            Self::Shared => &rwlock::READER_PROFILE,
+            Self::Permit => &semaphore::PROFILE,
+            Self::Any => &slots::PROFILE,
+        }
+    }
+
+    /// Returns `true` if a holder excludes all other holders.
+    pub fn is_exclusive(self) -> bool {
+        self.profile().is_exclusive
+    }
+
+    /// Returns `true` if the lock's name is a list of resource names.
+    pub fn has_many_keys(self) -> bool {
+        self.profile().has_many_keys
+    }
+
+    /// Returns `true` if a held lock is one key with one token, as other Redlock clients store it.
+    pub fn is_plain(self) -> bool {
+        self.is_exclusive() && !self.has_many_keys()
+    }
+
+    /// Returns `true` if one acquire can reserve fencing tokens for later local handoffs.
+    pub fn reserves_tokens(self) -> bool {
+        self.profile().reserves_tokens
+    }
+
+    /// Returns `true` if a quorum of grants is not enough, but must also pass an admission rule.
+    pub fn has_admission_rule(self) -> bool {
+        self.profile().has_admission_rule
+    }
+
+    /// Replaces the contents of `into` with `name`, adding `prefix` and `suffix` to each resource.
+    // @rename write_keys
+    pub fn put(self, into: &mut Vec<u8>, prefix: &[u8], name: &[u8], suffix: &[u8]) {
+        into.clear();
+        if self.has_many_keys() {
+            names::each(name).for_each(|name| names::push(into, &[prefix, name, suffix]));
+        } else {
+            [prefix, name, suffix].iter().for_each(|part| into.extend_from_slice(part));
+        }
+    }
+
+    /// Iterates over the resource names or keys that are encoded in `name`.
+    // @rename split
+    pub fn each(self, name: &[u8]) -> impl Iterator<Item = &[u8]> + Clone {
+        let (one, many) = match self.has_many_keys() {
+            true => (None, name),
+            false => (Some(name).filter(|name| !name.is_empty()), &[][..]),
+        };
+        one.into_iter().chain(names::each(many))
+    }
+
+    /// Returns the first resource in `name`. It identifies a multi-resource lock in telemetry.
+    pub fn first(self, name: &[u8]) -> &[u8] {
+        self.each(name).next().unwrap_or_default()
+    }
+}
+
+impl Script {
+    /// Returns the script that performs `verb` on a lock of `kind`, or `None` for a plain `SET`.
+    pub fn of(kind: Kind, verb: Verb) -> Option<Self> {
+        let profile = kind.profile();
+        match verb {
+            Verb::Acquire => profile.acquire,
+            Verb::AcquireFenced => Some(profile.acquire_fenced),
+            Verb::Confirm => Some(profile.confirm),
+            Verb::Adopt | Verb::Extend => Some(profile.extend),
+            Verb::Release => Some(profile.release),
+            Verb::Repair => Some(profile.repair),
+        }
+    }
+}

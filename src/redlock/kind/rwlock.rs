@@ -1,0 +1,44 @@
+//! The reader-writer lock.
+//!
+//! Readers are entries in a list stored in the key, each with its own expiry
+//! (`lua/parts/list.lua`). A writer is an ordinary exclusive holder. Any quorum of grants admits
+//! either: a reader's and a writer's quorums share a node, whose key is a list or a token but not
+//! both. Clients that do not know the list format see the key as taken.
+//!
+//! A writer that finds readers retries as [`LockKind::WriteIntent`]. Each such attempt leaves a
+//! short reservation in the list, which blocks new readers so that the writer cannot starve.
+//! Reservations do not block other writers, or two writers could wait for each other.
+
+use super::{Kind, Profile, Script, exclusive};
+
+/// The kind of a read lock, and so of an exclusive lock after a downgrade.
+pub const READER: Kind = Kind::Shared;
+
+pub(super) const READER_PROFILE: Profile = Profile {
+    acquire: Some(Script::AcquireShared),
+    acquire_fenced: Script::AcquireShared,
+    confirm: Script::ConfirmShared,
+    extend: Script::ExtendListed,
+    release: Script::ReleaseListed,
+    repair: Script::RepairListed,
+    is_exclusive: false,
+    has_many_keys: false,
+    reserves_tokens: false,
+    has_admission_rule: false,
+};
+
+pub(super) const WRITER_PROFILE: Profile = Profile {
+    acquire: Some(Script::AcquireWriting),
+    acquire_fenced: Script::AcquireWriting,
+    release: Script::ReleaseListed,
+    reserves_tokens: false,
+    ..exclusive::PROFILE
+};
+
+impl Kind {
+    /// Returns `true` if a holder of this kind is a reader or can be downgraded to one.
+    // @rename can_downgrade
+    pub fn can_be_shared(self) -> bool {
+        self.is_plain() || self == READER
+    }
+}

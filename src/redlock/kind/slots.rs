@@ -1,0 +1,87 @@
+//! Numbered slots: a request for any one of several exclusive locks.
+//!
+//! Each attempt targets one slot and is an ordinary exclusive acquire, so a slot can have a fencing
+//! token, unlike a semaphore permit. Only a release by token uses all of the keys at once.
+
+use super::{Kind, Profile, Script, exclusive};
+
+pub(super) const PROFILE: Profile = Profile {
+    release: Script::ReleaseAny,
+    is_exclusive: false,
+    has_many_keys: true,
+    reserves_tokens: false,
+    ..exclusive::PROFILE
+};
+
+/// The position of a request in its list of slots. It is empty for all other kinds of request.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SlotCursor {
+    count: u16,
+    current: u16,
+    /// The number of slots tried in the current pass.
+    tried: u16,
+}
+
+impl SlotCursor {
+    /// Creates the cursor for a request of `kind` on `name`.
+    pub fn new(kind: Kind, name: &[u8]) -> Self {
+        let count = if kind == Kind::Any { kind.each(name).count() } else { 0 };
+        Self { count: count.try_into().unwrap_or(u16::MAX), current: 0, tried: 0 }
+    }
+
+    /// Moves to the slot for the next attempt.
+    ///
+    /// Each pass starts at a random slot, so that clients that arrive together do not collide.
+    pub fn advance(&mut self, random: impl FnOnce() -> usize) {
+        if self.count > 0 {
+            let (start, is_new_pass) = (random(), self.tried == 0 || self.tried == self.count);
+            let next = if is_new_pass { start } else { usize::from(self.current) + 1 };
+            self.current = u16::try_from(next % usize::from(self.count)).unwrap_or(0);
+            self.tried = if is_new_pass { 1 } else { self.tried + 1 };
+        }
+    }
+
+    /// Returns the index of the current slot, or `None` if the request is not for slots.
+    pub fn current(&self) -> Option<usize> {
+        (self.count > 0).then_some(self.current.into())
+    }
+
+    /// Returns the number of attempts that it takes to try every candidate lock once.
+    pub fn pass_len(&self) -> u32 {
+        self.count.max(1).into()
+    }
+
+    /// Returns `true` if the current pass has slots left to try.
+    pub fn has_more(&self) -> bool {
+        self.tried < self.count
+    }
+}
+
+/// Returns the kind and name of the one lock that `slot` selects from a request's `name`.
+///
+/// Without a slot, the request's own kind and name are returned.
+pub fn select(kind: Kind, name: &[u8], slot: Option<usize>) -> (Kind, &[u8]) {
+    match slot {
+        Some(slot) => (Kind::Exclusive, Kind::Any.each(name).nth(slot).unwrap_or(name)),
+        None => (kind, name),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_pass_tries_all_slots_from_a_random_start() {
+        let mut cursor = SlotCursor { count: 3, ..SlotCursor::default() };
+        let mut pass = |start| {
+            [(); 3].map(|()| {
+                cursor.advance(|| start);
+                (cursor.current().unwrap(), cursor.has_more())
+            })
+        };
+        assert_eq!(pass(5), [(2, true), (0, true), (1, false)]);
+        assert_eq!(pass(0), [(0, true), (1, true), (2, false)]);
+        assert!(!SlotCursor::default().has_more());
+    }
+}

@@ -1,0 +1,245 @@
+//! Tracks a lease's commands on each node: which to send, and what each reply means.
+
+use std::time::Duration;
+
+use super::{Lease, Membership, Origin, Phase, nodes::NodeState};
+use crate::{
+    error::{NodeError, Vote},
+    redlock::{
+        connection::session::Command,
+        kind::{Verb, script::Script, semaphore::Entry},
+        rules::quorum::Quorum,
+        settings::Settings,
+        util::{
+            ids::LeaseId,
+            nodes::{NodeId, NodeSet},
+        },
+        wire::command::Subject,
+    },
+    types::{drift::Drift, time::Time, ttl::valid_until},
+};
+
+impl Lease {
+    /// Returns the identity of a command of the current round. `id` is this lease's ID.
+    pub fn command(&self, id: LeaseId, verb: Verb) -> Command {
+        Command { lease: id, kind: self.kind(), verb, round: self.round }
+    }
+
+    /// Returns the arguments with which to encode `command` for a server with `run_id`.
+    pub fn command_args<'a>(
+        &'a self,
+        now: Time,
+        command: Command,
+        settings: &'a Settings,
+        run_id: &'a str,
+    ) -> Subject<'a> {
+        Subject {
+            kind: command.kind,
+            key: &self.key,
+            counter: self.counter_key(),
+            counter_ttl: settings.counter_ttl,
+            token: self.token(),
+            label: &settings.label,
+            ttl: self.ttl,
+            outlives: self.keep_for(now),
+            count: self.fencing.count(),
+            run: run_id,
+            company: self.kind.script_args(now, command.round, self.fencing.block_len()),
+        }
+    }
+
+    /// Returns `true` if a release deletes the key and its exact value is known, as a native
+    /// compare-and-delete command requires.
+    pub fn knows_value(&self, now: Time) -> bool {
+        self.owner.origin == Origin::Acquired && self.keep_for(now).is_zero()
+    }
+
+    /// Returns the time at which a node that has not answered a command sent `now` counts as dead.
+    ///
+    /// The connection must outlast the attempt: an acquire in the server's buffer still runs, so
+    /// its release has to be written after it on the same connection.
+    pub fn overdue(&self, now: Time, connect_timeout: Duration) -> Time {
+        let rounds = if self.fencing.is_on() { 2 } else { 1 };
+        now.after(connect_timeout.max(self.node_timeout.saturating_mul(rounds + 1)))
+    }
+
+    /// Starts a confirmation, extension or release, and returns the nodes to send it to.
+    ///
+    /// These are the `candidates` that the acquire may have reached. All other nodes vote at once.
+    pub fn begin_round(&mut self, now: Time, deadline: Time, candidates: NodeSet) -> NodeSet {
+        self.round += 1;
+        self.strays.begin_round(self.round, self.ttl);
+        self.change.begin(self.nodes.ids().len(), now, deadline);
+        let mut targets = NodeSet::default();
+        for (node, state) in self.nodes.ids().zip(self.nodes.iter_mut()) {
+            state.begin_round();
+            if candidates.contains(node) && state.is_reached() {
+                targets.insert(node);
+            } else if state.membership() == Membership::Denied {
+                self.change.cast(node, Vote::Refused);
+            } else {
+                // Report why the node never got the lock, if that is known.
+                let error = match self.claim.vote(node).error() {
+                    None | Some(NodeError::Timeout | NodeError::Connecting) => NodeError::LeftOut,
+                    Some(error) => error.clone(),
+                };
+                self.change.cast(node, Vote::NotSent(error));
+            }
+        }
+        targets
+    }
+
+    /// Returns `true` if a command that could not be sent earlier should still be sent to `node`.
+    pub fn wants(&self, now: Time, node: NodeId, command: Command) -> bool {
+        let state = self.nodes[node];
+        match command.verb {
+            Verb::Release => state.is_release_pending(),
+            _ if now >= self.valid_until => false,
+            // Also if the lock was won without this node, so that it is not left on a bare quorum.
+            Verb::Acquire | Verb::AcquireFenced | Verb::Adopt => {
+                !matches!(self.phase, Phase::Releasing { .. }) && self.claim.is_pending(node)
+            }
+            Verb::Confirm => self.is_confirming(command.round) && self.change.is_pending(node),
+            Verb::Repair => self.phase.is_held() && !state.holds() && !state.is_setting(),
+            // Also if the other nodes have decided it, or the key would expire on the slowest node.
+            Verb::Extend => {
+                self.phase.is_held() && command.round == self.round && self.change.is_pending(node)
+            }
+        }
+    }
+
+    /// Returns `true` if the reply to `command` can still affect an outcome.
+    pub fn awaits(&self, command: Command) -> bool {
+        match command.verb {
+            Verb::Acquire | Verb::AcquireFenced | Verb::Adopt | Verb::Repair => {
+                !matches!(self.phase, Phase::Releasing { .. })
+            }
+            Verb::Confirm => self.is_confirming(command.round),
+            Verb::Extend => self.is_extending(command.round),
+            Verb::Release => true,
+        }
+    }
+
+    /// Records that a command was queued on the connection to `node`.
+    pub fn command_sent(&mut self, node: NodeId, verb: Verb) {
+        self.nodes[node].command_sent(verb);
+    }
+
+    /// Records that `command` was answered, lost or never sent.
+    pub fn command_settled(&mut self, node: NodeId, command: Command) {
+        self.nodes[node].command_settled(command.verb, command.round == self.round);
+    }
+
+    /// Records the outcome of `command` on `node`, whether it arrives in time or late.
+    ///
+    /// `quarantine` is set if the node granted an extension or repair during a restart quarantine.
+    pub fn record_vote(
+        &mut self,
+        node: NodeId,
+        command: Command,
+        vote: Vote,
+        quarantine: Option<NodeError>,
+    ) {
+        self.command_settled(node, command);
+        let resets_expiry =
+            || Script::of(command.kind, command.verb).is_some_and(Script::resets_expiry);
+        if matches!(vote, Vote::Unknown(_)) && resets_expiry() {
+            self.strays.insert(node, command.round);
+        }
+        match command.verb {
+            Verb::Acquire | Verb::AcquireFenced | Verb::Adopt => self.record_claim(node, vote),
+            Verb::Confirm => self.record_confirmation(node, command.round, vote),
+            Verb::Extend => self.record_extension(node, command.round, vote, quarantine),
+            Verb::Release => {
+                self.nodes[node].release_settled();
+                self.change.cast(node, vote);
+            }
+            Verb::Repair if matches!(vote, Vote::Granted) => {
+                self.nodes[node].repair_granted(quarantine.is_some());
+            }
+            Verb::Repair => {}
+        }
+    }
+
+    /// Records that `node` lacks the lock, which also ends its admission.
+    pub(super) fn deny(&mut self, node: NodeId) {
+        self.nodes[node].deny();
+        self.kind.permits().into_iter().for_each(|permits| permits.forget(node));
+    }
+
+    /// Records the detail code with which `node` refused the lock.
+    pub fn record_conflict(&mut self, node: NodeId, code: u16) {
+        self.kind.record_conflict(node, code);
+    }
+
+    /// Records that `node` listed this client as a holder when it ran the command of `round`.
+    pub fn record_listed(&mut self, now: Time, node: NodeId, round: u32, drift: Drift) {
+        let started = match round {
+            0 => self.claim.started(),
+            _ if round == self.round => self.change.started(),
+            _ => return,
+        };
+        if let Some(permits) = self.kind.permits() {
+            let until = valid_until(started, self.strays.assured_ttl(node, round), drift);
+            permits.record_entry(now, node, until);
+        }
+    }
+
+    /// Passes the other holders that `node` listed to the admission rule.
+    pub fn record_holders(&mut self, node: NodeId, entry: Entry, quorum: Quorum) {
+        if self.is_adopted() {
+            self.kind.infer_max_holders(&entry);
+        }
+        let is_late =
+            matches!(self.nodes[node].membership(), Membership::Late | Membership::Joining);
+        if entry.round == self.round && !is_late {
+            self.kind.record_holders(node, entry, quorum);
+        }
+    }
+
+    /// Records that the server of `node` has restarted, so no lost command can run there any more.
+    pub fn record_restart(&mut self, node: NodeId) {
+        self.strays.remove(node);
+    }
+
+    /// Counts every node that has not replied as failed, if the current round's deadline is over.
+    pub fn expire(&mut self, now: Time) {
+        let reached = self.nodes.select(NodeState::is_reached);
+        match self.phase {
+            Phase::Claiming { .. } => self.claim.expire(reached),
+            // The timer was set for `reconfirm_at`.
+            Phase::Confirming { .. } if now < self.change.deadline() => {}
+            Phase::Confirming { .. } => {
+                for node in self.nodes.ids() {
+                    if self.change.is_pending(node) {
+                        self.record_confirmation(
+                            node,
+                            self.round,
+                            Vote::Unknown(NodeError::Timeout),
+                        );
+                    }
+                }
+                self.claim.expire(reached);
+            }
+            Phase::Extending { .. } | Phase::Releasing { .. } => {
+                self.change.expire(self.nodes.select(NodeState::is_changing));
+            }
+            Phase::Detached => {
+                self.claim.expire(reached);
+                for state in self.nodes.iter_mut() {
+                    state.command_settled(Verb::Acquire, true);
+                    state.command_settled(Verb::Extend, true);
+                }
+            }
+            Phase::Held | Phase::Lost => {}
+        }
+    }
+
+    pub(super) fn is_confirming(&self, round: u32) -> bool {
+        matches!(self.phase, Phase::Confirming { .. }) && round == self.round
+    }
+
+    pub(super) fn is_extending(&self, round: u32) -> bool {
+        matches!(self.phase, Phase::Extending { .. }) && round == self.round
+    }
+}

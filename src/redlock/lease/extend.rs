@@ -1,0 +1,236 @@
+//! Extending a held lease, at the holder's request or on a keep-alive schedule.
+
+use std::{collections::VecDeque, time::Duration};
+
+use super::{Lease, Membership, Phase, nodes::NodeState};
+use crate::{
+    error::{ExtendError, NodeError, Vote},
+    redlock::{
+        kind::Verb,
+        rules::{
+            keep_alive::{Schedule, Steps},
+            quorum::{Quorum, Verdict},
+        },
+        settings::Settings,
+        util::nodes::{NodeId, NodeSet},
+    },
+    types::{
+        drift::Drift,
+        time::Time,
+        ttl::{Ttl, valid_until},
+    },
+};
+
+/// The planned extensions of a lease, and the state of the current one.
+#[derive(Debug, Default)]
+pub(super) struct Extensions {
+    /// The keep-alive schedule, if the lock is kept alive.
+    schedule: Option<Schedule>,
+    /// The TTL and node timeout of each extension that the holder requested and that has not begun.
+    queue: VecDeque<(Ttl, Duration)>,
+    /// `true` if the holder requested the current extension, `false` if the schedule started it.
+    is_requested: bool,
+    /// `true` if the current extension also counts nodes that assure less than its TTL.
+    accepts_shorter: bool,
+    /// `true` if the latest finished extension found no quorum.
+    has_failed: bool,
+}
+
+impl Extensions {
+    pub(super) fn begin(&mut self) {
+        self.queue.clear();
+        self.has_failed = false;
+    }
+
+    /// Starts or removes the keep-alive schedule of a holder that gets the lock at `now`.
+    pub(super) fn set_schedule(&mut self, now: Time, steps: Option<Steps>) {
+        self.schedule = steps.map(|steps| Schedule::new(steps, now));
+    }
+
+    pub(super) fn schedule(&self) -> Option<&Schedule> {
+        self.schedule.as_ref()
+    }
+
+    pub(super) fn schedule_mut(&mut self) -> Option<&mut Schedule> {
+        self.schedule.as_mut()
+    }
+
+    /// Returns the time of the next keep-alive extension, if there will be one.
+    pub(super) fn next(&self) -> Option<Time> {
+        self.schedule().and_then(Schedule::next)
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    /// Returns the number of extensions whose outcome the holder is waiting for.
+    pub(super) fn awaited(&self, phase: Phase) -> usize {
+        self.queue.len()
+            + usize::from(matches!(phase, Phase::Extending { .. }) && self.is_requested)
+    }
+}
+
+/// An extension that has just begun.
+#[derive(Debug)]
+pub struct Extension {
+    /// The nodes to send it to.
+    pub targets: NodeSet,
+    /// The new end of the lock's validity, if the extension moves it earlier.
+    pub shortened_to: Option<Time>,
+    /// `true` if the extension was moved forward to let a node join.
+    pub is_early: bool,
+}
+
+impl Lease {
+    /// Queues an extension that the holder requested. Fails if the lock is no longer valid.
+    pub fn request_extension(
+        &mut self,
+        now: Time,
+        ttl: Ttl,
+        node_timeout: Duration,
+    ) -> Result<(), ExtendError> {
+        match self.phase {
+            Phase::Held if now < self.valid_until => {}
+            Phase::Extending { .. } => {}
+            _ => return Err(ExtendError::Expired),
+        }
+        self.extensions.queue.push_back((ttl, node_timeout));
+        Ok(())
+    }
+
+    /// Returns the node timeout of the extension that is due, and `true` if the holder requested it.
+    ///
+    /// Requested extensions come before scheduled ones.
+    pub fn due_extension(&self, now: Time) -> Option<(Duration, bool)> {
+        if let Some((_, node_timeout)) = self.extensions.queue.front() {
+            return Some((*node_timeout, true));
+        }
+        let schedule = self.extensions.schedule()?;
+        (schedule.next()? <= now).then(|| (schedule.node_timeout().max(self.node_timeout), false))
+    }
+
+    /// Starts the [due extension](Self::due_extension).
+    ///
+    /// Returns `None` and ends the schedule if a scheduled extension would shorten the lock, which
+    /// happens at the end of its maximum hold time.
+    pub fn begin_extension(
+        &mut self,
+        now: Time,
+        quorum: Quorum,
+        drift: Drift,
+    ) -> Option<Extension> {
+        let (node_timeout, is_requested) = self.due_extension(now)?;
+        let extensions = &mut self.extensions;
+        let is_longer = |ttl: &Ttl| valid_until(now, *ttl, drift) >= self.valid_until;
+        let requested = extensions.queue.pop_front().map(|(ttl, _)| ttl);
+        let Some(ttl) = requested.or_else(|| extensions.schedule?.ttl(now).filter(is_longer))
+        else {
+            extensions.schedule_mut()?.end();
+            return None;
+        };
+        // A shorter TTL can take effect on nodes whose replies are lost, so it applies at once.
+        let until = valid_until(now, ttl, drift);
+        let shortened_to = (until < self.valid_until).then_some(until);
+        self.valid_until = shortened_to.unwrap_or(self.valid_until);
+        (self.phase, self.ttl) = (Phase::Extending { until }, ttl);
+        self.kind.permits().into_iter().for_each(|permits| permits.begin_round(until));
+        // If the last extension found no quorum for its whole TTL, keep-alive takes shorter steps.
+        let fully_extended = self.nodes.update(|state| state.set_fully_extended(false));
+        extensions.accepts_shorter = !is_requested && !quorum.is_met_by(fully_extended);
+        extensions.is_requested = is_requested;
+        let is_early = extensions.schedule_mut().is_some_and(Schedule::take_early);
+        if is_requested {
+            self.node_timeout = node_timeout;
+        }
+        let undecided =
+            self.nodes.with(Membership::Absent).filter(|node| self.claim.is_pending(*node));
+        let candidates = self.nodes.select(NodeState::holds).chain(undecided).collect();
+        let deadline = now.after(node_timeout).min(self.valid_until);
+        let targets = self.begin_round(now, deadline, candidates);
+        Some(Extension { targets, shortened_to, is_early })
+    }
+
+    /// Records a vote on the extension of `round`. A denial takes effect however late it arrives.
+    pub(super) fn record_extension(
+        &mut self,
+        node: NodeId,
+        round: u32,
+        mut vote: Vote,
+        quarantine: Option<NodeError>,
+    ) {
+        if matches!(vote, Vote::Granted) {
+            let is_adopted = self.is_adopted();
+            vote = self.nodes[node].count_grant(quarantine, is_adopted);
+        }
+        let is_shorter = self.strays.assured_ttl(node, round) < self.ttl;
+        match vote {
+            Vote::Granted if is_shorter && !self.extensions.accepts_shorter => {
+                vote = Vote::Failed(NodeError::LeftOut);
+            }
+            Vote::Granted if round == self.round && !is_shorter => {
+                self.nodes[node].set_fully_extended(true);
+            }
+            Vote::Refused => self.deny(node),
+            // The node is unreachable, so expect no reply to a later round either.
+            Vote::Unknown(_) => self.nodes[node].command_settled(Verb::Extend, true),
+            _ => {}
+        }
+        if self.is_extending(round) {
+            self.change.cast(node, vote);
+        }
+    }
+
+    /// Ends the extension to `until` with `verdict`, and plans the next keep-alive extension.
+    ///
+    /// Returns the new end of validity or the error, and `true` if the holder requested it.
+    pub fn end_extension(
+        &mut self,
+        now: Time,
+        until: Time,
+        verdict: Verdict,
+        quorum: Quorum,
+        settings: &Settings,
+    ) -> (Result<Time, ExtendError>, bool) {
+        self.change.retain_grants(self.kind.admitted(self.change.granted()), &NodeError::Joining);
+        self.phase = Phase::Held;
+        // A stray extension can reduce what a node assures to less than the TTL that was sent.
+        let assured = self.change.granted().map(|node| self.strays.assured_ttl(node, self.round));
+        let shorter = assured.min().filter(|ttl| *ttl < self.ttl);
+        let until = shorter.map_or(until, |ttl| {
+            valid_until(self.change.started(), ttl, settings.drift).max(self.valid_until)
+        });
+        let attempt = || Box::new(self.change.record(now, 1, &settings.names));
+        let result = if self.valid_until <= now {
+            // The votes no longer matter, because another client may have held the lock since.
+            Err(ExtendError::Expired)
+        } else if verdict == Verdict::Won {
+            Ok(until)
+        } else if self.is_denied(quorum) {
+            Err(ExtendError::Lost(attempt()))
+        } else {
+            Err(ExtendError::NoQuorum { attempt: attempt(), validity: self.valid_until.since(now) })
+        };
+        if result.is_ok() {
+            self.valid_until = until;
+            self.admit_joining();
+        }
+        let Extensions { schedule, is_requested, has_failed, .. } = &mut self.extensions;
+        *has_failed = result.is_err();
+        if let Some(schedule) = schedule {
+            if *is_requested && result.is_ok() {
+                schedule.follow(self.ttl, settings.drift);
+            }
+            match (&result, shorter) {
+                (Ok(_), None) => schedule.extended(self.change.started()),
+                _ => schedule.failed(now, self.valid_until.since(now)),
+            }
+        }
+        (result, *is_requested)
+    }
+
+    /// Lets the nodes vote that had the lock before the extension that has just succeeded.
+    pub fn admit_joining(&mut self) {
+        self.nodes.iter_mut().for_each(NodeState::join);
+    }
+}

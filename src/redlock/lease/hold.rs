@@ -1,0 +1,298 @@
+//! One holder's tenure of a lease, and the ways it ends: handoff, detachment, loss and release.
+
+use std::time::Duration;
+
+use super::{Lease, Origin, Owner, Phase, nodes::NodeState};
+use crate::{
+    error::{Attempt, NodeError, ReleaseError, Vote},
+    redlock::{
+        kind::Kind,
+        request::Spec,
+        rules::{handoff_streak::Series, keep_alive::Care, quorum::Verdict},
+        settings::Settings,
+        util::nodes::{NodeId, NodeSet},
+    },
+    types::{
+        drift::Drift,
+        time::Time,
+        token::Token,
+        ttl::{Ttl, surely_over},
+    },
+};
+
+/// The data that a guard keeps so that it can release its lock after the engine has freed the lease.
+#[derive(Clone, Copy, Debug)]
+pub struct Ownership<'a> {
+    pub kind: Kind,
+    pub resource: &'a [u8],
+    pub token: Token,
+    pub node_timeout: Duration,
+    /// How long the lock keeps other clients out even if it is released, counted from its acquire.
+    // @rename min_hold
+    pub at_least: Ttl,
+}
+
+/// The state that belongs to the current holder of a lease.
+#[derive(Debug, Default)]
+pub(super) struct Hold {
+    /// When the holder got the lock: the start of the attempt, or the time of the handoff.
+    since: Time,
+    /// The end of the minimum hold time. An earlier release leaves the keys to expire then.
+    keep_until: Time,
+    /// `true` if the engine has yet to report the loss of the lock.
+    is_supervised: bool,
+    streak: Series,
+    /// How long the nodes took to grant the lock.
+    round_trip: Duration,
+    /// When to resend the releases that an ACL has rejected.
+    release_retry_at: Option<Time>,
+}
+
+impl Hold {
+    pub(super) fn set_round_trip(&mut self, round_trip: Duration) {
+        self.round_trip = round_trip;
+    }
+
+    pub(super) fn release_retry_at(&self) -> Option<Time> {
+        self.release_retry_at
+    }
+}
+
+impl Lease {
+    /// Starts a holder's tenure at `now`, with the supervision that it requested.
+    pub(super) fn begin_hold(&mut self, now: Time, supervision: Care, streak: Series) {
+        let (is_supervised, keep_alive) = match supervision {
+            Care::Engine { keep_alive } => (true, keep_alive),
+            Care::Holder => (false, None),
+        };
+        let (since, keep_until, round_trip) = (now, now, self.hold.round_trip);
+        self.hold =
+            Hold { since, keep_until, is_supervised, streak, round_trip, release_retry_at: None };
+        self.extensions.set_schedule(now, keep_alive);
+    }
+
+    /// Resets the lease to stand for a lock of which only `owner` is known, so that it can be
+    /// released on every node.
+    pub fn recover(&mut self, now: Time, owner: Ownership<'_>, settings: &Settings) {
+        *self = Self::default();
+        self.kind.begin(owner.kind, 0, Time::default(), Duration::ZERO);
+        owner.kind.put(&mut self.key, &settings.key_prefix, owner.resource, b"");
+        self.owner = Owner { token: owner.token, origin: Origin::Recovered };
+        self.node_timeout = owner.node_timeout;
+        self.hold.streak = Series::NONE.begin(now);
+        self.nodes.begin(settings.names.len());
+        self.nodes.iter_mut().for_each(|state| state.set_reached(true));
+        self.claim.begin(settings.names.len(), now, now);
+    }
+
+    /// Returns when the current holder got the lock.
+    pub fn held_since(&self) -> Time {
+        self.hold.since
+    }
+
+    /// Returns `true` if the engine has to report the loss of the lock.
+    pub fn is_supervised(&self) -> bool {
+        self.hold.is_supervised
+    }
+
+    /// Returns how long the nodes took to grant the lock.
+    pub fn round_trip(&self) -> Duration {
+        self.hold.round_trip
+    }
+
+    pub fn streak(&self) -> Series {
+        self.hold.streak
+    }
+
+    /// Returns `true` if the lock may have another local holder before other processes get a turn.
+    pub fn continues_streak(&self, now: Time, settings: &Settings) -> bool {
+        let limit = if settings.hand_overs == 0 { REACQUIRES_MAX } else { settings.hand_overs };
+        self.hold.streak.goes_on(now, self.ttl, limit)
+    }
+
+    /// Returns the rest of the minimum hold time, for which a release leaves the keys in place.
+    pub fn keep_for(&self, now: Time) -> Duration {
+        self.hold.keep_until.since(now)
+    }
+
+    /// Makes the keys outlive an early release, until `min_hold` after `since`.
+    ///
+    /// Does nothing if the lock is past `valid_until`, because another client may have it by now.
+    pub fn keep_at_least(&mut self, now: Time, (since, valid_until): (Time, Time), min_hold: Ttl) {
+        if now < valid_until {
+            self.hold.keep_until = since.after(min_hold.duration());
+        }
+    }
+
+    /// Turns a plain exclusive lock into a read lock, effective on the nodes with its next
+    /// extension. Returns `false` for any other kind.
+    pub fn downgrade(&mut self) -> bool {
+        self.kind.downgrade()
+    }
+
+    /// Removes `key` and its fencing counter from a multi-resource lock.
+    pub fn remove_key(&mut self, key: &[u8]) {
+        let index = self.keys().position(|other| other == key);
+        if let Some(index) = index {
+            self.key = self.kind().remove_at(&self.key, index);
+            self.fencing.set_counter_key(self.kind().remove_at(self.counter_key(), index));
+        }
+    }
+
+    /// Returns `true` if the lock, as it is, satisfies a local waiter's request `spec`.
+    ///
+    /// Its validity must be no more than a new acquire would give, and at least seven eighths of
+    /// that, or half if the waiter keeps the lock alive.
+    pub fn can_hand_off(&self, now: Time, spec: &Spec<'_>, settings: &Settings) -> bool {
+        // Another process that knows an adopted token could release the next holder's lock.
+        let is_free = !self.is_adopted() && self.keep_for(now).is_zero();
+        let is_settled = match (self.phase, spec.care) {
+            (Phase::Held, _) => self.deferred.is_none(),
+            // A keep-alive extension in flight passes to a holder that would have sent the same.
+            (Phase::Extending { .. }, Care::Engine { keep_alive: Some(steps) }) => {
+                self.extensions.awaited(self.phase) == 0 && self.ttl == steps.ttl
+            }
+            _ => false,
+        };
+        let whole = spec.ttl.validity(settings.drift);
+        let least = match spec.care {
+            Care::Engine { keep_alive: Some(_) } => whole / 2,
+            _ => whole - whole / 8,
+        };
+        is_free
+            && is_settled
+            && self.kind().is_exclusive()
+            && spec.kind.is_exclusive()
+            && self.fencing.can_serve(spec.fencing)
+            && (spec.min_validity.max(least)..=whole).contains(&self.valid_until.since(now))
+            && settings.hand_overs > 0
+            && self.continues_streak(now, settings)
+    }
+
+    /// Passes the lock to the waiter with `spec`, and returns the votes to report to it.
+    ///
+    /// The keys and the validity stay as they are.
+    pub fn hand_off(&mut self, now: Time, spec: &Spec<'_>, settings: &Settings) -> Attempt {
+        self.fencing.advance();
+        self.node_timeout = spec.node_timeout;
+        self.begin_hold(now, spec.care, self.hold.streak.next());
+        if let Some(schedule) = self.extensions.schedule_mut() {
+            // Schedule as if an extension had produced the remaining validity.
+            schedule.extended(self.valid_until.before(spec.ttl.validity(settings.drift)));
+        }
+        Attempt { elapsed: self.round_trip(), ..self.claim.record(now, 0, &settings.names) }
+    }
+
+    /// Stops extending a held lock without releasing it.
+    pub fn detach(&mut self) {
+        self.phase = Phase::Detached;
+    }
+
+    /// Marks the lock as lost, and returns the number of requested extensions that this fails.
+    pub fn lose(&mut self, now: Time) -> usize {
+        let awaited = self.extensions.awaited(self.phase);
+        (self.phase, self.valid_until) = (Phase::Lost, self.valid_until.min(now));
+        self.extensions.set_schedule(now, None);
+        awaited
+    }
+
+    /// Enters [`Phase::Releasing`]. If `reported`, a caller waits for the outcome.
+    pub fn give_up(&mut self, reported: bool) {
+        self.phase = Phase::Releasing { reported };
+    }
+
+    /// Starts the release round, and returns every node that the acquire may have reached.
+    pub fn begin_release(&mut self, now: Time) -> NodeSet {
+        self.deferred = None;
+        let targets = self.nodes.update(NodeState::begin_release);
+        self.begin_round(now, now.after(self.node_timeout), targets)
+    }
+
+    /// Returns the outcome of a reported release. The lease still waits for the remaining nodes.
+    pub fn end_release(
+        &mut self,
+        now: Time,
+        verdict: Verdict,
+        settings: &Settings,
+    ) -> Result<(), ReleaseError> {
+        self.give_up(false);
+        if verdict == Verdict::Won {
+            return Ok(());
+        }
+        let attempt = Box::new(self.change.record(now, 1, &settings.names));
+        Err(match attempt.refused() >= attempt.quorum() {
+            true => ReleaseError::NotHeld(attempt),
+            false => ReleaseError::NoQuorum(attempt),
+        })
+    }
+
+    /// Returns the nodes whose replies a released or detached lease is waiting for.
+    ///
+    /// A detached lease waits for its acquire, repairs and last extension, because they could
+    /// overwrite the TTL that the next process sets.
+    pub fn pending_nodes(&self) -> NodeSet {
+        match (self.phase, self.deferred) {
+            (Phase::Detached, _) => {
+                let busy = self.nodes.select(|state| state.is_changing() || state.is_repairing());
+                self.nodes.ids().filter(|node| self.claim.is_pending(*node)).chain(busy).collect()
+            }
+            (_, Some(_)) => self.nodes.select(NodeState::is_reached),
+            (_, None) => self.nodes.select(NodeState::is_release_pending),
+        }
+    }
+
+    /// Returns the nodes that have not answered a release that was sent, and its deadline.
+    pub fn unanswered_release(&self) -> (NodeSet, Time) {
+        let deadline = self.change.started().after(self.node_timeout);
+        (self.nodes.select(NodeState::is_release_pending), deadline)
+    }
+
+    /// Returns `true` if a command that creates the key may have reached `node`.
+    pub fn has_reached(&self, node: NodeId) -> bool {
+        self.nodes[node].is_reached()
+    }
+
+    /// Returns `true` unless `node` rejected the acquire with an error and got no key since.
+    pub fn may_be_on(&self, node: NodeId) -> bool {
+        let was_rejected = match self.claim.vote(node) {
+            // A cluster router reports these errors for a grant that it does not trust.
+            Vote::Failed(error) => !matches!(error, NodeError::Io(_) | NodeError::Restarted { .. }),
+            _ => false,
+        };
+        !was_rejected || self.is_adopted() || self.nodes[node].may_have_key()
+    }
+
+    /// Counts `vote` towards the reported outcome of the release, which stays pending on `node`.
+    pub fn release_delayed(&mut self, node: NodeId, vote: Vote) {
+        self.change.cast(node, vote);
+    }
+
+    /// Plans to resend a release that the ACL of `node` rejected, because an operator may fix it.
+    ///
+    /// Servers log each rejection, so the delay doubles. Returns `false` if there will be no retry:
+    /// the node lacks the lock, or the key expires first.
+    pub fn retry_release_later(&mut self, now: Time, node: NodeId, drift: Drift) -> bool {
+        let started = self.change.started();
+        let retry_at = now.after(now.since(started).clamp(RELEASE_RETRY_MIN, RELEASE_RETRY_MAX));
+        let retries =
+            self.nodes[node].holds() && retry_at < started.after(surely_over(self.ttl, drift));
+        if retries {
+            self.nodes[node].release_forbidden();
+            self.hold.release_retry_at = Some(retry_at);
+        }
+        retries
+    }
+
+    /// Returns the nodes whose rejected release has to be sent again now.
+    pub fn take_release_retries(&mut self) -> NodeSet {
+        self.hold.release_retry_at = None;
+        self.nodes.update(NodeState::retry_release)
+    }
+}
+
+/// The number of times in a row that a process may reacquire a lock at once if handoffs are off.
+const REACQUIRES_MAX: u32 = 16;
+
+/// The bounds of the delay before resending a release that an ACL has rejected.
+const RELEASE_RETRY_MIN: Duration = Duration::from_secs(1);
+const RELEASE_RETRY_MAX: Duration = Duration::from_secs(30);

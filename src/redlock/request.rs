@@ -1,0 +1,266 @@
+//! A caller's request for a lock: one attempt, or repeated attempts until a deadline.
+//!
+//! Each attempt is a [`Lease`](super::lease::Lease) with a token of its own. The `wait` module
+//! decides when the next attempt starts.
+
+use std::time::Duration;
+
+use super::{
+    kind::{
+        Kind,
+        slots::{self, SlotCursor},
+    },
+    rules::{keep_alive::Care, quorum::Verdict},
+    util::ids::LeaseId,
+};
+use crate::{
+    config::RetryPolicy,
+    error::{AcquireError, Attempt, NodeError, Vote},
+    types::{fencing::Fencing, time::Time, token::Token, ttl::Ttl},
+};
+
+/// The validated parameters of a lock request.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Spec<'a> {
+    pub kind: Kind,
+    /// The resource name, or an [encoded list](LockKind::split) of names, without the key prefix.
+    pub resource: &'a [u8],
+    /// The token of an existing lock to adopt, or `None` to acquire a new lock.
+    pub token: Option<Token>,
+    pub ttl: Ttl,
+    /// When to stop retrying. `None` allows a single attempt.
+    pub deadline: Option<Time>,
+    /// The delay before the first attempt of a request that has a deadline.
+    // @rename initial_delay
+    pub rest: Duration,
+    /// The backoff between attempts if the nodes send no notifications.
+    pub retry: RetryPolicy,
+    /// An attempt fails if less validity than this remains when a quorum has replied.
+    pub min_validity: Duration,
+    /// How long each attempt waits for a node's reply.
+    pub node_timeout: Duration,
+    /// Determines if the engine reports the loss of the held lock and keeps it alive.
+    // @rename supervision
+    pub care: Care,
+    pub fencing: Fencing,
+    /// The number of permits, or the limit on readers. Other kinds ignore it.
+    // @rename max_holders
+    pub most: u32,
+}
+
+impl Spec<'_> {
+    /// Returns the time by which a request that starts at `now` ends.
+    ///
+    /// This can be later than `deadline`, which limits the wait for other holders: the first attempt
+    /// always gets the time that healthy nodes need to reply.
+    // @rename final_deadline
+    pub fn last_call(&self, now: Time) -> Option<Time> {
+        let first = now.after(self.node_timeout.min(FIRST_ATTEMPT_MIN));
+        self.deadline.map(|deadline| deadline.max(first))
+    }
+}
+
+/// The state of a request from its start until it is granted, fails or is cancelled.
+#[derive(Debug, Default)]
+pub struct Request {
+    /// The caller's parameters. The resource is empty, because `key` replaces it.
+    spec: Spec<'static>,
+    key: Vec<u8>,
+    slots: SlotCursor,
+    requested_at: Time,
+    final_deadline: Option<Time>,
+    /// The number of attempts started so far.
+    attempts: u32,
+    /// The lease of the attempt in progress.
+    lease: Option<LeaseId>,
+    /// `true` while the next attempt waits in the engine's backlog.
+    is_deferred: bool,
+    /// The votes of the latest failed attempt, for the error at the deadline.
+    last_failure: Option<Box<Attempt>>,
+    /// The duration of the latest failed attempt.
+    elapsed: Duration,
+}
+
+impl Request {
+    /// Resets the request for `spec`, reusing the key buffer.
+    pub fn begin(&mut self, prefix: &[u8], spec: Spec<'_>, now: Time) {
+        self.spec = Spec { resource: b"", ..spec };
+        spec.kind.put(&mut self.key, prefix, spec.resource, b"");
+        self.slots = SlotCursor::new(spec.kind, spec.resource);
+        (self.requested_at, self.final_deadline) = (now, spec.last_call(now));
+        (self.attempts, self.elapsed) = (0, Duration::ZERO);
+        (self.lease, self.is_deferred, self.last_failure) = (None, false, None);
+    }
+
+    pub fn spec(&self) -> &Spec<'static> {
+        &self.spec
+    }
+
+    pub fn kind(&self) -> Kind {
+        self.spec.kind
+    }
+
+    /// Changes the kind of all later attempts.
+    pub fn set_kind(&mut self, kind: Kind) {
+        self.spec.kind = kind;
+    }
+
+    /// Returns the key with its prefix, or the encoded list of keys.
+    pub fn key(&self) -> &[u8] {
+        &self.key
+    }
+
+    pub fn slots(&self) -> &SlotCursor {
+        &self.slots
+    }
+
+    /// Returns the kind and key of the lock that the current attempt is for.
+    pub fn target(&self) -> (Kind, &[u8]) {
+        slots::select(self.kind(), &self.key, self.slots.current())
+    }
+
+    pub fn requested_at(&self) -> Time {
+        self.requested_at
+    }
+
+    /// Returns the time by which the request ends, or `None` if it makes a single attempt.
+    pub fn final_deadline(&self) -> Option<Time> {
+        self.final_deadline
+    }
+
+    pub fn attempts(&self) -> u32 {
+        self.attempts
+    }
+
+    /// Returns the duration of the latest failed attempt.
+    pub fn elapsed(&self) -> Duration {
+        self.elapsed
+    }
+
+    /// Returns `true` if no time is left for another attempt.
+    pub fn is_over(&self, now: Time) -> bool {
+        self.final_deadline.is_some_and(|deadline| deadline <= now)
+    }
+
+    /// Returns `true` if no attempt is in progress or in the backlog.
+    pub fn is_idle(&self) -> bool {
+        self.lease.is_none() && !self.is_deferred
+    }
+
+    /// Returns `true` while the next attempt waits in the engine's backlog.
+    pub fn is_deferred(&self) -> bool {
+        self.is_deferred
+    }
+
+    /// Marks the request as in or out of the backlog. Returns `true` if that changed its state.
+    pub fn set_deferred(&mut self, is_deferred: bool) -> bool {
+        std::mem::replace(&mut self.is_deferred, is_deferred) != is_deferred
+    }
+
+    /// Starts the next attempt with `lease`. A slot request uses `random` to pick its slot.
+    pub fn begin_attempt(&mut self, lease: LeaseId, random: impl FnOnce() -> usize) {
+        self.slots.advance(random);
+        self.attempts += 1;
+        self.lease = Some(lease);
+    }
+
+    /// Ends the current attempt, which failed after `elapsed`.
+    pub fn end_attempt(&mut self, elapsed: Duration) {
+        (self.lease, self.elapsed) = (None, elapsed);
+    }
+
+    /// Abandons the attempt in progress, if any, and returns its lease for the caller to release.
+    pub fn take_lease(&mut self) -> Option<LeaseId> {
+        self.lease.take()
+    }
+
+    /// Replaces the stored votes of the latest failed attempt, and returns the previous ones.
+    pub fn replace_failure(&mut self, attempt: Option<Box<Attempt>>) -> Option<Box<Attempt>> {
+        std::mem::replace(&mut self.last_failure, attempt)
+    }
+
+    /// Returns how long a refusal of the current attempt may reserve the lock: three retry delays.
+    pub fn reservation_ttl(&self) -> Duration {
+        let delay = |_| self.spec.retry.longest(self.attempts - 1).min(RESERVATION_RETRY_MAX) * 3;
+        self.spec.deadline.map_or(Duration::ZERO, delay)
+    }
+
+    /// Returns the deadline for the votes on an attempt that starts at `now`.
+    pub fn attempt_deadline(&self, now: Time) -> Time {
+        let deadline = now.after(self.spec.node_timeout);
+        self.final_deadline.map_or(deadline, |last| last.min(deadline))
+    }
+
+    /// Returns the latest useful start of another attempt, or `None` if it is too late for one.
+    ///
+    /// This is one node timeout before the deadline. Once that has passed, it is just early enough
+    /// for an attempt as fast as the previous one.
+    pub fn latest_retry(&self, now: Time) -> Option<Time> {
+        let (deadline, node_timeout) = (self.spec.deadline?, self.spec.node_timeout);
+        let short = (self.elapsed * 2).max(LAST_ATTEMPT_MIN).min(node_timeout);
+        let starts = [node_timeout, short].map(|length| deadline.before(length));
+        starts.into_iter().find(|start| now < *start)
+    }
+
+    /// Returns the error for a request whose final `attempt` failed with `verdict`.
+    pub fn error(&mut self, verdict: Verdict, attempt: Attempt, timed_out: bool) -> AcquireError {
+        let mut attempt = Box::new(attempt);
+        let is_silent = |vote: &Vote| matches!(vote, Vote::Unknown(NodeError::Timeout));
+        let was_cut_short =
+            attempt.elapsed < self.spec.node_timeout && attempt.votes.iter().any(is_silent);
+        if was_cut_short && !attempt.is_contended() {
+            // The deadline hid the real reason, so report the contention that was seen before.
+            if let Some(before) = self.last_failure.take().filter(|before| before.is_contended()) {
+                *attempt = Attempt { number: attempt.number, ..*before };
+            }
+        }
+        let spare = attempt.votes.len() - attempt.quorum();
+        match verdict {
+            _ if timed_out => AcquireError::DeadlineExceeded(Some(attempt)),
+            Verdict::Won => AcquireError::Expired(attempt),
+            Verdict::Contended if self.spec.token.is_none() => AcquireError::Contended(attempt),
+            // Only refusals prove that an adopted lock is gone: a silent node may still have it.
+            Verdict::Contended if attempt.refused() > spare => AcquireError::NotHeld(attempt),
+            _ => AcquireError::NoQuorum(attempt),
+        }
+    }
+}
+
+/// The longest retry delay of a waiter that holds a reservation.
+///
+/// A reservation lasts three delays, so this bounds how long an abandoned one blocks others.
+pub const RESERVATION_RETRY_MAX: Duration = Duration::from_millis(250);
+
+/// The time granted to a first attempt despite a shorter deadline: the default node timeout.
+const FIRST_ATTEMPT_MIN: Duration = Duration::from_millis(50);
+
+/// The least time kept for the final attempt, which a busy machine may need.
+const LAST_ATTEMPT_MIN: Duration = Duration::from_millis(10);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn final_attempts_get_enough_time_and_end_at_the_deadline() {
+        let at = |millis: u64| Time::from_nanos(millis * 1_000_000);
+        let ms = Duration::from_millis;
+        let took = |elapsed| Request {
+            spec: Spec { deadline: Some(at(1000)), node_timeout: ms(50), ..Spec::default() },
+            final_deadline: Some(at(1000)),
+            elapsed,
+            ..Request::default()
+        };
+        let request = took(ms(50));
+        assert_eq!(request.latest_retry(at(0)), Some(at(950)));
+        assert_eq!(request.latest_retry(at(949)), Some(at(950)));
+        assert_eq!(request.latest_retry(at(950)), None);
+        assert_eq!(took(ms(5)).latest_retry(at(930)), Some(at(950)));
+        assert_eq!(took(ms(5)).latest_retry(at(950)), Some(at(990)));
+        assert_eq!(took(ms(0)).latest_retry(at(989)), Some(at(990)));
+        assert_eq!(took(ms(0)).latest_retry(at(990)), None);
+        assert_eq!(request.attempt_deadline(at(100)), at(150));
+        assert_eq!(request.attempt_deadline(at(980)), at(1000));
+        assert_eq!(Request::default().latest_retry(at(0)), None, "one attempt");
+    }
+}

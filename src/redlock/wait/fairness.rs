@@ -1,0 +1,146 @@
+//! Keeps one process from starving the others.
+//!
+//! A process that releases a lock and reacquires it at once sends its `SET` directly after the
+//! release, ahead of every notified waiter elsewhere, and no node tells it about them. So a waiter
+//! that is refused despite a notification sets a *contention marker* on each refusing node. At the
+//! end of a handoff streak the holding process reads and deletes the marker on all nodes. If it
+//! finds one, it pauses before its next attempt.
+
+use std::time::Duration;
+
+use super::{Step, Waiting, recent::hash_key};
+use crate::{
+    redlock::{
+        kind::Kind,
+        lease::Phase,
+        rules::handoff_streak::Series,
+        util::{
+            ids::{LeaseId, RequestId},
+            nodes::NodeSet,
+        },
+    },
+    types::time::Time,
+};
+
+/// The local waiter that is next in the queue for a lock that has just ended.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::redlock) struct Successor {
+    pub(in crate::redlock) request: RequestId,
+    /// `true` if the waiter may try at once, without giving other processes a turn.
+    continues_streak: bool,
+    /// How long the nodes took to grant the ended lock.
+    round_trip: Duration,
+}
+
+impl Waiting<'_> {
+    /// Handles the release, loss or detachment of a local lock.
+    ///
+    /// If this returns a successor, the engine must release that request's attempt in progress,
+    /// which the nodes have refused by now, and then call [`resume`](Self::resume).
+    pub(in crate::redlock) fn lock_ended(&mut self, now: Time, id: LeaseId) -> Option<Successor> {
+        let lease = self.leases.get(id)?;
+        let heads =
+            if self.waiters.is_empty() { Default::default() } else { self.heads_for(lease) };
+        if !lease.kind().is_exclusive() {
+            heads.into_iter().for_each(|head| self.holder_departed(now, head));
+            return None;
+        }
+        let continues_streak = lease.continues_streak(now, self.settings);
+        let is_kept = !lease.keep_for(now).is_zero();
+        if !continues_streak && !is_kept && !lease.streak().is_first() {
+            let (hash, overdue) =
+                (hash_key(lease.key()), lease.overdue(now, self.settings.connect_timeout));
+            for session in &mut *self.sessions {
+                lease.keys().for_each(|key| session.take_word(key, hash, overdue));
+            }
+        }
+        for head in heads {
+            if is_kept || !matches!(lease.phase(), Phase::Releasing { .. }) {
+                // The key outlives the lease, and this connection is not notified of its new TTL.
+                self.retry_now(now, head);
+            } else if self.is(head, Kind::Any) {
+                // Other waiters learn of the release from its replies.
+                self.holder_departed(now, head);
+            }
+        }
+        if is_kept {
+            return None;
+        }
+        let streak = if continues_streak { lease.streak().next() } else { lease.streak().leave() };
+        let Some(request) = self.waiters.head(lease.key()) else {
+            let release = self.waiters.recent.entry(hash_key(lease.key()));
+            (release.at, release.streak, release.round_trip) = (now, streak, lease.round_trip());
+            return None;
+        };
+        self.requests.get(request).filter(|request| !request.is_deferred())?;
+        let is_contended = !continues_streak
+            && std::mem::take(&mut self.waiters.recent.entry(hash_key(lease.key())).is_contended);
+        self.waiter(request).streak = if is_contended { Series::NONE } else { streak };
+        Some(Successor { request, continues_streak, round_trip: lease.round_trip() })
+    }
+
+    /// Lets `successor` try at once, or after a pause in which other processes can take the lock.
+    pub(in crate::redlock) fn resume(&mut self, now: Time, successor: Successor) -> Step {
+        let id = successor.request;
+        if successor.continues_streak {
+            self.timers.clear(id.slot());
+            return Step::Attempt;
+        }
+        // Notifications from any quorum reveal whether another process takes its turn.
+        let tracking =
+            self.nodes().filter(|node| self.sessions[node.index()].is_telling()).collect();
+        if self.quorum.is_met_by(tracking) {
+            self.query_ttl(now, id, tracking);
+        } else {
+            self.waiter(id).streak = Series::NONE;
+        }
+        // What the waiter learns from now on is about another holder.
+        self.waiter(id).availability.reset();
+        self.waiter(id).recheck = Duration::ZERO;
+        let pause = self.turn_length(successor.round_trip);
+        self.attempt_at(id, now.after(pause));
+        Step::Wait
+    }
+
+    /// Returns how long a new request must leave a just-released lock to other processes.
+    pub(super) fn fairness_delay(&mut self, now: Time, id: RequestId) -> Duration {
+        let hash = self.requests.get(id).map_or(0, |request| hash_key(request.key()));
+        let entry = self.waiters.recent.entry(hash);
+        let (release, is_contended) = (*entry, std::mem::take(&mut entry.is_contended));
+        if now.since(release.at) > TURN_MIN.max(release.round_trip * 4) {
+            Duration::ZERO // The others have already had their chance.
+        } else if is_contended {
+            self.turn_length(release.round_trip)
+        } else {
+            self.waiter(id).streak = release.streak;
+            Duration::ZERO
+        }
+    }
+
+    /// Sets the contention marker on `nodes` if they refused a request despite a notification.
+    pub(super) fn set_contention_marker(&mut self, now: Time, id: RequestId, nodes: NodeSet) {
+        // The other kinds get their turn by a reservation, or can hold the lock together.
+        let request = self.requests.get(id);
+        let Some(request) =
+            request.filter(|it| matches!(it.kind(), Kind::Exclusive | Kind::Several))
+        else {
+            return;
+        };
+        let overdue = self.overdue(now, request);
+        let waiter = self.waiters.by_request.at(id.slot());
+        for node in nodes.filter(|_| waiter.misses > 0) {
+            for key in waiter.contended_keys(request, node) {
+                self.sessions[node.index()].leave_word(key, id, overdue);
+            }
+        }
+    }
+
+    /// Draws a pause long enough for other processes to be notified, try and get their replies.
+    fn turn_length(&mut self, round_trip: Duration) -> Duration {
+        self.random.delay(TURN_MIN.max(round_trip * 4), TURN_MAX.max(round_trip * 16))
+    }
+}
+
+/// The range of the pause on a fast network: above a round trip, and below the retry backoff.
+const TURN_MIN: Duration = Duration::from_millis(1);
+const TURN_MAX: Duration = Duration::from_millis(5);

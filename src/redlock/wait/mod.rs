@@ -1,0 +1,393 @@
+//! Decides when a request that was refused tries again.
+//!
+//! The engine reports events through the public methods of [`Waiting`], which sets the request's
+//! timer and sends queries, but never starts an attempt or touches a lease. Nothing here affects
+//! safety: a wrong decision only delays a waiter or wastes an attempt.
+//!
+//! Waiters for one key form a local queue, and only its head makes attempts. After a refusal the
+//! head sends `PTTL` to the contended nodes, which also subscribes to changes of the key. It retries
+//! when a quorum may be free. If too few nodes send notifications, it polls with backoff instead.
+
+mod availability;
+mod fairness;
+mod notifications;
+mod queue;
+mod recent;
+mod waiter;
+
+use std::time::Duration;
+
+use self::{
+    queue::Queues,
+    recent::RecentReleases,
+    waiter::{Action, Waiter},
+};
+use super::{
+    connection::session::{Question, Session},
+    kind::Kind,
+    lease::Lease,
+    request::{RESERVATION_RETRY_MAX, Request},
+    rules::{handoff_streak::Series, keep_alive::Care, quorum::Quorum},
+    settings::Settings,
+    util::{
+        by_slot::BySlot,
+        ids::{LeaseId, LeaseTag, RequestId, RequestTag},
+        nodes::{NodeId, NodeSet},
+        random::TokenSource,
+        slab::Slab,
+        timers::Timers,
+    },
+};
+use crate::{
+    error::{Attempt, NodeError, Vote},
+    types::{stats::Stats, time::Time},
+};
+
+/// The state of all waiting requests of one engine.
+#[derive(Debug, Default)]
+pub(super) struct Waiters {
+    queues: Queues,
+    recent: RecentReleases,
+    /// The wait state of each request that has a deadline, indexed by the request's slot.
+    by_request: BySlot<Waiter>,
+}
+
+impl Waiters {
+    /// Returns `true` if no request is queued.
+    pub(super) fn is_empty(&self) -> bool {
+        self.queues.is_empty()
+    }
+
+    /// Returns the first request in the queue for `key`.
+    pub(super) fn head(&self, key: &[u8]) -> Option<RequestId> {
+        self.queues.get(key).map(|queue| queue.head())
+    }
+
+    /// Returns the first request that waits for exactly the resources of `lease`.
+    pub(super) fn next_holder(&self, lease: &Lease) -> Option<RequestId> {
+        self.queues
+            .get(lease.key())
+            .filter(|queue| queue.is_for(lease.kind()))
+            .map(|queue| queue.head())
+    }
+}
+
+/// The waiters, borrowed together with the parts of the engine that they use.
+pub(super) struct Waiting<'a> {
+    pub(super) waiters: &'a mut Waiters,
+    pub(super) requests: &'a mut Slab<Request, RequestTag>,
+    pub(super) leases: &'a Slab<Lease, LeaseTag>,
+    pub(super) sessions: &'a mut [Session],
+    /// The timers of the requests, indexed by slot.
+    pub(super) timers: &'a mut Timers,
+    pub(super) random: &'a mut TokenSource,
+    pub(super) stats: &'a mut Stats,
+    pub(super) settings: &'a Settings,
+    pub(super) quorum: Quorum,
+}
+
+/// What the engine has to do for a request.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Step {
+    /// Nothing until the request's timer fires.
+    Wait,
+    /// Start an attempt.
+    Attempt,
+    /// Fail the request, because its deadline passed while other requests were ahead of it.
+    TimeOut,
+}
+
+impl Waiting<'_> {
+    /// Handles a new request.
+    pub(super) fn request_started(&mut self, now: Time, id: RequestId) -> Step {
+        let request = self.requests.get(id);
+        let Some((request, deadline)) = request.and_then(|it| Some((it, it.spec().deadline?)))
+        else {
+            return Step::Attempt;
+        };
+        let Waiters { queues, by_request, .. } = &mut *self.waiters;
+        // A `LocalLocker` has one caller, so its request queues only after a refusal. A request that
+        // can share the lock queues only if others already wait.
+        let joins = matches!(request.spec().care, Care::Engine { .. })
+            && (request.kind().is_exclusive() || queues.get(request.key()).is_some());
+        let is_head = joins.then(|| queues.join(request.kind(), request.key(), id)).flatten();
+        by_request.at(id.slot()).begin(is_head.is_some());
+        if is_head == Some(false) {
+            self.timers.set(id.slot(), deadline);
+            return Step::Wait;
+        }
+        let delay = request.spec().rest.max(self.fairness_delay(now, id));
+        if delay.is_zero() {
+            return Step::Attempt;
+        }
+        self.attempt_at(id, now.after(delay));
+        Step::Wait
+    }
+
+    /// Handles the timer of a request that is not in the engine's backlog.
+    pub(super) fn timer_fired(&mut self, now: Time, id: RequestId) -> Step {
+        let Some(request) = self.requests.get(id) else {
+            return Step::Wait;
+        };
+        let is_head = self.waiters.head(request.key()) == Some(id);
+        let waiter = self.waiters.by_request.at(id.slot());
+        if waiter.is_queued && !is_head {
+            return Step::TimeOut;
+        }
+        if waiter.next == Action::CheckTtl && request.kind().is_exclusive() && !request.is_over(now)
+        {
+            self.check_ttl(now, id);
+            return Step::Wait;
+        }
+        Step::Attempt
+    }
+
+    /// Handles the start of an attempt, and returns the handoff streak that its lock continues.
+    pub(super) fn attempt_started(&mut self, id: RequestId) -> Series {
+        if self.requests.get(id).is_none_or(|request| request.spec().deadline.is_none()) {
+            return Series::NONE;
+        }
+        let waiter = self.waiters.by_request.at(id.slot());
+        waiter.holder_departed = false;
+        self.stats.told += u64::from(waiter.free_at.is_some());
+        std::mem::replace(&mut waiter.streak, Series::NONE)
+    }
+
+    /// Handles a failed attempt before its `lease` is released.
+    ///
+    /// Returns `true` if that release should leave a reservation for the request's next attempt.
+    pub(super) fn attempt_failed(&mut self, now: Time, id: RequestId, lease: LeaseId) -> bool {
+        let (Some(request), Some(lease)) = (self.requests.get(id), self.leases.get(lease)) else {
+            return false;
+        };
+        let waiter = self.waiters.by_request.at(id.slot());
+        waiter.conflicts.copy_from(lease.conflicts());
+        if !request.slots().has_more() {
+            waiter.misses = if waiter.free_at.take().is_some() { waiter.misses + 1 } else { 0 };
+        }
+        request.latest_retry(now).is_some() && waiter.has_reservation(request.kind())
+    }
+
+    /// Plans the next attempt after the failed `attempt`.
+    ///
+    /// Asks the `contended` nodes for the key's TTL, which subscribes to its changes. A disconnected
+    /// node is reconsidered when it reconnects.
+    pub(super) fn plan_retry(
+        &mut self,
+        now: Time,
+        id: RequestId,
+        contended: NodeSet,
+        attempt: &Attempt,
+    ) {
+        let delay = self.backoff(id);
+        let Some(request) = self.requests.get(id) else {
+            return;
+        };
+        let (kind, Waiters { queues, by_request, .. }) = (request.kind(), &mut *self.waiters);
+        let waiter = by_request.at(id.slot());
+        let limit =
+            if waiter.has_reservation(kind) { RESERVATION_RETRY_MAX } else { Duration::MAX };
+        waiter.poll_at = now.after(delay.min(limit));
+        if !waiter.is_queued && (queues.get(request.key()).is_none() || !kind.is_exclusive()) {
+            let is_head = queues.join(kind, request.key(), id);
+            waiter.is_queued = is_head.is_some();
+            if is_head == Some(false) {
+                return self.timers.set(id.slot(), request.spec().deadline.unwrap_or(now));
+            }
+        }
+        let is_first_pass = request.attempts() <= request.slots().pass_len();
+        if waiter.is_queued {
+            let contended = if kind == Kind::Any { self.nodes().collect() } else { contended };
+            let taken = self.record_votes(now, id, contended, attempt);
+            self.query_ttl(now, id, taken);
+            self.set_contention_marker(now, id, taken);
+            self.probe_for_readers(now, id, taken);
+        }
+        // Nodes that were free during this attempt are no reason to retry at once. A co-holder's
+        // departure is, and on the first pass one may have left before the subscription began.
+        let waiter = self.waiters.by_request.at(id.slot());
+        let has_room =
+            waiter.is_blocked_by_group(kind) && (waiter.holder_departed || is_first_pass);
+        let free_at = waiter.availability.free_at(self.quorum).filter(|at| *at > now);
+        self.plan(now, id, if has_room { Some(now) } else { free_at });
+    }
+
+    /// Handles the end of a request, and schedules the request that is next in its queue.
+    ///
+    /// `granted` is the lease that the request got, if any.
+    pub(super) fn request_ended(&mut self, now: Time, id: RequestId, granted: Option<LeaseId>) {
+        let is_exclusive = self.requests.get(id).is_some_and(|it| it.kind().is_exclusive());
+        let delay = match granted.and_then(|lease| self.leases.get(lease)).filter(|_| is_exclusive)
+        {
+            // `lock_ended` wakes the next request, which would be refused until then.
+            Some(lease) if lease.is_supervised() => Duration::MAX,
+            Some(_) => self.backoff(id),
+            None => Duration::ZERO,
+        };
+        let Some(request) = self.requests.get(id).filter(|_| !self.waiters.is_empty()) else {
+            return;
+        };
+        let Waiters { queues, by_request, .. } = &mut *self.waiters;
+        let was_queued = std::mem::take(&mut by_request.at(id.slot()).is_queued);
+        if let Some(head) = was_queued.then(|| queues.leave(request.key(), id)).flatten() {
+            // The timer avoids recursion if the new head fails at once. It fires early enough for
+            // one attempt, so that a timeout error can report the contention.
+            let latest = self.requests.get(head).and_then(|head| head.latest_retry(now));
+            let at = now.after(delay);
+            self.attempt_at(head, latest.map_or(at, |latest| latest.min(at)));
+        }
+    }
+
+    /// Makes an idle waiter try again now, because what it knows about the key is out of date.
+    pub(super) fn retry_now(&mut self, now: Time, id: RequestId) {
+        if self.requests.get(id).is_some_and(Request::is_idle) {
+            self.attempt_at(id, now);
+        }
+    }
+}
+
+impl Waiting<'_> {
+    fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
+        NodeId::all(u8::try_from(self.sessions.len()).unwrap_or(u8::MAX))
+    }
+
+    fn waiter(&mut self, id: RequestId) -> &mut Waiter {
+        self.waiters.by_request.at(id.slot())
+    }
+
+    /// Draws the delay before the next attempt of a waiter that polls.
+    fn backoff(&mut self, id: RequestId) -> Duration {
+        self.requests.get(id).map_or(Duration::ZERO, |request| {
+            let retry = &request.spec().retry;
+            self.random.delay(retry.min, retry.longest(request.attempts()))
+        })
+    }
+
+    /// Schedules an attempt for `at` or the deadline, regardless of notifications until then.
+    fn attempt_at(&mut self, id: RequestId, at: Time) {
+        if let Some(request) = self.requests.get(id) {
+            self.timers.set(id.slot(), request.spec().deadline.map_or(at, |last| last.min(at)));
+            let waiter = self.waiter(id);
+            (waiter.next, waiter.is_listening, waiter.free_at) = (Action::Attempt, false, None);
+        }
+    }
+
+    /// Derives each node's availability from its vote. Returns the nodes where the key is taken.
+    fn record_votes(
+        &mut self,
+        now: Time,
+        id: RequestId,
+        contended: NodeSet,
+        attempt: &Attempt,
+    ) -> NodeSet {
+        let (nodes, mut taken) = (self.nodes(), NodeSet::default());
+        let availability = &mut self.waiters.by_request.at(id.slot()).availability;
+        availability.begin(attempt.votes.len());
+        for (node, vote) in nodes.zip(&attempt.votes) {
+            let is_ready = self.sessions[node.index()].is_ready();
+            match vote {
+                Vote::NotSent(NodeError::Restarted { stays_away }) => {
+                    availability.quarantined(node, now.after(*stays_away));
+                }
+                Vote::NotSent(_) | Vote::Unknown(_) if !is_ready => availability.disconnected(node),
+                Vote::NotSent(_) | Vote::Failed(_) | Vote::Unknown(NodeError::Timeout) => {
+                    availability.failed(node);
+                }
+                _ if contended.contains(node) => {
+                    availability.taken(node);
+                    taken.insert(node);
+                }
+                _ => {}
+            }
+        }
+        taken
+    }
+
+    /// Returns the time at which a node that has not answered a query for `request` counts as dead.
+    fn overdue(&self, now: Time, request: &Request) -> Time {
+        now.after(self.settings.connect_timeout.max(request.spec().node_timeout))
+    }
+
+    /// Sends `PTTL` to `nodes`, which also subscribes to the key's next change.
+    fn query_ttl(&mut self, now: Time, id: RequestId, nodes: NodeSet) {
+        let Some(request) = self.requests.get(id) else {
+            return;
+        };
+        let (overdue, recheck) = (self.overdue(now, request), self.settings.recheck);
+        let waiter = self.waiters.by_request.at(id.slot());
+        waiter.recheck = (waiter.recheck * 2).clamp(recheck, recheck * RECHECK_GROWTH);
+        waiter.recheck_at = now.after(self.random.delay(waiter.recheck * 7 / 8, waiter.recheck));
+        let question = Question { request: id, attempt: request.attempts() };
+        for node in nodes {
+            for key in waiter.contended_keys(request, node) {
+                self.sessions[node.index()].ask_remaining(key, question, overdue);
+            }
+        }
+    }
+
+    /// Rereads the key's TTL after an extension, or after a long time without a notification.
+    fn check_ttl(&mut self, now: Time, id: RequestId) {
+        let node_timeout = self.requests.get(id).map(|request| request.spec().node_timeout);
+        // The nodes get their whole timeout to reply before the waiter falls back to an attempt.
+        let delay = self.backoff(id).max(node_timeout.unwrap_or_default());
+        self.stats.looks += 1;
+        let waiter = self.waiter(id);
+        // The lock has a steady holder, so the next release starts a new race.
+        (waiter.misses, waiter.poll_at) = (0, now.after(delay));
+        let nodes = waiter.availability.nodes_to_query();
+        self.query_ttl(now, id, nodes);
+        self.replan(now, id);
+    }
+
+    /// Returns `true` if the request is between attempts and reacts to news about the key.
+    fn is_listening(&mut self, id: RequestId) -> bool {
+        self.requests.get(id).is_some_and(Request::is_idle) && self.waiter(id).is_listening
+    }
+
+    /// Updates the plan of a waiter whose knowledge of the nodes has changed.
+    fn replan(&mut self, now: Time, id: RequestId) {
+        if self.is_listening(id) {
+            let waiter = self.waiters.by_request.at(id.slot());
+            let free_at = waiter.availability.free_at(self.quorum);
+            // Repeated news must not postpone an attempt that is about to start.
+            if free_at.is_none_or(|at| at > now) || waiter.free_at != free_at {
+                self.plan(now, id, free_at);
+            }
+        }
+    }
+
+    /// Chooses a waiter's next action and its time, given that a quorum may be free at `free_at`.
+    fn plan(&mut self, now: Time, id: RequestId, free_at: Option<Time>) {
+        let Some(request) = self.requests.get(id) else {
+            return;
+        };
+        let waiter = self.waiters.by_request.at(id.slot());
+        let is_notified =
+            waiter.availability.is_notified(self.quorum) && !waiter.must_poll(request.kind());
+        let (idle_until, action) = match is_notified {
+            true => (waiter.recheck_at.max(now), Action::CheckTtl),
+            false => (waiter.poll_at.max(now), Action::Attempt),
+        };
+        let jitter = match free_at {
+            Some(at) if at > now => waiter.max_jitter(request).max(EXPIRY_JITTER),
+            _ => waiter.max_jitter(request),
+        };
+        let jitter = self.random.delay(Duration::ZERO, jitter);
+        let attempt_at = |free_at: Time| free_at.max(now).after(jitter);
+        let free_at = free_at.filter(|at| *at <= now || attempt_at(*at) <= idle_until);
+        let (at, action) =
+            free_at.map_or((idle_until, action), |at| (attempt_at(at), Action::Attempt));
+        let latest =
+            request.latest_retry(now).or(request.spec().deadline).filter(|last| *last < at);
+        let (at, action) = latest.map_or((at, action), |latest| (latest, Action::Attempt));
+        self.attempt_at(id, at);
+        let waiter = self.waiter(id);
+        (waiter.next, waiter.is_listening, waiter.free_at) = (action, true, free_at);
+    }
+}
+
+/// The least jitter for an attempt at a key's expiry, which all waiters know to the millisecond.
+const EXPIRY_JITTER: Duration = Duration::from_millis(5);
+
+/// The factor by which the recheck interval can grow while the lock stays taken.
+const RECHECK_GROWTH: u32 = 6;

@@ -1,0 +1,229 @@
+//! Updates waiters from invalidation notifications, query replies and connection changes.
+
+use std::time::Duration;
+
+use smallvec::SmallVec;
+
+use super::{Waiting, availability::Availability};
+use crate::{
+    error::Vote,
+    redlock::{
+        connection::session::{Command, Output, Question},
+        kind::{Kind, Verb},
+        lease::Lease,
+        rules::handoff_streak::Series,
+        util::{
+            ids::RequestId,
+            nodes::{NodeId, NodeSet},
+        },
+        wire::notification::Remaining,
+    },
+    types::time::Time,
+};
+
+/// The heads of one or more queues.
+type Heads = SmallVec<[RequestId; 1]>;
+
+impl Waiting<'_> {
+    /// Handles a notification or the reply to a waiter's query. Other outputs are ignored.
+    pub(in crate::redlock) fn message_received(&mut self, now: Time, node: NodeId, output: Output) {
+        match output {
+            Output::Invalidated(key) => self.invalidated(now, node, key.as_deref()),
+            Output::Remaining { question, remaining } => {
+                self.ttl_received(now, node, question, remaining)
+            }
+            Output::Readers(Some(id)) => self.readers_found(now, id),
+            Output::Word(Some(hash)) => self.waiters.recent.entry(hash).is_contended = true,
+            Output::WordKept(Some(id)) if self.requests.get(id).is_some() => {
+                self.waiter(id).owns_marker = true;
+            }
+            // The node no longer tracks new keys, and may have dropped the existing ones.
+            Output::Tracking { is_refused: true } => {
+                for head in self.heads(None) {
+                    self.waiter(head).availability.untracked(node);
+                    self.replan(now, head);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Handles a completed handshake. Any key may have changed while the node was disconnected.
+    pub(in crate::redlock) fn node_connected(&mut self, now: Time, node: NodeId) {
+        self.invalidated(now, node, None);
+    }
+
+    /// Handles the loss of a connection and of its subscriptions.
+    ///
+    /// If the node `may_return`, waiters rely on [`node_connected`](Self::node_connected).
+    /// Otherwise they count the node as failing.
+    pub(in crate::redlock) fn node_disconnected(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        may_return: bool,
+    ) {
+        for head in self.heads(None) {
+            let poll_at = now.after(self.backoff(head));
+            let waiter = self.waiter(head);
+            if may_return {
+                waiter.availability.disconnected(node);
+            } else {
+                waiter.availability.failed(node);
+                waiter.poll_at = waiter.poll_at.max(poll_at);
+            }
+            self.replan(now, head);
+        }
+    }
+
+    /// Handles a vote on any local lease, which may concern a key that has waiters.
+    ///
+    /// This is how waiters learn of local releases, because a server does not notify the connection
+    /// that made the change.
+    pub(in crate::redlock) fn vote_received(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        command: Command,
+        vote: &Vote,
+    ) {
+        let Some(lease) = self.leases.get(command.lease) else {
+            return;
+        };
+        let update = match (command.kind, command.verb, vote) {
+            // This may have been a downgrade, which lets waiting readers in.
+            (Kind::Shared, Verb::Extend, Vote::Granted) => {
+                let reader =
+                    self.waiters.head(lease.key()).filter(|head| self.is(*head, Kind::Shared));
+                return reader.into_iter().for_each(|head| self.holder_departed(now, head));
+            }
+            // A multi-resource release that found one key missing has still deleted the others.
+            (_, Verb::Release, Vote::Granted) | (Kind::Several, Verb::Release, Vote::Refused) => {
+                Availability::deleted
+            }
+            (_, Verb::Acquire | Verb::AcquireFenced, Vote::Failed(_)) => Availability::failed,
+            _ => return,
+        };
+        for head in self.heads_for(lease) {
+            // A key with a minimum hold time still exists. `lock_ended` informs slot requests.
+            if lease.keep_for(now).is_zero() && !self.is(head, Kind::Any) {
+                update(&mut self.waiter(head).availability, node);
+                self.replan(now, head);
+            }
+        }
+    }
+
+    fn ttl_received(&mut self, now: Time, node: NodeId, question: Question, remaining: Remaining) {
+        let Some(request) = self.requests.get(question.request) else {
+            return;
+        };
+        let availability = &mut self.waiters.by_request.at(question.request.slot()).availability;
+        let session = &mut self.sessions[node.index()];
+        if remaining == Remaining::Gone && availability.missed_notification(now, node) {
+            session.kept_quiet();
+        }
+        if request.attempts() != question.attempt {
+            return;
+        }
+        let is_tracked = session.is_telling();
+        match remaining {
+            // Each node may have some free slot without any slot being free on a quorum, so only a
+            // change is informative.
+            _ if request.kind() == Kind::Any => {
+                return availability.expires(now, node, None, is_tracked);
+            }
+            Remaining::Ends(ttl) => {
+                availability.expires(now, node, Some(now.after(ttl + EXPIRY_SLACK)), is_tracked);
+            }
+            Remaining::Endless => availability.expires(now, node, None, is_tracked),
+            Remaining::Gone => availability.freed(node),
+            Remaining::Unknown => availability.taken(node),
+        }
+        self.replan(now, question.request);
+    }
+
+    /// Asks `nodes` if the key is a reader list, once an exclusive request has been refused twice
+    /// or after a notification. Overlapping readers could otherwise starve it.
+    pub(super) fn probe_for_readers(&mut self, now: Time, id: RequestId, nodes: NodeSet) {
+        let has_missed = self.waiter(id).misses > 0;
+        let request = self.requests.get(id).filter(|request| request.kind() == Kind::Exclusive);
+        if let Some(request) = request.filter(|request| has_missed || request.attempts() > 1) {
+            let overdue = self.overdue(now, request);
+            nodes.for_each(|node| self.sessions[node.index()].ask_who(request.key(), id, overdue));
+        }
+    }
+
+    /// Makes a writer that is blocked by readers retry at once with a write intent.
+    fn readers_found(&mut self, now: Time, id: RequestId) {
+        // If the ACL forbids the intent's script, the writer keeps waiting for a plain lock.
+        let checks = self
+            .sessions
+            .iter_mut()
+            .map(|it| it.check_permissions(now, Kind::Writing, Verb::Acquire));
+        let forbidden = checks.filter_map(Result::err).filter(|error| error.is_permanent()).count();
+        let request = self.requests.get_mut(id).filter(|request| request.kind() == Kind::Exclusive);
+        if let Some(request) = request.filter(|_| forbidden <= self.quorum.spare()) {
+            request.set_kind(Kind::Writing);
+            self.retry_now(now, id);
+        }
+    }
+
+    /// Handles a notification that `key` has changed, or that all keys have if it is `None`.
+    fn invalidated(&mut self, now: Time, node: NodeId, key: Option<&[u8]>) {
+        for head in self.heads(key) {
+            let kind = self.requests.get(head).map(|request| request.kind()).unwrap_or_default();
+            let waiter = self.waiters.by_request.at(head.slot());
+            if waiter.is_blocked_by_group(kind) {
+                self.holder_departed(now, head);
+                continue;
+            }
+            // If the lock was left to other processes, one of them has taken it.
+            waiter.streak = Series::NONE;
+            if key.is_none() {
+                waiter.availability.freed(node);
+            } else if let Some(ttl) = waiter.availability.changed(now, node) {
+                // An extension notifies all waiters at once, so spread out their TTL checks.
+                let soon = ttl / 128;
+                if waiter.recheck_at > now.after(soon) {
+                    waiter.recheck_at = now.after(self.random.delay(Duration::ZERO, soon));
+                }
+            }
+            self.replan(now, head);
+        }
+    }
+
+    /// Plans an immediate attempt, because one of several holders may have left.
+    pub(super) fn holder_departed(&mut self, now: Time, head: RequestId) {
+        self.waiter(head).holder_departed = true;
+        // Repeated news must not postpone an attempt that is about to start.
+        if self.is_listening(head) && self.waiter(head).free_at.is_none_or(|at| at > now) {
+            self.plan(now, head, Some(now));
+        }
+    }
+
+    /// Returns `true` if request `id` is for a lock of `kind`.
+    pub(super) fn is(&self, id: RequestId, kind: Kind) -> bool {
+        self.requests.get(id).is_some_and(|request| request.kind() == kind)
+    }
+
+    /// Returns the heads of all queues that include a key of `lease`.
+    pub(super) fn heads_for(&self, lease: &Lease) -> Heads {
+        lease.keys().flat_map(|key| self.heads(Some(key))).collect()
+    }
+
+    /// Returns the heads of the queues that include `key`, or of all queues if it is `None`.
+    fn heads(&self, key: Option<&[u8]>) -> Heads {
+        let Some(key) = key else {
+            return self.waiters.queues.heads().collect();
+        };
+        let includes_key = |head: &RequestId| {
+            let request = self.requests.get(*head);
+            request.is_some_and(|request| request.kind().each(request.key()).any(|it| it == key))
+        };
+        let multi_key = self.waiters.queues.multi_key_heads().filter(includes_key);
+        self.waiters.head(key).into_iter().chain(multi_key).collect()
+    }
+}
+
+/// Added to a reported TTL, because a key still exists during the millisecond in which it expires.
+const EXPIRY_SLACK: Duration = Duration::from_millis(1);
