@@ -1,4 +1,4 @@
-//! One attempt: when a lock is granted, when it is not, and what then becomes of the keys.
+//! Single acquire attempts: when they succeed or fail, and what happens to the keys.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use quorlock::{
 use crate::world::{NODE_TIMEOUT, TTL, World, ms, spec, votes};
 
 #[test]
-fn one_write_to_each_node_and_settled_by_the_fastest_quorum() {
+fn acquire_writes_once_per_node_and_completes_at_the_fastest_quorum() {
     let mut world = World::new(5);
     let writes: usize = world.nodes.iter().map(|node| node.writes).sum();
     world.acquire(spec("r"));
@@ -27,7 +27,7 @@ fn one_write_to_each_node_and_settled_by_the_fastest_quorum() {
 }
 
 #[test]
-fn validity_is_counted_from_before_the_send_and_less_the_drift() {
+fn validity_counts_from_before_the_send_minus_drift() {
     let mut world = World::new(3);
     world.acquire(spec("r"));
     let started = world.now;
@@ -38,7 +38,7 @@ fn validity_is_counted_from_before_the_send_and_less_the_drift() {
 }
 
 #[test]
-fn a_loss_is_released_at_once_behind_the_set_on_every_node() {
+fn failed_attempt_is_released_on_every_node_right_after_the_set() {
     let mut world = World::new(3);
     let first = world.acquired("r");
     world.take_logs();
@@ -84,7 +84,7 @@ fn a_late_grant_belongs_to_the_lock_and_is_released_with_it() {
 }
 
 #[test]
-fn a_quorum_that_comes_too_late_is_expired_and_released() {
+fn quorum_below_min_validity_fails_as_expired_and_is_released() {
     let mut world = World::new(3);
     let min_validity = TTL - ms(102) - ms(5);
     world.acquire(Spec { min_validity, ..spec("r") });
@@ -96,12 +96,12 @@ fn a_quorum_that_comes_too_late_is_expired_and_released() {
 }
 
 #[test]
-fn a_quorum_that_comes_after_the_callers_deadline_is_released() {
+fn quorum_after_the_request_deadline_is_released() {
     let mut world = World::new(3);
     let deadline = world.now.after(ms(30));
     world.acquire(Spec { deadline: Some(deadline), ..spec("r") });
     (0..3).for_each(|node| world.serve(node));
-    // The client was paused; the replies lie in its buffers.
+    // The client is paused while the replies wait in its socket buffers.
     world.now = world.now.after(Duration::from_secs(5));
     (0..3).for_each(|node| world.deliver(node));
     let AcquireError::DeadlineExceeded(_) = world.not_acquired() else { panic!() };
@@ -110,7 +110,7 @@ fn a_quorum_that_comes_after_the_callers_deadline_is_released() {
 }
 
 #[test]
-fn silent_nodes_fail_at_their_deadline_and_are_released_all_the_same() {
+fn silent_nodes_time_out_and_still_receive_the_release() {
     let mut world = World::new(3);
     world.acquire(spec("r"));
     world.answer(0);
@@ -124,7 +124,7 @@ fn silent_nodes_fail_at_their_deadline_and_are_released_all_the_same() {
 }
 
 #[test]
-fn error_replies_are_no_votes_and_keep_the_servers_words() {
+fn error_reply_is_a_failed_vote_with_the_server_message() {
     for reply in ["LOADING Redis is loading", "READONLY You can't write", "OOM command", "BUSY x"] {
         let mut world = World::new(3);
         for node in 0..2 {
@@ -152,16 +152,16 @@ fn a_node_that_is_down_counts_as_failed_at_once() {
         world.nodes[node].up = false;
         world.cut(node);
     }
-    world.pass(ms(1)); // The reconnect that is tried at once fails.
+    world.pass(ms(1)); // The immediate reconnection fails.
     world.acquire(spec("r"));
     let attempt = world.no_quorum();
     assert_eq!(attempt.elapsed(), Duration::ZERO);
     assert!(matches!(attempt.votes().nth(1).unwrap().1, Vote::NotSent(NodeError::Io(_))));
 }
 
-/// A deadline bounds the wait for others.
+/// The deadline only limits how long a request waits for another holder.
 #[test]
-fn however_short_the_wait_one_attempt_has_its_time() {
+fn short_deadline_still_allows_one_full_attempt() {
     for micros in [0, 1, 500] {
         let mut world = World::new(3);
         let deadline = Some(world.now.after(Duration::from_micros(micros)));
@@ -179,7 +179,7 @@ fn however_short_the_wait_one_attempt_has_its_time() {
 }
 
 #[test]
-fn a_set_waits_for_a_connection_in_the_making_within_its_own_deadline() {
+fn set_waits_for_a_pending_connection_until_the_node_timeout() {
     let mut world = World::unconnected(3);
     world.pass(Duration::ZERO);
     world.acquire(spec("r"));
@@ -198,7 +198,7 @@ fn a_set_waits_for_a_connection_in_the_making_within_its_own_deadline() {
 }
 
 #[test]
-fn a_node_that_was_slow_to_connect_gets_its_share_of_a_lock_that_was_won_without_it() {
+fn node_that_connects_after_the_grant_still_receives_the_lock() {
     let mut world = World::unconnected(3);
     world.pass(Duration::ZERO);
     world.answer(0);
@@ -210,7 +210,7 @@ fn a_node_that_was_slow_to_connect_gets_its_share_of_a_lock_that_was_won_without
     let grant = world.granted();
     world.settle();
     assert_eq!(world.holders("r"), vec![Some(grant.token.to_string()); 3]);
-    // And counts for what follows.
+    // The late node also counts for extensions.
     world.nodes[0].keys.clear();
     world.extended_by_all(grant.lease).unwrap();
     world.release(grant.lease);
@@ -218,9 +218,9 @@ fn a_node_that_was_slow_to_connect_gets_its_share_of_a_lock_that_was_won_without
     assert_eq!(world.holders("r"), [None, None, None]);
 }
 
-/// A request is cancelled after every number of steps that its life can have.
+/// Cancels a request after each possible number of steps.
 #[test]
-fn cancelled_at_any_point_it_leaves_nothing_behind() {
+fn acquire_cancelled_at_any_step_leaves_no_keys() {
     for steps in 0..=8 {
         let mut world = World::new(3);
         let request = world.acquire(spec("r"));

@@ -1,4 +1,4 @@
-//! From one process to the next: what is left with its token, and who takes it over.
+//! Detaching a lock without releasing it, and adopting it by its token.
 
 use quorlock::{
     AcquireError, ExtendError, LostReason,
@@ -14,7 +14,7 @@ use quorlock::{
 
 use crate::world::{NODE_TIMEOUT, TTL, World, kept, ms, secs, spec, votes, watched};
 
-/// Three nodes that have the lock "r" of another process, which has let go of it.
+/// Returns three nodes that hold a detached lock "r", and the lock's token.
 fn left() -> (World, Token) {
     let mut world = World::new(3);
     let grant = world.acquired("r");
@@ -34,7 +34,7 @@ fn adopted(world: &mut World, token: Token) -> Grant {
 }
 
 #[test]
-fn a_lock_that_is_left_is_neither_extended_nor_released() {
+fn detached_lock_is_neither_extended_nor_released() {
     let mut world = World::new(3);
     let grant = world.acquired_by(kept("r", None));
     world.engine.leave(world.now, grant.lease);
@@ -45,9 +45,9 @@ fn a_lock_that_is_left_is_neither_extended_nor_released() {
     assert_eq!(world.engine.stats().lost, 0);
 }
 
-/// It had better not stand on a bare quorum, and whoever flushes waits for it.
+/// A detached lock should not depend on a bare quorum, so a flush waits for the late node.
 #[test]
-fn a_lock_that_is_left_comes_to_nodes_that_are_late() {
+fn detached_lock_still_reaches_late_nodes() {
     let mut world = World::new(3);
     world.acquire(spec("r"));
     (0..2).for_each(|node| world.answer(node));
@@ -59,9 +59,9 @@ fn a_lock_that_is_left_comes_to_nodes_that_are_late() {
     assert_eq!(world.holders("r"), vec![Some(grant.token.to_string()); 3]);
 }
 
-/// It would cut the lock short for whoever has taken it over for longer.
+/// A late extension could shorten the lock after an adopter has given it a longer TTL.
 #[test]
-fn whoever_flushes_waits_for_an_extension_that_is_under_way() {
+fn flush_waits_for_an_extension_in_flight_after_detach() {
     let mut world = World::new(3);
     let grant = world.acquired_by(kept("r", None));
     world.pass(TTL / 4);
@@ -71,7 +71,7 @@ fn whoever_flushes_waits_for_an_extension_that_is_under_way() {
     assert_eq!(world.engine.owed_by(grant.lease), [world.id(2)].into_iter().collect());
     world.answer(2);
     assert_eq!(world.engine.releasing(), 0);
-    // No longer than until the lock is over.
+    // The flush waits only until the lock expires.
     let grant = world.acquired("other");
     world.extend(grant.lease, ms(200)).unwrap();
     world.engine.leave(world.now, grant.lease);
@@ -80,7 +80,7 @@ fn whoever_flushes_waits_for_an_extension_that_is_under_way() {
 }
 
 #[test]
-fn a_lock_that_is_left_is_forgotten_at_its_end() {
+fn detached_lock_is_forgotten_when_it_expires() {
     let mut world = World::new(3);
     world.acquire(spec("r"));
     (0..2).for_each(|node| world.answer(node));
@@ -91,7 +91,7 @@ fn a_lock_that_is_left_is_forgotten_at_its_end() {
 }
 
 #[test]
-fn who_waits_here_tries_when_a_lock_is_left() {
+fn local_waiter_acquires_a_detached_lock_after_it_expires() {
     let mut world = World::new(3);
     let grant = world.acquired_by(watched("r"));
     let deadline = Some(world.now.after(secs(3600)));
@@ -102,7 +102,7 @@ fn who_waits_here_tries_when_a_lock_is_left() {
 }
 
 #[test]
-fn a_quorum_that_has_the_token_extends_and_hands_it_over() {
+fn adopt_extends_the_lock_if_a_quorum_has_the_token() {
     let (mut world, token) = left();
     world.pass(secs(5));
     adopt(&mut world, token, watched("r"));
@@ -120,7 +120,7 @@ fn a_quorum_that_has_the_token_extends_and_hands_it_over() {
 }
 
 #[test]
-fn it_is_kept_alive_and_lost_like_any_other() {
+fn adopted_lock_supports_keep_alive_and_loss_detection() {
     let (mut world, token) = left();
     adopt(&mut world, token, kept("r", None));
     world.settle();
@@ -133,7 +133,7 @@ fn it_is_kept_alive_and_lost_like_any_other() {
 }
 
 #[test]
-fn what_a_quorum_does_not_have_is_not_held_and_stays_where_it_is() {
+fn adopt_without_a_quorum_fails_as_not_held_and_releases_nothing() {
     let (mut world, token) = left();
     (0..2).for_each(|node| world.delete(node, "r"));
     adopt(&mut world, token, watched("r"));
@@ -145,7 +145,7 @@ fn what_a_quorum_does_not_have_is_not_held_and_stays_where_it_is() {
 }
 
 #[test]
-fn nodes_that_are_silent_leave_it_to_be_tried_again() {
+fn adopt_can_be_retried_after_a_timeout() {
     let (mut world, token) = left();
     adopt(&mut world, token, watched("r"));
     world.answer(0);
@@ -157,7 +157,7 @@ fn nodes_that_are_silent_leave_it_to_be_tried_again() {
 }
 
 #[test]
-fn one_that_is_cancelled_is_not_released() {
+fn cancelled_adopt_releases_nothing() {
     let (mut world, token) = left();
     let id = world.acquire(Spec { token: Some(token), ..watched("r") });
     world.engine.cancel(world.now, id);
@@ -166,9 +166,9 @@ fn one_that_is_cancelled_is_not_released() {
     assert!(world.events.is_empty(), "{:?}", world.events);
 }
 
-/// Its `SET` was another process's, and went to all.
+/// Another process sent the `SET`, so any node may have the key.
 #[test]
-fn its_release_goes_to_nodes_that_could_not_be_asked() {
+fn adopted_lock_is_released_on_nodes_that_missed_the_adoption() {
     let (mut world, token) = left();
     world.nodes[2].up = false;
     world.cut(2);
@@ -180,9 +180,9 @@ fn its_release_goes_to_nodes_that_could_not_be_asked() {
     assert_eq!(world.holders("r"), [None, None, None]);
 }
 
-/// Another process knows the token, and may release it by that.
+/// Another process knows the token and could release the next holder's lock with it.
 #[test]
-fn it_is_not_handed_over_to_who_waits_here() {
+fn adopted_lock_is_not_handed_off_to_a_local_waiter() {
     let change = |settings: &mut Settings| settings.hand_overs = 7;
     let mut world = World::with_settings(World::greetings(3), change).connected();
     let first = world.acquired_by(watched("r"));
@@ -212,7 +212,7 @@ fn adopted_lock_is_repaired() {
 }
 
 #[test]
-fn a_lock_that_was_never_here_is_released_by_its_token() {
+fn lock_can_be_released_by_token_without_adopting_it() {
     let (mut world, token) = left();
     let at_least = Ttl::NONE;
     let own = Ownership {
@@ -229,7 +229,7 @@ fn a_lock_that_was_never_here_is_released_by_its_token() {
 }
 
 #[test]
-fn whoever_had_it_can_do_nothing_to_it() {
+fn detached_lease_cannot_extend_or_release_the_lock() {
     let mut world = World::new(3);
     let grant = world.acquired("r");
     world.engine.leave(world.now, grant.lease);

@@ -1,4 +1,4 @@
-//! Connections: which are given up, what waits for them, and when the next one is made.
+//! Connection management: timeouts, closing, reconnection and backoff.
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
@@ -9,10 +9,10 @@ use quorlock::{
 
 use crate::world::{CONNECT_TIMEOUT, World, ms, secs, spec};
 
-/// Servers that hang up on idle clients, or are restarted, are connected to again at once: whoever asks in that
-/// moment is not told that they are away.
+/// The engine reconnects at once after an idle disconnect or a restart, so a request made at that
+/// moment must not fail.
 #[test]
-fn a_request_waits_for_connections_that_are_about_to_be_made() {
+fn request_waits_for_an_imminent_reconnection() {
     let mut world = World::new(3);
     let lock = world.acquired("warm-up").lease;
     world.release(lock);
@@ -30,10 +30,10 @@ fn a_request_waits_for_connections_that_are_about_to_be_made() {
 }
 
 #[test]
-fn a_stuck_connect_ends_with_its_own_timeout_and_backs_off() {
+fn stuck_handshake_ends_at_the_connect_timeout() {
     let mut world = World::unconnected(1);
     world.pass(Duration::ZERO);
-    world.nodes[0].inbox.clear(); // It never answers the greeting.
+    world.nodes[0].inbox.clear(); // The node never answers the handshake.
     world.pass(CONNECT_TIMEOUT - ms(1));
     assert!(world.nodes[0].connected);
     world.nodes[0].up = false;
@@ -47,8 +47,8 @@ fn a_stuck_connect_ends_with_its_own_timeout_and_backs_off() {
 }
 
 #[test]
-fn time_in_which_nobody_looked_is_not_held_against_a_node() {
-    // Answers that came meanwhile are read before the time is told.
+fn client_pause_does_not_count_as_a_node_timeout() {
+    // Replies that arrived during the pause are read before timeouts are handled.
     let mut world = World::new(3);
     world.acquire(spec("r"));
     (0..3).for_each(|node| world.serve(node));
@@ -58,7 +58,7 @@ fn time_in_which_nobody_looked_is_not_held_against_a_node() {
     world.carry();
     assert_eq!(world.ready(), 3);
 
-    // A connection that was made meanwhile gets its time for the greeting.
+    // A connection that was established during the pause gets the full handshake timeout.
     let mut world = World::unconnected(1);
     world.nodes[0].up = false;
     world.engine.handle_timeout(world.now);
@@ -73,9 +73,10 @@ fn time_in_which_nobody_looked_is_not_held_against_a_node() {
     assert!(!world.nodes[0].connected, "but not more than that");
 }
 
-/// A master that became a replica, or wants a password now, is connected to again, wherever its name leads.
+/// If a master becomes a replica or starts to require a password, the engine reconnects, because
+/// the address may now lead to another server.
 #[test]
-fn a_server_that_is_no_longer_ours_is_left_once_all_is_answered() {
+fn connection_to_a_demoted_server_closes_after_its_last_reply() {
     for reply in ["READONLY You can't write", "NOAUTH Authentication required.", "MASTERDOWN x"] {
         let mut world = World::new(3);
         world.nodes[0].instead = Some(Box::new(move |command| {
@@ -93,15 +94,15 @@ fn a_server_that_is_no_longer_ours_is_left_once_all_is_answered() {
     }
 }
 
-/// Its connection leads to whoever is the master by then, and so it must come to an end, however much there is to ask.
+/// A new connection may reach the new master, so continuous traffic must not keep the old one open.
 #[test]
-fn a_replica_is_left_though_it_always_has_something_to_answer() {
+fn connection_to_a_replica_closes_despite_continuous_traffic() {
     let mut world = World::new(3);
     world.nodes[0].instead = Some(Box::new(|command| {
         (command[0] == b"SET").then(|| b"-READONLY You can't write\r\n".to_vec())
     }));
     for i in 0..10 {
-        // The next one is sent before the last one is answered.
+        // Each command is sent before the reply to the previous one arrives.
         world.serve(0);
         world.acquire(spec(&i.to_string()));
         world.deliver(0);
@@ -114,9 +115,9 @@ fn a_replica_is_left_though_it_always_has_something_to_answer() {
     panic!("it is asked for ever");
 }
 
-/// Each of them is connected to and greeted all right, and refuses the first `SET`.
+/// Each replica completes the handshake and then rejects the first `SET`.
 #[test]
-fn replicas_are_connected_to_less_and_less_and_a_new_master_is_soon_found() {
+fn reconnection_to_replicas_backs_off_and_finds_a_new_master() {
     let mut world = World::new(3);
     let greetings = Rc::new(Cell::new(0));
     let demoted = Rc::new(Cell::new(true));
@@ -142,7 +143,7 @@ fn replicas_are_connected_to_less_and_less_and_a_new_master_is_soon_found() {
         greetings.get() / 3
     };
     let (first, second) = (minute(), minute());
-    // Between half a second and a second apart, after a few that come sooner.
+    // After a few quick retries, reconnections are 0.5 to 1 s apart.
     assert!((60..=130).contains(&first) && (60..=120).contains(&second), "{first}, {second}");
     assert!(world.events.is_empty());
     // Some attempts may be under way.
@@ -157,9 +158,9 @@ fn replicas_are_connected_to_less_and_less_and_a_new_master_is_soon_found() {
     assert_eq!(acquired.count(), 20);
 }
 
-/// Nothing was asked of it, and so it has done nothing of use since.
+/// A connection that was never used must not count as a failure for the backoff.
 #[test]
-fn a_connection_that_is_closed_while_idle_is_made_again_at_once_however_often() {
+fn idle_disconnects_reconnect_without_backoff() {
     let mut world = World::new(3);
     for time in 0..20 {
         world.live(secs(5));

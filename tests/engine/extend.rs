@@ -1,4 +1,4 @@
-//! Extensions: whose answers count, and which deadline holds meanwhile.
+//! Extensions: which replies count, and which deadline applies during and after one.
 
 use std::time::Duration;
 
@@ -56,7 +56,7 @@ fn an_extension_after_the_deadline_is_not_sent() {
 }
 
 #[test]
-fn an_extension_that_is_answered_after_the_deadline_comes_too_late() {
+fn extension_confirmed_after_the_deadline_fails_as_expired() {
     let mut world = World::new(3);
     let grant = world.acquired("r");
     world.pass(TTL - ms(102) - ms(10));
@@ -69,7 +69,7 @@ fn an_extension_that_is_answered_after_the_deadline_comes_too_late() {
 }
 
 #[test]
-fn an_earlier_extensions_answer_does_not_count_for_a_later_one() {
+fn reply_to_an_earlier_extension_does_not_count_for_a_later_one() {
     let mut world = World::new(3);
     let grant = world.acquired("r");
     assert!(matches!(world.extended_by(grant.lease, &[]), Err(ExtendError::NoQuorum { .. })));
@@ -93,7 +93,7 @@ fn a_node_that_once_denied_the_lock_never_counts_again() {
     let grant = world.acquired("r");
     let key = world.nodes[0].keys.remove(b"lock:r".as_slice()).unwrap();
     world.extended_by_all(grant.lease).unwrap();
-    // Its key is back, as after a SET that comes late.
+    // The key reappears, as it would after a delayed `SET`.
     world.nodes[0].keys.insert(b"lock:r".to_vec(), key);
     world.take_logs();
     world.extend(grant.lease, TTL).unwrap();
@@ -105,7 +105,7 @@ fn a_node_that_once_denied_the_lock_never_counts_again() {
 }
 
 #[test]
-fn a_node_that_denies_it_late_does_not_count_for_the_extension_that_was_begun_meanwhile() {
+fn late_denial_excludes_the_node_from_the_current_extension() {
     let mut world = World::new(3);
     let grant = world.acquired("r");
     assert!(matches!(world.extended_by(grant.lease, &[]), Err(ExtendError::NoQuorum { .. })));
@@ -130,7 +130,7 @@ fn a_lock_that_a_quorum_denies_is_lost_at_once() {
 }
 
 #[test]
-fn half_of_an_even_number_denying_is_no_quorum_and_not_lost() {
+fn denial_by_half_of_the_nodes_fails_the_extension_but_keeps_the_lock() {
     let mut world = World::new(4);
     let grant = world.acquired("r");
     world.nodes[0].keys.clear();
@@ -152,7 +152,7 @@ fn an_extension_never_creates_the_key_again() {
 fn node_with_a_shorter_stray_extension_is_not_counted() {
     let mut world = World::new(3);
     let grant = world.acquired("r");
-    // A shorter one that may come at any time now.
+    // This shorter extension is lost with its connection, and may still run at any time.
     world.extend(grant.lease, TTL / 2).unwrap();
     world.cut(0);
     world.live(ms(500));
@@ -166,17 +166,17 @@ fn node_with_a_shorter_stray_extension_is_not_counted() {
 }
 
 #[test]
-fn an_extension_that_may_yet_come_does_not_undo_a_longer_one() {
+fn stray_extension_limits_the_ttl_that_its_node_can_confirm() {
     let mut world = World::new(1);
     let grant = world.acquired("r");
     world.extend(grant.lease, Duration::from_secs(4)).unwrap();
-    // It is on its way when the connection is given up, and may run at any time.
+    // The extension is in flight when the connection times out, so it may still run at any time.
     world.nodes[0].inbox.clear();
     world.pass(CONNECT_TIMEOUT);
     world.live(ms(100));
     assert_eq!(world.ready(), 1);
     world.events.clear();
-    // A longer one cannot rely on this node, one that is no longer can.
+    // The node cannot count for a longer extension, but it can for one of the same length.
     world.extend(grant.lease, Duration::from_secs(60)).unwrap();
     world.settle();
     assert!(matches!(world.extended(), Err(ExtendError::NoQuorum { .. })));
@@ -186,7 +186,7 @@ fn an_extension_that_may_yet_come_does_not_undo_a_longer_one() {
 }
 
 #[test]
-fn denials_that_come_late_end_the_lock() {
+fn late_denials_from_a_quorum_end_the_lock() {
     let mut world = World::new(3);
     let grant = world.acquired("r");
     world.nodes.iter_mut().for_each(|node| node.keys.clear());

@@ -1,4 +1,4 @@
-//! A node that fails over from one server to another: what it says when it is greeted, and for how long its word counts less.
+//! Failovers: detection by the marker in the handshake, and the quarantine that follows.
 
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
@@ -9,7 +9,8 @@ use crate::{
     world::{World, ms, secs, spec, votes},
 };
 
-/// So many nodes, of which the first one fails over, and what its marker says.
+/// Returns a world whose first node uses a failover marker, and that node's reply to the marker
+/// script.
 fn world(nodes: usize) -> (World, Rc<RefCell<String>>) {
     let mut greetings = World::greetings(nodes);
     greetings[0].marker = Some(b"lock:quorlock:run".as_slice().into());
@@ -22,7 +23,7 @@ fn world(nodes: usize) -> (World, Rc<RefCell<String>>) {
     (world.connected(), marker)
 }
 
-/// A replica with everything that was copied takes the place of the first node's master.
+/// Replaces the first node's master with a replica that has all of its data.
 fn fail_over(world: &mut World, marker: &RefCell<String>) {
     *marker.borrow_mut() = "b 0 again".into();
     let id = world.id(0);
@@ -32,14 +33,14 @@ fn fail_over(world: &mut World, marker: &RefCell<String>) {
     assert_eq!(world.ready(), world.nodes.len());
 }
 
-/// Those who use the master before have left it by then, and what it has granted them is over: five seconds, the ttl, and one
-/// percent of that and two milliseconds.
+/// The quarantine after a failover: 5 s for clients to leave the old master, plus the TTL, plus 1%
+/// of that sum and 2 ms for clock drift.
 const AWAY: Duration = Duration::from_millis(15_152);
 
 #[test]
-fn it_has_no_vote_until_what_the_master_before_has_granted_is_over() {
+fn node_does_not_vote_until_the_old_masters_locks_have_expired() {
     let (mut world, marker) = world(3);
-    // By which it is known how long locks live.
+    // This lock sets the longest TTL that the engine knows.
     let grant = world.acquired("r");
     world.release(grant.lease);
     world.settle();
@@ -62,9 +63,9 @@ fn it_has_no_vote_until_what_the_master_before_has_granted_is_over() {
     assert_eq!(first(&mut world).0, "granted");
 }
 
-/// The master before may have let it end there, and given it to a client that had not left.
+/// The lock may have expired on the old master and been granted to a client that still uses it.
 #[test]
-fn that_it_still_holds_a_lock_does_not_count_until_then() {
+fn extension_does_not_count_a_node_in_failover_quarantine() {
     let (mut world, marker) = world(3);
     let grant = world.acquired("r");
     fail_over(&mut world, &marker);
@@ -80,7 +81,7 @@ fn that_it_still_holds_a_lock_does_not_count_until_then() {
     world.live(secs(1));
     world.extended_by_all(grant.lease).unwrap();
     let (_, change) = world.engine.votes(world.now, grant.lease).unwrap();
-    // It was asked all the same, and has kept it.
+    // The node received every extension during the quarantine, so it still has the key.
     assert_eq!(votes(&change.unwrap())[0], "granted");
 }
 
@@ -107,7 +108,7 @@ fn lock_that_expires_while_the_old_master_is_in_use_is_not_extended() {
 }
 
 #[test]
-fn why_there_is_no_marker_decides_whether_it_is_tried_again_soon() {
+fn marker_error_is_classified_as_transient_or_permanent() {
     for (reply, expected, is_permanent) in [
         ("READONLY You can't write", "READONLY: refused the marker for now", false),
         (

@@ -1,4 +1,4 @@
-//! Fencing tokens: which answers make one, and whose count for an extension afterwards.
+//! Fencing tokens: which replies produce one, and which nodes count for later extensions.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ pub(super) fn fenced(fencing: Fencing) -> Spec<'static> {
     Spec { fencing, ..spec("r") }
 }
 
-/// Nodes whose counters stand at these.
+/// Returns a world with one node per entry of `counts`, which is that node's fencing counter.
 pub(super) fn counting(counts: &[i64]) -> World {
     set_to(counts, World::new(counts.len()))
 }
@@ -35,7 +35,7 @@ pub(super) fn counts(world: &World) -> Vec<i64> {
     world.nodes.iter().map(|node| node.counters[COUNTER].number()).collect()
 }
 
-/// The first two of three nodes count and confirm it. What the third was sent is with it.
+/// Acquires a fenced lock through nodes 0 and 1. Node 2 has not executed its command yet.
 pub(super) fn confirmed_by_two(world: &mut World) -> Grant {
     world.acquire(fenced(Fencing::Confirmed));
     for node in [0, 1, 0, 1] {
@@ -48,13 +48,13 @@ fn token(grant: &Grant) -> u64 {
     grant.fencing_token.unwrap().get()
 }
 
-/// What each node was sent, by how many commands.
+/// Returns the number of commands that each node has run, and clears the logs.
 pub(super) fn commands(world: &mut World) -> Vec<usize> {
     world.take_logs().iter().map(Vec::len).collect()
 }
 
 #[test]
-fn the_highest_count_of_the_first_quorum_is_confirmed_by_it() {
+fn first_quorum_confirms_its_highest_count() {
     let mut world = counting(&[4, 6, 9, 0, 0]);
     world.acquire(fenced(Fencing::Confirmed));
     for node in [0, 1, 3] {
@@ -69,7 +69,7 @@ fn the_highest_count_of_the_first_quorum_is_confirmed_by_it() {
 }
 
 #[test]
-fn tokens_go_up() {
+fn fencing_tokens_increase() {
     let mut world = counting(&[0, 0, 0]);
     let mut last = 0;
     for fencing in [Fencing::Confirmed, Fencing::OneRoundTrip, Fencing::Confirmed] {
@@ -83,7 +83,7 @@ fn tokens_go_up() {
 }
 
 #[test]
-fn a_lock_without_a_token_has_none_and_counts_nothing() {
+fn unfenced_lock_has_no_token_and_leaves_counters_unchanged() {
     let mut world = counting(&[3, 3, 3]);
     let grant = world.acquired("r");
     assert_eq!(grant.fencing_token, None);
@@ -91,7 +91,7 @@ fn a_lock_without_a_token_has_none_and_counts_nothing() {
 }
 
 #[test]
-fn one_round_trip_is_enough_where_the_counters_agree() {
+fn one_round_trip_suffices_if_counters_agree() {
     let mut world = counting(&[5, 5, 5]);
     world.acquire(fenced(Fencing::OneRoundTrip));
     world.answer(0);
@@ -102,7 +102,7 @@ fn one_round_trip_is_enough_where_the_counters_agree() {
 }
 
 #[test]
-fn where_they_do_not_agree_there_is_a_second() {
+fn one_round_trip_mode_confirms_if_counters_differ() {
     let mut world = counting(&[5, 8, 5]);
     world.acquire(fenced(Fencing::OneRoundTrip));
     world.answer(0);
@@ -113,9 +113,9 @@ fn where_they_do_not_agree_there_is_a_second() {
     assert_eq!(counts(&world), [9, 9, 6]);
 }
 
-/// Its counter is above what it was asked to confirm: somebody else was counted there in between.
+/// A counter above the proposed token means that the node has counted another attempt in between.
 #[test]
-fn a_higher_count_confirms_nothing() {
+fn count_above_the_proposal_does_not_confirm_it() {
     let mut world = counting(&[0, 0, 0]);
     world.acquire(fenced(Fencing::Confirmed));
     world.answer(0);
@@ -134,7 +134,7 @@ fn a_higher_count_confirms_nothing() {
 }
 
 #[test]
-fn a_node_that_dies_between_the_rounds_is_made_up_for_by_a_late_one() {
+fn late_grant_replaces_a_node_that_fails_between_rounds() {
     let mut world = counting(&[0, 3, 0]);
     world.acquire(fenced(Fencing::Confirmed));
     world.answer(0);
@@ -150,9 +150,10 @@ fn a_node_that_dies_between_the_rounds_is_made_up_for_by_a_late_one() {
     assert_eq!(world.engine.releasing(), 0);
 }
 
-/// Answers to the first of two second rounds, which proposed less: they say that the node holds the lock.
+/// Replies to an earlier confirmation round carry a lower count, but still show that the node holds
+/// the lock.
 #[test]
-fn late_answers_to_an_earlier_round_deny_nothing() {
+fn late_replies_to_an_earlier_round_are_not_denials() {
     let mut world = counting(&[0, 0, 0, 6, 0]);
     world.acquire(fenced(Fencing::Confirmed));
     for node in [0, 1, 2] {
@@ -171,7 +172,7 @@ fn late_answers_to_an_earlier_round_deny_nothing() {
 }
 
 #[test]
-fn a_node_that_has_denied_the_lock_confirms_it_no_more() {
+fn node_that_denied_the_lock_is_excluded_from_later_rounds() {
     let mut world = counting(&[0, 0, 0, 6, 0]);
     world.acquire(fenced(Fencing::Confirmed));
     for node in [0, 1, 2] {
@@ -190,7 +191,7 @@ fn a_node_that_has_denied_the_lock_confirms_it_no_more() {
 }
 
 #[test]
-fn a_key_that_is_gone_before_the_second_round_loses_the_attempt_and_is_released() {
+fn attempt_fails_and_is_released_if_keys_vanish_before_confirmation() {
     let mut world = counting(&[0, 0, 0]);
     world.acquire(fenced(Fencing::Confirmed));
     world.answer(0);
@@ -229,9 +230,10 @@ fn a_node_that_falls_silent_between_the_rounds_is_not_waited_for() {
     assert_eq!(grant.attempt.elapsed(), ms(9));
 }
 
-/// It was proposed to three nodes, of which two are gone, and the one that came later is not enough for another round.
+/// Two of the three nodes in the confirmation round fail, and one late grant is not enough for
+/// another round.
 #[test]
-fn a_second_round_that_is_lost_while_others_may_yet_grant_the_lock_waits_for_them() {
+fn failed_confirmation_waits_for_outstanding_grants() {
     for comes in [true, false] {
         let mut world = counting(&[0; 5]);
         world.acquire(fenced(Fencing::Confirmed));
@@ -256,13 +258,13 @@ fn a_second_round_that_is_lost_while_others_may_yet_grant_the_lock_waits_for_the
 }
 
 #[test]
-fn all_second_rounds_end_with_the_deadline_of_the_first() {
+fn confirmation_rounds_share_the_deadline_of_the_first() {
     let mut world = counting(&[0, 0, 0]);
     world.acquire(fenced(Fencing::Confirmed));
     for node in [0, 1, 2] {
         world.answer(node);
     }
-    // Proposed again, to all three, and answered by none of them.
+    // The token is proposed again to all three nodes, and none replies.
     world.pass(NODE_TIMEOUT - ms(1));
     assert!(world.events.is_empty());
     world.pass(ms(1));
@@ -272,7 +274,7 @@ fn all_second_rounds_end_with_the_deadline_of_the_first() {
 }
 
 #[test]
-fn a_second_round_that_nobody_answers_ends_with_its_deadline() {
+fn unanswered_confirmation_times_out() {
     let mut world = counting(&[0, 0, 0]);
     world.acquire(fenced(Fencing::Confirmed));
     for node in 0..3 {
@@ -310,7 +312,7 @@ fn validity_is_counted_from_before_the_first_round() {
 }
 
 #[test]
-fn a_cancel_between_the_rounds_leaves_nothing() {
+fn cancel_between_rounds_leaves_no_keys() {
     let mut world = counting(&[0, 0, 0]);
     let request = world.acquire(fenced(Fencing::Confirmed));
     world.answer(0);
@@ -324,7 +326,7 @@ fn a_cancel_between_the_rounds_leaves_nothing() {
 }
 
 #[test]
-fn a_reply_to_somebody_elses_token_ends_the_connection() {
+fn grant_for_another_token_closes_the_connection() {
     let mut world = counting(&[0, 0, 0]);
     world.acquire(fenced(Fencing::Confirmed));
     world.feed(0, b"$14\r\nset 5 00000000\r\n");
@@ -333,7 +335,7 @@ fn a_reply_to_somebody_elses_token_ends_the_connection() {
 }
 
 #[test]
-fn a_refusal_of_somebody_elses_token_ends_the_connection() {
+fn refusal_for_another_token_closes_the_connection() {
     let mut world = counting(&[0, 0, 0]);
     world.acquire(fenced(Fencing::Confirmed));
     world.feed(0, b"$14\r\ntaken 00000000\r\n");
@@ -345,7 +347,7 @@ fn a_refusal_of_somebody_elses_token_ends_the_connection() {
 }
 
 #[test]
-fn replies_of_another_shape_end_the_connection() {
+fn malformed_fenced_reply_closes_the_connection() {
     for reply in ["+OK", "_", ":1", "set", "set 0 ID", "set x ID", "set +5 ID", "set 5 IDx"]
         .into_iter()
         .chain([
@@ -378,7 +380,7 @@ fn scripts_that_were_flushed_are_sent_again() {
     assert_eq!(token(&world.granted()), 1);
 }
 
-/// A node that came to the lock after the token was taken might have been taken, and left, by a later holder.
+/// A node that grants the lock after the token was issued may have had a later holder in between.
 #[test]
 fn a_late_node_counts_for_extensions_only_after_one_by_the_others() {
     let mut world = counting(&[0, 0, 0]);
@@ -396,9 +398,10 @@ fn a_late_node_counts_for_extensions_only_after_one_by_the_others() {
     world.extended_by(grant.lease, &[0, 2]).unwrap();
 }
 
-/// The extension overtook the script that the node did not have: its answer is true, and comes first.
+/// The extension overtakes an acquire that is resent after `NOSCRIPT`, so the node correctly denies
+/// the lock before it grants it.
 #[test]
-fn a_node_that_denies_the_lock_and_grants_it_afterwards_stays_out() {
+fn node_that_grants_after_denying_receives_no_extensions() {
     let mut world = counting(&[0, 0, 0]);
     world.nodes[2].scripts.remove(Script::Acquire.digest().as_slice());
     let grant = confirmed_by_two(&mut world);

@@ -1,4 +1,4 @@
-//! Locks that the engine watches over: how they are kept, and how their holder hears that they are lost.
+//! Locks that the engine supervises: automatic extension and loss notification.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::world::{NODE_TIMEOUT, TTL, World, kept, ms, secs, watched};
 // Loss.
 
 #[test]
-fn a_loss_is_said_at_the_validitys_end_and_once() {
+fn loss_is_reported_once_when_validity_ends() {
     let mut world = World::new(3);
     let grant = world.acquired_by(watched("r"));
     world.pass(TTL - ms(102) - ms(1));
@@ -28,7 +28,7 @@ fn a_loss_is_said_at_the_validitys_end_and_once() {
 }
 
 #[test]
-fn a_released_lock_is_not_said_to_be_lost() {
+fn released_lock_is_not_reported_lost() {
     let mut world = World::new(3);
     let grant = world.acquired_by(watched("r"));
     world.release(grant.lease);
@@ -39,7 +39,7 @@ fn a_released_lock_is_not_said_to_be_lost() {
 // Keep-alive.
 
 #[test]
-fn it_is_extended_in_steps_for_as_long_as_it_is_held() {
+fn keep_alive_extends_periodically_until_release() {
     let mut world = World::new(3);
     let grant = world.acquired_by(kept("r", None));
     world.take_logs();
@@ -53,10 +53,10 @@ fn it_is_extended_in_steps_for_as_long_as_it_is_held() {
 }
 
 #[test]
-fn it_is_tried_several_times_in_the_validity_that_is_left() {
+fn keep_alive_retries_within_the_remaining_validity() {
     let mut world = World::new(3);
     let grant = world.acquired_by(kept("r", None));
-    // Nobody answers.
+    // No node replies.
     world.pass(TTL - ms(102));
     assert_eq!(world.lost(grant.lease), Some(LostReason::Expired));
     assert_eq!(world.now, grant.valid_until);
@@ -65,7 +65,7 @@ fn it_is_tried_several_times_in_the_validity_that_is_left() {
 }
 
 #[test]
-fn one_that_comes_late_in_the_validity_still_saves_it() {
+fn keep_alive_recovers_after_failed_extensions() {
     let mut world = World::new(3);
     let grant = world.acquired_by(kept("r", None));
     for node in &mut world.nodes {
@@ -80,7 +80,7 @@ fn one_that_comes_late_in_the_validity_still_saves_it() {
 }
 
 #[test]
-fn a_cap_ends_it_and_nothing_is_extended_beyond() {
+fn keep_alive_stops_at_its_limit() {
     let mut world = World::new(3);
     let started = world.now;
     let grant = world.acquired_by(kept("r", Some(secs(25))));
@@ -93,7 +93,7 @@ fn a_cap_ends_it_and_nothing_is_extended_beyond() {
 }
 
 #[test]
-fn a_quorum_that_denies_it_ends_it_at_the_next_step() {
+fn keep_alive_reports_loss_when_a_quorum_denies_the_lock() {
     let mut world = World::new(3);
     let grant = world.acquired_by(kept("r", None));
     world.nodes[0].keys.clear();
@@ -104,7 +104,7 @@ fn a_quorum_that_denies_it_ends_it_at_the_next_step() {
 }
 
 #[test]
-fn a_denial_ends_it_also_while_a_later_extension_is_under_way() {
+fn late_denial_ends_the_lock_during_a_later_extension() {
     let mut world = World::new(3);
     let grant = world.acquired_by(watched("r"));
     world.nodes[0].keys.clear();
@@ -119,7 +119,7 @@ fn a_denial_ends_it_also_while_a_later_extension_is_under_way() {
 }
 
 #[test]
-fn a_holder_is_told_of_an_earlier_end_before_anything_is_sent() {
+fn shortened_validity_is_reported_before_any_reply() {
     let mut world = World::new(3);
     let grant = world.acquired_by(kept("r", None));
     let begun = world.now;
@@ -133,10 +133,10 @@ fn a_holder_is_told_of_an_earlier_end_before_anything_is_sent() {
 }
 
 #[test]
-fn the_holders_own_extension_comes_after_the_one_under_way() {
+fn manual_extension_queues_after_the_one_in_flight() {
     let mut world = World::new(3);
     let grant = world.acquired_by(kept("r", None));
-    world.pass(TTL / 4); // The schedule's is under way.
+    world.pass(TTL / 4); // A keep-alive extension is in flight.
     world.extend(grant.lease, secs(60)).unwrap();
     world.extend(grant.lease, secs(70)).unwrap();
     world.settle();
@@ -153,7 +153,7 @@ fn the_holders_own_extension_comes_after_the_one_under_way() {
 }
 
 #[test]
-fn what_was_asked_for_fails_with_the_lock() {
+fn queued_extensions_fail_when_the_lock_is_lost() {
     let mut world = World::new(3);
     let grant = world.acquired_by(watched("r"));
     world.extend(grant.lease, TTL).unwrap();
@@ -174,7 +174,7 @@ fn what_was_asked_for_fails_with_the_lock() {
     );
 }
 
-/// What is left of it after each tenth of a second, at the least.
+/// Runs the world for `time`, and returns the lowest validity sampled at 100 ms intervals.
 fn least_validity(world: &mut World, lease: LeaseId, time: Duration) -> Duration {
     let tenths = time.as_millis() / 100;
     let left = (0..tenths).map(|_| {
@@ -185,7 +185,7 @@ fn least_validity(world: &mut World, lease: LeaseId, time: Duration) -> Duration
 }
 
 #[test]
-fn a_lock_that_is_kept_has_from_then_on_the_ttl_that_its_holder_last_asked_for() {
+fn keep_alive_uses_the_ttl_of_the_last_manual_extension() {
     let mut world = World::new(3);
     let lease = world.acquired_by(kept("r", None)).lease;
     assert!(least_validity(&mut world, lease, secs(30)) > secs(7));
@@ -199,9 +199,9 @@ fn a_lock_that_is_kept_has_from_then_on_the_ttl_that_its_holder_last_asked_for()
     assert_eq!(world.events.iter().filter(shortened).count(), 1, "by its holder");
 }
 
-/// Nobody answers, and the keys may have it all the same.
+/// No node replies to the shorter extension, but the nodes may have applied it.
 #[test]
-fn a_kept_lock_that_was_to_be_shorter_is_extended_in_time() {
+fn keep_alive_restores_the_ttl_after_a_failed_shorter_extension() {
     let mut world = World::new(3);
     let lease = world.acquired_by(kept("r", None)).lease;
     world.extend(lease, ms(200)).unwrap();
@@ -210,9 +210,9 @@ fn a_kept_lock_that_was_to_be_shorter_is_extended_in_time() {
     assert!(least_validity(&mut world, lease, secs(1)) > secs(7), "as it was before");
 }
 
-/// The most that it is kept for is not the most that its holder may ask for.
+/// The keep-alive limit does not restrict the holder's own extensions.
 #[test]
-fn keeping_a_lock_never_takes_from_it() {
+fn keep_alive_never_shortens_the_lock() {
     let mut world = World::new(3);
     let lease = world.acquired_by(kept("r", Some(secs(20)))).lease;
     world.extend(lease, secs(60)).unwrap();

@@ -1,4 +1,4 @@
-//! Much at a time on nodes that work: nothing may fail for what waits on our own side.
+//! Heavy load on healthy nodes: queueing inside the client must not make operations fail.
 
 use std::time::Duration;
 
@@ -15,8 +15,7 @@ use quorlock::{
 
 use crate::world::{NODE_TIMEOUT, TTL, World, kept, ms, secs, spec, ttl};
 
-/// Until all is quiet: the nodes run what has reached them, each as fast as a server does, and then their replies
-/// arrive.
+/// Lets `nodes` execute and reply until nothing is in flight, at the speed of a real server.
 fn work(world: &mut World, nodes: &[usize]) {
     let waiting = |world: &World| nodes.iter().map(|node| world.nodes[*node].inbox.len()).max();
     while let Some(bytes @ 1..) = waiting(world) {
@@ -25,10 +24,10 @@ fn work(world: &mut World, nodes: &[usize]) {
     }
 }
 
-/// A hundred thousand commands a second, of a hundred bytes each.
+/// Equivalent to 100,000 commands of 100 bytes per second.
 const TIME_PER_BYTE: Duration = Duration::from_nanos(100);
 
-/// Takes the events, which are all to be locks.
+/// Takes all pending events, which must be `Acquired`, and returns their grants.
 fn grants(world: &mut World) -> Vec<Grant> {
     let grant = |event| match event {
         Event::Acquired { grant, .. } => grant,
@@ -44,7 +43,7 @@ fn acquire(world: &mut World, names: impl IntoIterator<Item = String>) {
     world.carry();
 }
 
-/// One after another.
+/// Acquires `count` locks one at a time.
 fn hold(world: &mut World, count: usize, spec: impl Fn(&str) -> Spec<'_>) -> Vec<Grant> {
     for i in 0..count {
         world.acquire(spec(&i.to_string()));
@@ -57,7 +56,7 @@ fn hold(world: &mut World, count: usize, spec: impl Fn(&str) -> Spec<'_>) -> Vec
 
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_thirty_thousand_at_once_are_all_granted() {
+fn long_thirty_thousand_concurrent_requests_are_all_granted() {
     let mut world = World::new(3);
     acquire(&mut world, (0..30_000).map(|i| i.to_string()));
     work(&mut world, &[0, 1, 2]);
@@ -65,7 +64,7 @@ fn long_thirty_thousand_at_once_are_all_granted() {
 }
 
 #[test]
-fn long_names_take_turns() {
+fn requests_with_large_names_are_all_granted() {
     let mut world = World::new(3);
     acquire(&mut world, (0..2_000).map(|i| format!("{i:04000}")));
     work(&mut world, &[0, 1, 2]);
@@ -73,7 +72,7 @@ fn long_names_take_turns() {
 }
 
 #[test]
-fn a_node_that_hangs_delays_nobody() {
+fn hung_node_delays_no_request() {
     let mut world = World::new(3);
     acquire(&mut world, (0..10_000).map(|i| i.to_string()));
     work(&mut world, &[0, 2]);
@@ -83,9 +82,9 @@ fn a_node_that_hangs_delays_nobody() {
     assert!(grants.iter().all(unheard));
 }
 
-/// What is left of each lock is as much as a second extension may take.
+/// After the pause, every lock is overdue for extension and has 30% of its TTL left.
 #[test]
-fn all_kept_locks_are_extended_after_a_stop() {
+fn all_kept_alive_locks_are_extended_after_a_process_pause() {
     let mut world = World::new(3);
     hold(&mut world, 5_000, |name| kept(name, None));
     world.now = world.now.after(TTL * 7 / 10);
@@ -110,7 +109,7 @@ fn all_releases_are_confirmed() {
 }
 
 #[test]
-fn the_engine_forgets_what_is_lost() {
+fn engine_forgets_lost_locks() {
     let mut world = World::new(3);
     let grants = hold(&mut world, 5_000, spec);
     let known = |world: &World| {
@@ -122,7 +121,7 @@ fn the_engine_forgets_what_is_lost() {
     assert_eq!(known(&world), 0);
 }
 
-/// Its guard knows what it takes, and there may be keys: of a `SET` that ran late, for one.
+/// The guard has the data for the release, and keys may remain, for example from a delayed `SET`.
 #[test]
 fn a_lock_that_was_forgotten_can_be_released() {
     let mut world = World::new(3);
@@ -157,9 +156,9 @@ fn a_lock_that_was_forgotten_can_be_released() {
     assert_eq!(world.engine.releasing(), 0);
 }
 
-/// The time that nodes are given is not what we have slept.
+/// Time during which the client was suspended does not count against the node timeout.
 #[test]
-fn what_was_under_way_when_the_process_was_stopped_goes_on() {
+fn attempt_in_flight_survives_a_process_pause() {
     let mut world = World::new(3);
     world.acquire(spec("r"));
     world.now = world.now.after(secs(4));
@@ -169,9 +168,9 @@ fn what_was_under_way_when_the_process_was_stopped_goes_on() {
     assert_eq!(world.ready(), 3);
 }
 
-/// The end of its validity comes first, not the order in which they were asked for.
+/// Queued extensions are ordered by the end of validity, not by the time of the request.
 #[test]
-fn who_has_least_time_left_is_extended_first() {
+fn lock_with_the_least_validity_is_extended_first() {
     let mut world = World::new(1);
     let long = spec("long");
     let short = Spec { ttl: ttl(TTL / 2), ..spec("short") };
@@ -196,7 +195,7 @@ fn who_has_least_time_left_is_extended_first() {
 }
 
 #[test]
-fn a_request_that_waits_for_its_turn_ends_with_its_deadline() {
+fn backlogged_request_fails_at_its_deadline() {
     let mut world = World::new(3);
     acquire(&mut world, (0..5_000).map(|i| i.to_string()));
     let deadline = Some(world.now.after(ms(20)));
@@ -210,9 +209,9 @@ fn a_request_that_waits_for_its_turn_ends_with_its_deadline() {
     assert_eq!(request, last);
 }
 
-/// Nodes that have fallen silent are no reason to wait longer than they are given to answer.
+/// A backlog on silent nodes must not delay failures much beyond the node timeout.
 #[test]
-fn nobody_waits_for_a_turn_at_nodes_that_are_silent() {
+fn backlog_fails_promptly_if_nodes_are_silent() {
     let mut world = World::new(3);
     let grants = hold(&mut world, 2, spec);
     acquire(&mut world, (0..2_000).map(|i| format!("silent-{i}")));
@@ -228,7 +227,7 @@ fn nobody_waits_for_a_turn_at_nodes_that_are_silent() {
 }
 
 #[test]
-fn locks_that_are_extended_again_and_again_keep_no_new_one_waiting() {
+fn continuous_extensions_do_not_starve_new_requests() {
     let mut world = World::new(3);
     let names: Vec<_> = (0..100).map(|i| format!("{i}-{}", "n".repeat(3_900))).collect();
     let leases: Vec<_> = names.iter().map(|name| world.acquired(name).lease).collect();

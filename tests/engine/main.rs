@@ -1,22 +1,24 @@
-//! The engine by scenario, among model nodes: each test is one thing that goes wrong, and what must come of it.
+//! Scenario tests of the protocol engine against model nodes, without sockets or real time.
+//!
+//! Each test sets up one situation with the `World` harness and checks how the engine responds.
 #![allow(clippy::unwrap_used)] // helpers are test code too
 
 mod acquire;
 mod adopt;
-mod company;
 mod connections;
+mod credentials;
 mod extend;
 mod failover;
 mod fencing;
-mod greeting;
-mod hand_over;
+mod handoff;
+mod handshake;
 mod keep_alive;
 mod load;
-mod login;
+mod min_hold;
+mod permits;
 mod release;
 mod repair;
 mod replies;
-mod staying;
 mod survival;
 mod waiting;
 #[allow(dead_code, unreachable_pub)]

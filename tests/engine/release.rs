@@ -1,4 +1,4 @@
-//! Releases: what is owed to each node, until it has answered. And the end, which is the release of everything.
+//! Releases, which stay pending for each node until it replies, and engine shutdown.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::world::{
 };
 
 #[test]
-fn a_release_that_finds_the_lock_gone_says_so() {
+fn release_of_a_missing_lock_reports_not_held() {
     let mut world = World::new(3);
     let grant = world.acquired("r");
     world.nodes[0].keys.clear();
@@ -27,9 +27,9 @@ fn a_release_that_finds_the_lock_gone_says_so() {
     assert_eq!(world.engine.releasing(), 0);
 }
 
-/// One that is away is known to have failed before any other has answered.
+/// The failure of a disconnected node is known before any other node replies.
 #[test]
-fn a_release_that_finds_the_lock_gone_says_so_though_a_node_is_away() {
+fn release_reports_not_held_despite_a_disconnected_node() {
     let mut world = World::new(5);
     let grant = world.acquired("r");
     world.nodes.iter_mut().for_each(|node| node.keys.clear());
@@ -49,7 +49,7 @@ fn a_release_that_finds_the_lock_gone_says_so_though_a_node_is_away() {
 }
 
 #[test]
-fn a_release_that_a_broken_connection_took_with_it_is_sent_again_on_the_next() {
+fn release_lost_with_its_connection_is_resent() {
     let mut world = World::new(3);
     let grant = world.acquired("r");
     world.release(grant.lease);
@@ -67,7 +67,7 @@ fn a_release_that_a_broken_connection_took_with_it_is_sent_again_on_the_next() {
 }
 
 #[test]
-fn a_set_that_a_broken_connection_took_with_it_is_released_on_the_next() {
+fn set_lost_with_its_connection_is_released_after_reconnecting() {
     let mut world = World::new(3);
     world.acquire(spec("r"));
     world.serve(0); // Executed; the reply is lost with the connection.
@@ -82,11 +82,11 @@ fn a_set_that_a_broken_connection_took_with_it_is_released_on_the_next() {
 }
 
 #[test]
-fn what_never_left_is_neither_unknown_nor_released() {
+fn unsent_set_is_reported_as_not_sent_and_needs_no_release() {
     let mut world = World::new(3);
     world.acquired("warm-up");
     world.take_logs();
-    // The socket takes nothing: nothing of the SET is written.
+    // The socket accepts no bytes, so the `SET` is never written.
     world.nodes[0].connected = false;
     world.acquire(spec("r"));
     world.cut(0);
@@ -103,7 +103,7 @@ fn what_never_left_is_neither_unknown_nor_released() {
 }
 
 #[test]
-fn a_silent_connection_is_given_up_in_the_end_and_its_debts_are_kept() {
+fn silent_connection_times_out_and_keeps_its_pending_releases() {
     let mut world = World::new(3);
     world.acquire(spec("r"));
     world.answer(1);
@@ -116,7 +116,7 @@ fn a_silent_connection_is_given_up_in_the_end_and_its_debts_are_kept() {
     world.pass(CONNECT_TIMEOUT);
     assert_eq!(world.ready(), 2);
     assert_eq!(world.engine.releasing(), 1);
-    // It wakes up: what it had been sent runs now, and its key is gone at once.
+    // The node resumes and runs the `SET` and the release that it had received.
     world.nodes[0].up = true;
     world.serve(0);
     world.live(CONNECT_TIMEOUT * 3);
@@ -126,7 +126,7 @@ fn a_silent_connection_is_given_up_in_the_end_and_its_debts_are_kept() {
 }
 
 #[test]
-fn a_lock_that_was_held_is_not_said_to_be_gone() {
+fn release_without_a_quorum_is_not_reported_as_not_held() {
     let mut world = World::new(3);
     let until = world.now.after(Duration::from_secs(100));
     world.nodes[2].keys.insert(b"lock:r".to_vec(), (b"theirs".to_vec(), until));
@@ -144,7 +144,7 @@ fn a_lock_that_was_held_is_not_said_to_be_gone() {
 }
 
 #[test]
-fn a_release_does_not_wait_for_nodes_that_are_known_to_be_down_and_is_owed_to_them() {
+fn release_fails_fast_on_down_nodes_and_stays_pending() {
     let mut world = World::new(3);
     let grant = world.acquired("r");
     for node in 0..2 {
@@ -195,8 +195,8 @@ fn deferred_release_is_retried_after_a_failed_confirmation_and_a_denial() {
 }
 
 #[test]
-fn a_release_that_is_put_off_is_done_once_the_node_works_again() {
-    // Redis 5 and 6.2 say it of a script's command.
+fn deferred_release_runs_when_the_node_recovers() {
+    // Redis 5 and 6.2 wrap the error of a command that a script runs.
     let wrapped = "ERR Error running script (call to f_71c88938aaf8cc22722b7ef5bd77de28e0984f85): @user_script:5: \
                    @user_script: 5: -MISCONF cannot persist";
     for reply in
@@ -220,9 +220,9 @@ fn a_release_that_is_put_off_is_done_once_the_node_works_again() {
     }
 }
 
-/// A master that became a replica has its keys copied to where its name leads next, or has them again itself.
+/// The key is replicated to the next master, or the demoted server is promoted again with it.
 #[test]
-fn a_release_that_a_replica_refuses_is_owed_to_the_next_master() {
+fn release_rejected_by_a_replica_is_sent_to_the_next_master() {
     let mut world = World::new(3);
     let grant = world.acquired("r");
     world.settle();
@@ -243,7 +243,7 @@ fn a_release_that_a_replica_refuses_is_owed_to_the_next_master() {
 }
 
 #[test]
-fn a_node_that_puts_a_release_off_is_asked_again_though_nothing_else_is_asked_of_it() {
+fn deferred_release_is_retried_without_other_traffic() {
     let mut world = World::new(3);
     let grants = ["a", "b", "c"].map(|resource| world.acquired(resource));
     world.nodes[0].instead = Some(Box::new(|_| Some(b"-BUSY Redis is busy\r\n".into())));
@@ -262,9 +262,9 @@ fn a_node_that_puts_a_release_off_is_asked_again_though_nothing_else_is_asked_of
     assert_eq!(world.engine.poll_timeout(), None);
 }
 
-/// The first that was put off finds something else in its key, which says that the node works.
+/// The first retried release gets a non-transient error, which shows that the node works again.
 #[test]
-fn whatever_a_node_answers_but_another_time_it_is_asked_for_the_rest() {
+fn any_non_transient_reply_resumes_the_deferred_releases() {
     for answer in ["WRONGTYPE Operation against a key", "ERR unknown", "FENCING no number"] {
         let mut world = World::new(3);
         let grants = ["a", "b", "c"].map(|resource| world.acquired(resource));
@@ -284,8 +284,8 @@ fn whatever_a_node_answers_but_another_time_it_is_asked_for_the_rest() {
 }
 
 #[test]
-fn a_release_is_sent_however_much_is_waiting_before_it() {
-    // In the outbox of a node that takes nothing for a moment.
+fn release_is_sent_despite_a_full_backlog() {
+    // The backlog is in the send buffer of a node that is briefly not writable.
     let mut world = World::new(3);
     let long = "x".repeat(4000);
     let grant = world.acquired(&long);
@@ -302,7 +302,7 @@ fn a_release_is_sent_however_much_is_waiting_before_it() {
     assert_eq!(world.ready(), 3);
     assert_eq!(world.holders(&long)[0], None);
 
-    // Before a connection that is being made.
+    // The backlog waits for a connection that is being established.
     let mut world = World::new(3);
     let grant = world.acquired("r");
     world.cut(0);
@@ -319,7 +319,7 @@ fn a_release_is_sent_however_much_is_waiting_before_it() {
 }
 
 #[test]
-fn closing_answers_extensions_and_says_what_became_of_each_lock() {
+fn close_fails_extensions_and_reports_each_release() {
     let mut world = World::new(3);
     let held = world.acquired_by(watched("held"));
     let gone = world.acquired_by(watched("gone"));
@@ -344,7 +344,7 @@ fn closing_answers_extensions_and_says_what_became_of_each_lock() {
 }
 
 #[test]
-fn a_locker_that_closes_ends_everything() {
+fn close_releases_locks_and_fails_waiters() {
     let mut world = World::new(3);
     let grant = world.acquired_by(kept("held", None));
     world.taken_until(world.now.after(secs(60)));
@@ -364,9 +364,10 @@ fn a_locker_that_closes_ends_everything() {
     world.pass(NODE_TIMEOUT);
 }
 
-/// A server that was replaced by one without them, or a user that lost the right: the script is there.
+/// The server may have been replaced by one without `DELEX` or `DELIFEQ`, or the user may have lost
+/// the permission.
 #[test]
-fn a_command_that_is_no_longer_there_gives_way_to_the_script() {
+fn release_falls_back_to_the_script_if_compare_delete_disappears() {
     let mut greetings = World::greetings(3);
     greetings.iter_mut().for_each(|greeting| greeting.nobodys_key = Some((*b"nobody").into()));
     let mut world = World::with_greetings(greetings);

@@ -1,4 +1,4 @@
-//! Locks that are put back on nodes that lost them, and when those count again.
+//! Repair: restoring a lock on nodes that lost it, and when those nodes count again.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ fn mending(counts: &[i64]) -> World {
     set_to(counts, world.connected())
 }
 
-/// A lock on all nodes, of which one then loses it.
+/// Acquires a lock on three nodes, wipes node 2, and extends once so that the engine notices.
 fn lost_on_one(world: &mut World, fencing: Fencing) -> Grant {
     let grant = world.acquired_by(fenced(fencing));
     world.nodes[2].keys.clear();
@@ -24,7 +24,7 @@ fn lost_on_one(world: &mut World, fencing: Fencing) -> Grant {
 }
 
 #[test]
-fn an_extension_puts_the_lock_back_where_that_is_wished() {
+fn extension_repairs_the_lock_if_repair_is_on() {
     let mut world = mending(&[0, 0, 0]);
     let grant = lost_on_one(&mut world, Fencing::Confirmed);
     world.extended_by_all(grant.lease).unwrap();
@@ -50,7 +50,7 @@ fn a_repaired_node_counts_only_after_an_extension_that_did_not_need_it() {
         let grant = lost_on_one(&mut world, fencing);
         world.extended_by_all(grant.lease).unwrap();
 
-        // Put back during that one: it does not count for the next.
+        // The node was repaired during that extension, so it does not count for the next one.
         assert!(matches!(
             world.extended_by(grant.lease, &[0, 2]),
             Err(ExtendError::NoQuorum { .. })
@@ -82,7 +82,7 @@ fn repair_lost_with_its_connection_is_sent_again() {
 }
 
 #[test]
-fn somebody_elses_key_is_left_alone() {
+fn repair_leaves_another_clients_key_alone() {
     let mut world = mending(&[0, 0, 0]);
     let grant = lost_on_one(&mut world, Fencing::Off);
     let theirs = (b"theirs".to_vec(), world.now.after(Duration::from_secs(60)));
@@ -91,9 +91,10 @@ fn somebody_elses_key_is_left_alone() {
     assert_eq!(world.holders("r")[2].as_deref(), Some("theirs"));
 }
 
-/// Else it might have been put back by the later one, after an extension that was to show that it was held all along.
+/// With two repairs in flight, the second could restore the key after the extension that is meant
+/// to prove that the node held it throughout.
 #[test]
-fn it_is_put_back_by_one_command_at_a_time() {
+fn only_one_repair_per_node_is_in_flight() {
     let mut world = mending(&[0, 0, 0]);
     let grant = lost_on_one(&mut world, Fencing::Confirmed);
     world.take_logs();
@@ -110,14 +111,14 @@ fn it_is_put_back_by_one_command_at_a_time() {
 }
 
 #[test]
-fn a_late_node_that_loses_the_lock_and_has_it_back_is_late_again() {
+fn late_node_must_join_again_after_a_repair() {
     let mut world = mending(&[0, 0, 0]);
     let grant = confirmed_by_two(&mut world);
     world.settle();
     world.nodes[2].keys.clear();
     extend_by_two_of_three(&mut world, &grant).unwrap_err();
 
-    // Put back while this one is under way.
+    // The node is repaired while this extension is in flight.
     world.extend(grant.lease, TTL).unwrap();
     world.answer(2);
     world.settle();
@@ -128,7 +129,7 @@ fn a_late_node_that_loses_the_lock_and_has_it_back_is_late_again() {
     extend_by_two_of_three(&mut world, &grant).unwrap();
 }
 
-/// Nodes 0 and 2 answer in time.
+/// Extends the lock with timely replies from nodes 0 and 2 only.
 fn extend_by_two_of_three(world: &mut World, grant: &Grant) -> Result<(), ExtendError> {
     let result = world.extended_by(grant.lease, &[0, 2]);
     world.settle();

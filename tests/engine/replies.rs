@@ -1,4 +1,4 @@
-//! Replies: each is credited to the command it answers, or to nobody; and scripts that a server has forgotten.
+//! Matching replies to commands, protocol errors, and recovery from `NOSCRIPT`.
 
 use std::time::Duration;
 
@@ -17,13 +17,13 @@ use crate::{
 };
 
 #[test]
-fn replies_of_an_attempt_that_is_over_are_consumed_and_credited_to_nobody() {
+fn replies_to_a_finished_attempt_are_discarded() {
     let mut world = World::new(3);
     world.acquire(spec("a"));
     world.pass(NODE_TIMEOUT);
     assert!(matches!(world.events.remove(0), Event::NotAcquired { .. }));
     world.acquire(spec("b"));
-    // The replies to a's SETs and releases arrive first, then nobody knows about b.
+    // Deliver the replies to the `SET`s and releases of "a", but not yet those for "b".
     for node in 0..3 {
         world.serve(node);
         let outbox = std::mem::take(&mut world.nodes[node].outbox);
@@ -40,14 +40,14 @@ fn replies_of_an_attempt_that_is_over_are_consumed_and_credited_to_nobody() {
 }
 
 #[test]
-fn a_reply_that_does_not_fit_its_command_ends_the_connection() {
+fn reply_of_the_wrong_type_closes_the_connection() {
     for reply in [&b":1\r\n"[..], b"+QUEUED\r\n", b"$2\r\nOK\r\n", b"*0\r\n", b"?\r\n"] {
         let mut world = World::new(1);
         world.acquire(spec("r"));
         world.feed(0, reply);
         assert!(!world.nodes[0].connected, "{reply:?}");
         assert_eq!(world.engine.counts().protocol_errors, 1);
-        // And the attempt knows at once that this command was not answered.
+        // The attempt learns at once that the outcome of its command is unknown.
         let attempt = world.no_quorum();
         let vote = attempt.votes().next().unwrap().1;
         assert!(matches!(vote, Vote::Unknown(NodeError::Protocol(_))), "{reply:?}");
@@ -57,9 +57,10 @@ fn a_reply_that_does_not_fit_its_command_ends_the_connection() {
     }
 }
 
-/// Else each reply behind it would be taken for the one before, and its `OK` for a lock's.
+/// Otherwise later replies would be matched to the wrong commands, and an `OK` could count as a
+/// grant.
 #[test]
-fn nor_does_one_pass_that_does_not_fit_what_a_waiter_asks() {
+fn wrong_reply_to_a_tracking_command_closes_the_connection() {
     for reply in [&b"+PONG\r\n"[..], b":1\r\n", b"_\r\n"] {
         let mut world = World::new(1);
         world.taken_until(world.now.after(TTL));
@@ -67,7 +68,7 @@ fn nor_does_one_pass_that_does_not_fit_what_a_waiter_asks() {
         world.answer(0);
         world.serve(0);
         world.nodes[0].outbox.clear();
-        // The attempt's release, and then `CLIENT TRACKING`.
+        // The first reply is for the attempt's release, and the second for `CLIENT TRACKING`.
         world.feed(0, b":-1\r\n");
         assert!(world.nodes[0].connected);
         world.feed(0, reply);
@@ -76,7 +77,7 @@ fn nor_does_one_pass_that_does_not_fit_what_a_waiter_asks() {
 }
 
 #[test]
-fn a_reply_to_nothing_ends_the_connection() {
+fn unsolicited_reply_closes_the_connection() {
     let mut world = World::new(3);
     world.feed(0, b"+OK\r\n");
     assert!(!world.nodes[0].connected);
@@ -99,7 +100,7 @@ fn replies_may_come_in_pieces() {
 }
 
 #[test]
-fn a_protocol_error_is_told_as_such() {
+fn protocol_error_is_reported_in_the_vote() {
     let mut world = World::new(1);
     world.acquire(spec("r"));
     world.feed(0, b"HTTP/1.1 400 Bad Request\r\n");
@@ -111,8 +112,8 @@ fn a_protocol_error_is_told_as_such() {
 }
 
 #[test]
-fn a_reply_to_a_command_that_was_not_written_yet_is_a_reply_to_nothing() {
-    // One too many at the end of the greeting, when the SET is only about to be sent.
+fn reply_to_an_unwritten_command_is_a_protocol_error() {
+    // An extra reply follows the handshake, before the `SET` has been written.
     let mut world = World::unconnected(1);
     world.pass(Duration::ZERO);
     world.acquire(spec("r"));
@@ -123,7 +124,7 @@ fn a_reply_to_a_command_that_was_not_written_yet_is_a_reply_to_nothing() {
     assert!(!world.events.iter().any(|event| matches!(event, Event::Acquired { .. })));
     assert_eq!(world.engine.counts().protocol_errors, 1);
 
-    // One on a connection whose socket takes nothing.
+    // A reply arrives while the socket accepts no bytes.
     let mut world = World::new(1);
     world.nodes[0].connected = false;
     world.acquire(spec("r"));
@@ -135,8 +136,8 @@ fn a_reply_to_a_command_that_was_not_written_yet_is_a_reply_to_nothing() {
 }
 
 #[test]
-fn a_reply_to_a_greeting_that_was_not_written_yet_is_a_reply_to_nothing() {
-    // Right replies to all of it, when only some of it is written.
+fn reply_to_an_unwritten_handshake_is_a_protocol_error() {
+    // Valid replies to the whole handshake arrive when only part of it has been written.
     for written in [0, 1, 100] {
         let mut world = World::unconnected(1);
         world.pass(Duration::ZERO);
@@ -154,7 +155,8 @@ fn a_reply_to_a_greeting_that_was_not_written_yet_is_a_reply_to_nothing() {
         assert_eq!(world.ready(), 0);
     }
 
-    // To the second greeting, which follows a refusal of the first.
+    // A reply arrives for the RESP2 handshake that follows a rejected `HELLO`, before it is
+    // written.
     let mut world = World::unconnected(1);
     world.pass(Duration::ZERO);
     world.nodes[0].instead = Some(Box::new(|command| {
@@ -166,7 +168,7 @@ fn a_reply_to_a_greeting_that_was_not_written_yet_is_a_reply_to_nothing() {
     world.feed(0, &replies);
     assert_eq!(world.engine.counts().protocol_errors, 1);
 
-    // A server that takes no client says so before it is asked anything.
+    // A server at its client limit sends an error before it receives anything.
     let mut world = World::unconnected(1);
     let id = world.id(0);
     world.engine.handle_timeout(world.now);
@@ -194,7 +196,7 @@ fn a_lost_script_is_sent_in_full_once() {
 }
 
 #[test]
-fn a_server_that_never_knows_the_script_is_not_asked_for_ever() {
+fn repeated_noscript_is_not_retried() {
     let mut world = World::new(3);
     let grant = world.acquired("r");
     world.take_logs();
@@ -209,9 +211,9 @@ fn a_server_that_never_knows_the_script_is_not_asked_for_ever() {
     assert_eq!(world.nodes[0].take_log().len(), 2);
 }
 
-/// As after a pause of the whole process: what lies in the socket is read before anybody looks at the time.
+/// After a process pause, buffered replies are read before timeouts are handled.
 #[test]
-fn the_full_script_of_an_extension_is_not_sent_after_the_locks_end() {
+fn extension_is_not_resent_after_the_lock_expires() {
     let mut world = World::new(1);
     let grant = world.acquired("r");
     world.nodes[0].scripts.clear();
@@ -227,7 +229,7 @@ fn the_full_script_of_an_extension_is_not_sent_after_the_locks_end() {
 }
 
 #[test]
-fn the_full_script_keeps_the_deadline_of_the_command_it_stands_for() {
+fn resent_script_keeps_the_original_deadline() {
     let mut world = World::new(1);
     let grant = world.acquired("r");
     world.take_logs();

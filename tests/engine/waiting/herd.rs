@@ -1,7 +1,7 @@
-//! Many processes wait for one lock, and are all told in one moment that it is free.
+//! Thundering herd: many processes wait for one lock and are all notified at once.
 //!
-//! Each has an engine and connections of its own. Servers have one core, and the network takes its time: a made-up clock
-//! counts it, so that what comes of it is the same on every machine.
+//! Each process has its own engine and connections. Network latency and the servers'
+//! single-threaded execution use a simulated clock, so the results are the same on every machine.
 
 use std::{
     cmp::Reverse,
@@ -27,14 +27,15 @@ use crate::{
     world::{World, secs, watched},
 };
 
-/// One way to a server, mostly; a command's time there, and what it takes to tell one client.
+/// The mean one-way network latency. `COMMAND` is a server's time per command, and `PUSH` its time
+/// per notification.
 const LATENCY: Duration = Duration::from_micros(250);
 const COMMAND: Duration = Duration::from_micros(6);
 const PUSH: Duration = Duration::from_nanos(1500);
 
 #[derive(Eq, Ord, PartialEq, PartialOrd)]
 enum Happens {
-    /// Bytes come to a node from a client, or back.
+    /// Bytes from a client reach a node (`Up`), or bytes from a node reach a client (`Down`).
     Up(usize, usize, Vec<u8>),
     Down(usize, usize, Vec<u8>),
     Timer(usize),
@@ -44,7 +45,7 @@ struct Node {
     server: Server,
     free_at: Time,
     commands: usize,
-    /// Who wants to hear of the lock, and what each has the node remember.
+    /// The clients to notify when the lock's key changes.
     trackers: Vec<usize>,
     tracking: Vec<Tracking>,
 }
@@ -55,7 +56,7 @@ pub(super) struct Herd {
     nodes: Vec<Node>,
     queue: BinaryHeap<Reverse<(Time, usize, Happens)>>,
     events: usize,
-    /// When the last message came over each way of each connection: none overtakes another.
+    /// The last arrival time for each direction of each connection, which keeps messages in order.
     last: HashMap<(bool, usize, usize), Time>,
     random: Random,
     pub(super) held: Vec<(usize, Grant)>,
@@ -96,7 +97,7 @@ impl Herd {
         self.queue.push(Reverse((at, self.events, happens)));
     }
 
-    /// Over the network, where everything takes its own time.
+    /// Schedules the arrival of `bytes` after a random latency.
     fn send(&mut self, from: Time, up: bool, client: usize, node: usize, bytes: Vec<u8>) {
         let latency = u64::try_from(LATENCY.as_nanos()).unwrap();
         let delay = Duration::from_nanos(self.random.between(latency * 3 / 4, latency * 5 / 4));
@@ -107,7 +108,7 @@ impl Herd {
         self.push(at, happens(client, node, bytes));
     }
 
-    /// Does what a client's engine wants done.
+    /// Handles a client's due timers and performs the I/O that its engine requests.
     fn turn(&mut self, client: usize) {
         let engine = &mut self.clients[client];
         if engine.poll_timeout().is_some_and(|due| due <= self.now) {
@@ -169,7 +170,7 @@ impl Herd {
                 Command::Track(told) => {
                     assert_eq!(node.tracking[client].take(told), b"+OK\r\n", "{told:?}");
                 }
-                // Scripts that read it, and change nothing, are heard of as well.
+                // A script that only reads the key also registers the client for notifications.
                 Command::Remaining { .. } | Command::Release { .. }
                     if is_remembered && !node.trackers.contains(&client) =>
                 {
@@ -196,7 +197,7 @@ impl Herd {
         self.turn(client);
     }
 
-    /// Until nothing has happened for a while but what was planned.
+    /// Runs all events that are due within `time`.
     pub(super) fn settle(&mut self, time: Duration) {
         let end = self.now.after(time);
         self.push(end, Happens::Timer(0));
@@ -204,7 +205,8 @@ impl Herd {
     }
 }
 
-/// From a release to the next holder, so many times: the time that each took, and how many commands a node was sent.
+/// Passes the lock among contending clients `times` times. Returns the sorted delays from release
+/// to next grant, the number of commands that node 0 ran, and the number of distinct holders.
 fn hand_overs(
     clients: usize,
     nodes: usize,
@@ -234,9 +236,9 @@ fn hand_overs(
     (took, herd.nodes[0].commands - before, holders.len())
 }
 
-/// The way there is a release, the word of it, a `SET` and its reply: four times over the network.
+/// The minimum is four network hops: the release, the notification, the `SET` and its reply.
 #[test]
-fn a_hundred_that_are_told_together_do_not_keep_each_other_from_it() {
+fn hundred_notified_waiters_do_not_block_each_other() {
     let (took, commands, holders) = hand_overs(100, 5, Duration::from_millis(20), 20);
     assert!(took[10] <= LATENCY * 5, "{took:?}");
     assert!(commands <= 6 * 100 * 20, "{commands} to one node");
@@ -245,7 +247,7 @@ fn a_hundred_that_are_told_together_do_not_keep_each_other_from_it() {
 
 #[test]
 #[ignore = "prints figures"]
-fn figures() {
+fn print_herd_latencies() {
     for hold in [1, 20].map(Duration::from_millis) {
         for clients in [1, 3, 10, 100, 1000] {
             let times = if clients == 1000 { 10 } else { 200 };

@@ -1,7 +1,7 @@
-//! Waiting for a lock: when the next attempt is made, by whom of those in line, and when none is.
+//! Waiting for a lock: retry timing, the wait queue, notifications and fairness.
 
-mod alone;
+mod fairness;
 mod herd;
-mod line;
-mod told;
-mod turns;
+mod notifications;
+mod queue;
+mod retry;

@@ -1,4 +1,4 @@
-//! What a caller asks of the engine, and what it is told.
+//! Harness methods that act as the engine's caller: they submit operations and read the results.
 
 use std::time::Duration;
 
@@ -40,18 +40,19 @@ pub fn spec(resource: &str) -> Spec<'_> {
     }
 }
 
-/// One whose holder is told when it is lost.
+/// Returns a request for a lock whose loss the engine reports with `Event::Lost`.
 pub fn watched(resource: &str) -> Spec<'_> {
     Spec { care: Care::Engine { keep_alive: None }, ..spec(resource) }
 }
 
-/// One that is extended every quarter of its ttl.
+/// Returns a request for a lock that the engine extends every quarter of its TTL, for up to
+/// `at_most` if that is set.
 pub fn kept(resource: &str, at_most: Option<Duration>) -> Spec<'_> {
     let steps = Steps { ttl: ttl(TTL), every: TTL / 4, at_most };
     Spec { care: Care::Engine { keep_alive: Some(steps) }, ..spec(resource) }
 }
 
-/// Every node's vote, in words.
+/// Returns each node's vote as its `Display` text.
 pub fn votes(attempt: &Attempt) -> Vec<String> {
     attempt.votes().map(|(_, vote)| vote.to_string()).collect()
 }
@@ -63,7 +64,7 @@ impl World {
         id
     }
 
-    /// Acquires with the help of all nodes that work.
+    /// Acquires `resource` with the default request, runs all I/O and returns the grant.
     pub fn acquired(&mut self, resource: &str) -> Grant {
         self.acquired_by(spec(resource))
     }
@@ -74,14 +75,14 @@ impl World {
         self.granted()
     }
 
-    /// The only thing that has happened.
+    /// Removes and returns the pending event. Panics unless there is exactly one.
     #[track_caller]
     fn event(&mut self) -> Event {
         assert_eq!(self.events.len(), 1, "{:?}", self.events);
         self.events.remove(0)
     }
 
-    /// The lock that was granted, and nothing else has happened.
+    /// Takes the only pending event, which must be `Acquired`, and returns its grant.
     #[track_caller]
     pub fn granted(&mut self) -> Grant {
         match self.event() {
@@ -90,7 +91,7 @@ impl World {
         }
     }
 
-    /// Why there is no lock, and nothing else has happened.
+    /// Takes the only pending event, which must be `NotAcquired`, and returns its error.
     #[track_caller]
     pub fn not_acquired(&mut self) -> AcquireError {
         match self.event() {
@@ -99,7 +100,7 @@ impl World {
         }
     }
 
-    /// The record of an attempt that too few nodes answered, and nothing else has happened.
+    /// Takes the only pending event, which must be a `NoQuorum` failure, and returns its attempt.
     #[track_caller]
     pub fn no_quorum(&mut self) -> Attempt {
         match self.not_acquired() {
@@ -114,7 +115,7 @@ impl World {
         result
     }
 
-    /// Extends with the help of all nodes that work.
+    /// Extends the lease by `TTL`, runs all I/O and returns the result.
     #[track_caller]
     pub fn extended_by_all(&mut self, lease: LeaseId) -> Result<(), ExtendError> {
         self.extend(lease, TTL)?;
@@ -122,7 +123,10 @@ impl World {
         self.extended()
     }
 
-    /// Extends with the help of these nodes alone; what the others are sent stays with them.
+    /// Extends the lease by `TTL` with replies from `nodes` only, and returns the result.
+    ///
+    /// The other nodes leave the command unexecuted. If the replies do not decide the extension,
+    /// time advances by the node timeout.
     #[track_caller]
     pub fn extended_by(&mut self, lease: LeaseId, nodes: &[usize]) -> Result<(), ExtendError> {
         self.extend(lease, TTL)?;
@@ -133,7 +137,8 @@ impl World {
         self.extended()
     }
 
-    /// What came of an extension.
+    /// Takes the first pending event, which must be `Extended`, and returns its result. Discards
+    /// `Shortened` events.
     #[track_caller]
     pub fn extended(&mut self) -> Result<(), ExtendError> {
         self.events.retain(|event| !matches!(event, Event::Shortened { .. }));
@@ -143,7 +148,7 @@ impl World {
         }
     }
 
-    /// What the holder was told, if it was.
+    /// Returns the reason if a pending event reports that `lease` is lost.
     pub fn lost(&self, lease: LeaseId) -> Option<LostReason> {
         self.events.iter().find_map(|event| match event {
             Event::Lost { lease: of, reason } if *of == lease => Some(*reason),

@@ -1,7 +1,7 @@
-//! The real engine among model nodes, with time and bytes moved by hand.
+//! A test harness that connects the real engine to model nodes under manual control.
 //!
-//! Nothing happens by itself: a test says when a node executes what it was sent, when its replies arrive,
-//! when connections break and how much time passes.
+//! Nothing happens spontaneously. A test decides when a node executes its commands, when the
+//! replies arrive, when connections break and how much time passes.
 #![allow(clippy::as_conversions, clippy::unwrap_used)] // test code, outside of test functions
 
 mod caller;
@@ -47,7 +47,7 @@ pub fn secs(secs: u64) -> Duration {
 }
 
 impl World {
-    /// All nodes up, nothing connected.
+    /// Creates a world in which all nodes are up and none is connected.
     pub fn unconnected(nodes: usize) -> Self {
         Self::with_greetings(Self::greetings(nodes))
     }
@@ -98,7 +98,7 @@ impl World {
         }
     }
 
-    /// All nodes connected and ready.
+    /// Creates a world in which all nodes have completed their handshakes.
     pub fn new(nodes: usize) -> Self {
         Self::unconnected(nodes).connected()
     }
@@ -116,7 +116,7 @@ impl World {
         votes.iter().filter(|vote| matches!(vote, quorlock::Vote::Granted)).count()
     }
 
-    /// Does what the engine wants done: close, connect, write. Collects its events.
+    /// Performs the I/O that the engine requests (close, connect, write) and collects its events.
     pub fn carry(&mut self) {
         while let Some(node) = self.engine.poll_close() {
             self.nodes[node.index()].hang_up();
@@ -143,13 +143,13 @@ impl World {
         }
     }
 
-    /// A node executes what it was sent; its replies stay with it.
+    /// Makes a node execute the commands that it has received, without delivering the replies.
     pub fn serve(&mut self, node: usize) {
         let now = self.now;
         self.nodes[node].serve(now);
     }
 
-    /// A node's replies arrive.
+    /// Delivers a node's buffered replies to the engine.
     pub fn deliver(&mut self, node: usize) {
         let bytes = std::mem::take(&mut self.nodes[node].outbox);
         if !bytes.is_empty() {
@@ -163,13 +163,13 @@ impl World {
         self.carry();
     }
 
-    /// A node executes, and its replies arrive.
+    /// Makes a node execute its commands, and delivers the replies.
     pub fn answer(&mut self, node: usize) {
         self.serve(node);
         self.deliver(node);
     }
 
-    /// Everything that is under way arrives, without time passing.
+    /// Executes commands and delivers replies until nothing is in flight. Time does not advance.
     pub fn settle(&mut self) {
         let busy = |node: &Node| !node.inbox.is_empty() || !node.outbox.is_empty();
         for _ in 0..100 {
@@ -181,7 +181,7 @@ impl World {
         panic!("never quiet");
     }
 
-    /// Time passes; whatever is due in between happens when it is due.
+    /// Advances time and fires each engine timer when it is due. Nodes do not reply meanwhile.
     pub fn pass(&mut self, time: Duration) {
         let end = self.now.after(time);
         for _ in 0..1000 {
@@ -202,7 +202,7 @@ impl World {
         panic!("always something due");
     }
 
-    /// Time passes while everything that is sent arrives at once.
+    /// Advances time while all nodes reply without delay.
     pub fn live(&mut self, time: Duration) {
         let end = self.now.after(time);
         for _ in 0..1000 {
@@ -217,7 +217,8 @@ impl World {
         self.settle();
     }
 
-    /// The connection breaks. What has reached the node stays there; what had not left it is gone.
+    /// Breaks the connection to a node. Commands that the node has received may still be executed,
+    /// but its undelivered replies are lost.
     pub fn cut(&mut self, node: usize) {
         self.nodes[node].connected = false;
         self.nodes[node].outbox.clear();
@@ -234,27 +235,29 @@ impl World {
         self.nodes.iter_mut().map(Node::take_log).collect()
     }
 
-    /// Somebody else has the lock "r" on every node, out of this engine's sight.
+    /// Gives the lock "r" to another client on every node until `end`, without notifying the
+    /// engine.
     pub fn taken_until(&mut self, end: Time) {
         for node in &mut self.nodes {
             node.keys.insert(b"lock:r".to_vec(), (b"theirs".to_vec(), end));
         }
     }
 
-    /// Whoever has the lock "r" extends it on every node.
+    /// Extends another client's lock "r" on every node, and queues the invalidation notifications.
     pub fn extended_until(&mut self, end: Time) {
         self.taken_until(end);
         (0..self.nodes.len()).for_each(|node| self.tell(node, "r"));
     }
 
-    /// Somebody else deletes the resource's key on a node.
+    /// Deletes the resource's key on a node as another client would, and queues the notification.
     pub fn delete(&mut self, node: usize, resource: &str) {
         let key = [b"lock:", resource.as_bytes()].concat();
         self.nodes[node].keys.remove(&key);
         self.tell(node, resource);
     }
 
-    /// A node tells whoever wants to hear of it that the resource's key has changed.
+    /// Queues an invalidation notification on a node if it tracks the resource's key for the
+    /// engine.
     pub fn tell(&mut self, node: usize, resource: &str) {
         let key = [b"lock:", resource.as_bytes()].concat();
         if self.nodes[node].watched.remove(&key) {
@@ -262,7 +265,7 @@ impl World {
         }
     }
 
-    /// What the resource's key holds on each node.
+    /// Returns the value of the resource's key on each node, or `None` if it is absent or expired.
     pub fn holders(&self, resource: &str) -> Vec<Option<String>> {
         let key = [b"lock:", resource.as_bytes()].concat();
         let holder = |node: &Node| {

@@ -1,4 +1,4 @@
-//! A model of a server, and the connection to it: it executes and answers when it is told to.
+//! A model server and its connection, which executes commands only when a test requests it.
 
 use std::{
     collections::HashSet,
@@ -21,29 +21,31 @@ use crate::model::{
     tracking::Tracking,
 };
 
-/// Its words.
+/// A command as its name followed by its arguments.
 pub type Command = Vec<Vec<u8>>;
 pub type Instead = Box<dyn FnMut(&Command) -> Option<Vec<u8>>>;
 
-/// A server, and our connection to it.
+/// A model server together with the engine's connection to it.
 pub struct Node {
     server: Server,
     pub connected: bool,
-    /// Bytes that have reached it and were not executed.
+    /// Received bytes that the server has not executed yet.
     pub inbox: Vec<u8>,
     /// Replies that have not reached the engine.
     pub outbox: Vec<u8>,
-    /// Everything executed since the last `take_log`, handshakes excepted.
+    /// Commands executed since the last `take_log`, except for handshake, tracking and `PTTL`
+    /// commands.
     pub log: Vec<Command>,
-    /// How many writes it took to send what has reached it, and how many commands that was.
+    /// The number of writes that the engine has made to this node. `commands` is the number of
+    /// commands that the node has executed.
     pub writes: usize,
     pub commands: usize,
-    /// The scripts that it knows, by their digests.
+    /// The digests of the scripts in the server's script cache.
     pub scripts: HashSet<Vec<u8>>,
     tracking: Tracking,
-    /// Keys that the client wants to hear of.
+    /// The keys that the server tracks for invalidation notifications.
     pub watched: HashSet<Vec<u8>>,
-    /// Answers in the node's place, where it answers at all.
+    /// A hook that sees every command. If it returns a reply, the command is not executed.
     pub instead: Option<Instead>,
 }
 
@@ -68,7 +70,7 @@ impl Node {
         std::mem::take(&mut self.log)
     }
 
-    /// The client is gone. What it sent is executed all the same.
+    /// Closes the client's end of the connection. Commands already received can still be executed.
     pub(super) fn hang_up(&mut self) {
         self.connected = false;
         self.tracking = Tracking::default();
@@ -103,7 +105,7 @@ impl Node {
             [b"PTTL", key] if is_remembered => {
                 self.watched.insert(key.to_vec());
             }
-            // Whether scripts run at all.
+            // Handshake scripts, such as the probe for scripting support, bypass the script cache.
             [_, _, b"0"] | [_, _, b"1", _] => {}
             [b"SCRIPT", b"LOAD", source] | [b"EVAL", source, ..] => {
                 self.scripts.insert(script(source).digest().to_vec());
@@ -134,7 +136,7 @@ impl DerefMut for Node {
     }
 }
 
-/// What goes over the wire for one command, split into its words.
+/// Returns the command that the engine sends for `verb` on an exclusive lock.
 pub fn command(verb: Verb, by: By, resource: &str, token: &Token, ttl: Ttl) -> Command {
     let mut bytes = Vec::new();
     let key = format!("lock:{resource}");

@@ -1,4 +1,4 @@
-//! Credentials that change: on a connection in use, during its greeting, and where the ones before were refused.
+//! Changing credentials on a live connection, during the handshake and after a rejected login.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ fn credentials(password: &str) -> Credentials {
     Credentials { user: None, password: Some(Secret::new(password.into())) }
 }
 
-/// One node that lets nobody in but with this password, and a client that has the old one.
+/// Returns a world with one node that accepts only `password`. The client starts with "old".
 fn world(password: &'static str) -> World {
     let mut greetings = World::greetings(1);
     greetings[0].credentials = credentials("old");
@@ -34,9 +34,9 @@ fn set(world: &mut World, password: &str) {
     world.carry();
 }
 
-/// Its `+OK` is that of a `SET` too, and is nobody's.
+/// The `+OK` reply to `AUTH` looks like a successful `SET`, and must not be counted as one.
 #[test]
-fn a_connection_in_use_logs_in_behind_what_it_was_sent() {
+fn live_connection_sends_auth_after_its_pending_commands() {
     let mut world = world("old");
     world.settle();
     world.taken_until(world.now.after(Duration::from_secs(9)));
@@ -60,9 +60,9 @@ fn a_connection_in_use_logs_in_behind_what_it_was_sent() {
     assert_eq!(world.ready(), 1);
 }
 
-/// Its answer may be the last that such a connection waits for.
+/// The reply to `AUTH` may be the last one that a closing connection waits for.
 #[test]
-fn a_login_does_not_keep_a_connection_that_is_to_end() {
+fn pending_auth_does_not_keep_a_closing_connection_open() {
     let mut world = World::new(1);
     world.nodes[0].instead = Some(Box::new(|command| match &*command[0] {
         b"SET" => Some(b"-READONLY You can't write\r\n".into()),
@@ -76,7 +76,7 @@ fn a_login_does_not_keep_a_connection_that_is_to_end() {
 }
 
 #[test]
-fn what_is_refused_is_tried_at_once_with_other_credentials() {
+fn new_credentials_retry_a_rejected_login_at_once() {
     for is_refused_before in [false, true] {
         let mut world = world("new");
         if is_refused_before {
@@ -84,7 +84,7 @@ fn what_is_refused_is_tried_at_once_with_other_credentials() {
             assert_eq!(world.ready(), 0);
         }
         set(&mut world, "new");
-        // Not a moment passes.
+        // No time passes.
         for _ in 0..3 {
             world.settle();
             world.pass(Duration::ZERO);
@@ -93,9 +93,9 @@ fn what_is_refused_is_tried_at_once_with_other_credentials() {
     }
 }
 
-/// The greeting went through with the old ones: the new ones follow it.
+/// The handshake succeeds with the old credentials, and the new ones are sent after it.
 #[test]
-fn what_changes_during_a_greeting_is_said_behind_it() {
+fn credentials_changed_during_the_handshake_are_sent_after_it() {
     let mut world = world("old");
     set(&mut world, "new");
     world.settle();

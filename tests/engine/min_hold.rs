@@ -1,4 +1,4 @@
-//! Locks that are given up before others may have them: their keys are left to end by themselves.
+//! Minimum hold time: a lock that is released early keeps its keys until that time has passed.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::world::{NODE_TIMEOUT, TTL, World, ms, secs, ttl, watched};
 
 const AT_LEAST: Duration = Duration::from_secs(30);
 
-/// Gives a lock up that is to stay for as long after it was acquired.
+/// Releases the lock with a minimum hold time of `AT_LEAST`, counted from its acquisition.
 fn let_go(world: &mut World, grant: &Grant) {
     let (token, node_timeout, at_least) = (grant.token, NODE_TIMEOUT, ttl(AT_LEAST));
     let own = Ownership { kind: Kind::Exclusive, resource: b"r", token, node_timeout, at_least };
@@ -29,7 +29,7 @@ fn is_held(world: &World) -> [bool; 3] {
 }
 
 #[test]
-fn its_keys_stay_for_what_is_left() {
+fn keys_remain_for_the_rest_of_the_min_hold() {
     let mut world = World::new(3);
     let grant = world.acquired("r");
     world.live(secs(4));
@@ -43,13 +43,14 @@ fn its_keys_stay_for_what_is_left() {
     assert_eq!(is_held(&world), [false; 3]);
 }
 
-/// A node that hears of it late is told what is left then, and deletes the key if that is nothing.
+/// A node that receives the release late gets only the remaining time, or deletes the key if none
+/// remains.
 #[test]
-fn a_node_that_was_away_keeps_it_no_longer() {
+fn late_release_does_not_prolong_the_min_hold() {
     for (away, held) in [(secs(20), true), (secs(40), false)] {
         let mut world = World::new(3);
         let grant = world.acquired("r");
-        // On this one for an hour, as far as that knows.
+        // Without the release, the key would live for an hour on this node.
         let hour = world.now.after(secs(3600));
         world.nodes[0].keys.values_mut().for_each(|(_, until)| *until = hour);
         world.nodes[0].up = false;
@@ -66,7 +67,7 @@ fn a_node_that_was_away_keeps_it_no_longer() {
 }
 
 #[test]
-fn who_waits_for_it_here_has_it_when_it_ends() {
+fn local_waiter_acquires_only_after_the_min_hold() {
     let change = |settings: &mut Settings| settings.hand_overs = 7;
     let mut world = World::with_settings(World::greetings(3), change).connected();
     let grant = world.acquired_by(watched("r"));
@@ -88,12 +89,12 @@ fn who_waits_for_it_here_has_it_when_it_ends() {
     assert_ne!(world.granted().token, grant.token);
 }
 
-/// Others may have had it since.
+/// Another client may have acquired the lock since it was lost.
 #[test]
-fn one_that_was_lost_does_not_stay() {
+fn lost_lock_is_released_without_min_hold() {
     let mut world = World::new(3);
     let grant = world.acquired("r");
-    // A node whose clock is slow has it still.
+    // A node with a slow clock still has the key.
     let late = world.now.after(TTL * 2);
     world.nodes[0].keys.values_mut().for_each(|(_, until)| *until = late);
     world.live(TTL);

@@ -1,4 +1,5 @@
-//! A waiter that the nodes have promised to tell: what it asks of them meanwhile, and what becomes of broken promises.
+//! Waiters that rely on invalidation notifications: their traffic, and recovery from missed
+//! notifications.
 
 use std::time::Duration;
 
@@ -6,7 +7,8 @@ use quorlock::internal::{engine::Event, request::Spec};
 
 use crate::world::{RECHECK, World, kept, ms, secs, watched};
 
-/// The lock is taken on three nodes, for a minute from now, and somebody waits for it.
+/// Returns a world in which another client holds the lock on three nodes for `ttl`, and one request
+/// waits for it.
 fn waited_for(ttl: Duration) -> World {
     let mut world = World::new(3);
     world.taken_until(world.now.after(ttl));
@@ -19,8 +21,8 @@ fn attempts(world: &World) -> u64 {
     world.engine.counts().attempts
 }
 
-/// The holder extends the lock whenever a third of its ttl is over, so many times. Gives how many commands a node was
-/// sent meanwhile.
+/// Extends the other client's lock `times` times, at intervals of a third of `ttl`. Returns the
+/// number of commands that node 0 ran meanwhile.
 fn keep(world: &mut World, ttl: Duration, times: u32) -> usize {
     let before = world.nodes[0].commands;
     for _ in 0..times {
@@ -32,7 +34,7 @@ fn keep(world: &mut World, ttl: Duration, times: u32) -> usize {
 }
 
 #[test]
-fn a_lock_that_is_held_for_long_is_left_alone() {
+fn waiter_rarely_checks_a_long_held_lock() {
     let mut world = waited_for(secs(600));
     let before = world.nodes[0].commands;
     world.live(secs(599));
@@ -42,9 +44,9 @@ fn a_lock_that_is_held_for_long_is_left_alone() {
 }
 
 #[test]
-fn an_extension_costs_one_look() {
+fn extension_costs_a_waiter_one_ttl_check() {
     let mut world = waited_for(secs(3));
-    // The first may have been a release.
+    // The waiter cannot yet distinguish the first extension from a release.
     keep(&mut world, secs(3), 1);
     assert_eq!(attempts(&world), 2);
     let commands = keep(&mut world, secs(3), 100);
@@ -53,7 +55,7 @@ fn an_extension_costs_one_look() {
     assert_eq!(world.engine.counts().looks, 99);
 }
 
-/// The word of a lock with the usual ttl, for ten minutes, and all that came before it.
+/// Counts all commands after the handshake during a ten-minute wait for a lock with a 60 s TTL.
 #[test]
 fn a_waiting_process_costs_a_node_four_commands_a_minute() {
     let mut world = World::new(3);
@@ -67,9 +69,10 @@ fn a_waiting_process_costs_a_node_four_commands_a_minute() {
     assert!(commands <= 40, "{commands}");
 }
 
-/// Releases read keys as well. Where there are many, nodes are to remember only what is waited for.
+/// Releases also read keys. A client that makes many switches to opt-in tracking, so that nodes
+/// track only the keys that it waits for.
 #[test]
-fn who_has_other_locks_meanwhile_is_told_all_the_same() {
+fn waiter_is_notified_while_its_client_uses_other_locks() {
     let mut world = waited_for(secs(600));
     let before = world.nodes[0].commands;
     for _ in 0..10 {
@@ -83,7 +86,8 @@ fn who_has_other_locks_meanwhile_is_told_all_the_same() {
         2 * 10 + 2,
         "the way to track keys is changed once"
     );
-    // The first is remembered from before, and tried for. What comes of that is asked in the new way.
+    // The key is still tracked from before, so this change triggers an attempt. The `PTTL` check
+    // after that attempt uses opt-in tracking.
     world.extended_until(world.now.after(secs(600)));
     world.live(ms(20));
     assert!(world.events.is_empty(), "{:?}", world.events);
@@ -92,9 +96,9 @@ fn who_has_other_locks_meanwhile_is_told_all_the_same() {
     world.granted();
 }
 
-/// They can do that, but not in the way that is best for who has many locks.
+/// These nodes support tracking, but reject the opt-in mode that a client with many locks needs.
 #[test]
-fn nodes_that_will_not_track_keys_any_more_are_not_relied_on() {
+fn waiter_polls_nodes_that_reject_opt_in_tracking() {
     let mut world = waited_for(secs(600));
     for node in &mut world.nodes {
         node.instead = Some(Box::new(|command| {
@@ -113,20 +117,20 @@ fn nodes_that_will_not_track_keys_any_more_are_not_relied_on() {
 }
 
 #[test]
-fn a_release_is_told_from_an_extension() {
+fn waiter_distinguishes_a_release_from_an_extension() {
     for since in [ms(1), ms(300), ms(990), ms(1000), ms(1010), ms(1900)] {
         let mut world = waited_for(secs(3));
         keep(&mut world, secs(3), 10);
         world.live(since);
         (0..3).for_each(|node| world.delete(node, "r"));
-        // Shortly after an extension, and when the next one is due, it has yet to look.
+        // Shortly after an extension, or when the next is due, the waiter first checks `PTTL`.
         world.live(ms(if [300, 1900].contains(&since.as_millis()) { 0 } else { 20 }));
         assert!(matches!(world.events[..], [Event::Acquired { .. }]), "released after {since:?}");
     }
 }
 
 #[test]
-fn a_word_that_is_lost_costs_no_more_than_the_recheck() {
+fn missed_notification_costs_at_most_one_recheck_interval() {
     let mut world = waited_for(secs(600));
     world.nodes.iter_mut().for_each(|node| node.keys.clear());
     world.live(RECHECK / 2);
@@ -135,9 +139,9 @@ fn a_word_that_is_lost_costs_no_more_than_the_recheck() {
     world.granted();
 }
 
-/// However long the one before it had the lock.
+/// The recheck interval must not depend on how long the previous local holder kept the lock.
 #[test]
-fn nor_does_one_that_is_lost_when_others_had_their_chance() {
+fn missed_notification_after_a_fairness_pause_costs_at_most_one_recheck() {
     let mut world = World::new(3);
     let lease = world.acquired_by(kept("r", None)).lease;
     world.live(secs(11));
@@ -155,9 +159,9 @@ fn nor_does_one_that_is_lost_when_others_had_their_chance() {
     world.granted();
 }
 
-/// They say that they will tell, and never do.
+/// These nodes accept `CLIENT TRACKING` but never send a notification.
 #[test]
-fn nodes_that_break_their_promise_twice_are_not_relied_on() {
+fn waiter_polls_nodes_that_miss_two_notifications() {
     let mut world = waited_for(secs(600));
     let tells = |world: &World| world.engine.stats().nodes.iter().all(|node| node.tells);
     for waited in [RECHECK, RECHECK, ms(250)] {
@@ -172,15 +176,16 @@ fn nodes_that_break_their_promise_twice_are_not_relied_on() {
         world.acquire(Spec { deadline: Some(world.now.after(secs(3600))), ..watched("r") });
         world.settle();
     }
-    // A new connection may be to another.
+    // A new connection may reach a different server, so it is trusted again.
     (0..3).for_each(|node| world.cut(node));
     world.live(secs(3));
     assert!(tells(&world));
 }
 
-/// A connection that ends with a server's error is of no use when it is back, so nobody would hear that the lock is free.
+/// Tracking state is lost with the connection, so no notification would report that the lock is
+/// free.
 #[test]
-fn nodes_that_hang_up_with_an_error_are_not_waited_for() {
+fn waiter_retries_after_nodes_disconnect_with_an_error() {
     let mut world = waited_for(secs(600));
     for node in 0..2 {
         world.nodes[node].keys.clear();
@@ -190,9 +195,9 @@ fn nodes_that_hang_up_with_an_error_are_not_waited_for() {
     world.granted();
 }
 
-/// A server that has no room for those who wait throws them out, and tells them so.
+/// A server whose tracking table is full evicts entries and sends an invalidation for each.
 #[test]
-fn nodes_that_tell_of_nothing_are_not_asked_without_pause() {
+fn spurious_notifications_do_not_cause_a_busy_loop() {
     let mut world = waited_for(secs(600));
     for _ in 0..10_000 {
         (0..3).for_each(|node| world.tell(node, "r"));
@@ -202,10 +207,10 @@ fn nodes_that_tell_of_nothing_are_not_asked_without_pause() {
     assert!(attempts <= 200, "{attempts} in ten seconds");
 }
 
-/// A release that was put off deletes the key when the next in line has looked at it already. A server tells everybody of
-/// that but whoever did it.
+/// A deferred release deletes the key after the next waiter has checked it. The server notifies
+/// every client except the one that made the change.
 #[test]
-fn who_waits_behind_a_late_release_of_ours_need_not_be_told() {
+fn waiter_notices_a_deferred_local_release_without_a_notification() {
     for recovers_after in (0..300).step_by(10) {
         let mut world = World::new(3);
         let held = world.acquired("r");
@@ -223,9 +228,9 @@ fn who_waits_behind_a_late_release_of_ours_need_not_be_told() {
     }
 }
 
-/// There is nobody left to tell.
+/// Too few usable nodes remain to send a notification.
 #[test]
-fn a_wait_ends_when_a_majority_comes_to_need_a_person() {
+fn wait_fails_when_a_majority_has_permanent_errors() {
     let mut world = waited_for(secs(600));
     for node in 0..2 {
         world.nodes[node].instead =
@@ -237,10 +242,10 @@ fn a_wait_ends_when_a_majority_comes_to_need_a_person() {
     assert_eq!(attempt.failed(), 2, "{attempt}");
 }
 
-/// A majority will not grant the lock, and one of these says so when the attempt is over already. To be told by it when the
-/// lock is free is of no use.
+/// A majority rejects the `SET` permanently, and one of those errors arrives after the attempt has
+/// ended. A notification from that node would be useless.
 #[test]
-fn who_refuses_late_is_not_relied_on() {
+fn wait_fails_when_a_late_permanent_error_completes_a_majority() {
     let mut world = World::new(3);
     world.taken_until(world.now.after(secs(600)));
     for node in 0..2 {

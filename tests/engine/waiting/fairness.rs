@@ -1,4 +1,4 @@
-//! Several processes whose callers give one lock up and take it again at once: each gets its turn.
+//! Fairness between processes whose callers release a lock and immediately acquire it again.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::world::{World, ms, secs, spec, watched};
 
 const KEY: &[u8] = b"lock:r";
 
-/// Of 600 locks, how many each of two processes gets that has so many callers.
+/// Returns how many of 600 acquisitions go to each of two processes with `callers` callers each.
 fn shares(callers: usize, wanted: Spec<'_>, hold: Duration) -> [usize; 2] {
     let mut herd = Herd::new(2, 5, 7);
     (0..2 * callers).for_each(|caller| herd.ask(caller % 2, wanted));
@@ -19,7 +19,7 @@ fn shares(callers: usize, wanted: Spec<'_>, hold: Duration) -> [usize; 2] {
         let (holder, grant) = herd.held.pop().unwrap();
         shares[holder] += 1;
         herd.settle(hold);
-        // In one write.
+        // The release and the next acquire are sent in one write.
         herd.clients[holder].release(herd.now, grant.lease, false);
         herd.ask(holder, wanted);
     }
@@ -28,7 +28,7 @@ fn shares(callers: usize, wanted: Spec<'_>, hold: Duration) -> [usize; 2] {
 
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_nobody_has_more_than_twice_as_many_locks_as_another() {
+fn long_no_process_gets_more_than_twice_the_share_of_another() {
     for micros in [10, 200, 1_000, 20_000] {
         let hold = Duration::from_micros(micros);
         for (callers, wanted) in
@@ -50,7 +50,7 @@ fn patient(world: &World) -> Spec<'static> {
     Spec { deadline: Some(world.now.after(secs(3600))), ..spec("r") }
 }
 
-/// Takes the lock and gives it up, so many times, without any time between.
+/// Acquires and releases the lock `times` times without advancing time.
 fn retake(world: &mut World, times: usize) {
     for _ in 0..times {
         let grant = world.acquired_by(patient(world));
@@ -61,7 +61,7 @@ fn retake(world: &mut World, times: usize) {
 }
 
 #[test]
-fn who_is_alone_never_pauses_and_asks_seldom_whether_he_is() {
+fn uncontended_holder_never_pauses_and_rarely_checks_the_marker() {
     let mut world = world(3);
     retake(&mut world, 100);
     for log in world.take_logs() {
@@ -69,9 +69,9 @@ fn who_is_alone_never_pauses_and_asks_seldom_whether_he_is() {
     }
 }
 
-/// A quorum of nodes works for either, and one for both.
+/// The holder and the waiter may reach different quorums, which share only one node.
 #[test]
-fn word_on_one_node_is_enough_and_buys_one_turn() {
+fn contention_marker_on_one_node_causes_one_pause() {
     let mut world = world(5);
     for node in [3, 4] {
         world.nodes[node].up = false;
@@ -79,7 +79,7 @@ fn word_on_one_node_is_enough_and_buys_one_turn() {
     }
     world.nodes[2].wanted.insert(KEY.into());
     retake(&mut world, 8);
-    assert!(world.nodes[2].wanted.is_empty(), "he has heard it");
+    assert!(world.nodes[2].wanted.is_empty(), "the marker was consumed");
     let only_try = world.acquired("r");
     world.release(only_try.lease);
     world.settle();
@@ -96,9 +96,9 @@ fn word_on_one_node_is_enough_and_buys_one_turn() {
     retake(&mut world, 7);
 }
 
-/// However little time there is to wait.
+/// The request must make an attempt even if its deadline falls within the pause.
 #[test]
-fn a_turn_of_others_costs_nobody_the_lock() {
+fn fairness_pause_does_not_fail_a_request_with_a_short_deadline() {
     let mut world = world(3);
     world.nodes[0].wanted.insert(KEY.into());
     retake(&mut world, 8);
@@ -109,12 +109,15 @@ fn a_turn_of_others_costs_nobody_the_lock() {
 }
 
 #[test]
-fn who_was_told_and_refused_all_the_same_leaves_word() {
+fn waiter_refused_after_a_notification_sets_the_contention_marker() {
     let mut world = world(3);
     world.taken_until(world.now.after(secs(10)));
     world.acquire(patient(&world));
     world.settle();
-    assert!(world.nodes.iter().all(|node| node.wanted.is_empty()), "it may be his soon");
+    assert!(
+        world.nodes.iter().all(|node| node.wanted.is_empty()),
+        "the first refusal sets no marker"
+    );
     for node in 0..3 {
         world.delete(node, "r");
     }

@@ -1,4 +1,4 @@
-//! A waiter by itself: how long it pauses between attempts, and what ends the pause.
+//! A single waiter: the delays between its attempts, and the events that end a delay early.
 
 use std::time::Duration;
 
@@ -13,10 +13,11 @@ use quorlock::{
 
 use crate::world::{World, ms, secs, spec, ttl};
 
-/// Longer than anything else takes.
+/// A duration longer than any other delay in these tests.
 const LONG: Duration = Duration::from_secs(200);
 
-/// What a waiter does for two seconds, while somebody else has the lock on nodes that do not tell.
+/// Returns the delays between a waiter's attempts during two seconds, for a held lock on nodes
+/// without notifications.
 fn pauses(retry: RetryPolicy) -> Vec<Duration> {
     let mut greetings = World::greetings(3);
     greetings.iter_mut().for_each(|greeting| greeting.tracking = false);
@@ -45,16 +46,16 @@ fn pauses(retry: RetryPolicy) -> Vec<Duration> {
 }
 
 #[test]
-fn between_attempts_nothing_is_left_behind_and_the_last_ends_with_the_deadline() {
+fn retries_leave_no_keys_and_stop_at_the_deadline() {
     let pauses = pauses(RetryPolicy::default());
-    // One with all of a node's time before the deadline, and one as late as can be.
+    // The last two attempts start one node timeout before the deadline and as late as possible.
     let [full @ .., _, last] = &pauses[..] else { panic!("{pauses:?}") };
     assert_eq!(*last, ms(40));
     assert!(full.iter().all(|pause| (ms(50)..=ms(250)).contains(pause)), "{pauses:?}");
 }
 
 #[test]
-fn pauses_grow_if_that_is_wished() {
+fn exponential_retry_delays_grow() {
     let pauses = pauses(RetryPolicy::growing(ms(5), ms(320)));
     let longest = [10, 20, 40, 80, 160, 320, 320].map(ms);
     let is_within = |(pause, longest)| (ms(5)..=longest).contains(pause);
@@ -63,12 +64,12 @@ fn pauses_grow_if_that_is_wished() {
 }
 
 #[test]
-fn a_last_attempt_that_the_deadline_cuts_short_does_not_hide_who_has_the_lock() {
+fn last_attempt_cut_short_by_the_deadline_still_reports_contention() {
     let mut world = World::new(3);
     let _holder = world.acquired("r");
     let deadline = world.now.after(Duration::from_secs(2));
     world.acquire(Spec { deadline: Some(deadline), ..spec("r") });
-    // The last one begins ten milliseconds before the deadline, and is not answered.
+    // The last attempt starts 10 ms before the deadline and gets no reply.
     world.live(Duration::from_secs(2) - ms(11));
     world.pass(ms(11));
     let error = world.not_acquired();
@@ -90,7 +91,8 @@ fn a_waiter_gets_the_lock_once_it_is_free() {
     assert_eq!(grant.attempt.number(), 2);
 }
 
-/// A waiter that seldom tries, where somebody else has the lock on all of three nodes.
+/// Returns a world in which another client holds the lock on three nodes, and a waiter with a very
+/// long retry delay has been refused.
 fn refused_for_long(change: impl FnOnce(&mut Settings)) -> World {
     let mut world = World::with_settings(World::greetings(3), change).connected();
     world.taken_until(world.now.after(LONG));
@@ -103,9 +105,9 @@ fn refused_for_long(change: impl FnOnce(&mut Settings)) -> World {
     world
 }
 
-/// The word that the lock is free went to connections that are gone.
+/// The notifications that the lock is free were lost with the connections.
 #[test]
-fn a_waiter_asks_again_as_soon_as_a_quorum_is_connected_again() {
+fn waiter_retries_when_a_quorum_reconnects() {
     let mut world = refused_for_long(|_| {});
     for node in 0..3 {
         world.nodes[node].up = false;
@@ -124,7 +126,7 @@ fn a_waiter_asks_again_as_soon_as_a_quorum_is_connected_again() {
 }
 
 #[test]
-fn a_waiter_whose_attempt_found_nobody_asks_again_when_they_are_there() {
+fn waiter_that_found_all_nodes_down_retries_when_they_return() {
     let mut world = World::new(3);
     for node in 0..3 {
         world.nodes[node].up = false;
@@ -140,9 +142,9 @@ fn a_waiter_whose_attempt_found_nobody_asks_again_when_they_are_there() {
     assert_eq!(grant.attempt.number(), 2);
 }
 
-/// They are connected again at once, and have no vote until all that they forgot is over.
+/// The nodes reconnect at once, but cannot vote until any locks that they lost have expired.
 #[test]
-fn a_waiter_asks_again_when_restarted_nodes_may_vote() {
+fn waiter_retries_when_the_restart_quarantine_ends() {
     let mut world = refused_for_long(|settings| settings.ttl_longest = ttl(secs(30)));
     for node in 0..3 {
         world.cut(node);
@@ -155,9 +157,10 @@ fn a_waiter_asks_again_when_restarted_nodes_may_vote() {
     assert!(matches!(world.events[..], [Event::Acquired { .. }]), "{:?}", world.events);
 }
 
-/// Nodes that take connections and then no lock: to ask at each new connection would be to ask without pause.
+/// These nodes accept connections but reject writes. Retrying on each reconnection would be a busy
+/// loop.
 #[test]
-fn a_waiter_does_not_follow_nodes_that_connect_and_refuse() {
+fn waiter_does_not_retry_on_each_reconnection_to_replicas() {
     let mut world = refused_for_long(|_| {});
     for node in 0..3 {
         world.nodes[node].instead = Some(Box::new(|command| {
@@ -172,7 +175,7 @@ fn a_waiter_does_not_follow_nodes_that_connect_and_refuse() {
 }
 
 #[test]
-fn nodes_that_only_a_person_can_mend_are_not_waited_for() {
+fn permanent_errors_on_a_majority_fail_the_request_at_once() {
     let mut world = World::new(3);
     for node in 0..2 {
         world.nodes[node].instead = Some(Box::new(|command| {
@@ -190,7 +193,7 @@ fn nodes_that_only_a_person_can_mend_are_not_waited_for() {
 }
 
 #[test]
-fn a_turn_that_comes_late_leaves_nothing_due_in_the_past() {
+fn late_timeout_handling_leaves_no_timer_in_the_past() {
     let mut world = World::new(1);
     world.acquired("r");
     let deadline = Some(world.now.after(ms(300)));

@@ -1,4 +1,4 @@
-//! The greeting on a new connection: what is said, what may be refused, and what a node tells of itself.
+//! The connection handshake: the commands sent, the errors tolerated and the server identity.
 
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
@@ -29,7 +29,8 @@ fn greeting(user: Option<&str>, password: Option<&str>, db: u32) -> Greeting {
     }
 }
 
-/// One node's handshake, as words on the wire, and what the connection came to.
+/// Runs one node's handshake, with `instead` overriding replies. Returns the commands other than
+/// `SCRIPT`, the connection's state as a vote, and the world.
 fn handshake(
     greeting: Greeting,
     mut instead: impl FnMut(&Command) -> Option<Vec<u8>> + 'static,
@@ -48,7 +49,7 @@ fn handshake(
     (said.take().into_iter().filter(|line| !line.starts_with("SCRIPT")).collect(), votes, world)
 }
 
-/// Or no lock could be kept and released.
+/// The probes for the commands that extend and release a lock.
 const PROBE: [&str; 7] = [
     "GET nobody",
     "PEXPIRE nobody 1",
@@ -59,7 +60,7 @@ const PROBE: [&str; 7] = [
     "EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0",
 ];
 
-/// What comes behind that, without the scripts, and then in RESP3 alone.
+/// The commands that identify the client library to the server.
 const INTRODUCTION: [&str; 2] = [
     "CLIENT SETINFO LIB-NAME quorlock",
     concat!("CLIENT SETINFO LIB-VER ", env!("CARGO_PKG_VERSION")),
@@ -76,7 +77,7 @@ const ACL: [&str; 6] = [
 const IDENTITY: [&str; 3] = ["INFO server", "INFO memory", "INFO replication"];
 
 #[test]
-fn the_greeting_is_one_write() {
+fn handshake_is_one_write() {
     let (said, _, world) = handshake(greeting(Some("ann"), Some("pw"), 3), |_| None);
     let hello = ["HELLO 3 AUTH ann pw SETNAME me", "SELECT 3"];
     assert_eq!(said, [&hello[..], &PROBE, &INTRODUCTION, &REDIRECTION, &ACL, &IDENTITY].concat());
@@ -89,9 +90,9 @@ fn the_greeting_is_one_write() {
     assert_eq!(said[0], "HELLO 3 SETNAME me");
 }
 
-/// Redis 5 has no HELLO, wants AUTH for all that follows, and echoes what it does not know.
+/// Redis 5 has no `HELLO`, requires `AUTH` for everything else, and echoes unknown commands.
 #[test]
-fn a_server_without_hello_is_greeted_again_in_resp2() {
+fn handshake_falls_back_to_resp2_without_hello() {
     for refusal in [
         "-ERR unknown command `HELLO`, with args beginning with: `3`, `AUTH`, `default`, `pw`, \r\n",
         "-ERR unknown command 'hello'\r\n",
@@ -121,7 +122,7 @@ fn a_server_without_hello_is_greeted_again_in_resp2() {
 }
 
 #[test]
-fn refusals_are_named_without_the_servers_words() {
+fn handshake_errors_omit_the_server_text() {
     for (on, reply, expected) in [
         ("HELLO", "-WRONGPASS invalid pw pair", "wrong user or password (WRONGPASS)"),
         ("HELLO", "-NOAUTH HELLO must be called with pw", "wants a password (NOAUTH)"),
@@ -143,9 +144,9 @@ fn refusals_are_named_without_the_servers_words() {
     }
 }
 
-/// One that is a master alone is as good as any.
+/// A cluster with a single master is accepted as an ordinary node.
 #[test]
-fn a_server_in_cluster_mode_is_asked_for_other_masters() {
+fn cluster_mode_server_is_accepted_only_as_the_sole_master() {
     let range = |slots: &str, port| format!("*3\r\n{slots}*2\r\n$1\r\na\r\n:{port}\r\n");
     let (first, last) = (range(":0\r\n:99\r\n", 1), range(":100\r\n:16383\r\n", 2));
     let several = "one of 2 masters of a cluster, which is one node: name it by redis+cluster://";
@@ -171,12 +172,12 @@ fn a_server_in_cluster_mode_is_asked_for_other_masters() {
 }
 
 #[test]
-fn a_refused_login_is_not_repeated_soon() {
+fn rejected_login_is_retried_with_backoff() {
     let (said, _, mut world) = handshake(greeting(None, Some("pw"), 0), |command| {
         (command[0] == b"HELLO").then(|| b"-WRONGPASS no\r\n".into())
     });
     assert!(!said.is_empty());
-    // Soon at first, then twice as late each time.
+    // The delay starts short and doubles with each failure.
     world.nodes[0].writes = 0;
     world.live(ms(400));
     assert_eq!(world.nodes[0].writes, 0);
@@ -189,7 +190,7 @@ fn a_refused_login_is_not_repeated_soon() {
 }
 
 #[test]
-fn courtesies_and_rights_may_be_refused() {
+fn optional_handshake_commands_may_be_denied() {
     let (_, _, world) = handshake(greeting(None, None, 0), |command| {
         matches!(&*command[0], b"CLIENT" | b"INFO" | b"SCRIPT")
             .then(|| b"-NOPERM this user has no permissions\r\n".into())
@@ -197,9 +198,10 @@ fn courtesies_and_rights_may_be_refused() {
     assert_eq!(world.ready(), 1);
 }
 
-/// One that a proxy shares among its clients may lead to another server from one command to the next.
+/// A connection that a proxy shares among its clients may reach a different server with each
+/// command.
 #[test]
-fn a_node_is_told_its_run_only_over_a_connection_of_our_own() {
+fn run_id_is_passed_to_scripts_only_on_a_dedicated_connection() {
     for (reply, is_told) in [(None, true), (Some("+OK"), false), (Some("-ERR unsupported"), false)]
     {
         let (.., mut world) = handshake(greeting(None, None, 0), move |command| {
@@ -215,7 +217,7 @@ fn a_node_is_told_its_run_only_over_a_connection_of_our_own() {
 }
 
 #[test]
-fn a_peer_that_hangs_up_on_hello_is_greeted_plainly_the_next_time() {
+fn disconnect_at_hello_falls_back_to_resp2() {
     let mut world = World::unconnected(1);
     world.pass(Duration::ZERO);
     world.nodes[0].inbox.clear();
@@ -229,7 +231,7 @@ fn a_peer_that_hangs_up_on_hello_is_greeted_plainly_the_next_time() {
 }
 
 #[test]
-fn only_a_peer_in_clear_text_that_hangs_up_may_want_tls() {
+fn disconnect_at_hello_suggests_tls_only_for_plaintext_connections() {
     for is_secured in [false, true] {
         let greeting = Greeting { is_secured, ..greeting(None, None, 0) };
         let mut world = World::with_greetings(vec![greeting]);
@@ -244,7 +246,7 @@ fn only_a_peer_in_clear_text_that_hangs_up_may_want_tls() {
 }
 
 #[test]
-fn no_command_is_sent_before_every_reply_to_the_greeting_was_consumed() {
+fn no_command_is_sent_before_the_handshake_completes() {
     let mut world = World::unconnected(1);
     world.pass(Duration::ZERO);
     world.acquire(spec("r"));
@@ -268,14 +270,14 @@ fn one_server_under_two_addresses_has_one_vote() {
     assert_eq!(votes[2].to_string(), "the same server as node-0");
 }
 
-/// What a server of this description says of itself.
+/// Makes a node reply to `INFO` with `info`.
 fn says(world: &mut World, node: usize, info: &'static str) {
     world.nodes[node].instead =
         Some(Box::new(move |command| (command[0] == b"INFO").then(|| bulk(info))));
 }
 
 #[test]
-fn a_restart_is_seen_by_the_uptime_where_there_is_no_run_id() {
+fn restart_is_detected_by_uptime_without_a_run_id() {
     let mut world = World::unconnected(3);
     for node in 0..3 {
         says(&mut world, node, "uptime_in_seconds:1000\r\n");
@@ -283,7 +285,7 @@ fn a_restart_is_seen_by_the_uptime_where_there_is_no_run_id() {
     let mut world = world.connected();
     let lock = world.acquired("r");
     world.live(secs(2));
-    // The connection breaks; it is the same process.
+    // The connection breaks, but the server process is the same.
     says(&mut world, 0, "uptime_in_seconds:1002\r\n");
     world.cut(0);
     world.live(ms(200));
@@ -307,19 +309,19 @@ fn a_restart_is_seen_by_the_uptime_where_there_is_no_run_id() {
 }
 
 #[test]
-fn nodes_that_copy_each_other_are_refused() {
+fn nodes_that_replicate_each_other_are_rejected() {
     for (infos, expected) in [
-        // Each takes writes, and has the other's a moment later.
+        // Active replicas accept writes and replicate them to each other.
         (
             ["role:active-replica\r\nmaster_host:10.0.0.2\r\n", "role:active-replica\r\n"],
             [Some("active replica"), Some("active replica")],
         ),
-        // A replica that may be written to is no more independent than one that may not.
+        // A writable replica is no more independent than a read-only one.
         (
             ["role:master\r\nmaster_replid:abc\r\n", "role:slave\r\nmaster_replid:abc\r\n"],
             [None, Some("replica")],
         ),
-        // Whatever they say they are.
+        // A shared replication ID is rejected whatever roles the servers report.
         (
             ["role:master\r\nmaster_replid:abc\r\n", "role:master\r\nmaster_replid:abc\r\n"],
             [None, Some("node-0")],
@@ -339,10 +341,10 @@ fn nodes_that_copy_each_other_are_refused() {
     }
 }
 
-/// A server that hangs up without a word may know no `HELLO`. One that has said by other means that it does not let us in,
-/// as by TLS, is greeted as before.
+/// A server that closes the connection silently may not support `HELLO`. A permanent error from
+/// another source, such as TLS, is no reason to fall back to RESP2.
 #[test]
-fn who_is_refused_for_good_before_a_word_is_greeted_as_before() {
+fn permanent_transport_error_does_not_trigger_the_resp2_fallback() {
     for (error, greeting_begins) in [
         (NodeError::Closed, "AUTH pw"),
         (NodeError::Config("a certificate is wanted".into()), "HELLO 3 AUTH default pw SETNAME me"),

@@ -1,4 +1,4 @@
-//! In line, and told by the nodes when a lock may be free.
+//! The wait queue for a key: when its head retries, and how the lock passes through it.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use quorlock::{
 
 use crate::world::{World, ms, secs, watched};
 
-/// One that tries until a deadline, in line with others.
+/// Returns a request for "r" that waits for up to `timeout`.
 fn patient(world: &World, timeout: Duration) -> Spec<'static> {
     Spec { deadline: Some(world.now.after(timeout)), ..watched("r") }
 }
@@ -19,7 +19,7 @@ fn attempts(world: &World) -> u64 {
 }
 
 #[test]
-fn a_waiter_tries_when_a_quorum_may_be_free_and_not_before() {
+fn waiter_retries_only_when_a_quorum_may_be_free() {
     let mut world = World::new(5);
     world.taken_until(world.now.after(secs(60)));
     world.acquire(patient(&world, secs(30)));
@@ -40,7 +40,7 @@ fn a_waiter_tries_when_a_quorum_may_be_free_and_not_before() {
 }
 
 #[test]
-fn a_waiter_tries_when_the_keys_end() {
+fn waiter_retries_when_the_keys_expire() {
     let mut world = World::new(3);
     world.taken_until(world.now.after(ms(40)));
     world.acquire(patient(&world, secs(30)));
@@ -53,7 +53,7 @@ fn a_waiter_tries_when_the_keys_end() {
 }
 
 #[test]
-fn pushes_may_come_anywhere_and_mean_anything() {
+fn waiter_tolerates_unrelated_pushes_and_reacts_to_a_flush() {
     let mut world = World::new(3);
     world.taken_until(world.now.after(secs(60)));
     world.acquire(patient(&world, secs(30)));
@@ -68,7 +68,7 @@ fn pushes_may_come_anywhere_and_mean_anything() {
         world.feed(0, push);
         assert!(world.nodes[0].connected, "{push:?}");
     }
-    // All keys are gone, on two nodes.
+    // Two nodes report that all keys were flushed.
     for node in 0..2 {
         world.nodes[node].keys.clear();
         world.feed(node, b">2\r\n$10\r\ninvalidate\r\n_\r\n");
@@ -79,7 +79,7 @@ fn pushes_may_come_anywhere_and_mean_anything() {
 }
 
 #[test]
-fn a_server_that_will_not_tell_is_asked_again_after_the_pause() {
+fn waiter_polls_servers_without_notifications() {
     let mut world = World::new(3);
     for node in &mut world.nodes {
         node.instead = Some(Box::new(|command| match &*command[0] {
@@ -95,7 +95,7 @@ fn a_server_that_will_not_tell_is_asked_again_after_the_pause() {
     assert_eq!(world.ready(), 3);
 }
 
-/// With too few nodes there is nothing to hear of but that they are back.
+/// Without a quorum of nodes, only a reconnection can justify another attempt.
 #[test]
 fn an_outage_is_not_taken_for_a_free_lock() {
     let mut world = World::new(3);
@@ -113,7 +113,7 @@ fn an_outage_is_not_taken_for_a_free_lock() {
 }
 
 #[test]
-fn a_request_may_rest_before_its_first_attempt() {
+fn request_can_delay_its_first_attempt() {
     let mut world = World::new(3);
     world.acquire(Spec { rest: secs(1), ..patient(&world, secs(60)) });
     world.live(ms(999));
@@ -123,7 +123,7 @@ fn a_request_may_rest_before_its_first_attempt() {
 }
 
 #[test]
-fn those_in_line_make_one_attempt_among_them() {
+fn only_the_head_of_the_queue_makes_attempts() {
     let mut world = World::new(3);
     world.taken_until(world.now.after(secs(60)));
     for _ in 0..100 {
@@ -136,7 +136,7 @@ fn those_in_line_make_one_attempt_among_them() {
     world.pass(Duration::ZERO);
     world.settle();
     assert_eq!(attempts(&world), 2);
-    // From hand to hand, each with one attempt and in one round trip.
+    // Each waiter gets the lock with one attempt and one round trip.
     for served in 0..100 {
         let grant = world.granted();
         let before = attempts(&world);
@@ -147,16 +147,16 @@ fn those_in_line_make_one_attempt_among_them() {
             break;
         }
         if world.events.is_empty() {
-            world.live(ms(6)); // The others' chance.
+            world.live(ms(6)); // The pause for other processes.
         }
         assert_eq!(attempts(&world), before + 1, "after {served}");
     }
     assert_eq!(world.holders("r"), [None, None, None]);
 }
 
-/// It comes while the lock is held next door, and has not heard that it is refused when that one is released.
+/// The waiter's first attempt is still in flight when the local holder releases the lock.
 #[test]
-fn one_that_was_too_early_has_another_try_right_behind_the_release() {
+fn waiter_retries_in_the_same_write_as_a_local_release() {
     for is_refused in [false, true] {
         let mut world = World::new(3);
         let grant = world.acquired_by(watched("r"));
@@ -174,10 +174,10 @@ fn one_that_was_too_early_has_another_try_right_behind_the_release() {
     }
 }
 
-/// Those who wait in other processes get their chance, also where there is never more than one in line here. Where none
-/// takes it, the next one comes with the seventeenth again if that takes so long.
+/// The pause gives other processes a chance, even if the local queue never has more than one
+/// waiter. The streak does not grow here, because each holder keeps the lock for too long.
 #[test]
-fn a_lock_goes_from_hand_to_hand_sixteen_times_in_a_row() {
+fn queue_pauses_after_sixteen_consecutive_local_holders() {
     let mut world = World::new(3);
     let mut grant = world.acquired_by(watched("r"));
     for _ in 0..2 {
@@ -198,9 +198,10 @@ fn a_lock_goes_from_hand_to_hand_sixteen_times_in_a_row() {
     }
 }
 
-/// Nobody looked until the deadline was over. An attempt that begins then can only fail, and would be what is told.
+/// The engine is not polled until after the deadline. A new attempt could only time out, and would
+/// hide the contention from the error.
 #[test]
-fn a_waiter_that_wakes_too_late_says_what_it_has_heard() {
+fn waiter_that_wakes_after_its_deadline_reports_contention() {
     let mut world = World::new(3);
     world.taken_until(world.now.after(secs(60)));
     world.acquire(patient(&world, secs(1)));
@@ -214,9 +215,9 @@ fn a_waiter_that_wakes_too_late_says_what_it_has_heard() {
     assert!(world.take_logs().iter().all(Vec::is_empty));
 }
 
-/// It comes to the head when the one before it has the lock, and was never refused.
+/// The second waiter becomes the head when the first gets the lock, so no node ever refuses it.
 #[test]
-fn who_waits_behind_a_holder_here_can_say_that_the_lock_is_taken() {
+fn waiter_behind_a_local_holder_reports_contention() {
     let mut world = World::new(3);
     world.taken_until(world.now.after(ms(40)));
     for timeout in [secs(30), secs(2)] {
@@ -230,7 +231,7 @@ fn who_waits_behind_a_holder_here_can_say_that_the_lock_is_taken() {
 }
 
 #[test]
-fn each_in_line_keeps_its_own_deadline() {
+fn each_waiter_keeps_its_own_deadline() {
     let mut world = World::new(3);
     world.taken_until(world.now.after(secs(60)));
     let ids: Vec<RequestId> =
@@ -249,9 +250,10 @@ fn each_in_line_keeps_its_own_deadline() {
     assert_eq!(ended, [(1, 1), (5, 2), (9, 0)]);
 }
 
-/// Of three in line one is cancelled, whichever, after every number of steps: the others are served.
+/// Cancels each of three waiters after each possible number of steps. The other two must get the
+/// lock.
 #[test]
-fn cancelled_at_any_place_and_time_it_neither_stops_the_line_nor_leaves_anything() {
+fn cancelled_waiter_neither_blocks_the_queue_nor_leaves_keys() {
     for cancelled in 0..3 {
         for steps in 0..=7 {
             let mut world = World::new(3);

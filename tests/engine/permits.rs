@@ -1,4 +1,4 @@
-//! Locks that several have: permits, and those who wait for them.
+//! Semaphore permits, their waiters, and the check for readers that a waiting writer makes.
 
 use quorlock::{
     Vote,
@@ -7,24 +7,24 @@ use quorlock::{
 
 use crate::world::{TTL, World, ms, spec};
 
-/// One of so many.
+/// Returns a single-attempt request for one of `most` permits.
 fn permit(most: u32) -> Spec<'static> {
     Spec { kind: Kind::Permit, most, ..spec("s") }
 }
 
-/// The same, by who waits for it.
+/// Returns a request that waits for one of `most` permits.
 fn awaited(world: &World, most: u32) -> Spec<'static> {
     Spec { deadline: Some(world.now.after(TTL)), ..permit(most) }
 }
 
-/// How often each node was asked for a permit since the last time.
+/// Returns the number of permit commands that each node has run since its log was last taken.
 fn rounds(world: &mut World) -> Vec<usize> {
     let digests = [Script::Permit, Script::ExtendPermit].map(|script| script.digest().to_vec());
     let is_asked = |words: &&Vec<Vec<u8>>| digests.contains(&words[1]);
     world.take_logs().iter().map(|log| log.iter().filter(is_asked).count()).collect()
 }
 
-/// Of three nodes that know the scripts, with one permit taken.
+/// Returns a world of three nodes in which one permit is held, and that permit's grant.
 fn with_one_taken(most: u32) -> (World, Grant) {
     let mut world = World::new(3);
     let first = world.acquired_by(permit(most));
@@ -33,20 +33,21 @@ fn with_one_taken(most: u32) -> (World, Grant) {
 }
 
 #[test]
-fn who_finds_others_asks_once_more() {
+fn permit_takes_two_rounds_when_another_is_held() {
     let (mut world, _) = with_one_taken(3);
     world.acquired_by(permit(3));
     assert_eq!(rounds(&mut world), [2, 2, 1], "the second round goes to the first quorum");
 }
 
-/// The second round is on its way when a node turns out not to know the script. What is asked again is the first all the same.
+/// Node 2 replies `NOSCRIPT` to the first round after the second has begun. The command that is
+/// sent again still belongs to the first round.
 #[test]
-fn a_first_round_that_comes_behind_the_second_is_taken_for_what_it_is() {
+fn resent_first_round_is_not_mistaken_for_the_second() {
     let (mut world, _) = with_one_taken(3);
     let scripts = std::mem::take(&mut world.nodes[2].scripts);
     world.acquire(permit(3));
     world.serve(2);
-    // Somebody else has brought it meanwhile.
+    // Another client has loaded the scripts in the meantime.
     world.nodes[2].scripts = scripts;
     world.answer(0);
     world.answer(1);
@@ -56,14 +57,14 @@ fn a_first_round_that_comes_behind_the_second_is_taken_for_what_it_is() {
     let (claim, _) = world.engine.votes(world.now, grant.lease).unwrap();
     assert!(claim.votes().all(|(_, vote)| matches!(vote, Vote::Granted)), "{claim}");
     world.extend(grant.lease, TTL).unwrap();
-    // Without the script first.
+    // Each node needs two round trips, because the first reply is `NOSCRIPT`.
     [0, 2, 0, 2].into_iter().for_each(|node| world.answer(node));
     world.extended().expect("it counts");
 }
 
-/// Whoever comes later finds a place less, for as long as he waits.
+/// The waiter's reservation takes one place from later requests for as long as it waits.
 #[test]
-fn the_next_permit_is_kept_for_who_has_waited_longest() {
+fn next_permit_is_reserved_for_the_longest_waiter() {
     let (mut world, first) = with_one_taken(1);
     let waiting = awaited(&world, 1);
     world.acquire(waiting);
@@ -73,7 +74,7 @@ fn the_next_permit_is_kept_for_who_has_waited_longest() {
         assert!(world.holders("s").iter().all(is_kept), "{:?}", world.holders("s"));
     }
     world.release(first.lease);
-    // One who comes anew is ahead of who waits, and refused.
+    // A new request reaches the nodes before the waiter retries, and is refused.
     world.acquire(Spec { resource: b"s", ..permit(1) });
     world.settle();
     let events: Vec<_> = world.events.drain(..).map(|event| format!("{event:?}")).collect();
@@ -82,9 +83,10 @@ fn the_next_permit_is_kept_for_who_has_waited_longest() {
     world.granted();
 }
 
-/// Whoever waits for it looks what it is, and that costs no connection, which others use.
+/// A waiter inspects the key to look for readers. A huge value must not break the connection, which
+/// other requests share.
 #[test]
-fn a_megabyte_under_the_name_of_a_lock_is_not_read() {
+fn waiter_does_not_read_a_huge_value_in_full() {
     let mut world = World::new(3);
     let end = world.now.after(10 * TTL);
     for node in &mut world.nodes {

@@ -1,4 +1,4 @@
-//! From one holder in this process to the next in line, without a word to the nodes.
+//! Local handoff: passing a lock to the next waiter in this process without contacting the nodes.
 
 use std::time::Duration;
 
@@ -26,14 +26,14 @@ fn patient<'a>(world: &World, spec: Spec<'a>) -> Spec<'a> {
     Spec { deadline: Some(world.now.after(secs(3600))), ..spec }
 }
 
-/// Has somebody stand in line.
+/// Queues a waiter for the lock, and checks that it is still waiting.
 fn wait(world: &mut World, spec: Spec<'_>) {
     world.acquire(patient(world, spec));
     world.settle();
     assert!(world.events.is_empty(), "{:?}", world.events);
 }
 
-/// Releases a lock, and says whether no node has heard of it.
+/// Releases a lock. Returns `true` if that sent no command to any node.
 #[track_caller]
 fn is_silent(world: &mut World, lease: LeaseId) -> bool {
     world.take_logs();
@@ -45,7 +45,7 @@ fn is_silent(world: &mut World, lease: LeaseId) -> bool {
 }
 
 #[test]
-fn the_next_in_line_has_the_lock_as_it_is() {
+fn handoff_keeps_the_token_and_validity() {
     let mut world = world();
     let mut grant = world.acquired_by(watched("r"));
     (0..2).for_each(|_| wait(&mut world, watched("r")));
@@ -61,9 +61,9 @@ fn the_next_in_line_has_the_lock_as_it_is() {
     assert_eq!(world.lost(grant.lease), Some(LostReason::Expired));
 }
 
-/// Whatever comes late of whoever had it before.
+/// Late operations by the previous holder must have no effect.
 #[test]
-fn an_earlier_holder_touches_nothing_of_the_next_ones() {
+fn previous_holder_cannot_affect_the_lock_after_handoff() {
     let mut world = world();
     let first = world.acquired_by(watched("r"));
     wait(&mut world, watched("r"));
@@ -88,9 +88,10 @@ fn an_earlier_holder_touches_nothing_of_the_next_ones() {
     assert_eq!(world.engine.releasing(), 0);
 }
 
-/// Nobody has more validity than he asked for, nor much less, unless his lock is extended soon.
+/// A waiter never gets more validity than it requested. It gets much less only if keep-alive will
+/// extend the lock soon.
 #[test]
-fn a_lock_that_does_not_fit_the_next_one_is_acquired_anew() {
+fn lock_that_does_not_fit_the_waiter_is_acquired_again() {
     let with = |seconds| Spec { ttl: ttl(secs(seconds)), ..watched("r") };
     let fenced = Spec { fencing: Fencing::OneRoundTrip, ..watched("r") };
     let long = Spec { min_validity: secs(7), ..kept("r", None) };
@@ -123,7 +124,7 @@ fn a_lock_that_does_not_fit_the_next_one_is_acquired_anew() {
 }
 
 #[test]
-fn after_seven_hand_overs_or_one_ttl_it_is_the_others_turn() {
+fn lock_is_released_after_seven_handoffs_or_one_ttl() {
     let mut world = world();
     let mut grant = world.acquired_by(watched("r"));
     (0..9).for_each(|_| wait(&mut world, watched("r")));
@@ -142,9 +143,9 @@ fn after_seven_hand_overs_or_one_ttl_it_is_the_others_turn() {
     assert!(!is_silent(&mut world, grant.lease) && is_free(&world));
 }
 
-/// Where nobody took it when it was left to others, it stays here for longer.
+/// The handoff streak doubles if no other process took the lock during the pause.
 #[test]
-fn a_lock_is_left_to_others_as_often_as_they_want_it() {
+fn handoff_streak_grows_only_without_outside_contention() {
     for is_wanted in [false, true] {
         let mut world = world();
         let mut grant = world.acquired_by(watched("r"));
@@ -164,9 +165,9 @@ fn a_lock_is_left_to_others_as_often_as_they_want_it() {
     }
 }
 
-/// And not for whoever had it before.
+/// The previous holder's keep-alive setting must not carry over.
 #[test]
-fn a_lock_is_kept_alive_for_whoever_wants_that() {
+fn keep_alive_follows_the_new_holders_request() {
     let specs = [watched("r"), kept("r", None)];
     for (first, next, lost) in
         [(specs[0], specs[1], None), (specs[1], specs[0], Some(LostReason::Expired))]
@@ -184,7 +185,7 @@ fn a_lock_is_kept_alive_for_whoever_wants_that() {
 }
 
 #[test]
-fn what_nodes_answer_late_belongs_to_the_next_holder() {
+fn late_grant_counts_for_the_new_holder() {
     let mut world = world();
     world.acquire(watched("r"));
     (0..2).for_each(|node| world.answer(node));
@@ -198,9 +199,9 @@ fn what_nodes_answer_late_belongs_to_the_next_holder() {
     world.extended_by(next.lease, &[1, 2]).unwrap();
 }
 
-/// It came while the lock was held, and one node had lost that.
+/// The waiter's attempt is granted by one node that had lost the holder's key.
 #[test]
-fn what_the_next_one_has_asked_for_in_vain_is_undone() {
+fn handoff_releases_the_waiters_own_attempt() {
     let mut world = world();
     let first = world.acquired_by(watched("r"));
     world.delete(2, "r");
@@ -216,9 +217,9 @@ fn what_the_next_one_has_asked_for_in_vain_is_undone() {
     world.extended_by(next.lease, &[0, 1]).unwrap();
 }
 
-/// Nodes count by as many as may have it in a row, so that nobody else ever has one of their numbers.
+/// Nodes advance the counter by the longest handoff streak, which reserves a token for each holder.
 #[test]
-fn each_who_has_it_has_a_fencing_token_of_his_own() {
+fn each_handoff_gets_its_own_fencing_token() {
     let mut world = world();
     let fenced = Spec { fencing: Fencing::OneRoundTrip, ..watched("r") };
     let mut grant = world.acquired_by(fenced);
