@@ -1,4 +1,4 @@
-//! Every input that fuzzing has kept, through the check that it was kept for. No fuzzer is needed for that.
+//! Replays the saved fuzzing corpus through each target's check, without a fuzzer.
 #![allow(clippy::as_conversions, clippy::too_many_lines, clippy::unwrap_used)] // test code
 
 #[path = "../fuzz/src/lib.rs"]
@@ -10,7 +10,7 @@ mod watchdog;
 
 use std::{fs, panic, path::PathBuf, time::Duration};
 
-/// Runs all of a target's corpus, and names the inputs that panic.
+/// Runs `check` on every input in the corpus of `target`, and lists the inputs that panic.
 fn replay(target: &str, check: fn(&[u8])) {
     let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus").join(target);
     let entries = fs::read_dir(&dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
@@ -25,7 +25,7 @@ fn replay(target: &str, check: fn(&[u8])) {
     assert!(failed.is_empty(), "of {} inputs these panic: {failed:#?}", paths.len());
 }
 
-/// Each takes some milliseconds.
+/// The time limit for one input, which normally takes a few milliseconds.
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[test]

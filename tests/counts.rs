@@ -1,5 +1,7 @@
-//! What a lock costs, counted exactly: heap allocations, system calls, and what the servers see. Times differ from
-//! machine to machine and day to day; these do not.
+//! Exact costs of a lock: heap allocations, system calls, and commands and bytes on the servers.
+//!
+//! Unlike timings, these counts do not vary between machines. A *pair* is one acquire and its
+//! release.
 #![allow(clippy::unwrap_used)] // helpers are test code too
 
 mod support;
@@ -32,19 +34,22 @@ use world::{NODE_TIMEOUT, TTL, World, spec, ttl, watched};
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// The allocator counts for the whole process: one test at a time.
+/// Serializes the tests, because the allocator's counters are process-wide.
 static ALONE: Mutex<()> = Mutex::new(());
 
 const PAIRS: usize = 200;
 
-/// So many pairs allocate this much in the steady state.
+/// Asserts that `PAIRS` calls of `pair` make `expected` allocations in the steady state.
 #[track_caller]
 fn assert_allocations(expected: usize, what: &str, mut pair: impl FnMut()) {
     assert_eq!(allocations(expected, &mut pair), expected, "{what}");
 }
 
-/// Buffers that grow, as a node is behind by more than ever before, are not what a pair takes. They cannot go on doing so, and
-/// the least of several runs has none of it; one of no more than `enough` is the last.
+/// Returns the lowest number of allocations among several runs of `PAIRS` calls, stopping at the
+/// first run with at most `enough`.
+///
+/// Buffers grow when a node lags further than before. That growth is bounded and is not a cost per
+/// pair, so the minimum excludes it.
 fn allocations(enough: usize, pair: &mut dyn FnMut()) -> usize {
     let mut run = || {
         let region = Region::new(ALLOCATOR);
@@ -102,10 +107,10 @@ fn assert_local_locker_does_not_allocate(node_counts: &[usize]) {
     }
 }
 
-/// Where it is encrypted, the library makes a piece of memory of each record, going out and coming in, and we none.
+/// rustls allocates once for each record sent or received. quorlock adds nothing to that.
 #[cfg(feature = "tls-ring")]
 #[test]
-fn by_tls_a_local_locker_allocates_what_records_take() {
+fn local_locker_with_tls_allocates_only_for_records() {
     const NODES: usize = 5;
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let authority = support::authority::Authority::new();
@@ -114,13 +119,14 @@ fn by_tls_a_local_locker_allocates_what_records_take() {
     let locker = support::all_vote(builder.connect_local().unwrap(), &servers);
     assert_allocations(2 * 2 * NODES * PAIRS, "a record each for two commands and replies", || {
         locker.lock("x").try_acquire().unwrap().release().unwrap();
-        // Each record in its own pair.
+        // Flush so that every record is counted in its own pair.
         assert_eq!(locker.flush(Duration::from_secs(5)), 0);
     });
 }
 
-/// What a driver does in a turn, without a system call or an allocation. A node that is `paused` reads nothing, though
-/// its machine accepts connections; the others answer each command with `reply`.
+/// Runs one iteration of a driver without system calls or allocations.
+///
+/// The `paused` node accepts connections but reads nothing. Every other node replies with `reply`.
 fn turn(world: &mut World, paused: Option<NodeId>, reply: &[u8]) {
     let World { engine, now, .. } = world;
     while engine.poll_close().is_some() {}
@@ -135,7 +141,7 @@ fn turn(world: &mut World, paused: Option<NodeId>, reply: &[u8]) {
     }
 }
 
-/// An acquire, an extension and the release, and then some time.
+/// Acquires, extends and releases a lock, then advances time by `pause`.
 fn use_a_lock(world: &mut World, paused: Option<NodeId>, pause: Duration) {
     world.engine.acquire(world.now, spec("x"));
     turn(world, paused, b"+OK\r\n");
@@ -152,9 +158,9 @@ fn use_a_lock(world: &mut World, paused: Option<NodeId>, pause: Duration) {
     world.engine.handle_timeout(world.now);
 }
 
-/// From one holder to the next in line, with a third one behind.
+/// Each handoff passes the lock to the next waiter while more waiters are queued.
 #[test]
-fn a_hand_over_sends_nothing_and_allocates_nothing() {
+fn handoff_sends_nothing_and_allocates_nothing() {
     const HOUR: Duration = Duration::from_secs(3600);
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let change = |settings: &mut Settings| settings.hand_overs = u32::MAX;
@@ -171,20 +177,21 @@ fn a_hand_over_sends_nothing_and_allocates_nothing() {
         let released = world.engine.poll_event();
         assert!(matches!(released, Some(Event::Released { result: Ok(()), .. })));
         let Some(Event::Acquired { grant, .. }) = world.engine.poll_event() else {
-            panic!("nobody has it");
+            panic!("the lock was not handed off");
         };
         lease = grant.lease;
         assert!(!world.engine.is_sending());
     });
 }
 
-/// One node of five is paused for a minute and comes back, and that again. What waits for it grows, and it is
-/// connected to many times, but no lock costs an allocation. (A lock takes memory until every node has answered, and
-/// that is kept: so the first pause costs two boxes for each lock that waited for it at a time, which is for as long
-/// as a node has to answer.)
+/// One of five nodes is paused for a minute, twice. Its queue grows and it is reconnected many
+/// times, but there is no allocation per lock.
+///
+/// A lock keeps its state until every node has replied, and that state is reused. The first pause
+/// therefore costs two boxes for each lock that waits for the node at the same time.
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_a_paused_node_costs_no_lock_an_allocation() {
+fn long_paused_node_causes_no_allocation_per_lock() {
     const EVERY: Duration = Duration::from_millis(5);
     const LOCKS_A_SECOND: usize = 200;
     const SECONDS: usize = 60;
@@ -199,7 +206,7 @@ fn long_a_paused_node_costs_no_lock_an_allocation() {
         }
         let change = region.change();
         let allocations = change.allocations + change.reallocations;
-        // A queue for each connection, which doubles until it is as long as the connect timeout.
+        // Each connection has a queue that doubles until it covers the connect timeout.
         let most = 2 * waiting + 10 * SECONDS;
         assert!(allocations <= most, "{allocations}, which is more than {most}");
         world.live(Duration::from_secs(3));
@@ -209,9 +216,9 @@ fn long_a_paused_node_costs_no_lock_an_allocation() {
     }
 }
 
-/// What a node did not read for a while is written in the end, and then its memory is free.
+/// The send buffer of a paused node is freed once its contents have been written.
 #[test]
-fn what_waited_for_a_paused_node_is_given_back() {
+fn send_buffer_of_a_paused_node_is_freed() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let mut world = World::new(5);
     let paused = world.id(4);
@@ -228,9 +235,9 @@ fn what_waited_for_a_paused_node_is_given_back() {
     assert!(freed >= waited, "{freed} of {waited}");
 }
 
-/// A resource that somebody else has: the refusal says what each node said, in one box.
+/// The error for a contended lock holds all node votes in one box.
 #[test]
-fn a_refusal_allocates_its_record() {
+fn contended_attempt_allocates_only_its_error() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let servers = Servers::start(5).unwrap();
     let locker = patient(&servers);
@@ -238,7 +245,7 @@ fn a_refusal_allocates_its_record() {
     assert_allocations(PAIRS, "refused", || drop(locker.lock("x").try_acquire().unwrap_err()));
 }
 
-/// What a caller shares with whoever drives is used again, whoever that is and however a lock is waited for.
+/// State shared between a caller and the event loop is reused, for blocking and async calls alike.
 #[test]
 fn a_shared_locker_allocates_nothing() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
@@ -266,11 +273,11 @@ fn a_shared_locker_allocates_nothing() {
     assert_allocations(0, "beside ten", || request().try_acquire().unwrap().release().unwrap());
 }
 
-/// Who reads costs none. The names of several resources are put together, and what each node says of a permit's other holders is
-/// kept until it is judged.
+/// Shared locks allocate nothing. Multi-resource locks allocate for their joined names, and permits
+/// for each node's list of other holders.
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_locks_that_several_have_or_on_several_resources_allocate_little() {
+fn long_shared_multi_resource_and_permit_locks_allocate_little() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let servers = Servers::start(5).unwrap();
     let (local, shared) = (patient(&servers), patient_shared(servers.tcp_urls()));
@@ -290,7 +297,7 @@ fn long_locks_that_several_have_or_on_several_resources_allocate_little() {
                 $locker.lock_all(["a", "b", "c", "d"]).try_acquire().unwrap().release().unwrap();
             });
             for resource in ["p", "had by another"] {
-                // One a node, of which the last may come in later.
+                // One allocation per node, but the replies after the quorum may arrive later.
                 let least = allocations(5 * PAIRS, &mut || {
                     $locker.semaphore(resource, 3).try_acquire().unwrap().release().unwrap();
                 });
@@ -303,7 +310,7 @@ fn long_locks_that_several_have_or_on_several_resources_allocate_little() {
     drop((others, other));
 }
 
-/// Nor does the task that serves it in a runtime.
+/// Covers a `Locker` whose event loop runs as a tokio task.
 #[cfg(feature = "tokio")]
 #[test]
 #[ignore = "long: `make test-all`"]
@@ -321,39 +328,65 @@ fn long_a_shared_locker_in_a_runtime_allocates_nothing() {
     assert_allocations(0, "dropped", || runtime.block_on(async { drop(acquire().await) }));
 }
 
-/// The memory of a guard that is forgotten stays, of which its signal is a part, and nothing else. (Buffers grow by
-/// what happens to be under way at a time.)
+/// A guard that is leaked with `mem::forget` keeps only its own memory, including its loss signal.
 #[test]
-fn forgotten_guards_keep_what_is_theirs() {
+fn forgotten_guards_retain_only_their_own_memory() {
+    with_forgotten_guards(|retained_per_guard| {
+        // Buffers grow in any batch that has more locks in flight than those before it. That growth
+        // is bounded by the size of a batch, whereas a leak shows in every batch.
+        let mut retained = Vec::new();
+        let is_small = (0..9).any(|_| {
+            let each = retained_per_guard(1);
+            retained.push(each);
+            each < FORGOTTEN_GUARD_BYTES
+        });
+        assert!(is_small, "bytes per guard in each batch: {retained:?}");
+    });
+}
+
+/// Checks the mean over four batches, which also detects a leak that affects only some batches.
+/// Load from other tests makes buffers grow enough to exceed the limit, so this one runs alone.
+#[test]
+#[ignore = "long: `make test-all`"]
+fn long_alone_forgotten_guards_retain_only_their_own_memory_on_average() {
+    with_forgotten_guards(|retained_per_guard| {
+        let each = retained_per_guard(4);
+        assert!(each < FORGOTTEN_GUARD_BYTES, "{each} bytes per guard");
+    });
+}
+
+/// The exclusive limit on the memory that a leaked guard retains after its lock has expired.
+const FORGOTTEN_GUARD_BYTES: u64 = 400;
+
+/// Warms up a `Locker` with one batch of leaked guards, then passes `check` a measuring function.
+///
+/// That function leaks the given number of further batches, waits for their locks to expire, and
+/// returns the mean number of bytes retained per guard.
+fn with_forgotten_guards(check: impl FnOnce(&mut dyn FnMut(u64) -> u64)) {
     const GUARDS: u64 = 2_500;
-    const LOTS: u64 = 10;
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let servers = Servers::start(1).unwrap();
     let locker = patient_shared(servers.tcp_urls());
-    let forget = |lot: u64| {
+    let mut forgotten = 0;
+    let mut forget_batch = || {
         let ttl = Duration::from_secs(2);
         let begin = |i: u64| locker.lock(i.to_string()).ttl(ttl).try_acquire_async();
         let begun: Vec<_> = (0..GUARDS).map(begin).collect();
         begun.into_iter().for_each(|lock| mem::forget(block_on(lock).unwrap()));
-        eventually("all are lost", || locker.stats().unwrap().lost == lot * GUARDS);
+        forgotten += GUARDS;
+        eventually("all are lost", || locker.stats().unwrap().lost == forgotten);
     };
-    forget(1);
-    // Buffers grow in any lot that has more locks in flight than those before it. That growth is
-    // bounded by the size of a lot, whereas a leak shows in every lot.
-    let mut kept = Vec::new();
-    let is_small = (2..=LOTS).any(|lot| {
+    forget_batch();
+    check(&mut |batches| {
         let region = Region::new(ALLOCATOR);
-        forget(lot);
+        (0..batches).for_each(|_| forget_batch());
         let change = region.change();
         let bytes = change.bytes_allocated.saturating_sub(change.bytes_deallocated);
-        let each = u64::try_from(bytes).unwrap() / GUARDS;
-        kept.push(each);
-        each < 400
+        u64::try_from(bytes).unwrap() / (batches * GUARDS)
     });
-    assert!(is_small, "bytes per guard in each lot: {kept:?}");
 }
 
-/// Run as a child under `strace`: so many pairs, and no more than it takes to make them.
+/// The child process that `strace` traces: runs the requested number of pairs on a `LocalLocker`.
 #[test]
 #[ignore = "for system_calls_of_a_pair"]
 fn pairs_for_strace() {
@@ -370,9 +403,9 @@ fn pairs_for_strace() {
     }
 }
 
-/// The same through a `Locker`.
+/// The child process that `strace` traces: runs the requested number of pairs on a `Locker`.
 #[test]
-#[ignore = "for long_a_caller_who_drives_wakes_nobody"]
+#[ignore = "for long_alone_blocking_caller_wakes_no_other_thread"]
 fn shared_pairs_for_strace() {
     let pairs: usize = std::env::var("QUORLOCK_TEST_PAIRS").unwrap().parse().unwrap();
     let locker = patient_shared(std::env::var("QUORLOCK_TEST_URLS").unwrap().split(','));
@@ -381,10 +414,10 @@ fn shared_pairs_for_strace() {
     }
 }
 
-/// The same for a lock that goes from hand to hand so often.
+/// The child process that `strace` traces: makes the requested number of local handoffs.
 #[test]
-#[ignore = "for writes_of_a_hand_over"]
-fn hand_overs_for_strace() {
+#[ignore = "for handoff_makes_no_write_system_calls"]
+fn handoffs_for_strace() {
     const LONG: Duration = Duration::from_secs(3600);
     let count: usize = std::env::var("QUORLOCK_TEST_PAIRS").unwrap().parse().unwrap();
     let urls = std::env::var("QUORLOCK_TEST_URLS").unwrap();
@@ -402,7 +435,8 @@ fn hand_overs_for_strace() {
     }
 }
 
-/// How often the system is called by a process that runs one of these so often, by the calls' names. None if it failed.
+/// Runs the ignored test `test` under `strace`, and returns the count of each system call by name.
+/// Returns `None` if the test fails.
 fn traced(test: &str, urls: &[String], pairs: usize) -> Option<BTreeMap<String, i64>> {
     let out = std::env::temp_dir().join(format!("quorlock-strace-{}", std::process::id()));
     let status = Command::new("strace")
@@ -428,7 +462,7 @@ fn traced(test: &str, urls: &[String], pairs: usize) -> Option<BTreeMap<String, 
 }
 
 fn system_calls(test: &str, urls: &[String], pairs: usize) -> BTreeMap<String, i64> {
-    // A node that is connected a moment later than the others spoils the count.
+    // The child fails if one node connects later than the others, so retry.
     (0..20).find_map(|_| traced(test, urls, pairs)).unwrap()
 }
 
@@ -443,16 +477,16 @@ fn cannot_trace() -> bool {
     true
 }
 
-/// There are none, however often it is.
+/// The number of writes must not depend on the number of handoffs.
 #[test]
-fn writes_of_a_hand_over() {
+fn handoff_makes_no_write_system_calls() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     if cannot_trace() {
         return;
     }
     let servers = Servers::start(5).unwrap();
     let writes = |count| {
-        system_calls("hand_overs_for_strace", &servers.tcp_urls(), count).remove("sendto").unwrap()
+        system_calls("handoffs_for_strace", &servers.tcp_urls(), count).remove("sendto").unwrap()
     };
     assert_eq!(writes(200) - writes(30), 0);
 }
@@ -464,10 +498,11 @@ fn system_calls_of_a_pair() {
     assert_system_calls(&servers.tcp_urls());
 }
 
-/// Nor is it woken by anybody but the nodes.
+/// A blocking caller runs the event loop itself, so it neither wakes nor waits for another thread.
+/// Other tests would cause wake-ups by delaying its threads, so this one runs alone.
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_a_caller_who_drives_wakes_nobody() {
+fn long_alone_blocking_caller_wakes_no_other_thread() {
     const NODES: i64 = 5;
     const MORE: i64 = 200;
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
@@ -482,15 +517,15 @@ fn long_a_caller_who_drives_wakes_nobody() {
         assert_eq!(cost("sendto"), 2 * NODES * MORE, "one write a node for each of the two");
         cost("futex") + cost("write")
     });
-    // Where the machine is busy, the stand-by may relieve a caller now and then.
-    assert!(wakes.any(|wakes| wakes < MORE / 10), "each pair wakes somebody");
+    // On a busy machine the background thread occasionally takes over from the caller.
+    assert!(wakes.any(|wakes| wakes < MORE / 10), "each pair wakes another thread");
 }
 
-/// One record a command, and one write a record.
+/// Each command is one TLS record, and each record is one write.
 #[cfg(feature = "tls-ring")]
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_system_calls_of_a_pair_by_tls() {
+fn long_system_calls_of_a_pair_with_tls() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let authority = support::authority::Authority::new();
     let servers = authority.servers(5);
@@ -507,11 +542,11 @@ fn assert_system_calls(urls: &[String]) {
     // reads that the baseline saved would be charged to the longer run.
     let (few, many) =
         (system_calls("pairs_for_strace", urls, 0), system_calls("pairs_for_strace", urls, 200));
-    // What 200 pairs more have cost.
+    // The cost of 200 additional pairs.
     let cost = |name: &str| many.get(name).unwrap_or(&0) - few.get(name).unwrap_or(&0);
     let (writes, reads, polls) = (cost("sendto"), cost("recvfrom"), cost("epoll_wait"));
     assert_eq!(writes, 2 * NODES * MORE, "one write a node for each of the two");
-    // What has come when a quorum is there may be read with the next reply, so a few may differ at the end.
+    // Replies that arrive after the quorum may be read with the next ones, so allow a few extra.
     assert!(reads <= 2 * NODES * MORE + NODES, "{reads} reads: at most one for each reply");
     assert!(polls <= reads, "{polls} waits, {reads} reads: every wait has brought something");
     assert_eq!(cost("getpid"), 2 * MORE, "looks for a fork before each of the two");
@@ -521,18 +556,18 @@ fn assert_system_calls(urls: &[String]) {
     }
 }
 
-/// What the servers have counted, and beside it what a look at their books costs.
+/// Reads the servers' command and byte counters. `looks` holds the bytes that one reading adds.
 struct Books<'a> {
     locker: &'a LocalLocker,
     servers: &'a Servers,
     looks: Vec<u64>,
 }
 
-/// Of one server.
+/// The counters of one server.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 struct Entry {
     set: u64,
-    /// Scripts, and the commands that take the place of one.
+    /// Script calls, and the compare-and-delete commands that replace the release script.
     scripts: u64,
     bytes: u64,
 }
@@ -563,7 +598,7 @@ impl<'a> Books<'a> {
         self.servers.iter().map(entry).collect()
     }
 
-    /// What `work` makes of them, beside the look.
+    /// Returns the change in each server's counters caused by `work`, excluding the reading itself.
     fn of(&self, work: impl FnOnce()) -> Vec<Entry> {
         let before = self.read();
         work();
@@ -577,7 +612,7 @@ impl<'a> Books<'a> {
     }
 }
 
-/// A `SET` and a run of the release script a pair on each server, or what takes its place, and not a byte besides.
+/// Each pair sends every server exactly one `SET` and one release, and no other bytes.
 #[test]
 fn commands_and_bytes_of_a_pair() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
@@ -601,8 +636,8 @@ fn counters(servers: &Servers) -> Vec<Answer> {
     servers.iter().map(|server| server.command(&counter).unwrap()).collect()
 }
 
-/// Two scripts a pair on each server, and a third on the quorum that confirms the token. (The servers book the `SET` in
-/// the script as one too.)
+/// Each pair runs two scripts on every server, and a third on the quorum that confirms the token.
+/// Servers also count the `SET` inside the script.
 #[test]
 fn commands_of_a_fenced_pair() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
@@ -611,7 +646,7 @@ fn commands_of_a_fenced_pair() {
     for (fencing, runs) in [(Fencing::OneRoundTrip, 6), (Fencing::Confirmed, 6 + 2)] {
         let request = || locker.lock("orders/42").fencing(fencing);
         let pair = || request().try_acquire().unwrap().release().unwrap();
-        // Until the counters, which begin at each server's own clock, are the same on all.
+        // Each counter starts from its server's clock. Repeat until they all agree.
         while {
             pair();
             locker.flush(Duration::from_secs(5));
@@ -623,7 +658,7 @@ fn commands_of_a_fenced_pair() {
             assert!(cost.iter().all(|entry| entry.set == 1), "{cost:?}");
             cost.iter().map(|entry| entry.scripts).sum::<u64>()
         };
-        // A node that is late to confirm on a busy machine is not waited for: others are asked too.
+        // On a busy machine a slow confirmation causes another round, so take the minimum.
         let least = (0..100).map(|_| cost()).min();
         assert_eq!(least, Some(runs), "{fencing:?}");
     }

@@ -1,7 +1,8 @@
-//! What a process leaves behind that drops its guards and returns from `main`: no key, also where the locker itself is
+//! Checks that a process that drops its guards and exits leaves no keys, even if its locker is
 //! never dropped.
 //!
-//! It has a `main` of its own, as the harness's would end otherwise, and runs itself again for each end.
+//! This test has its own `main`, because it must control how the process ends. It runs itself as a
+//! child process for each scenario in `ENDS`.
 #![allow(clippy::unwrap_used)] // a test, though no function is marked as one
 
 use std::{
@@ -28,7 +29,7 @@ const ENDS: [&str; 5] = [
 
 fn main() {
     if let (Ok(end), Ok(nodes)) = (env::var(END), env::var(NODES)) {
-        // More patient than any machine is slow.
+        // The timeouts are long enough for any loaded machine.
         let patience = Duration::from_secs(60);
         let builder = Builder::new().connect_timeout(patience).node_timeout(patience);
         return live(&end, builder.nodes(nodes.split(',')).ttl(10 * patience).linger(patience));
@@ -57,7 +58,7 @@ fn trial(name: String, end: &'static str, runs: usize) -> Trial {
     })
 }
 
-/// The life of one process.
+/// Runs the scenario `end` in the child process.
 fn live(end: &str, builder: Builder) {
     static LOCKER: OnceLock<Locker> = OnceLock::new();
     if end == "a_local_locker" {
@@ -80,7 +81,8 @@ fn live(end: &str, builder: Builder) {
     }
 }
 
-/// More than a server reads at a time: it throws the rest away if the connection is reset under it.
+/// Acquires and drops more locks than a server reads releases at once. A server discards unread
+/// commands if the connection is reset.
 fn drop_many<G>(lock: impl Fn(&str) -> G) {
     let guards: Vec<_> = (0..200).map(|i| lock(&format!("r{i}"))).collect();
     drop(guards);
