@@ -1,26 +1,58 @@
-//! The plan of the house, held to the table of rooms in `ARCHITECTURE.md`.
+//! Checks on the source tree: the layer order, a protocol core (`src/redlock/`) without I/O, and
+//! the file references and code snippets in the documentation.
 #![allow(clippy::unwrap_used)] // helpers are test code too
 
-mod circles;
+mod conventions;
+mod dependencies;
+mod file_references;
 #[path = "../support/files.rs"]
 mod files;
-mod made_up;
-mod mentions;
-mod names;
+mod rule_tests;
 mod rules;
 mod snippets;
 mod syntax;
-mod tidy;
 
-use std::{fs, path::Path};
+use std::path::Path;
 
-#[test]
-fn the_house_is_as_planned() {
-    let root = Path::new(ROOT);
-    let page = fs::read_to_string(root.join("ARCHITECTURE.md")).unwrap();
-    let findings = rules::findings(&files::sources(&root.join("src")), &page);
-    findings.iter().for_each(|finding| println!("{finding}"));
-    assert!(findings.is_empty(), "{} findings", findings.len());
-}
+/// The layers of `src/`, from highest to lowest. Each is a directory or a file.
+///
+/// A file may depend on its own layer and on lower ones. If several entries contain a file, it
+/// belongs to the first. `ARCHITECTURE.md` describes what each layer does.
+const LAYERS: &[&str] = &[
+    "bin/quorlock/",
+    "manual/",
+    "lib.rs",
+    "testing/",
+    "sharded/",
+    "status/",
+    "report/",
+    "leader/",
+    "locker/",
+    "local/",
+    "lock_request/",
+    "service/",
+    "driver/",
+    "telemetry/",
+    "callbacks.rs",
+    "redlock/mod.rs",
+    "redlock/engine/",
+    "redlock/request/",
+    "redlock/lease/",
+    "redlock/cluster/",
+    "redlock/connection/",
+    "redlock/rules/",
+    "redlock/wire/",
+    "redlock/util/",
+    "config/",
+    "types/",
+    "error/",
+];
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+
+#[test]
+fn sources_follow_the_layer_rules() {
+    let sources = files::sources(&Path::new(ROOT).join("src"));
+    let violations = rules::violations(&sources, LAYERS);
+    assert!(violations.is_empty(), "\n{}", violations.join("\n"));
+}

@@ -1,157 +1,114 @@
-//! What holds of the plan of the house: each rule, and all that breaks it.
+//! The rules for dependencies between layers, and for what each layer must not use.
 
 use std::collections::BTreeSet;
 
-use crate::{
-    circles::{Arrows, circles},
-    names::{Use, uses},
-};
+use crate::dependencies::{Dependency, dependencies};
 
-/// All that is wrong with the files of `src/`, each with its name there and its text, by the table of rooms on `page`.
-pub(crate) fn findings(files: &[(String, String)], page: &str) -> Vec<String> {
-    let mut found = Found::default();
-    let rooms = rooms(page);
-    every_file_is_in_a_room(files, &rooms, &mut found);
-    every_room_is_there(files, &rooms, &mut found);
-    let uses = uses(files);
-    no_arrow_runs_up(&uses, &rooms, &mut found);
-    no_files_form_a_circle(&uses, &rooms, &mut found);
-    no_room_knows_what_is_foreign_to_it(&uses, &mut found);
-    found.0.iter().map(|(file, line, what)| format!("{file}:{line}: {what}")).collect()
+/// Returns a message for each violation of the rules, sorted by file and line.
+///
+/// `files` are pairs of a path relative to `src/` and its contents. `layers` has the format of
+/// [`LAYERS`](crate::LAYERS).
+pub(crate) fn violations(files: &[(String, String)], layers: &[&str]) -> Vec<String> {
+    let mut found = Violations::default();
+    check_layers_match_files(files, layers, &mut found);
+    let dependencies = dependencies(files);
+    check_layer_order(&dependencies, layers, &mut found);
+    check_forbidden_paths(&dependencies, &mut found);
+    found.0.iter().map(|(file, line, message)| format!("{file}:{line}: {message}")).collect()
 }
 
-/// Sorted by file and line.
+/// A sorted set of file, line and message.
 #[derive(Default)]
-struct Found(BTreeSet<(String, usize, String)>);
+struct Violations(BTreeSet<(String, usize, String)>);
 
-impl Found {
-    fn add(&mut self, file: &str, line: usize, what: impl Into<String>) {
-        self.0.insert((file.into(), line, what.into()));
+impl Violations {
+    fn add(&mut self, file: &str, line: usize, message: impl Into<String>) {
+        self.0.insert((file.into(), line, message.into()));
     }
 }
 
-/// A folder within `src/`, or a file with what may be in a folder of its name; and its line on the page.
-struct Room {
-    name: String,
-    line: usize,
+/// Returns `true` if `file` is in `layer`. A file's layer includes the directory of the same name.
+fn contains(layer: &str, file: &str) -> bool {
+    let directory = layer.trim_end_matches('/').trim_end_matches(".rs");
+    file == layer || file.strip_prefix(directory).is_some_and(|rest| rest.starts_with('/'))
 }
 
-impl Room {
-    fn has(&self, file: &str) -> bool {
-        let name = self.name.trim_end_matches('/').trim_end_matches(".rs");
-        file == self.name || file.strip_prefix(name).is_some_and(|rest| rest.starts_with('/'))
-    }
-}
-
-/// From top to bottom.
-fn rooms(page: &str) -> Vec<Room> {
-    let mut rooms = Vec::new();
-    let below = page.lines().zip(1..).skip_while(|(text, _)| *text != "## Rooms").skip(1);
-    for (text, line) in below.take_while(|(text, _)| !text.starts_with("## ")) {
-        let name = text.strip_prefix("| `").and_then(|row| row.split_once('`'));
-        rooms.extend(name.map(|(name, _)| Room { name: name.into(), line }));
-    }
-    rooms
-}
-
-fn every_file_is_in_a_room(files: &[(String, String)], rooms: &[Room], found: &mut Found) {
+/// Checks that every file is in a layer, and that every layer has a file.
+fn check_layers_match_files(files: &[(String, String)], layers: &[&str], found: &mut Violations) {
     for (file, _) in files {
-        if !rooms.iter().any(|room| room.has(file)) {
-            found.add(file, 1, "is in no room");
+        if !layers.iter().any(|layer| contains(layer, file)) {
+            found.add(file, 1, "is in no layer");
+        }
+    }
+    for layer in layers {
+        if !files.iter().any(|(file, _)| contains(layer, file)) {
+            found.add(layer, 1, "is listed in `LAYERS` but has no files");
         }
     }
 }
 
-fn every_room_is_there(files: &[(String, String)], rooms: &[Room], found: &mut Found) {
-    for Room { name, line } in
-        rooms.iter().filter(|room| !files.iter().any(|(file, _)| room.has(file)))
-    {
-        found.add("ARCHITECTURE.md", *line, format!("{name} is gone"));
-    }
+/// Returns `true` if `file` is in a higher layer than `other`.
+fn is_above(file: &str, other: &str, layers: &[&str]) -> bool {
+    let index = |file: &str| layers.iter().position(|layer| contains(layer, file));
+    index(file).is_some_and(|file| Some(file) < index(other))
 }
 
-/// Whether the one file is in a room above the other's.
-fn is_above(home: &str, file: &str, rooms: &[Room]) -> bool {
-    let place = |file: &str| rooms.iter().position(|room| room.has(file));
-    place(home).is_some_and(|home| Some(home) < place(file))
-}
-
-/// Tests may use what users may.
-fn no_arrow_runs_up(uses: &[Use], rooms: &[Room], found: &mut Found) {
-    for Use { file, line, item, home, is_test, is_public } in uses {
-        let Some(home) = home else {
+/// Checks that no file depends on a higher layer, which also rules out cycles between layers.
+///
+/// Test code may use the public API and `testing` from any layer.
+fn check_layer_order(dependencies: &[Dependency], layers: &[&str], found: &mut Violations) {
+    for Dependency { file, line, item, defined_in, is_test, is_public } in dependencies {
+        let Some(defined_in) = defined_in else {
             continue;
         };
-        let is_open = *is_test && (*is_public || home.starts_with("testing"));
-        if is_above(home, file, rooms) && !is_open {
-            found.add(file, *line, format!("names `{item}` of {home}, which is above it"));
+        let is_exempt = *is_test && (*is_public || defined_in.starts_with("testing"));
+        if is_above(defined_in, file, layers) && !is_exempt {
+            let message = format!("uses `{item}` from {defined_in}, which is in a higher layer");
+            found.add(file, *line, message);
         }
     }
 }
 
-/// Tests may stand on what stands on them. An arrow that runs up is told by itself, and not with each circle that it closes.
-fn no_files_form_a_circle(uses: &[Use], rooms: &[Room], found: &mut Found) {
-    let mut arrows: Arrows<'_, Vec<&Use>> = Arrows::new();
-    for used in uses.iter().filter(|used| !used.is_test) {
-        let is_other = |home: &&str| *home != used.file && !is_above(home, &used.file, rooms);
-        if let Some(home) = used.home.as_deref().filter(is_other) {
-            arrows.entry(&used.file).or_default().entry(home).or_default().push(used);
-        }
-    }
-    for circle in circles(&arrows) {
-        let mut what = String::from("is in a circle:");
-        for (from, to) in circle.iter().zip(circle.iter().cycle().skip(1)) {
-            let uses = &arrows[from][to];
-            let items: Vec<_> = uses.iter().map(|used| format!("`{}`", used.item)).collect();
-            what += &format!("\n    {from}:{} names {} of {to}", uses[0].line, items.join(", "));
-        }
-        found.add(circle[0], arrows[circle[0]][circle[1]][0].line, what);
-    }
-}
-
-fn no_room_knows_what_is_foreign_to_it(uses: &[Use], found: &mut Found) {
-    for Use { file, line, item, .. } in uses.iter().filter(|used| used.home.is_none()) {
-        let is_named = |foreign: &&str| {
-            let (item, foreign) = (format!("{item}::"), format!("{foreign}::"));
-            let all = item.strip_suffix("*::");
-            item.starts_with(&foreign) || all.is_some_and(|all| foreign.starts_with(all))
+/// Checks external and unresolved paths against [`FORBIDDEN`], including glob imports.
+fn check_forbidden_paths(dependencies: &[Dependency], found: &mut Violations) {
+    let external = dependencies.iter().filter(|dependency| dependency.defined_in.is_none());
+    for Dependency { file, line, item, .. } in external {
+        let is_used = |forbidden: &&str| {
+            let (item, forbidden) = (format!("{item}::"), format!("{forbidden}::"));
+            let glob = item.strip_suffix("*::");
+            item.starts_with(&forbidden) || glob.is_some_and(|glob| forbidden.starts_with(glob))
         };
-        for (room, foreign, why) in FOREIGN {
-            if file.starts_with(room) && foreign.iter().any(is_named) {
-                found.add(file, *line, format!("names `{item}`: {why}"));
+        for (directory, forbidden, reason) in FORBIDDEN {
+            if file.starts_with(directory) && forbidden.iter().any(is_used) {
+                found.add(file, *line, format!("uses `{item}`: {reason}"));
             }
         }
     }
 }
 
-/// What is foreign to a room, and why. What begins with `crate` was to be found in the house, and was not.
-const FOREIGN: [(&str, &[&str], &str); 7] = [
-    ("", &["crate", "self", "super"], "this test does not find it"),
-    ("bin/", &["quorlock::internal"], "the command knows the public API only"),
+/// Each entry is a directory in `src/`, the paths that its files must not use, and the reason.
+///
+/// The first entry catches paths within the crate that could not be resolved, which would otherwise
+/// escape the layer check.
+const FORBIDDEN: [(&str, &[&str], &str); 7] = [
+    ("", &["crate", "self", "super"], "this test cannot resolve the path"),
+    ("bin/", &["quorlock::internal"], "the binary may use only the public API"),
     (
         "redlock/",
         &["std::env", "std::process", "std::thread"],
-        "the algorithm is one thread's, and is told all",
+        "the core is single-threaded and takes all input as arguments",
     ),
-    (
-        "redlock/",
-        &["mio", "rustix", "std::fs", "std::net", "std::os"],
-        "the algorithm is fed bytes",
-    ),
+    ("redlock/", &["mio", "rustix", "std::fs", "std::net", "std::os"], "the core does no I/O"),
     (
         "redlock/",
         &["std::time::Instant", "std::time::SystemTime", "std::time::UNIX_EPOCH"],
-        "the time is an argument",
+        "the core takes the time as an argument",
     ),
-    ("redlock/", &LOCKS, "the algorithm shares nothing"),
-    (
-        "redlock/",
-        &["metrics", "tracing"],
-        "the algorithm says what happens, and knows nobody who listens",
-    ),
+    ("redlock/", &SYNC_PRIMITIVES, "the core shares no mutable state between threads"),
+    ("redlock/", &["metrics", "tracing"], "the core returns events, and higher layers record them"),
 ];
 
-const LOCKS: [&str; 10] = [
+const SYNC_PRIMITIVES: [&str; 10] = [
     "core::sync",
     "std::sync::Barrier",
     "std::sync::Condvar",

@@ -1,4 +1,6 @@
-//! What a source file defines, imports and names, read by a real parser. What a name means is not asked here.
+//! Parses source files and records what each module defines, imports and refers to.
+//!
+//! Paths are recorded as written. `dependencies.rs` resolves them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +10,7 @@ use syn::{
     visit::{self, Visit},
 };
 
-/// The words of a path. That of a module begins with its crate: `lib`, or `bin`.
+/// The segments of a path. A module's path starts with its crate, `lib` or `bin`.
 pub(crate) type Path = Vec<String>;
 
 pub(crate) type Modules = BTreeMap<Path, Module>;
@@ -18,14 +20,15 @@ pub(crate) struct Module {
     pub(crate) file: String,
     pub(crate) is_test: bool,
     pub(crate) items: BTreeSet<String>,
-    /// By the name that they have here.
+    /// The imported paths, keyed by their local names.
     pub(crate) imports: BTreeMap<String, Path>,
     pub(crate) globs: Vec<Path>,
-    /// All paths as they are written, whether that is for tests only, and the first line where they are.
-    pub(crate) named: BTreeMap<(Path, bool), usize>,
+    /// The first line of each path that the module uses, keyed by the path as written and whether
+    /// the use is under `#[cfg(test)]`.
+    pub(crate) paths: BTreeMap<(Path, bool), usize>,
 }
 
-/// Each with its name. That takes most of the time.
+/// Parses each file and returns it with its name.
 pub(crate) fn parse(files: &[(String, String)]) -> Vec<(&str, syn::File)> {
     let parse = |(file, text): &'_ (String, String)| {
         syn::parse_file(text).unwrap_or_else(|error| panic!("{file}: {error}"))
@@ -43,18 +46,19 @@ pub(crate) fn read(files: &[(&str, syn::File)]) -> Modules {
     modules
 }
 
-/// `terms/time.rs` is `lib::terms::time`, and `bin/quorlock/status.rs` is `bin::status`.
+/// Returns the module path of a file: `types/time.rs` is `lib::types::time`, and
+/// `bin/quorlock/check.rs` is `bin::check`.
 pub(crate) fn module(file: &str) -> Path {
     let (root, inner) = match file.strip_prefix("bin/").and_then(|file| file.split_once('/')) {
         Some((_, inner)) => ("bin", inner),
         None => ("lib", file),
     };
-    let words = inner.trim_end_matches(".rs").split('/');
-    let words = words.filter(|word| !["lib", "main", "mod"].contains(word));
-    [root].into_iter().chain(words).map(String::from).collect()
+    let segments = inner.trim_end_matches(".rs").split('/');
+    let segments = segments.filter(|word| !["lib", "main", "mod"].contains(word));
+    [root].into_iter().chain(segments).map(String::from).collect()
 }
 
-/// Walks through one file.
+/// A visitor that records the modules of one file.
 struct Reader<'a> {
     modules: &'a mut Modules,
     module: Path,
@@ -62,38 +66,39 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn here(&mut self) -> &mut Module {
+    fn current(&mut self) -> &mut Module {
         self.modules.entry(self.module.clone()).or_default()
     }
 
-    fn name(&mut self, path: Path, line: usize) {
+    fn record(&mut self, path: Path, line: usize) {
         let is_test = self.is_test;
-        self.here().named.entry((path, is_test)).or_insert(line);
+        self.current().paths.entry((path, is_test)).or_insert(line);
     }
 
-    fn import(&mut self, above: &[String], tree: &UseTree) {
-        let below = |ident: &Ident| [above, &[ident.to_string()]].concat();
+    fn import(&mut self, prefix: &[String], tree: &UseTree) {
+        let joined = |ident: &Ident| [prefix, &[ident.to_string()]].concat();
         let (ident, name) = match tree {
-            UseTree::Path(inner) => return self.import(&below(&inner.ident), &inner.tree),
+            UseTree::Path(inner) => return self.import(&joined(&inner.ident), &inner.tree),
             UseTree::Group(group) => {
-                return group.items.iter().for_each(|tree| self.import(above, tree));
+                return group.items.iter().for_each(|tree| self.import(prefix, tree));
             }
             UseTree::Glob(glob) => {
-                self.here().globs.push(above.to_vec());
-                let all = [above, &["*".into()]].concat();
-                return self.name(all, line(glob.star_token.spans[0]));
+                self.current().globs.push(prefix.to_vec());
+                let all = [prefix, &["*".into()]].concat();
+                return self.record(all, line(glob.star_token.spans[0]));
             }
-            UseTree::Name(leaf) if leaf.ident == "self" => (&leaf.ident, above.last().cloned()),
+            UseTree::Name(leaf) if leaf.ident == "self" => (&leaf.ident, prefix.last().cloned()),
             UseTree::Name(leaf) => (&leaf.ident, Some(leaf.ident.to_string())),
             UseTree::Rename(leaf) => (&leaf.ident, Some(leaf.rename.to_string())),
         };
-        self.here().imports.extend(name.map(|name| (name, below(ident))));
-        self.name(below(ident), line(ident.span()));
+        self.current().imports.extend(name.map(|name| (name, joined(ident))));
+        self.record(joined(ident), line(ident.span()));
     }
 
-    /// The paths in what a macro is given, whatever it makes of them. Those in a group may go on from one before it.
-    fn scan(&mut self, above: &[String], tokens: TokenStream) {
-        let (mut path, mut colons) = (above.to_vec(), 0);
+    /// Records every path in the tokens of a macro call or an attribute. `prefix` is the path
+    /// before a group such as `a::{b, c}`.
+    fn scan(&mut self, prefix: &[String], tokens: TokenStream) {
+        let (mut path, mut colons) = (prefix.to_vec(), 0);
         for token in tokens {
             let line = line(token.span());
             match token {
@@ -102,28 +107,28 @@ impl Reader<'_> {
                     continue;
                 }
                 TokenTree::Group(group) => {
-                    let above = if colons == 2 { &path[..] } else { &[] };
-                    self.scan(above, group.stream());
+                    let prefix = if colons == 2 { &path[..] } else { &[] };
+                    self.scan(prefix, group.stream());
                 }
                 TokenTree::Ident(ident) => {
                     if colons != 2 {
-                        // As in `thread_local!`.
+                        // `thread_local!` defines items this way.
                         if path.last().is_some_and(|word| word == "static") {
-                            self.here().items.insert(ident.to_string());
+                            self.current().items.insert(ident.to_string());
                         }
-                        path = above.to_vec();
+                        path = prefix.to_vec();
                     }
                     path.push(ident.to_string());
-                    self.name(path.clone(), line);
+                    self.record(path.clone(), line);
                 }
-                _ => path = above.to_vec(),
+                _ => path = prefix.to_vec(),
             }
             colons = 0;
         }
     }
 
-    /// Visits what may be marked as a test's. The mark is the first thing in it, and holds to its end.
-    fn within(&mut self, visit: impl FnOnce(&mut Self)) {
+    /// Runs `visit`, then restores `is_test`, so that `#[cfg(test)]` applies only to its own item.
+    fn scoped(&mut self, visit: impl FnOnce(&mut Self)) {
         let is_test = self.is_test;
         visit(self);
         self.is_test = is_test;
@@ -133,16 +138,16 @@ impl Reader<'_> {
 impl<'ast> Visit<'ast> for Reader<'_> {
     fn visit_item(&mut self, item: &'ast Item) {
         let ident = defined(item).map(ToString::to_string);
-        self.here().items.extend(ident);
-        self.within(|this| visit::visit_item(this, item));
+        self.current().items.extend(ident);
+        self.scoped(|this| visit::visit_item(this, item));
     }
 
     fn visit_impl_item(&mut self, item: &'ast ImplItem) {
-        self.within(|this| visit::visit_impl_item(this, item));
+        self.scoped(|this| visit::visit_impl_item(this, item));
     }
 
     fn visit_stmt(&mut self, statement: &'ast Stmt) {
-        self.within(|this| visit::visit_stmt(this, statement));
+        self.scoped(|this| visit::visit_stmt(this, statement));
     }
 
     fn visit_attribute(&mut self, attribute: &'ast Attribute) {
@@ -152,13 +157,13 @@ impl<'ast> Visit<'ast> for Reader<'_> {
     }
 
     fn visit_item_mod(&mut self, item: &'ast ItemMod) {
-        let file = self.here().file.clone();
+        let file = self.current().file.clone();
         self.module.push(item.ident.to_string());
         if item.content.is_some() {
-            self.here().file = file;
+            self.current().file = file;
         }
         visit::visit_item_mod(self, item);
-        self.here().is_test = self.is_test;
+        self.current().is_test = self.is_test;
         self.module.pop();
     }
 
@@ -167,8 +172,8 @@ impl<'ast> Visit<'ast> for Reader<'_> {
     }
 
     fn visit_path(&mut self, path: &'ast syn::Path) {
-        let words = path.segments.iter().map(|segment| segment.ident.to_string());
-        self.name(words.collect(), line(path.segments[0].ident.span()));
+        let segments = path.segments.iter().map(|segment| segment.ident.to_string());
+        self.record(segments.collect(), line(path.segments[0].ident.span()));
         visit::visit_path(self, path);
     }
 

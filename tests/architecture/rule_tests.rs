@@ -1,29 +1,10 @@
-//! Small houses with something wrong in each: what the rules must see.
+//! Tests of the layer rules themselves, on a small synthetic crate with one violation at a time.
 
-use crate::rules::findings;
+use crate::rules::violations;
 
-const PAGE: &str = "
-# A house
+const LAYERS: [&str; 6] = ["bin/tool/", "lib.rs", "testing.rs", "top/", "redlock/", "words.rs"];
 
-| `not/` | a room |
-
-## Rooms
-
-| room | owns |
-| --- | --- |
-| `bin/tool/` | the command |
-| `lib.rs` | the front page |
-| `testing.rs` | what tests need |
-| `top/` | what users hold |
-| `redlock/` | the algorithm |
-| `words.rs` | what all speak |
-
-## And
-
-| `so/` | on |
-";
-
-const SOUND: [(&str, &str); 9] = [
+const VALID: [(&str, &str); 9] = [
     ("bin/tool/exit.rs", "pub(crate) fn leave() {}"),
     ("bin/tool/main.rs", "mod exit; use quorlock::Top; fn main() { exit::leave() }"),
     ("lib.rs", "mod redlock; pub mod testing; mod top; mod words; pub use top::Top;"),
@@ -38,24 +19,25 @@ const SOUND: [(&str, &str); 9] = [
     ("words.rs", "pub struct Word;"),
 ];
 
-/// What is found when these files are added to the sound house, or take the place of some.
+/// Returns the violations after `changed` is added to the valid crate, replacing files of the same
+/// name.
 fn found(changed: &[(&str, &str)]) -> Vec<String> {
-    let kept = SOUND.iter().filter(|(file, _)| changed.iter().all(|(other, _)| other != file));
-    told(kept.chain(changed), PAGE)
+    let kept = VALID.iter().filter(|(file, _)| changed.iter().all(|(other, _)| other != file));
+    check(kept.chain(changed))
 }
 
-fn told<'a>(files: impl Iterator<Item = &'a (&'a str, &'a str)>, page: &str) -> Vec<String> {
+fn check<'a>(files: impl Iterator<Item = &'a (&'a str, &'a str)>) -> Vec<String> {
     let files: Vec<_> = files.map(|(file, text)| ((*file).into(), (*text).into())).collect();
-    findings(&files, page)
+    violations(&files, &LAYERS)
 }
 
 #[test]
-fn a_sound_house_has_no_findings() {
-    assert_eq!(found(&[]), NOTHING);
+fn valid_crate_has_no_violations() {
+    assert_eq!(found(&[]), NONE);
 }
 
 #[test]
-fn an_arrow_up_is_found_however_it_is_written() {
+fn upward_dependency_is_found_in_any_syntax() {
     for text in [
         "use crate::Top;",
         "use crate::{redlock, top::{self, Top}};",
@@ -70,64 +52,54 @@ fn an_arrow_up_is_found_however_it_is_written() {
         "#[any(with = crate::Top::new)] struct Other;",
     ] {
         let found = found(&[("words.rs", &format!("pub struct Word;\n{text}"))]);
-        let arrow = "words.rs:2: names `Top` of top/handle.rs, which is above it";
-        assert!(found.iter().any(|found| found == arrow), "{text}: {found:?}");
+        let expected = "words.rs:2: uses `Top` from top/handle.rs, which is in a higher layer";
+        assert!(found.iter().any(|found| found == expected), "{text}: {found:?}");
     }
 }
 
 #[test]
-fn tests_may_name_what_users_may() {
+fn test_code_may_use_the_public_api_of_higher_layers() {
     let users = "use crate::{Top, testing::Server}; fn f(_: crate::top::Top) {}";
     let inner = format!("pub struct Word; #[cfg(test)] mod tests {{ {users} }}");
-    assert_eq!(found(&[("words.rs", &inner)]), NOTHING);
+    assert_eq!(found(&[("words.rs", &inner)]), NONE);
     let outer = "pub struct Word; #[cfg(test)] mod tests;";
-    assert_eq!(found(&[("words.rs", outer), ("words/tests.rs", users)]), NOTHING);
+    assert_eq!(found(&[("words.rs", outer), ("words/tests.rs", users)]), NONE);
     let hidden =
         "pub struct Word;\n#[cfg(test)] use crate::top::COUNT;\nuse crate::testing::Server;";
     assert_eq!(
         found(&[("words.rs", hidden)]),
         [
-            "words.rs:2: names `COUNT` of top/hidden.rs, which is above it",
-            "words.rs:3: names `Server` of testing.rs, which is above it",
+            "words.rs:2: uses `COUNT` from top/hidden.rs, which is in a higher layer",
+            "words.rs:3: uses `Server` from testing.rs, which is in a higher layer",
         ]
     );
 }
 
 #[test]
-fn a_circle_is_told_with_all_its_steps() {
-    let a = ("top/a.rs", "\nuse super::{b::B1, b::B2};\npub struct A;");
-    let b = ("top/b.rs", "pub struct B1; pub struct B2;\nfn f() { assert!(super::C::IS) }");
-    let c = ("top/c.rs", "pub struct C(super::a::A);");
-    let all = ("top/mod.rs", "mod a; mod b; mod c; mod handle; pub use self::{c::*, handle::Top};");
-    let circle = "top/a.rs:2: is in a circle:
-    top/a.rs:2 names `B1`, `B2` of top/b.rs
-    top/b.rs:2 names `C` of top/c.rs
-    top/c.rs:1 names `A` of top/a.rs";
-    assert_eq!(found(&[a, b, c, all]), [circle]);
+fn files_in_one_layer_may_depend_on_each_other() {
+    let a = ("top/a.rs", "pub struct A(Box<super::b::B>);");
+    let b = ("top/b.rs", "pub struct B(Option<super::a::A>);");
+    let all = ("top/mod.rs", "mod a; mod b; mod handle; pub use self::handle::Top;");
+    assert_eq!(found(&[a, b, all]), NONE);
+}
 
-    let exit = ("bin/tool/exit.rs", "pub(crate) fn leave() { crate::main() }");
+#[test]
+fn file_outside_all_layers_is_reported() {
+    assert_eq!(found(&[("attic/mod.rs", "")]), ["attic/mod.rs:1: is in no layer"]);
+    assert_eq!(found(&[("wordsmith.rs", "")]), ["wordsmith.rs:1: is in no layer"]);
+}
+
+#[test]
+fn layer_without_files_is_reported() {
+    let without = |removed| VALID.iter().filter(move |(file, _)| *file != removed);
     assert_eq!(
-        found(&[exit]),
-        ["bin/tool/exit.rs:1: is in a circle:
-    bin/tool/exit.rs:1 names `main` of bin/tool/main.rs
-    bin/tool/main.rs:1 names `leave` of bin/tool/exit.rs"]
+        check(without("testing.rs")),
+        ["testing.rs:1: is listed in `LAYERS` but has no files"]
     );
 }
 
 #[test]
-fn a_file_in_no_room_is_found() {
-    assert_eq!(found(&[("attic/mod.rs", "")]), ["attic/mod.rs:1: is in no room"]);
-    assert_eq!(found(&[("wordsmith.rs", "")]), ["wordsmith.rs:1: is in no room"]);
-}
-
-#[test]
-fn a_room_that_is_gone_is_found() {
-    let without = |gone| SOUND.iter().filter(move |(file, _)| *file != gone);
-    assert_eq!(told(without("testing.rs"), PAGE), ["ARCHITECTURE.md:12: testing.rs is gone"]);
-}
-
-#[test]
-fn the_algorithm_is_held_to_its_arguments() {
+fn core_may_not_use_io_time_or_threads() {
     for name in [
         "core::sync::atomic::AtomicU8",
         "metrics::Key",
@@ -162,25 +134,26 @@ fn the_algorithm_is_held_to_its_arguments() {
             format!("fn f() {{ {name}::new() }}"),
         ] {
             let found = found(&[("redlock/mod.rs", &format!("pub struct Engine; {text}"))]);
-            assert!(found[0].starts_with("redlock/mod.rs:1: names `"), "{text}: {found:?}");
+            assert!(found[0].starts_with("redlock/mod.rs:1: uses `"), "{text}: {found:?}");
         }
     }
     let word = ("words.rs", "pub struct Word; pub use std::time::Instant as Moment;");
     let engine = ("redlock/mod.rs", "pub struct Engine(crate::words::Moment);");
-    let told = "redlock/mod.rs:1: names `std::time::Instant`: the time is an argument";
-    assert_eq!(found(&[word, engine]), [told]);
+    let expected =
+        "redlock/mod.rs:1: uses `std::time::Instant`: the core takes the time as an argument";
+    assert_eq!(found(&[word, engine]), [expected]);
 }
 
 #[test]
-fn the_command_knows_the_public_api_only() {
+fn binary_may_use_only_the_public_api() {
     let exit = ("bin/tool/exit.rs", "pub(crate) fn leave() { quorlock::internal::leave() }");
     assert_eq!(found(&[exit]).len(), 1);
 }
 
 #[test]
-fn what_cannot_be_followed_is_told() {
-    let told = "words.rs:1: names `crate::top::Ghost`: this test does not find it";
-    assert_eq!(found(&[("words.rs", "pub struct Word(crate::top::Ghost);")]), [told]);
+fn unresolved_path_is_reported() {
+    let expected = "words.rs:1: uses `crate::top::Ghost`: this test cannot resolve the path";
+    assert_eq!(found(&[("words.rs", "pub struct Word(crate::top::Ghost);")]), [expected]);
 }
 
-const NOTHING: [&str; 0] = [];
+const NONE: [&str; 0] = [];

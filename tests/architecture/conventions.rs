@@ -1,11 +1,11 @@
-//! What no compiler checks: the way the tree is kept.
+//! Source conventions that the compiler does not check.
 
 use std::path::Path;
 
 use crate::{ROOT, files::sources};
 
 #[test]
-fn every_file_says_what_it_owns() {
+fn every_file_has_a_module_doc() {
     for (path, text) in sources(Path::new(ROOT)) {
         assert!(text.starts_with("//! "), "{path} has no module doc");
     }
@@ -13,7 +13,7 @@ fn every_file_says_what_it_owns() {
 
 /// `make test-all` selects ignored tests by name, so one with another name would never run.
 #[test]
-fn tests_left_to_test_all_are_named_long() {
+fn tests_ignored_for_test_all_are_named_long() {
     for (path, text) in sources(Path::new(ROOT)) {
         for (attribute, function) in text.lines().map(str::trim).zip(text.lines().skip(1)) {
             let is_long = attribute.starts_with("#[ignore") && attribute.contains("test-all");
@@ -24,7 +24,7 @@ fn tests_left_to_test_all_are_named_long() {
 }
 
 #[test]
-fn nothing_is_left_to_do_without_saying_where() {
+fn sources_have_no_todo_markers() {
     for (path, text) in sources(Path::new(ROOT)) {
         for (number, line) in text.lines().enumerate() {
             let marked = ["TO", "FIX"]
