@@ -1,4 +1,4 @@
-//! Fencing counters on real servers: what stands there, and what may come to stand there.
+//! Helpers that read and corrupt fencing counters on real servers.
 
 use quorlock::testing::{Answer as Reply, Server};
 
@@ -10,7 +10,7 @@ use crate::support::{
     random::Random,
 };
 
-/// Something happens to a counter, of which this is what comes to stand there.
+/// Replaces the counter `name` with a random, possibly invalid value, and returns its model.
 pub fn meddle(server: &Server, name: &str, run_id: &str, rng: &mut Random) -> Counter {
     let ask = |words: &[&str]| server.command(words).unwrap();
     ask(&["DEL", name]);
@@ -30,7 +30,7 @@ pub fn meddle(server: &Server, name: &str, run_id: &str, rng: &mut Random) -> Co
         }
         _ => {
             let number = rng.pick(&[-1, 0, 1, 7, 1 << 40, MAX - 3, MAX - 2, MAX - 1, MAX]);
-            // Another run, as after a restart; or none, as after a repair.
+            // A different run ID simulates a restart, and a missing one simulates a repair.
             let run = rng.pick(&[Some(RUN), Some(RUN), Some(RUN - 1), None]);
             ask(&["HSET", name, "count", &number.to_string()]);
             if let Some(run) = run {
@@ -41,7 +41,7 @@ pub fn meddle(server: &Server, name: &str, run_id: &str, rng: &mut Random) -> Co
     }
 }
 
-/// What stands there.
+/// Reads the counter `name` from the server.
 pub fn read(server: &Server, name: &str, run_id: &str) -> Counter {
     let (count, run) = match server.command(&["HMGET", name, "count", "run"]).unwrap() {
         Reply::Array(both) => {
@@ -67,5 +67,5 @@ pub fn run_id(server: &Server) -> String {
     info.lines().find_map(|line| line.strip_prefix("run_id:")).unwrap().to_owned()
 }
 
-/// The last number that Lua can count up to: 2^53 - 1.
+/// The highest counter value that Lua can represent safely: 2^53 - 1.
 pub const MAX: i64 = (1 << 53) - 1;

@@ -1,19 +1,21 @@
-//! Fencing tokens, searched for a counterexample: every order of events that a few nodes and attempts can have.
+//! An exhaustive model check of fencing tokens, over all event orders of a few nodes and attempts.
 //!
-//! Clients are the crate's own `redlock::rules::fence` and `redlock::lease`; nodes are a transcription of the scripts,
-//! which `scripts.rs` holds against real servers. What holds is searched to the end; what does not hold, or would not if
-//! a rule were left out, is found broken. A release build searches more: `cargo test --release --test fencing_model --
-//! --nocapture` prints how much.
+//! Clients use the crate's own `redlock::rules::fence` and `redlock::lease`. Nodes use a Rust model
+//! of the Lua scripts, which `scripts.rs` compares with real servers. The tests verify the
+//! guaranteed properties, and require a counterexample whenever one of the rules is removed.
+//!
+//! Release builds search larger models. `cargo test --release --test fencing_model -- --nocapture`
+//! prints their sizes.
 #![allow(clippy::as_conversions, clippy::unwrap_used)] // test code, outside of test functions
-#![allow(missing_debug_implementations, unreachable_pub)] // nobody else's
+#![allow(missing_debug_implementations, unreachable_pub)] // not a library
 
-mod claiming;
-mod company;
+mod acquisition;
 mod counters;
-mod holding;
+mod lock_kind_scripts;
 mod model;
 mod nodes;
-mod relevance;
+mod reduction;
+mod repair;
 mod scripts;
 mod search;
 mod state;
@@ -24,7 +26,7 @@ use model::{Broken, Failure, Flaw, Model};
 use quorlock::Fencing::{Confirmed, OneRoundTrip};
 use search::{Trace, search};
 
-/// Every state is looked at, and nothing is broken. Gives how many there are.
+/// Asserts that no reachable state violates `properties`, and returns the number of states.
 fn holds(model: &Model, properties: Broken) -> usize {
     let outcome = search(model, properties);
     match outcome.trace {
@@ -38,10 +40,10 @@ fn is_broken(model: &Model, properties: Broken) -> Trace {
     trace.unwrap_or_else(|| panic!("{model:?} holds"))
 }
 
-/// All but the order of instants.
+/// All properties except [`Broken::INSTANTS`].
 const WITHOUT_INSTANTS: Broken = Broken::UNIQUE.and(Broken::REAL_TIME).and(Broken::EXTENSION);
 
-/// All that is said of tokens, and nothing of extensions.
+/// The properties of tokens, without that of extensions.
 const TOKENS: Broken = Broken::UNIQUE.and(Broken::REAL_TIME).and(Broken::INSTANTS);
 
 #[test]
@@ -57,7 +59,7 @@ fn a_confirmed_token_is_unique_and_in_order() {
 
 #[test]
 #[ignore = "takes minutes"]
-fn a_confirmed_token_is_so_too_among_more_states() {
+fn confirmed_token_is_unique_and_in_order_in_larger_models() {
     holds(&Model { leftover: 1, ..Model::new(Confirmed, 3) }, Broken::ALL);
     holds(&Model { failures: 1, ..Model::new(Confirmed, 3) }, Broken::ALL);
 }
@@ -71,7 +73,7 @@ fn a_token_from_one_round_trip_is_unique_and_above_those_taken_before() {
     }
 }
 
-/// Its price: it may be lower than that of somebody who held the lock before.
+/// This is the cost of `OneRoundTrip`: a token may be lower than that of an earlier holder.
 #[test]
 fn a_token_from_one_round_trip_is_not_in_the_order_of_holding() {
     for (attempts, leftover, steps) in [(2, 2, 13), (3, 0, 15)] {
@@ -83,7 +85,7 @@ fn a_token_from_one_round_trip_is_not_in_the_order_of_holding() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: `make test-all`")]
-fn restarted_nodes_that_go_on_from_their_clocks_do_no_harm() {
+fn counters_reseeded_from_the_clock_are_safe_after_a_restart() {
     holds(&Model { failures: 1, leftover: 1, ..Model::new(Confirmed, 2) }, Broken::ALL);
     holds(&Model { failures: 2, ..Model::new(Confirmed, 2) }, Broken::ALL);
     holds(&Model { failures: 1, ..Model::new(OneRoundTrip, 2) }, WITHOUT_INSTANTS);
@@ -91,17 +93,17 @@ fn restarted_nodes_that_go_on_from_their_clocks_do_no_harm() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: `make test-all`")]
-fn nodes_that_go_on_from_what_they_have_make_one_token_twice() {
+fn undetected_counter_loss_duplicates_a_token() {
     for failure in [Failure::LostIncrement, Failure::LostCounter] {
         let model = Model { failures: 1, failure, leftover: 2, ..Model::new(Confirmed, 2) };
         is_broken(&model, Broken::UNIQUE);
     }
 }
 
-/// Those who read may have one number, and no writer has it.
+/// Readers may share a token with each other, but never with a writer.
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_a_reader_and_a_writer_never_have_one_token() {
+fn long_reader_and_writer_never_share_a_token() {
     let with_readers = |readers| Model { readers, ..Model::new(Confirmed, 2) };
     holds(&with_readers(1), TOKENS);
     holds(&Model { leftover: 1, ..with_readers(1) }, TOKENS);
@@ -110,28 +112,29 @@ fn long_a_reader_and_a_writer_never_have_one_token() {
 
 #[test]
 #[ignore = "takes minutes"]
-fn nor_do_they_among_more_states() {
+fn reader_and_writer_never_share_a_token_in_larger_models() {
     holds(&Model { readers: 1, ..Model::new(Confirmed, 3) }, TOKENS);
     holds(&Model { readers: 2, ..Model::new(Confirmed, 3) }, TOKENS);
 }
 
-/// Each holder in a row has a number that no other attempt has.
+/// An attempt reserves one token for each holder of a handoff streak.
 #[test]
-fn numbers_that_are_taken_together_are_nobody_elses() {
+fn tokens_reserved_for_handoffs_are_unique() {
     holds(&Model { holders: 2, ..Model::new(Confirmed, 2) }, Broken::ALL);
     holds(&Model { holders: 3, ..Model::new(OneRoundTrip, 2) }, WITHOUT_INSTANTS);
 }
 
-/// One number for several resources is above what each had, so that each counts by more than one.
+/// A multi-resource lock takes one token above all its counters, so a counter can advance by more
+/// than one.
 #[test]
 #[ignore = "long: `make test-all`"]
 fn long_a_counter_may_skip_numbers() {
     holds(&Model { jumps: true, ..Model::new(Confirmed, 2) }, Broken::ALL);
 }
 
-/// Hence a script is told the run only where the connection ends with it.
+/// This is why a script is given the run ID only over a connection that ends with that run.
 #[test]
-fn a_restarted_node_that_is_told_the_run_before_makes_one_token_twice() {
+fn stale_run_id_after_a_restart_duplicates_a_token() {
     for fencing in [OneRoundTrip, Confirmed] {
         let told = Model { flaw: Some(Flaw::ToldEarlierRun), ..Model::new(fencing, 2) };
         is_broken(&Model { failures: 1, ..told }, Broken::UNIQUE);
@@ -140,7 +143,7 @@ fn a_restarted_node_that_is_told_the_run_before_makes_one_token_twice() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: `make test-all`")]
-fn without_any_of_the_rules_a_property_is_broken() {
+fn removing_any_rule_breaks_a_property() {
     for (flaw, property) in FLAWS {
         for (attempts, leftover) in [(2, 2), (3, 0)] {
             let model = Model { leftover, flaw: Some(flaw), ..Model::new(Confirmed, attempts) };
@@ -149,7 +152,8 @@ fn without_any_of_the_rules_a_property_is_broken() {
     }
 }
 
-/// Of the two rules, exact match and only members, either makes tokens unique, even where the other is left out.
+/// Two rules apply to a confirmation: its count must match exactly, and it must come from a member
+/// of the round. Either rule alone keeps tokens unique.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: `make test-all`")]
 fn either_of_two_rules_is_enough_for_unique_tokens() {
@@ -159,10 +163,10 @@ fn either_of_two_rules_is_enough_for_unique_tokens() {
     }
 }
 
-/// While an extension can succeed nobody else has a higher token, also where nodes joined on the way.
+/// While an extension can succeed, no other attempt has a higher token, even if nodes have joined.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: `make test-all`")]
-fn a_lock_that_is_put_back_where_it_is_missing_is_not_superseded() {
+fn repaired_lock_is_never_superseded_while_it_can_be_extended() {
     let repaired = Model { repairs: true, ..Model::new(Confirmed, 2) };
     let states = holds(&repaired, Broken::ALL);
     assert!(states > 50_000, "{states}");
@@ -171,20 +175,20 @@ fn a_lock_that_is_put_back_where_it_is_missing_is_not_superseded() {
     }
 }
 
-/// A node may come back with the key and the count of somebody who held the lock before others did. (Its key may be
-/// counted for an extension then: that is for the restart guard, and for time.)
+/// A node may restart with the key and counter of an earlier holder. An extension may then count
+/// that key, which the restart quarantine handles, so only the token properties are checked.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: `make test-all`")]
-fn nodes_that_go_back_to_an_earlier_holder_confirm_no_token_twice() {
+fn node_rewound_to_an_earlier_holder_duplicates_no_token() {
     let rewound = Model { failures: 1, failure: Failure::Rewind, ..Model::new(Confirmed, 2) };
     holds(&rewound, TOKENS);
     is_broken(&Model { flaw: Some(Flaw::ConfirmRestarted), ..rewound }, Broken::UNIQUE);
 }
 
-/// What the search leaves out of the states changes nothing about what it finds, nor how soon.
+/// State reduction must change neither the verdict nor the length of the shortest counterexample.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: `make test-all`")]
-fn what_is_forgotten_makes_no_difference() {
+fn state_reduction_does_not_change_the_results() {
     let small = Model::new(Confirmed, 2);
     let leftover = Model { leftover: 1, ..small };
     let lossy = |failure| Model { failures: 1, failure, ..leftover.clone() };
@@ -208,7 +212,7 @@ fn what_is_forgotten_makes_no_difference() {
     }
 }
 
-/// What is broken if a rule is left out.
+/// Each flaw, and the property that it violates.
 const FLAWS: [(Flaw, Broken); 4] = [
     (Flaw::AnyAck, Broken::UNIQUE),
     (Flaw::LateGrants, Broken::INSTANTS),
@@ -216,5 +220,5 @@ const FLAWS: [(Flaw, Broken); 4] = [
     (Flaw::ExtendAnywhere, Broken::EXTENSION),
 ];
 
-/// What takes too long without optimization.
+/// Whether to run the searches that are too slow without optimization.
 const THOROUGH: bool = !cfg!(debug_assertions);

@@ -1,13 +1,13 @@
-//! What can happen in any state, and which properties it breaks.
+//! The model's parameters, its steps, and the properties that a step can violate.
 //!
-//! What a client decides is decided by the crate's own [`Fence`] and [`Quorum`]; what a node does, by the scripts'
-//! transcription. Two things keep the number of states down, and lose no behaviour:
+//! Clients decide with the crate's own [`Fence`] and [`Quorum`], and nodes run the model of the
+//! scripts. Two reductions limit the number of states without losing any behaviour:
 //!
-//! - A message that never comes is left on its way for ever: there is no step for a loss, for giving up, or for a
-//!   message that changes nothing on the node and whose reply changes nothing at the client.
-//! - A reply is read when the client acts on it. That it lay there read or unread before makes no difference.
+//! - A lost message stays in flight forever. There is no step for a loss, a timeout, or a message
+//!   that changes neither the node nor the client.
+//! - A reply is read only when the client acts on it, because reading it earlier changes nothing.
 //!
-//! So every step below is one that matters, and an attempt begins with the first acquire that runs.
+//! Every step is therefore significant, and an attempt begins when its first acquire runs.
 
 use quorlock::{
     Fencing,
@@ -25,77 +25,80 @@ use crate::state::{ATTEMPTS, Acquire, Attempt, Lane, NODES, Node, Phase, State};
 pub struct Model {
     pub fencing: Fencing,
     pub attempts: usize,
-    /// The counters begin at anything up to this, each at its own.
+    /// The highest initial counter value. Each node starts at any value up to this.
     pub leftover: u8,
-    /// How many nodes fail.
+    /// The maximum number of node failures.
     pub failures: u8,
     pub failure: Failure,
     pub flaw: Option<Flaw>,
-    /// How many of the attempts are to read together.
+    /// The number of attempts that request a shared lock.
     pub readers: usize,
-    /// How many holders in a row each attempt is counted for: it has so many numbers, up to the one that it takes.
+    /// The number of tokens that each attempt reserves for handoffs, ending with the one that it
+    /// takes.
     pub holders: u8,
-    /// Whether a node may count by two, as the lock is on several resources that get one number.
+    /// Whether a counter may advance by two, as it can for a multi-resource lock.
     pub jumps: bool,
-    /// Whether locks that are held are put back where they are missing, and nodes that had none join.
+    /// Whether held locks are repaired, and late nodes join them.
     pub repairs: bool,
-    /// Whose commands those are, as far as leases care.
+    /// The lease ID used in all commands.
     pub lease: LeaseId,
-    /// Whether what makes no difference any more is kept in the states.
+    /// Whether state reduction is on, which drops details that can no longer matter.
     pub forgets: bool,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Failure {
-    /// A node is restarted, with what it had written to its disk, and goes on from its clock.
+    /// The node restarts with the data that it had persisted, and reseeds its counter from its
+    /// clock.
     Restart,
-    /// A node is restarted, and goes back to any of its acquires, with the key that was there then.
+    /// The node restarts with the key and counter of any earlier acquire.
     Rewind,
-    /// A node loses its last acquire, and goes on as if nothing had been.
+    /// The node loses its last acquire without a detectable restart.
     LostIncrement,
-    /// A node loses everything, and goes on as if nothing had been.
+    /// The node loses all data without a detectable restart.
     LostCounter,
 }
 
-/// A way to get it wrong.
+/// A deliberate protocol bug, which shows that a rule is necessary.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Flaw {
-    /// All nodes are asked to confirm, and any that still has the key counts, whatever its counter.
+    /// All nodes are sent the confirmation, and any that has the key counts, whatever its counter.
     AnyAck,
-    /// All nodes are asked to confirm, and any with the very number counts.
+    /// All nodes are sent the confirmation, and any whose counter matches exactly counts.
     LateGrants,
-    /// Members count, whatever their counter.
+    /// Any member of the round counts, whatever its counter.
     AnyAckOfMembers,
-    /// What was confirmed in an earlier round counts in this one, if the number is the same.
+    /// A confirmation from an earlier round counts for the current one if the number is the same.
     EarlierRound,
     /// An extension counts every node that has the key.
     ExtendAnywhere,
-    /// A node that was restarted since it counted confirms all the same.
+    /// A node confirms a token although it has restarted since the acquire.
     ConfirmRestarted,
-    /// Scripts on a node that was restarted are told the run before, as over a connection that has outlived it.
+    /// Scripts on a restarted node get the previous run ID, as they would through a proxy.
     ToldEarlierRun,
-    /// A node to which the lock was put back counts at once.
+    /// A repaired node counts for extensions immediately.
     RepairedStands,
-    /// What came to a lock during an extension counts once that is through.
+    /// A node that got the key during an extension counts as soon as that extension succeeds.
     JoinedMeanwhile,
-    /// Who reads is never counted, though nobody reads yet.
+    /// A shared acquire does not increment the counter, even for the first reader.
     UncountedReader,
-    /// A lock is put back where an earlier command may yet do so.
+    /// A repair is sent while an earlier command that sets the key may still run.
     RepairedAgain,
 }
 
-/// A set of properties that do not hold.
+/// A bit set of violated properties.
 #[derive(Clone, Copy, Default, Eq, PartialEq)]
 pub struct Broken(u8);
 
 impl Broken {
-    /// No two attempts take one token.
+    /// No two attempts take the same token, unless both are readers.
     pub const UNIQUE: Self = Self(1);
-    /// A token that was taken before another attempt sent its first byte is lower than that one's.
+    /// A token taken before another attempt starts is lower than that attempt's token.
     pub const REAL_TIME: Self = Self(2);
-    /// Tokens are in the order of an instant at which their attempts had the key on a quorum of nodes.
+    /// Tokens are ordered like the instants at which their attempts held the key on a quorum.
     pub const INSTANTS: Self = Self(4);
-    /// While a quorum of the nodes that stand for a token have its key, no higher one is taken.
+    /// No higher token is taken while a quorum of the nodes that count for a lock still has its
+    /// key.
     pub const EXTENSION: Self = Self(8);
     pub const ALL: Self = Self(15);
 
@@ -123,7 +126,7 @@ impl std::fmt::Debug for Broken {
     }
 }
 
-/// One step, and where it leads.
+/// A transition: the step, the resulting state and the properties that it violates.
 #[derive(Debug)]
 pub struct Next {
     pub step: Step,
@@ -131,7 +134,7 @@ pub struct Next {
     pub broken: Broken,
 }
 
-/// Attempts and nodes by their numbers.
+/// One step of the model. Attempts and nodes are identified by their indices.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Step {
     Acquire {
@@ -139,7 +142,7 @@ pub enum Step {
         node: usize,
         count: u8,
     },
-    /// By expiry, release or eviction.
+    /// A key disappears through expiry, release or eviction.
     KeyVanishes {
         attempt: usize,
         node: usize,
@@ -154,7 +157,7 @@ pub enum Step {
         node: usize,
         count: u8,
     },
-    /// In a round that is over.
+    /// A node runs the confirmation of an earlier round.
     StaleConfirm {
         attempt: usize,
         node: usize,
@@ -175,7 +178,7 @@ pub enum Step {
         how: Failure,
         key_stays: bool,
     },
-    /// Another has the key.
+    /// An acquire finds another attempt's key.
     Refuse {
         attempt: usize,
         node: usize,
@@ -198,7 +201,7 @@ pub enum Step {
 }
 
 impl Step {
-    /// How many replies the client reads for it.
+    /// Returns the number of replies that the client reads in this step.
     pub fn reads(self) -> usize {
         match self {
             Self::Propose { to, .. } => to.len() as usize,
@@ -274,9 +277,10 @@ pub fn granted(lane: &Lane) -> Option<u8> {
 }
 
 impl State {
-    /// An attempt's first command runs, if it is that: fencing tokens that were taken before are lower than its own.
+    /// If no command of attempt `a` has run yet, records the highest token so far, which it must
+    /// exceed.
     pub fn begins(&mut self, a: usize) {
-        // Those who read may have one token.
+        // Readers may share a token.
         let reads = self.attempts[a].reads;
         let others = self.attempts.iter().filter(|other| !(reads && other.reads));
         let taken = others.filter_map(Attempt::token).max().unwrap_or(0);
@@ -300,12 +304,12 @@ pub fn quorum() -> Quorum {
     Quorum::of(NODES as u8)
 }
 
-/// The nodes for which something is so.
+/// Returns the nodes whose lanes satisfy `is`.
 pub fn set(attempt: &Attempt, is: impl Fn(&Lane) -> bool) -> NodeSet {
     ids().zip(&attempt.lanes).filter(|(_, lane)| is(lane)).map(|(id, _)| id).collect()
 }
 
-/// All sets of nodes.
+/// Returns all subsets of the nodes.
 fn sets() -> impl Iterator<Item = NodeSet> {
     (0..1_u8 << NODES).map(|bits| ids().filter(|id| bits & (1 << id.index()) != 0).collect())
 }

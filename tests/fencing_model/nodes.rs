@@ -1,4 +1,4 @@
-//! What happens on nodes: they run what reaches them, by the scripts' transcription, and fail.
+//! The nodes' transitions: running commands through the model of the scripts, and failing.
 
 use quorlock::{Vote, internal::command::Verb};
 
@@ -70,7 +70,8 @@ impl Model {
         }
     }
 
-    /// A confirm of a round that is over. Its reply counts for nothing.
+    /// Adds the step in which a node runs the confirmation of an earlier round, whose reply must
+    /// not count.
     pub fn confirm_late(&self, state: &State, a: usize, n: usize, found: &mut Vec<Next>) {
         let attempt = &state.attempts[a];
         let lane = attempt.lanes[n];
@@ -96,7 +97,8 @@ impl Model {
         }
     }
 
-    /// Runs a confirm where the key is. A node that was restarted since it counted last confirms nothing.
+    /// Runs a confirmation on a node that has the key, and returns the new counter. Returns `None`
+    /// if the node has restarted since its counter was last incremented.
     fn raise(&self, state: &mut State, a: usize, n: usize, number: u8) -> Option<u8> {
         let run = self.run(&state.nodes[n], &[Flaw::ToldEarlierRun, Flaw::ConfirmRestarted]);
         let mut slot = Slot { key: Some(a), ..slot(state, n) };
@@ -110,7 +112,8 @@ impl Model {
         }
     }
 
-    /// Which run a script takes the node's for: with any of these flaws the one that has counted before.
+    /// Returns the run ID that a script on `node` uses, which is the previous one under any of
+    /// `flaws`.
     fn run(&self, node: &Node, flaws: &[Flaw]) -> u32 {
         let is_wrong = self.flaw.is_some_and(|flaw| flaws.contains(&flaw));
         if node.restarted && is_wrong { RUN - 1 } else { RUN }
@@ -134,7 +137,7 @@ impl Model {
         next.failures -= 1;
         let count = state.nodes[n].count;
         if let (Failure::Restart, Some(holder)) = (self.failure, holder) {
-            // What was written after the acquire is lost.
+            // The node keeps the acquire but loses all later writes.
             let mut next = next;
             if let Acquire::Granted(count) = state.attempts[holder].lanes[n].acquire {
                 next.nodes[n] = Node { count, restarted: true };
@@ -180,7 +183,7 @@ pub fn node(slot: Slot<usize>) -> Node {
     Node { count: small(count), restarted: run != Some(RUN) }
 }
 
-/// The highest number that anybody has seen: a clock is above it.
+/// Returns the highest number in the state. The model assumes that a node's clock is above it.
 pub fn highest(state: &State) -> u8 {
     let of_attempt = |attempt: &Attempt| {
         let counts = attempt.lanes.iter().filter_map(granted).max();
@@ -190,5 +193,5 @@ pub fn highest(state: &State) -> u8 {
     of_attempts.chain(state.nodes.map(|node| node.count)).max().unwrap()
 }
 
-/// The nodes' present run.
+/// The current run ID of every node.
 pub const RUN: u32 = 1;

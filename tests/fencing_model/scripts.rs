@@ -1,6 +1,6 @@
-//! The transcription of the scripts against the scripts: the same operations, at random, on both.
+//! Differential test of the script model against real servers, for exclusive locks.
 //!
-//! After each, the replies are equal, and so is what is there.
+//! Both get the same random operations, and must have equal replies and equal state after each one.
 
 use std::{
     path::PathBuf,
@@ -24,7 +24,7 @@ use crate::{
     },
 };
 
-/// A real server, and what it should be.
+/// A real server and the model that it must match.
 struct Pair {
     server: Server,
     model: Slot<usize>,
@@ -50,12 +50,13 @@ impl Pair {
         read(self.ask(&words), args[0])
     }
 
-    /// What a script is told of the server's run: the truth, or nothing, which makes no difference.
+    /// Returns the run ID argument for a script: the real ID or an empty string, which must be
+    /// equivalent.
     fn told(&self, rng: &mut Random) -> &str {
         if rng.coin() { &self.run_id } else { "" }
     }
 
-    /// One operation on both, and what it was.
+    /// Applies one random operation to the server and the model, and returns its description.
     fn step(&mut self, rng: &mut Random) -> String {
         let token = rng.below(TOKENS.len() as u64) as usize;
         let digits = TOKENS[token];
@@ -94,7 +95,8 @@ impl Pair {
         format!("{name} by {token}: {real:?}")
     }
 
-    /// Where the counter goes on from the clock, the model is told by how much; it has to be the time of this call.
+    /// Runs an acquire on both. If the server reseeds the counter from its clock, the model gets
+    /// the same seed, which must be a time within this call.
     fn acquire(&mut self, token: usize, rng: &mut Random) -> String {
         let args = [TOKENS[token], TTL, TTL, self.told(rng)];
         let earliest = micros();
@@ -119,13 +121,13 @@ impl Pair {
         format!("acquire by {token}: {real:?}, from the clock: {seeded}")
     }
 
-    /// Something happens to the counter.
+    /// Replaces the counter with a random value.
     fn meddle(&mut self, rng: &mut Random) -> String {
         self.model.counter = counters::meddle(&self.server, COUNTER, &self.run_id, rng);
         format!("the counter is now {:?}", self.model.counter)
     }
 
-    /// One that may be proposed: around where the counter is.
+    /// Returns a plausible proposal, which is close to the current counter.
     fn some_number(&self, rng: &mut Random) -> i64 {
         let count = match self.model.counter {
             Counter::Hash { count: Count::Number(count), .. } => count,
@@ -146,11 +148,11 @@ impl Pair {
     }
 }
 
-/// What a reply says. One with an id has to have this token's.
+/// Parses a script's reply, and checks that any token prefix in it belongs to `token`.
 fn read(reply: Reply, token: &str) -> Answer {
     let text = match reply {
         Reply::Integer(number) => return Answer::Number(number),
-        // Servers before 7 tell at length where in the script it was.
+        // Servers before version 7 add the script location to the error.
         Reply::Error(text) if text.contains("WRONGTYPE") => return Answer::WrongType,
         Reply::Error(text) if text.starts_with("FENCING ") => return Answer::CounterError,
         Reply::Text(text) => text,
@@ -171,10 +173,10 @@ fn micros() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_micros() as i64
 }
 
-/// The server at hand, and the others that `make setup` fetched.
+/// Runs on the default server and on the other versions that `make setup` fetched.
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_the_transcription_does_what_the_scripts_do() {
+fn long_model_matches_the_scripts_for_exclusive_locks() {
     let programs = programs().into_iter().map(Some);
     for program in std::iter::once(None).chain(programs) {
         let mut pair = Pair::start(program);

@@ -1,4 +1,4 @@
-//! Every state that can be reached, breadth first, until one breaks what is looked for.
+//! Breadth-first search of all reachable states, which stops at the first violation.
 
 use std::time::Instant;
 
@@ -9,7 +9,7 @@ use crate::{
 
 #[derive(Debug)]
 pub struct Outcome {
-    /// How a property is broken, in the fewest steps; none if it never is.
+    /// The shortest counterexample, or `None` if the properties hold.
     pub trace: Option<Trace>,
     pub states: usize,
 }
@@ -18,11 +18,11 @@ pub struct Outcome {
 pub struct Trace {
     pub broken: Broken,
     pub steps: Vec<String>,
-    /// The replies that were read in them.
+    /// The number of replies that clients read during `steps`.
     pub reads: usize,
 }
 
-/// Looks at every state of the model, and says what it took.
+/// Searches the model for a violation of `properties`, and prints the size of the search.
 pub fn search(model: &Model, properties: Broken) -> Outcome {
     let begun = Instant::now();
     let mut seen = Seen::default();
@@ -65,12 +65,12 @@ pub fn search(model: &Model, properties: Broken) -> Outcome {
     Outcome { trace, states }
 }
 
-/// The states, in the order in which they were found, and each by what it is.
+/// The visited states in the order of discovery, with a hash index.
 #[derive(Default)]
 struct Seen {
     states: Vec<Packed>,
     parents: Vec<u32>,
-    /// Open addressing; an empty place is `NOBODY`.
+    /// An open-addressing table of indices into `states`. `NOBODY` marks an empty slot.
     table: Vec<u32>,
 }
 
@@ -87,7 +87,7 @@ impl Seen {
         }
     }
 
-    /// Where it is, or belongs.
+    /// Returns the table slot that holds `state`, or the empty slot for it.
     fn place(&self, state: Packed) -> usize {
         let mask = self.table.len() - 1;
         let mut place = hash(state) as usize & mask;
@@ -105,7 +105,8 @@ impl Seen {
         }
     }
 
-    /// The way to a state, and from there to the one that is broken, with the names of the first.
+    /// Reconstructs the steps from an initial state through state `to` to the violating state
+    /// `last`, keeping the initial state's numbering of nodes and attempts.
     fn trace(&self, model: &Model, to: usize, last: Packed, properties: Broken) -> Trace {
         let mut way = vec![last];
         let mut at = to as u32;

@@ -1,6 +1,6 @@
-//! One state of the model, and its form in three words, the same for all states that differ only in names.
+//! The model's state, and its canonical encoding in three words.
 //!
-//! Nothing in the protocol tells nodes or attempts apart, so that a state stands for up to 36 of them.
+//! The protocol is symmetric in nodes and in attempts, so one encoding represents up to 36 states.
 
 pub const NODES: usize = 3;
 pub const ATTEMPTS: usize = 3;
@@ -9,79 +9,81 @@ pub const ATTEMPTS: usize = 3;
 pub struct State {
     pub nodes: [Node; NODES],
     pub attempts: [Attempt; ATTEMPTS],
-    /// How many nodes may yet fail.
+    /// The number of node failures that may still happen.
     pub failures: u8,
 }
 
-/// A node's counter. Who has its key is in [`Lane::holds`].
+/// A node's counter. The holder of its key is recorded in [`Lane::holds`].
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Node {
     pub count: u8,
-    /// Whether the counter was last counted before a restart.
+    /// Whether the node has restarted since the counter was last incremented.
     pub restarted: bool,
 }
 
-/// One value's life: the client that made it, and all of its messages.
+/// One acquire attempt: the client's state and all its messages.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Attempt {
-    /// Whether it shares the lock with others who do.
+    /// Whether the attempt is for a shared lock.
     pub reads: bool,
     pub phase: Phase,
     pub lanes: [Lane; NODES],
-    /// What is proposed, or was taken.
+    /// The fencing token that is proposed or was taken.
     pub number: u8,
-    /// The highest fencing token that was taken before the first byte was sent.
+    /// The highest fencing token that was taken before this attempt started.
     pub floor: u8,
-    /// The place of its instant among those of the other attempts, from 1; 0 if it has none.
+    /// The position, from 1, of the instant at which it held a quorum among those of all attempts,
+    /// or 0 if there is no such instant.
     pub rank: u8,
-    /// What was proposed in an earlier round.
+    /// The token that was proposed in an earlier round.
     pub stale: u8,
 }
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Phase {
-    /// Its acquires are under way; or it has not begun.
+    /// The attempt has not started, or its acquires are in flight.
     #[default]
     Claiming,
     Confirming,
-    /// It has a fencing token.
+    /// The attempt has taken a fencing token.
     Through,
-    /// It will never have one.
+    /// The attempt can never take a fencing token.
     Out,
 }
 
-/// What there is between one attempt and one node.
+/// The state between one attempt and one node.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Lane {
     pub acquire: Acquire,
     pub confirm: Confirm,
-    /// Whether the node is a member of the round.
+    /// Whether the node is a member of the current confirmation round.
     pub member: bool,
-    /// It was one of an earlier round. If it is none any more, it is out.
+    /// Whether the node was a member of an earlier round. If it is not one now, it is excluded.
     pub earlier: bool,
-    /// An earlier round's confirm is under way.
+    /// Whether an earlier round's confirmation is in flight.
     pub stale: bool,
-    /// Stands for the token: an extension counts it.
+    /// Whether the node counts for extensions.
     pub stands: bool,
-    /// Truly has the key, now.
+    /// Whether the node actually has the attempt's key.
     pub holds: bool,
-    /// Of a lock that is held: the node has it and does not count yet; it had it when the extension under way began.
+    /// Whether the node has the key of a held lock but does not count yet. `joined_before` is set
+    /// if that was so when the current extension began.
     pub joining: bool,
     pub joined_before: bool,
-    /// The node has said "mine" to that extension.
+    /// Whether the node has granted the current extension.
     pub extended: bool,
-    /// A repair is on its way to the node, or nowhere.
+    /// Whether a repair is in flight or was lost.
     pub repair: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Acquire {
-    /// On its way: to the node, or nowhere.
+    /// The acquire is in flight or was lost.
     #[default]
     Sent,
-    /// It ran, with this count. The client has read that, or may at any time.
+    /// The acquire ran and returned this count, which the client may read at any time.
     Granted(u8),
-    /// It ran, and nobody will ask for the count any more.
+    /// The acquire ran, and its count no longer matters.
     Done,
 }
 
@@ -90,12 +92,12 @@ pub enum Confirm {
     #[default]
     None,
     Sent,
-    /// It ran, and was answered with what counts.
+    /// The confirmation ran, and its reply counts.
     Counts,
 }
 
 impl Attempt {
-    /// One that takes no part.
+    /// An unused attempt, for models with fewer than `ATTEMPTS`.
     pub const ABSENT: Self = Self {
         reads: false,
         phase: Phase::Out,
@@ -124,19 +126,19 @@ impl Attempt {
 }
 
 impl State {
-    /// Whether it can have a node's key together with all who have it.
+    /// Returns `true` if attempt `a` can share the node's key with all its current holders.
     pub fn joins(&self, a: usize, node: usize) -> bool {
         let mut holders = self.attempts.iter().filter(|attempt| attempt.lanes[node].holds);
         self.attempts[a].reads && holders.all(|holder| holder.reads)
     }
 
-    /// Which attempt has a node's key, or the first of those who read.
+    /// Returns the attempt that holds the node's key, or the first one if readers share it.
     pub fn holder(&self, node: usize) -> Option<usize> {
         self.attempts.iter().position(|attempt| attempt.lanes[node].holds)
     }
 }
 
-/// A word for each attempt, and in its top bits a node.
+/// An encoded state: one word per attempt, with one node in the upper bits of each.
 pub type Packed = [u128; ATTEMPTS];
 
 impl State {
@@ -148,7 +150,7 @@ impl State {
         }
     }
 
-    /// The least of all the forms that it has under other names.
+    /// Returns the smallest encoding among all permutations of nodes and attempts.
     pub fn canonical(&self) -> Packed {
         let attempts = self.attempts.map(|attempt| attempt.pack());
         let nodes = self.nodes.map(|node| node.pack() << NODE_AT);

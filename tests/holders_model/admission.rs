@@ -1,4 +1,4 @@
-//! Asks the crate's own admission rule about the replies of a model.
+//! Applies the crate's permit admission rule to the replies in a model.
 
 use quorlock::internal::{
     ballot::{Entry, Other},

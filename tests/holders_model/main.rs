@@ -1,14 +1,16 @@
-//! Who may hold what together, searched for a counterexample: readers and writers, several resources, permits. Every order of
-//! events that a few nodes and clients can have.
+//! An exhaustive model check of mutual exclusion for reader-writer locks, multi-resource locks and
+//! semaphores, over all event orders of a few nodes and clients.
 //!
-//! Quorums and permits are counted by the crate's own rules. What holds is searched to the end; what comes to mind first, and is
-//! wrong, is found so. `cargo test --release --test holders_model -- --show-output` prints how many states there are.
+//! Quorums and permits are counted by the crate's own rules. The tests verify the real design, and
+//! require a counterexample for each plausible but wrong variant.
+//!
+//! `cargo test --release --test holders_model -- --show-output` prints the numbers of states.
 #![allow(clippy::as_conversions, clippy::unwrap_used)] // test code, outside of test functions
-#![allow(missing_debug_implementations, unreachable_pub)] // nobody else's
+#![allow(missing_debug_implementations, unreachable_pub)] // not a library
 
 mod admission;
 mod model;
-mod moving;
+mod moving_quorums;
 mod search;
 
 use model::{Flaw, Model, Want};
@@ -20,7 +22,7 @@ const A_B: Want = Want::Alone(0b011);
 const B_C: Want = Want::Alone(0b110);
 const A_C: Want = Want::Alone(0b101);
 
-/// Every state is looked at, and in none do two hold what one may.
+/// Asserts that no reachable state has conflicting holders.
 fn holds(model: &Model) {
     if let Some(way) = search(model).way {
         panic!("{model:?}: {way:#?}");
@@ -32,7 +34,7 @@ fn is_broken(model: &Model) {
 }
 
 #[test]
-fn a_writer_is_alone_and_readers_are_not() {
+fn writer_excludes_readers_and_other_writers() {
     for clients in [&[READER, WRITER][..], &[READER, READER, WRITER], &[READER, WRITER, WRITER]] {
         holds(&Model { extends: true, ..Model::new(clients) });
     }
@@ -42,14 +44,14 @@ fn a_writer_is_alone_and_readers_are_not() {
 }
 
 #[test]
-fn several_resources_have_one_holder_each() {
+fn multi_resource_locks_exclude_each_other_on_each_resource() {
     holds(&Model { extends: true, ..Model::new(&[A_B, B_C]) });
     holds(&Model::new(&[A_B, B_C, A_C]));
     is_broken(&Model { flaw: Some(Flaw::AnyPart), ..Model::new(&[A_B, B_C]) });
 }
 
 #[test]
-fn no_more_have_a_permit_than_there_are() {
+fn semaphore_never_exceeds_its_permits() {
     holds(&Model::new(&[Want::Permit(1); 2]));
     holds(&Model::new(&[Want::Permit(2), Want::Permit(2), WRITER]));
     is_broken(&Model { flaw: Some(Flaw::CollectReads), ..Model::new(&[Want::Permit(1); 2]) });
@@ -57,14 +59,14 @@ fn no_more_have_a_permit_than_there_are() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: `make test-all`")]
-fn nor_where_there_are_more_than_one() {
+fn semaphore_is_safe_on_five_nodes_and_needs_two_rounds() {
     holds(&Model { nodes: 5, ..Model::new(&[Want::Permit(1); 2]) });
     is_broken(&Model { flaw: Some(Flaw::OneRound), ..Model::new(&[Want::Permit(2); 3]) });
 }
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: `make test-all`")]
-fn nodes_that_forget_do_no_harm_where_they_stay_away() {
+fn data_loss_is_safe_only_with_quarantine() {
     for clients in [
         &[READER, READER, WRITER][..],
         &[READER, Want::ThenRead, WRITER],
@@ -79,7 +81,7 @@ fn nodes_that_forget_do_no_harm_where_they_stay_away() {
 
 #[test]
 #[ignore = "takes minutes"]
-fn among_more_states() {
+fn exclusion_holds_in_larger_models() {
     holds(&Model { restarts: 2, ..Model::new(&[READER, READER, WRITER]) });
     holds(&Model { restarts: 1, ..Model::new(&[READER, READER, WRITER, WRITER]) });
     holds(&Model { restarts: 1, ..Model::new(&[A_B, B_C, A_C, WRITER]) });

@@ -1,8 +1,9 @@
-//! What clients and nodes do, one step at a time, and what must never come of it.
+//! The transitions of clients and nodes, and the exclusion property.
 //!
-//! Time is in it as one event for each client: that its deadline has passed. Until then its entries are on the nodes that granted
-//! them, and after it what is left of it can only keep others out, so that it is taken away at once. Commands come late or
-//! never. Who decides has read any of the answers that there are.
+//! Time is modelled as one event per client: its deadline passes. Until then, its entries stay on
+//! the nodes that granted them. They are then removed at once, because leftovers could only block
+//! other clients. Commands may arrive late or never, and a client may decide on any subset of the
+//! available replies.
 
 use quorlock::internal::{
     nodes::{NodeId, NodeSet},
@@ -11,30 +12,30 @@ use quorlock::internal::{
 
 use crate::admission::admits;
 
-/// What a client wants.
+/// The lock that a client requests.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Want {
-    /// To be alone on these resources, one bit each: a plain lock, or one on several.
+    /// An exclusive lock on this bit set of resources.
     Alone(u8),
-    /// The same of the first resource, and to read on after that.
+    /// An exclusive lock on the first resource, which is later downgraded to a shared lock.
     ThenRead,
     Read,
-    /// One of so many permits.
+    /// One permit of a semaphore of this size.
     Permit(u32),
 }
 
-/// A rule that is left out, or done as it comes to mind first.
+/// A deliberate protocol bug, which shows that a rule is necessary.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Flaw {
-    /// A node that has forgotten votes again at once.
+    /// A node that has lost its data votes again at once.
     NoGuard,
-    /// Half of the nodes are enough.
+    /// Half of the nodes count as a quorum.
     Half,
-    /// Those who read have a key of their own, which others do not look at.
+    /// Readers use a separate key, which writers do not check.
     OwnKey,
-    /// A node gives those of several resources that are free, and counts.
+    /// A node grants a multi-resource lock if any of its resources is free.
     AnyPart,
-    /// A majority that names few is enough for a permit in the first round.
+    /// A permit is granted after the first round if a quorum names few enough other clients.
     OneRound,
     /// The second round also counts nodes that do not have the client's entry.
     CollectReads,
@@ -44,37 +45,37 @@ pub enum Flaw {
 pub struct Model {
     pub nodes: usize,
     pub clients: Vec<Want>,
-    /// How many nodes may be restarted, and forget.
+    /// The maximum number of node restarts with data loss.
     pub restarts: u8,
-    /// Whether each client may extend what it has, once.
+    /// Whether each client may extend its lock once.
     pub extends: bool,
     pub flaw: Option<Flaw>,
 }
 
-/// Nodes are alike, and stand in one order whatever becomes of them.
+/// One state of the model. Nodes are interchangeable, so they are kept sorted.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct State {
     nodes: [Node; NODES_MAX],
     phases: [Phase; CLIENTS_MAX],
-    /// Of those who wanted to be alone: who reads by now.
+    /// The clients that have downgraded to a shared lock, as a bit set.
     reads: u8,
     restarts: u8,
 }
 
-/// A node, and what each client has asked and heard of it: a bit for each.
+/// A node and the messages between it and the clients. Each `u8` is a bit set of clients.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 struct Node {
-    /// Who has each resource alone.
+    /// The exclusive holder of each resource.
     alone: [u8; RESOURCES],
     readers: u8,
     permits: u8,
-    /// Whose command is still to run.
+    /// The clients whose commands have not run yet.
     asked: u8,
-    /// Who was told that it did as asked.
+    /// The clients whose latest commands succeeded.
     granted: u8,
-    /// Whom it has named to each.
+    /// For each client, the other permit holders listed in the node's reply.
     named: [u8; CLIENTS_MAX],
-    /// Whose end it waits for, as it has forgotten them.
+    /// The clients whose entries the node lost in a restart. It is quarantined until they are over.
     waits_for: u8,
 }
 
@@ -82,12 +83,12 @@ struct Node {
 pub enum Phase {
     #[default]
     Asking,
-    /// Asks a second time who else has a permit.
+    /// The client runs the second round for a permit.
     Collecting,
     Holding,
-    /// Extends it, or reads on.
+    /// The client extends or downgrades its lock.
     Changing,
-    /// Has done so.
+    /// The client has extended or downgraded its lock.
     Changed,
     Over,
 }
@@ -109,7 +110,7 @@ impl Model {
         state
     }
 
-    /// Whether two hold what only one may, or too many what a few may.
+    /// Returns `true` if two clients hold conflicting locks, or too many hold permits.
     pub fn is_broken(&self, state: &State) -> bool {
         let holders: Vec<usize> = (0..self.clients.len()).filter(|c| state.holds(*c)).collect();
         let kept_apart = |a: usize, b: usize| {
@@ -129,7 +130,7 @@ impl Model {
         too_many || pairs().any(|(a, b)| a < b && kept_apart(a, b))
     }
 
-    /// All that can happen next.
+    /// Replaces the contents of `found` with every possible next state.
     pub fn successors(&self, state: &State, found: &mut Vec<(String, State)>) {
         found.clear();
         for c in 0..self.clients.len() {
@@ -157,13 +158,13 @@ impl Model {
     }
 
     fn push(&self, found: &mut Vec<(String, State)>, what: impl Fn() -> String, mut state: State) {
-        // Only the way to a fault is told.
+        // Only a violating step needs a description.
         let what = if self.is_broken(&state) { what() } else { String::new() };
         state.nodes[..self.nodes].sort_unstable();
         found.push((what, state));
     }
 
-    /// Whether the node has a vote: nobody is left whom it has forgotten.
+    /// Returns `true` if node `n` may vote, because all locks that it lost have ended.
     fn votes(&self, state: &State, n: usize) -> bool {
         let is_left =
             |c: usize| state.nodes[n].waits_for & bit(c) != 0 && state.phases[c] != Phase::Over;
@@ -171,7 +172,7 @@ impl Model {
     }
 }
 
-// What a node does.
+// The transitions of nodes.
 impl Model {
     fn run(&self, state: &State, c: usize, n: usize) -> State {
         let mut next = *state;
@@ -219,7 +220,8 @@ impl Model {
         next.restarts += 1;
         let node = &mut next.nodes[n];
         let there = node.alone.iter().fold(node.readers | node.permits, |all, one| all | one);
-        // What it was sent has gone with its connections, but for those who have not begun.
+        // Commands in flight are lost with the connections, except for clients that have not
+        // started.
         let begun = (0..self.clients.len()).filter(|c| state.has_begun(*c, self.nodes));
         node.asked &= begun.fold(!0, |asked, c| asked & !bit(c));
         (node.alone, node.readers, node.permits) = Default::default();
@@ -228,9 +230,9 @@ impl Model {
     }
 }
 
-// What a client does.
+// The transitions of clients.
 impl Model {
-    /// What it may decide, from any of the answers that it can have read.
+    /// Returns the states that client `c` can move to, given any subset of its replies.
     fn decide(&self, state: &State, c: usize) -> Vec<State> {
         let nodes = &state.nodes[..self.nodes];
         let granted: NodeSet =
@@ -277,7 +279,8 @@ impl Model {
                 vec![next]
             }
             (Phase::Holding, _) if self.extends => vec![to(Phase::Changing, true)],
-            // The first deadline passes. What was not extended may be gone, and who has not done so by then is over.
+            // The original deadline passes, so entries that were not extended may expire. A client
+            // that has not finished extending by then is over.
             (Phase::Changing, want) => {
                 let mut next = to(Phase::Changed, false);
                 for node in
@@ -293,7 +296,7 @@ impl Model {
         }
     }
 
-    /// Whether some of the answers are enough, by the crate's own rule.
+    /// Returns `true` if some subset of the replies admits client `c` under the crate's rule.
     fn has_permit(&self, nodes: &[Node], c: usize, most: u32, is_second: bool) -> bool {
         let answered = (0..self.nodes).filter(|n| nodes[*n].granted & bit(c) != 0);
         let answered = answered.fold(0, |all, n| all | bit(n));
@@ -304,7 +307,7 @@ impl Model {
         })
     }
 
-    /// Released, lost, or never had: what is left of it keeps others out, and nothing else.
+    /// Ends client `c` by release, loss or failure, and removes its entries.
     fn end(&self, state: &State, c: usize) -> State {
         let mut next = *state;
         next.phases[c] = Phase::Over;
@@ -332,7 +335,7 @@ impl State {
         matches!(self.phases[c], Phase::Holding | Phase::Changing | Phase::Changed)
     }
 
-    /// Whether any node has heard of it.
+    /// Returns `true` if any node has run a command of client `c`.
     fn has_begun(&self, c: usize, nodes: usize) -> bool {
         self.phases[c] != Phase::Asking
             || self.nodes[..nodes].iter().any(|node| node.asked & bit(c) == 0)
@@ -351,7 +354,8 @@ impl Node {
         }
     }
 
-    /// Who had it alone reads, with no moment between.
+    /// Turns client `c`'s exclusive entry into a shared one atomically. Returns `false` if it has
+    /// none.
     fn read_on(&mut self, c: usize) -> bool {
         let is_there = self.alone[0] == bit(c);
         if is_there {

@@ -1,4 +1,4 @@
-//! Every state that can be reached, breadth first, until one is wrong.
+//! Breadth-first search of all reachable states, which stops at the first violation.
 
 use std::{collections::HashMap, time::Instant};
 
@@ -6,7 +6,8 @@ use crate::model::{Model, State};
 
 #[derive(Debug)]
 pub struct Outcome {
-    /// The states on the way to the first that is wrong; none if there is none.
+    /// The states that lead to the first violation and its last step, or `None` if there is no
+    /// violation.
     pub way: Option<Vec<String>>,
 }
 

@@ -1,16 +1,17 @@
-//! Ways to get the protocol wrong, and whether the simulation sees them.
+//! Mutation tests: deliberate protocol bugs that the simulation must detect.
 //!
-//! Each is a patch, in a `.toml` beside this file: its name, what it does wrong, and edits, which are an old text and a
-//! new one. An old text stands in one place of the tree, whichever file that is, so a patch outlives much that happens
-//! around it. Where it does not, mend the patch: the rule that it breaks is still there, or so one hopes. Those in `company.toml`
-//! are looked for where locks are of all kinds.
+//! Each mutant is a table in a `.toml` file in this directory, with a name, a description (`wrong`)
+//! and `edits`, which are pairs of old and new text. Each old text must occur exactly once in the
+//! sources, in any file, so a mutant survives file moves. If an edit no longer applies, update it
+//! to break the same rule in the new code. Mutants in `company.toml` run against schedules with all
+//! lock kinds.
 //!
-//! `make mutants` builds each and has the simulation look for it; `docs/mutants.md` has what came of it.
+//! `make mutants` builds and simulates each mutant. `docs/mutants.md` lists the results.
 #![allow(clippy::unwrap_used)] // helpers are test code too
-#![allow(missing_debug_implementations, unreachable_pub)] // nobody else's
+#![allow(missing_debug_implementations, unreachable_pub)] // not a library
 
-mod hunt;
 mod patch;
+mod runner;
 
 use std::{
     fs,
@@ -20,8 +21,8 @@ use std::{
     },
 };
 
-use hunt::{Found, Workshop};
 use patch::{Mutant, Sources};
+use runner::{Found, Workshop};
 
 #[test]
 fn every_patch_applies() {
@@ -32,7 +33,7 @@ fn every_patch_applies() {
 }
 
 #[test]
-fn the_page_has_every_mutant_and_no_other() {
+fn docs_list_exactly_the_defined_mutants() {
     let page = fs::read_to_string(PAGE).unwrap();
     let (_, rows) = page.split_once(HEADER).expect("a table");
     let rows = rows.lines().take_while(|row| row.starts_with('|'));
@@ -54,7 +55,7 @@ fn every_mutant_is_caught() {
     assert!(!mutants.is_empty(), "none is called {only}");
     let sources = Sources::read();
     let workshop = Workshop::open();
-    // What catches mutants is no false alarm.
+    // The unmodified sources must pass, or a detection would prove nothing.
     for company in [false, true] {
         assert_eq!(workshop.hunt("none", &sources, company, 1000), Ok(Found::default()));
     }
@@ -72,7 +73,7 @@ fn every_mutant_is_caught() {
             rows.lock().unwrap().push((&mutant.name, row));
         }
     };
-    // While one is built, another is looked for.
+    // Two threads let one mutant build while another is simulated.
     std::thread::scope(|scope| (0..2).for_each(|_| drop(scope.spawn(work))));
     let mut rows = rows.into_inner().unwrap();
     rows.sort();
@@ -83,7 +84,7 @@ fn every_mutant_is_caught() {
     }
 }
 
-/// Its row in the table, if it was caught.
+/// Returns the mutant's row for the results table, or an error if it was not detected.
 fn row(Mutant { name, wrong, .. }: &Mutant, found: &Found) -> Result<String, String> {
     let missed = || format!("{name} is not caught in {SCHEDULES_MAX} schedules");
     let (schedules, by) = found.caught.as_ref().ok_or_else(missed)?;

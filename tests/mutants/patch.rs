@@ -1,4 +1,4 @@
-//! The tree's sources as texts, and the patches that are applied to them.
+//! In-memory copies of the source files, and the mutants that edit them.
 
 use std::{
     collections::BTreeMap,
@@ -8,21 +8,21 @@ use std::{
 
 use toml::{Table, Value};
 
-/// Texts by their paths in the tree.
+/// File contents by path, relative to the repository root.
 #[derive(Clone)]
 pub struct Sources(pub BTreeMap<PathBuf, String>);
 
 pub struct Mutant {
     pub name: String,
     pub wrong: String,
-    /// Whether it is about locks that several have, or on several resources.
+    /// Whether the mutant needs schedules with shared, semaphore and multi-resource locks.
     pub company: bool,
-    /// Old and new texts.
+    /// Pairs of old and new text.
     edits: Vec<(String, String)>,
 }
 
 impl Sources {
-    /// What the simulation is built from.
+    /// Reads all files that the simulation is built from.
     pub fn read() -> Self {
         let mut sources = BTreeMap::new();
         let mut paths = SOURCES.map(PathBuf::from).to_vec();
@@ -50,7 +50,7 @@ impl Sources {
 }
 
 impl Mutant {
-    /// By name.
+    /// Reads all mutants, sorted by name.
     pub fn all() -> Vec<Self> {
         let files = files(Path::new("tests/mutants"));
         let patches = files.iter().filter(|path| path.extension().is_some_and(|end| end == "toml"));
@@ -74,7 +74,8 @@ impl Mutant {
         Self { name, wrong: text(&patch["wrong"]), company, edits }
     }
 
-    /// The tree with this wrong in it, or why that cannot be.
+    /// Returns `sources` with this mutant's edits, or an error if an old text does not occur
+    /// exactly once.
     pub fn applied_to(&self, sources: &Sources) -> Result<Sources, String> {
         let mut patched = sources.clone();
         for (old, new) in &self.edits {
@@ -84,7 +85,7 @@ impl Mutant {
     }
 }
 
-/// What is in a folder of the tree.
+/// Returns the entries of a directory, relative to the repository root.
 fn files(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(Path::new(ROOT).join(dir)).unwrap();
     entries.map(|entry| dir.join(entry.unwrap().file_name())).collect()

@@ -1,15 +1,15 @@
-//! Time: nanoseconds that are true, and clocks that show something else.
+//! Simulated true time, and the drifting clocks of clients and nodes.
 
-/// A true moment, in nanoseconds from the schedule's start.
+/// True time, in nanoseconds since the start of the schedule.
 pub type At = u64;
 
 pub const MS: u64 = 1_000_000;
 
-/// A clock of its own rate. It never goes back.
+/// A monotonic clock with its own offset and rate.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     pub offset: u64,
-    /// How much too fast, in parts per million.
+    /// The rate error in parts per million. A positive value makes the clock fast.
     pub ppm: i64,
 }
 
@@ -22,7 +22,7 @@ impl Clock {
         self.offset + at * self.rate() / MILLION as u64
     }
 
-    /// The first true moment at which the clock shows `local` or more.
+    /// Returns the earliest true time at which the clock shows at least `local`.
     pub fn at(self, local: u64) -> At {
         (local.saturating_sub(self.offset) * MILLION as u64).div_ceil(self.rate())
     }
@@ -31,7 +31,7 @@ impl Clock {
 const MILLION: i64 = 1_000_000;
 
 #[test]
-fn a_clock_shows_a_moment_when_it_has_come_and_not_before() {
+fn at_returns_the_earliest_time_that_shows_the_local_value() {
     for ppm in [-100_000, -4_900, 0, 1, 4_900, 100_000] {
         let clock = Clock { offset: 77, ppm };
         for local in [77, 78, 1000, 123_456_789, 5_000_000_000] {

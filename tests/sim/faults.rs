@@ -1,4 +1,4 @@
-//! What goes wrong, and for how long.
+//! Fault injection: chooses each fault, its target and its duration.
 
 use crate::{
     clock::{At, MS},
@@ -8,7 +8,7 @@ use crate::{
 };
 
 impl World {
-    /// One fault, and the time of the next.
+    /// Injects one fault and schedules the next.
     pub fn fault(&mut self) {
         if self.calm {
             return;
@@ -91,7 +91,7 @@ impl World {
             Fault::WrongReply => self.nodes[n].wrong_next = true,
             Fault::ScriptFlush => {
                 self.tally.flushes += 1;
-                // All, or some.
+                // Flush all scripts or a random subset.
                 let kept = if self.rng.coin() { 0 } else { self.rng.next() as u16 };
                 self.nodes[n].scripts &= kept;
             }
@@ -101,8 +101,11 @@ impl World {
         }
     }
 
-    /// Of a lock that more than a quorum of nodes has, the key that would end first is lost: whoever relies on the lock
-    /// can do without. Not while commands about it are under way, which may give the others an earlier end.
+    /// Drops one key that its holder does not need: the earliest to expire of a lock that more than
+    /// a quorum of nodes hold.
+    ///
+    /// Does nothing while commands for that lock are in flight, because they could shorten the
+    /// other keys.
     fn lose_key(&mut self) {
         let slot = self.rng.below(u64::from(self.plan.resources)) as usize;
         (0..self.plan.nodes).for_each(|n| self.expire(n));
@@ -128,7 +131,7 @@ impl World {
         }
     }
 
-    /// Somebody deletes what is there, on this node or on all.
+    /// Deletes a key as an outside client would, on node `n` or on all nodes.
     fn delete(&mut self, n: usize) {
         let everywhere = self.rng.coin();
         let key = self.rng.below(u64::from(self.plan.resources)) as usize;

@@ -1,8 +1,8 @@
-//! One connection: two streams of bytes, each with an end of its own.
+//! One simulated connection: two byte streams that can end independently.
 //!
-//! What has been written goes on arriving after the client has closed, and runs. What has been answered goes on
-//! arriving after the node is gone. So the order between an old connection's last bytes and a new one's first is
-//! the schedule's choice.
+//! Written commands can still arrive and run after the client has closed, and replies can still
+//! arrive after the node has crashed. The schedule therefore decides the order between an old
+//! connection's last commands and a new connection's first.
 
 use std::collections::VecDeque;
 
@@ -12,48 +12,50 @@ use crate::{clock::At, model::tracking::Tracking, wire::Command};
 pub struct Link {
     pub client: usize,
     pub node: usize,
-    /// Whether it leads to the server that was the node's master before.
+    /// Whether the link leads to a master that a failover has replaced.
     pub is_former: bool,
-    /// Whether the client's socket is open: being connected, or connected.
+    /// Whether the client's socket is connecting or connected.
     pub client_open: bool,
-    /// Whether the node takes bytes from it.
+    /// Whether the node still reads from the link.
     pub node_open: bool,
-    /// Whether the client is still to be told that it is connected.
+    /// Whether the link is established but the engine has not been notified yet.
     pub accepted: bool,
-    /// Whether the client's socket takes nothing at the moment.
+    /// Whether the client's socket currently accepts no writes.
     pub full: bool,
-    /// Whether the client's socket would say that it is over, once everything is read.
+    /// Whether the client sees a disconnect once it has read all delivered replies.
     pub broken: bool,
 
-    /// The beginning of a command that is not written to its end.
+    /// The written part of an incomplete command.
     pub frame: Vec<u8>,
     pub written: u64,
-    /// How far the bytes have come to the node.
+    /// The number of the client's bytes that have reached the node.
     pub arrived: u64,
-    /// Bytes beyond this are lost.
+    /// The offset after which the client's bytes are lost.
     pub up_limit: u64,
     pub up_due: At,
-    /// Until when the network keeps what the client had written when it left.
+    /// The time until which the network delays the bytes that were in flight when the client
+    /// closed.
     pub held_until: At,
-    /// Commands that were written and have not run.
+    /// Commands that were written and have not run yet.
     pub queue: VecDeque<Sent>,
 
     pub down: Vec<u8>,
-    /// How far the replies are on their way, lie in the client's socket, and were read.
+    /// Offsets in `down`: `sent` bytes have left the node, `here` have reached the client's socket,
+    /// and `fed` were passed to the engine.
     pub sent: usize,
     pub here: usize,
     pub fed: usize,
     pub down_limit: usize,
     pub down_due: At,
-    /// What the replies in `down` truly are.
+    /// The true meaning of each unread reply in `down`.
     pub replies: VecDeque<Reply>,
 
     pub tracking: Tracking,
-    /// Whether lock commands were written.
+    /// Whether a lock command has been written, which means that the handshake is complete.
     pub ready: bool,
-    /// Until when the client is to wait for each command that is not answered, by its clock.
+    /// For each unanswered command, the time on the client's clock at which it may close the link.
     pub asked: VecDeque<u64>,
-    /// Whether the client may close it whenever it likes.
+    /// Whether the client has a reason to close the link at any time.
     pub excused: bool,
     /// Tokens that the node denied while commands were queued but not written, each with the end of
     /// those commands in the stream. The client could not have known of the denial when it queued them.
@@ -62,14 +64,14 @@ pub struct Link {
 
 #[derive(Clone, Copy, Debug)]
 pub struct Sent {
-    /// Where in the stream it ends.
+    /// The offset in the stream at which the command ends.
     pub end: u64,
     pub command: Command,
-    /// The oracle's number for its token.
+    /// The oracle's index of the command's token.
     pub token: usize,
-    /// Which nodes the client knew by then to have granted it the lock.
+    /// The nodes whose grants the client had read when it wrote the command, as a bit set.
     pub known: u8,
-    /// Which of the [calls](crate::world::World::calls) it is, if it is one.
+    /// The index in [`World::calls`](crate::world::World::calls), if the command is stored there.
     pub call: Option<usize>,
 }
 
@@ -79,16 +81,16 @@ pub struct Reply {
     pub said: Said,
 }
 
-/// What a node truly said, and of which token.
+/// The true meaning of a reply. The first field is the oracle's index of the token.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Said {
-    /// Nothing of weight.
+    /// A reply that does not affect any lock.
     Courtesy,
     Push,
     Granted(usize),
-    /// Granted, with the counter at this.
+    /// A fenced grant, with the counter's value.
     Counted(usize, u64),
-    /// Confirmed, with the counter at this, and what was [`known`](Sent::known) when that was asked.
+    /// A confirmation, with the counter's value and the command's [`known`](Sent::known) set.
     Confirmed(usize, u64, u8),
     Repaired(usize),
     Refused(usize),
@@ -98,9 +100,9 @@ pub enum Said {
     Deleted(usize),
     Absent(usize),
     ScriptFailed(usize),
-    /// An error after which the client looks for a better connection.
+    /// An error after which the client should reconnect.
     Stale,
-    /// Not a reply that its command has.
+    /// A reply that is invalid for its command.
     Wrong,
 }
 
@@ -110,7 +112,7 @@ impl Link {
         self.up_limit = self.up_limit.min(end);
     }
 
-    /// As new, with the buffers it had.
+    /// Reinitializes the link, reusing its buffers.
     pub fn reset(&mut self, client: usize, node: usize, now: At) {
         self.frame.clear();
         self.queue.clear();
@@ -134,7 +136,7 @@ impl Link {
         };
     }
 
-    /// The next command that has come to the node whole.
+    /// Removes and returns the next command if all of it has reached the node.
     pub fn next_command(&mut self) -> Option<Sent> {
         let front = self.queue.front().filter(|front| front.end <= self.arrived)?;
         let sent = *front;
@@ -142,14 +144,14 @@ impl Link {
         Some(sent)
     }
 
-    /// Commands about a token that have not run, and may yet.
+    /// Returns the commands for `token` that have not run but still can.
     pub fn to_come(&self, token: usize) -> impl Iterator<Item = Command> {
         let may_run =
             move |sent: &&Sent| self.node_open && sent.end <= self.up_limit && sent.token == token;
         self.queue.iter().filter(may_run).map(|sent| sent.command)
     }
 
-    /// Whether all that was written at either end comes to the other, and by when.
+    /// Returns `true` if the link loses nothing, and all bytes in flight arrive by `at`.
     pub fn passes_all_by(&self, at: At) -> bool {
         let is_whole = self.up_limit == u64::MAX && self.down_limit == usize::MAX;
         self.node_open && is_whole && self.up_due.max(self.down_due) <= at

@@ -19,19 +19,19 @@ fn fixed_seeds() {
     tally.assert_enough_was_done(&IN_COMPANY);
 }
 
-/// Those who read, who write, who want several resources and who want a permit, and clients that know of none of that.
+/// Mixes shared, exclusive, multi-resource and semaphore locks on the same resources.
 #[test]
 #[ignore = "long: `make test-all`"]
-fn fixed_seeds_of_company() {
+fn fixed_seeds_with_all_lock_kinds() {
     let tally = hold_all((COMPANY..).take(COMPANIES));
     println!("{tally}");
     tally.assert_enough_was_done(&["deletions", "handed_over", "keys_lost", "lost_refused"]);
 }
 
-/// What is counted has somebody who counts it: in some schedule each part of the statistics is no longer as it began.
+/// Every field of the engine's statistics must change from its initial value in some schedule.
 #[test]
 #[ignore = "long: `make test-all`"]
-fn everything_is_counted() {
+fn every_statistic_is_updated() {
     let mut idle: Option<BTreeSet<String>> = None;
     for seed in 0..COUNTED {
         let mut world = World::new(mode(seed), seed, false);
@@ -47,8 +47,8 @@ fn everything_is_counted() {
             idle.get_or_insert_with(|| all.collect()).retain(|field| !busy.contains(&**field));
         }
     }
-    // No node of the simulation throws keys away, has other keys than locks, shows a certificate, or refuses a login that is
-    // not made anew by the end. For how long one stays away, and which server is its master, is added by the driver.
+    // Simulated nodes never evict keys, hold non-lock values, present certificates or leave a login
+    // error at the end. The driver, not the engine, fills in the quarantine and the master.
     let unknown = [
         "evicts",
         "login_error",
@@ -61,10 +61,10 @@ fn everything_is_counted() {
     assert_eq!(idle, Some(unknown.map(Into::into).into()));
 }
 
-/// Whose slots move all the time, and whose connections break.
+/// Runs the cluster router under slot migrations, failovers and broken connections.
 #[test]
 #[ignore = "long: `make test-all`"]
-fn a_cluster_is_one_node() {
+fn cluster_router_behaves_like_one_node() {
     let first = fresh();
     hold_clusters((0..CLUSTERS).chain(first..first + CLUSTERS));
 }
@@ -77,10 +77,10 @@ fn fresh_seeds() {
     hold_all((COMPANY + first..).take(COMPANIES));
 }
 
-/// Whatever is pending is cancelled at every step there is, one after another.
+/// Reruns each schedule once per step, cancelling all pending requests at that step.
 #[test]
 #[ignore = "long: `make test-all`"]
-fn cancelled_at_every_step() {
+fn cancellation_is_safe_at_every_step() {
     for seed in (0..CANCELLED).chain([COMPANY]) {
         for step in 0.. {
             let (result, tally) = run(Mode::Cancel { step }, seed, false);
@@ -94,7 +94,8 @@ fn cancelled_at_every_step() {
     }
 }
 
-/// What is broken on purpose has to be seen: two holders at one time, within a number of schedules.
+/// Returns the number of schedules needed to find two simultaneous holders in a mode that breaks an
+/// assumption. Panics if `schedules` are not enough.
 fn seen_within(schedules: u64, mode: Mode, first: u64) -> u64 {
     let sees = |seed| {
         let mut world = World::new(mode, seed, false);
@@ -106,7 +107,7 @@ fn seen_within(schedules: u64, mode: Mode, first: u64) -> u64 {
 
 #[test]
 #[ignore = "long: `make test-all`"]
-fn nodes_that_forget_make_two_holders() {
+fn data_loss_without_quarantine_breaks_exclusion() {
     for first in [0, COMPANY] {
         println!("seen in schedule {}", seen_within(5000, Mode::Amnesia, first));
     }
@@ -124,55 +125,56 @@ fn hold_among_the_forgetful(mode: Mode, only: Check, first: u64) -> Tally {
     tally
 }
 
-/// The same schedules, with clients that hold restarted nodes back.
+/// Nodes restart without their data, and clients quarantine them.
 #[test]
 #[ignore = "long: `make test-all`"]
-fn nodes_that_forget_make_no_two_holders_where_they_are_held_back() {
-    // A lock whose nodes forget it is gone before its holder knows. Another may not have it until he does.
+fn data_loss_with_quarantine_keeps_exclusion() {
+    // Only exclusion is checked: the nodes may lose a lock before its holder notices, but no other
+    // client may acquire it while it is still valid.
     for first in [0, COMPANY] {
         let tally = hold_among_the_forgetful(Mode::Guarded, Check::Exclusion, first);
         assert!(tally.acquired > tally.schedules, "{tally}");
     }
 }
 
-/// Fencing tokens rest on no time and no key that lasts.
+/// Fencing tokens do not depend on lock keys or their expiry.
 #[test]
 #[ignore = "long: `make test-all`"]
-fn nodes_that_forget_make_no_token_twice() {
+fn data_loss_keeps_fencing_tokens_unique() {
     let tally = hold_among_the_forgetful(Mode::FencedAmnesia, Check::Fencing, 0);
     assert!(tally.fenced > SCHEDULES, "{tally}");
 }
 
 #[test]
 #[ignore = "long: `make test-all`"]
-fn nodes_that_fail_over_make_two_holders() {
+fn failover_without_quarantine_breaks_exclusion() {
     println!("seen in schedule {}", seen_within(5000, Mode::Unguarded, 0));
 }
 
-/// One that is cut off with some clients goes on voting beside the one that has taken its place.
+/// A replaced master that some clients still reach keeps voting alongside its successor.
 #[test]
 #[ignore = "long: `make test-all`"]
-fn a_master_that_is_left_too_late_makes_two_holders() {
+fn using_a_replaced_master_for_too_long_breaks_exclusion() {
     println!("seen in schedule {}", seen_within(5000, Mode::Divided, 0));
 }
 
 #[test]
 #[ignore = "long: `make test-all`"]
-fn nodes_that_fail_over_make_no_two_holders_where_they_are_held_back() {
+fn failover_with_quarantine_keeps_exclusion() {
     let tally = hold_this(Mode::FailedOver, Check::Exclusion, 0);
     assert!(tally.failovers > SCHEDULES && tally.heirs_votes > SCHEDULES / 8, "{tally}");
 }
 
 #[test]
 #[ignore = "long: `make test-all`"]
-fn nodes_that_fail_over_make_no_token_twice() {
+fn failover_keeps_fencing_tokens_unique() {
     let tally = hold_this(Mode::FencedFailover, Check::Fencing, 0);
     assert!(tally.failovers > SCHEDULES && tally.fenced > SCHEDULES, "{tally}");
 }
 
 #[test]
 #[ignore = "long: `make test-all`"]
-fn clocks_that_run_apart_make_two_holders() {
+fn excessive_clock_drift_breaks_exclusion() {
     println!("seen in schedule {}", seen_within(5000, Mode::Drift, 0));
 }
 
@@ -185,11 +187,11 @@ fn a_seed_replays_exactly() {
     }
 }
 
-/// What is done only where locks are of all kinds.
+/// The tally counters that only schedules with all lock kinds increase.
 const IN_COMPANY: [&str; 5] = ["downgrades", "parts", "permits", "several", "shared"];
 
 const SCHEDULES: u64 = 2000;
-/// Those take longer.
+/// The number of schedules with all lock kinds, which are slower.
 const COMPANIES: usize = 500;
 const COUNTED: u64 = 400;
 const CLUSTERS: u64 = 100;

@@ -1,15 +1,22 @@
-//! The real engine in a simulated world: some clients, some nodes, and all time, bytes and faults from one seed.
+//! Deterministic simulation: real engines run against simulated nodes, networks and clocks.
 //!
-//! `SEED=… cargo test --test sim replay -- --nocapture` runs one schedule again and prints what happens in it.
+//! A *schedule* is one run. Its seed determines the cluster size, the timing, the callers'
+//! operations and the faults. An oracle observes all keys and traffic and checks the guarantees.
+//! Each schedule ends by healing all faults and checking that locks work and no keys remain.
+//!
+//! Throughout, `c` is the index of a client, `n` of a node, `l` of a connection (link) and `t` of a
+//! lock token.
+//!
+//! `SEED=… cargo test --test sim replay -- --nocapture` replays one schedule with a trace.
 #![allow(clippy::as_conversions, clippy::unwrap_used)] // test code, outside of test functions
-#![allow(missing_debug_implementations, unreachable_pub)] // nobody else's
+#![allow(missing_debug_implementations, unreachable_pub)] // not a library
 
 mod client;
 mod clock;
 mod faults;
-mod hunt;
 mod link;
 mod long;
+mod mutation;
 mod node;
 mod oracle;
 mod schedule;
@@ -35,8 +42,8 @@ use schedule::Mode;
 use tally::Tally;
 use world::{COMPANY, World};
 
-/// Most seeds are of sound schedules; some of those with fencing tokens, or with keys that nodes lose or others delete. There
-/// are [others](COMPANY) with locks of all kinds.
+/// Returns the mode of a seed. Most are `Sound`; the rest add fencing tokens, lost keys or deleted
+/// keys. Seeds from [`COMPANY`] upwards use all lock kinds.
 fn mode(seed: u64) -> Mode {
     match seed % 8 {
         1 | 7 if seed >= COMPANY => Mode::Sound,
@@ -53,7 +60,7 @@ fn run(mode: Mode, seed: u64, traced: bool) -> (Result<(), Violation>, Tally) {
     (result, world.tally)
 }
 
-/// Runs one schedule. Panics with its seed if it goes wrong.
+/// Runs one schedule. On a violation, panics with the command that replays it.
 fn hold(seed: u64) -> Tally {
     let what = match std::panic::catch_unwind(|| run(mode(seed), seed, false)) {
         Ok((Ok(()), tally)) => return tally,
@@ -99,7 +106,7 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|value| value.parse().expect(name))
 }
 
-/// A number that no run had before.
+/// Returns a seed that differs for each run.
 fn fresh() -> u64 {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_nanos() as u64
 }
@@ -149,9 +156,9 @@ fn cluster_routing() {
     hold_clusters((0..8).chain([REPLACED_MASTER_ASKS]));
 }
 
-/// As many schedules as there is time for, on all cores: `make soak`.
+/// Runs fresh schedules on all cores for `make soak`: `SCHEDULES` of them, or for `SECONDS`.
 #[test]
-#[ignore = "takes as long as it is told to"]
+#[ignore = "runs for SCHEDULES or SECONDS: `make soak`"]
 fn soak() {
     let schedules = number("SCHEDULES").unwrap_or(u64::MAX / 2);
     let seconds = number("SECONDS").map(Duration::from_secs);
@@ -166,7 +173,7 @@ fn soak() {
             if i >= schedules {
                 break;
             }
-            // Eight in a row, as those are all modes.
+            // Switch every eight seeds, because eight consecutive seeds cover all modes.
             let company = if i / 8 % 4 == 0 { COMPANY } else { 0 };
             tally.add(&hold(first + i + company));
         }
@@ -182,7 +189,7 @@ fn soak() {
     total.assert_enough_was_done(&[]);
 }
 
-/// Ends a soak if it goes out of scope in a panic.
+/// A guard that stops the other soak threads if its own thread panics.
 struct Stop<'a>(&'a AtomicU64);
 
 impl Drop for Stop<'_> {

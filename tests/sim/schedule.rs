@@ -1,4 +1,5 @@
-//! From a seed to a schedule: how many take part, how fast everything is, and which faults come how often.
+//! Derives a schedule's parameters from its seed: participants, timing, and the kinds and frequency
+//! of faults.
 
 use std::time::Duration;
 
@@ -9,72 +10,74 @@ use crate::{
     random::Random,
 };
 
-/// Which assumptions hold.
+/// The assumptions that a schedule keeps or breaks.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Mode {
-    /// All that the algorithm asks for: whatever happens, nothing may go wrong.
+    /// All assumptions of the algorithm hold, so no check may fail.
     Sound,
-    /// Keys are deleted by others. Each client has a resource of its own: nobody can be excluded any more, but
-    /// losses are to be noticed.
+    /// Outside clients delete keys. Exclusion cannot hold, so each client has its own resource, and
+    /// the schedule checks that losses are detected.
     Deleted,
-    /// As sound; and locks come with fencing tokens, and are put back where they are missing.
+    /// All assumptions hold, and most locks have fencing tokens.
     Fenced,
-    /// As fenced; and nodes lose keys, one at a time, of locks that a quorum of others keeps. Callers extend their
-    /// locks for long, and so put them back.
+    /// Locks are fenced, and nodes lose single keys that a quorum of other nodes still holds.
+    /// Callers extend their locks often, which triggers repairs.
     Repaired,
-    /// Nodes restart without their memory, and take part again at once. Broken on purpose.
+    /// Nodes restart without their data and vote again at once. This breaks exclusion on purpose.
     Amnesia,
-    /// The same, with fencing tokens: they at least are not given twice.
+    /// Nodes restart without their data and vote again at once. Fencing tokens must stay unique.
     FencedAmnesia,
-    /// Nodes restart without their memory, and clients hold them back.
+    /// Nodes restart without their data, and clients quarantine them.
     Guarded,
-    /// Nodes fail over from one server to another, and what was not copied is forgotten. The master before goes on granting
-    /// locks, and clients leave it in time.
+    /// Nodes fail over and lose unreplicated writes, and clients quarantine them. The old master
+    /// keeps granting locks, but clients leave it within the assumed time.
     FailedOver,
-    /// The same, with fencing tokens.
+    /// Nodes fail over as in `FailedOver`, and locks have fencing tokens.
     FencedFailover,
-    /// The same, and the next one votes at once. Broken on purpose.
+    /// Nodes fail over, and the new master votes at once. This breaks exclusion on purpose.
     Unguarded,
-    /// The same, held back, and clients stay with the master before for longer than they may. Broken on purpose.
+    /// Nodes fail over and are quarantined, but clients use the old master for longer than assumed.
+    /// This breaks exclusion on purpose.
     Divided,
-    /// Clocks run apart by more than is allowed for. Broken on purpose.
+    /// Clocks drift by more than the configured allowance. This breaks exclusion on purpose.
     Drift,
-    /// No faults at all, and the cancel of whatever is pending at one step.
+    /// There are no faults, and all pending requests are cancelled at `step`.
     Cancel { step: u32 },
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Fault {
-    /// A connection ends, in one of several ways.
+    /// A connection breaks, in one of several ways.
     Cut,
-    /// Nothing passes between a client and a node for a while: neither way, or only one.
+    /// Traffic between one client and one node is delayed in both directions. `PartitionUp` affects
+    /// only commands, and `PartitionDown` only replies.
     Partition,
     PartitionUp,
     PartitionDown,
-    /// A node is stopped for a while (`SIGSTOP`): it takes connections and bytes, and runs nothing.
+    /// A node is suspended, as by `SIGSTOP`. It accepts connections and bytes but runs nothing.
     Stuck,
     Slow,
-    /// A node is restarted, with its memory.
+    /// A node restarts and keeps its data.
     Crash,
-    /// A node is restarted without its memory, after every lock has ended.
+    /// A node restarts without its data, after an outage longer than any TTL.
     CrashLong,
-    /// A node is restarted without its memory at once.
+    /// A node restarts without its data almost immediately.
     CrashAmnesia,
-    /// Another server takes the place of a node's.
+    /// Another server replaces a node's master.
     FailOver,
-    /// A node answers everything with one kind of error for a while.
+    /// A node starts or stops rejecting commands with one kind of error.
     Refusing,
-    /// One command is answered with an error.
+    /// One command gets an error reply.
     Error,
-    /// One reply is not what the command has.
+    /// One command gets an invalid reply.
     WrongReply,
     ScriptFlush,
-    /// A client is stopped for a while.
+    /// A client is suspended for a while.
     Pause,
     ClientCrash,
-    /// Somebody deletes a key.
+    /// An outside client deletes a key.
     Delete,
-    /// A node loses a key that its holder can do without.
+    /// A node loses a key that the holder does not need for its quorum.
     Lose,
 }
 
@@ -104,55 +107,56 @@ impl Fault {
 #[derive(Debug)]
 pub struct Plan {
     pub mode: Mode,
-    /// Whether locks are of all kinds: shared, on several resources, and permits, of which there are so many.
+    /// Whether the schedule also uses shared, multi-resource and semaphore locks. Each semaphore
+    /// has `permits` permits.
     pub company: bool,
     pub permits: u32,
-    /// Whether all want a permit, and the same.
+    /// Whether every request is for a permit of the same semaphore.
     pub only_permits: bool,
     pub nodes: usize,
     pub clients: usize,
     pub resources: u8,
-    /// The ttls that clients ask for.
+    /// The TTLs that clients request. The last is the longest.
     pub ttls_ms: [u64; 3],
     pub drift: Drift,
-    /// One way, mostly.
+    /// The mean one-way network delay, in nanoseconds.
     pub latency: u64,
-    /// How often a delay is of the order of a ttl.
+    /// The chance per thousand that a delay is comparable to a TTL.
     pub spikes_permille: u32,
     pub partial_permille: u32,
     pub node_timeout: Duration,
     pub connect_timeout: Duration,
     pub retry: (Duration, Duration),
-    /// For how long nodes are trusted to tell.
+    /// The interval after which a waiter rechecks a key without a notification.
     pub recheck: Duration,
-    /// For how long clients may use a master at most that another one has replaced.
+    /// The longest time, in nanoseconds, for which clients are assumed to use a replaced master.
     pub left_within: u64,
     pub fault_gap: u64,
     pub faults: Vec<Fault>,
-    /// Whether connections are cut with something under way more often than by chance.
+    /// Whether extra connection cuts are timed to hit commands in flight.
     pub cuts_writes: bool,
     pub op_gap: u64,
-    /// Whether callers keep their locks to the end of the validity, and do not extend them.
+    /// Whether callers keep their locks until the validity ends, without extending them.
     pub to_the_end: bool,
     pub steps: u32,
-    /// Whether every node is connected before anything begins.
+    /// Whether all nodes are connected before the first operation.
     pub connected: bool,
     pub tracking: bool,
     pub client_clocks: [Clock; CLIENTS_MAX],
     pub node_clocks: [Clock; NODES_MAX],
-    /// Nodes that know no `HELLO`.
+    /// The nodes that do not support `HELLO`, as a bit set.
     pub plain: u8,
-    /// Whether extensions put locks back.
+    /// Whether engines repair locks on nodes that lack them.
     pub repair: bool,
-    /// Whether nodes are sent next to nothing before they have answered, so that much waits for its turn.
+    /// Whether the send window is tiny, so that most commands wait in the backlog.
     pub crowded: bool,
-    /// How often a lock goes from one holder in a client to the next before others have their chance.
+    /// The number of consecutive local handoffs before other clients get a chance.
     pub hand_overs: u32,
-    /// How far each node's wall clock is ahead. All less than any outage with a loss of memory takes.
+    /// The offset of each node's wall clock, which is shorter than any outage with data loss.
     pub wall_clocks: [u64; NODES_MAX],
 }
 
-/// Longer than any schedule takes.
+/// A duration longer than any schedule.
 pub const NEVER: Duration = Duration::from_secs(3600);
 
 impl Mode {
@@ -165,7 +169,7 @@ impl Mode {
         matches!(self, Self::Unguarded) || self.is_held_back() && self != Self::Guarded
     }
 
-    /// Whether nodes stay away for long.
+    /// Returns `true` if clients quarantine nodes after a restart or failover.
     fn is_held_back(self) -> bool {
         use Mode::{Divided, FailedOver, FencedFailover, Guarded};
         matches!(self, Guarded | FailedOver | FencedFailover | Divided)
@@ -186,7 +190,8 @@ impl Plan {
         if !rng.permille(250) {
             return plan;
         }
-        // One permit is as good as a lock. Of two, it takes three who each miss another to have one too many.
+        // A semaphore with one permit behaves like a lock. Exceeding two permits takes three
+        // clients, each of which overlooks another.
         Self { permits: 2, only_permits: true, clients: CLIENTS_MAX, resources: 1, ..plan }
     }
 
@@ -195,7 +200,7 @@ impl Plan {
         let ttl = ttl_ms * MS;
         let latency = ttl / rng.pick(&[1000, 300, 100, 30, 12]);
         let share = |part: u64| Duration::from_nanos(ttl / part);
-        // Where nothing is wrong two round trips fit in.
+        // Timeouts leave room for at least two fault-free round trips.
         let trips = |count: u64| Duration::from_nanos(latency * count);
         let exact = rng.coin();
         let faults = faults(mode, rng);
@@ -218,7 +223,7 @@ impl Plan {
             connect_timeout: share(rng.pick(&[8, 3, 1])).max(trips(12)),
             retry: (share(40), share(rng.pick(&[16, 8, 4]))),
             recheck: if rng.coin() { share(4) } else { NEVER },
-            // Where restarted nodes stay away, fewer faults leave anybody to ask.
+            // Quarantines take nodes out for long, so use fewer faults to keep a quorum available.
             fault_gap: ttl / rng.pick(&[12, 6, 3, 1]) * if mode.is_held_back() { 2 } else { 1 },
             left_within: ttl * rng.pick(&[1, 2]),
             cuts_writes: faults.contains(&Fault::Cut),
@@ -228,7 +233,7 @@ impl Plan {
             steps: rng.between(100, 180) as u32
                 * match mode {
                     Mode::Repaired => 2,
-                    // To see some vote again.
+                    // Run long enough for some quarantines to end.
                     _ if mode.fails_over() => 4,
                     _ => 1,
                 },
@@ -247,7 +252,7 @@ impl Plan {
         }
     }
 
-    /// No key lives longer, by any clock.
+    /// Returns an upper bound on the lifetime of any key, in nanoseconds of true time.
     pub fn longest_life(&self) -> u64 {
         self.ttls_ms[2] * MS * 11 / 10 + 2 * MS
     }
@@ -264,7 +269,7 @@ fn faults(mode: Mode, rng: &mut Random) -> Vec<Fault> {
         Fault::Lose => mode == Mode::Repaired,
         _ => true,
     });
-    // A few kinds each time: with all of them at once nobody ever gets a lock.
+    // Use only a few kinds per schedule. With all of them, no client would ever get a lock.
     let kinds = rng.between(1, 5) as usize;
     let mut faults: Vec<_> = possible.collect();
     while faults.len() > kinds {
@@ -274,7 +279,7 @@ fn faults(mode: Mode, rng: &mut Random) -> Vec<Fault> {
         Mode::Amnesia | Mode::FencedAmnesia | Mode::Guarded => faults.push(Fault::CrashAmnesia),
         Mode::Deleted => faults.push(Fault::Delete),
         _ if mode.fails_over() => faults.push(Fault::FailOver),
-        // What has come to a node late, or not at all, is what there is to repair.
+        // Lost keys and late grants give the engine something to repair.
         Mode::Repaired => {
             faults.extend([Fault::Lose, Fault::Lose, Fault::Lose, Fault::Slow, Fault::ScriptFlush]);
         }
@@ -283,7 +288,8 @@ fn faults(mode: Mode, rng: &mut Random) -> Vec<Fault> {
     faults
 }
 
-/// Two clocks may run apart by a little less than the drift allows for, one percent of the ttl.
+/// Draws a clock. Except in `Drift` mode, two clocks diverge by slightly less than the 1% drift
+/// allowance.
 fn clock(mode: Mode, rng: &mut Random) -> Clock {
     let ppm = match mode {
         Mode::Drift => rng.pick(&[-150_000, 150_000]),

@@ -1,4 +1,4 @@
-//! What was done: a simulation in which nothing happened has shown nothing.
+//! Event counters, which show that the schedules exercised what they are meant to test.
 
 use std::fmt;
 
@@ -29,19 +29,19 @@ tally! {
     acquired,
     not_acquired,
     cancelled,
-    /// Those among the acquired that came with a fencing token, and with a second round.
+    /// Acquisitions with a fencing token. `confirmed` counts those with a second round.
     fenced,
     confirmed,
     extended,
     not_extended,
     released,
-    /// From one caller of a client to the next.
+    /// Local handoffs between the callers of one client.
     handed_over,
     adopted,
     /// Kept-alive locks that were seen to outlive a minority of nodes.
     survived,
     lost_expired,
-    /// In schedules in which keys are deleted by others.
+    /// Locks lost because a quorum denied them, as happens when outside clients delete keys.
     lost_refused,
     abandoned_replies,
     cuts,
@@ -53,7 +53,7 @@ tally! {
     crashes,
     crashes_long,
     crashes_amnesia,
-    /// From one server to another, and how often the next one has voted for a client that knew the one before.
+    /// Master replacements. `heirs_votes` counts the grants made by a promoted master.
     failovers,
     heirs_votes,
     refusals,
@@ -65,24 +65,24 @@ tally! {
     deletions,
     keys_lost,
     partial_writes,
-    /// Commands that ran when the client had left their connection.
+    /// Commands that ran after the client had closed their connection.
     run_after_close,
-    /// `SET`s among them that took the key.
+    /// Acquires that took the key after the client had closed their connection.
     late_sets,
     by_source,
     repairs,
     invalidations,
-    /// Where locks are of all kinds.
+    /// Shared locks acquired. This and the following counters need schedules with all lock kinds.
     shared,
     several,
     permits,
     downgrades,
-    /// Of several resources, given up before the others.
+    /// Resources released separately from a multi-resource lock.
     parts,
 }
 
 impl Tally {
-    /// A lock was acquired.
+    /// Counts an acquired lock by its kind.
     pub fn count(&mut self, lock: Lock) {
         match lock.kind {
             Kind::Permit => self.permits += 1,
@@ -92,7 +92,8 @@ impl Tally {
         }
     }
 
-    /// Everything that can happen where the assumptions hold has happened, but for `others`, and locks were held meanwhile.
+    /// Asserts that enough locks were acquired and extended, and that every counter is nonzero,
+    /// except for those in `others` and those of data loss and failovers.
     pub fn assert_enough_was_done(&self, others: &[&str]) {
         let elsewhere = ["crashes_amnesia", "failovers", "heirs_votes"];
         for (name, count) in self.counts() {
@@ -100,7 +101,7 @@ impl Tally {
             assert!(count > 0 || !must, "no {name} in {} schedules", self.schedules);
         }
         assert!(self.steps >= 100 * self.schedules, "{} steps", self.steps);
-        // Beside those at the end of each schedule, when nothing is wrong any more.
+        // Demand more than the fault-free acquisitions at the end of each schedule.
         assert!(self.acquired >= 3 * self.schedules, "{} locks", self.acquired);
         assert!(2 * self.extended >= self.schedules, "{} extensions", self.extended);
     }

@@ -1,4 +1,4 @@
-//! How connections are made, carry bytes and end.
+//! The simulated network: establishing connections, carrying bytes and breaking connections.
 
 use crate::{
     clock::{At, MS},
@@ -10,7 +10,7 @@ use crate::{
 };
 
 impl World {
-    /// The client's engine wants to be connected.
+    /// Starts a connection from client `c` to node `n`.
     pub fn connect(&mut self, c: usize, n: usize) {
         let l = self.links_used;
         self.links_used += 1;
@@ -43,7 +43,7 @@ impl World {
         self.listen(c, l);
     }
 
-    /// Writes what the engine has for a node, or a part of it.
+    /// Writes all or part of the engine's pending output to the link.
     pub fn write(&mut self, l: usize) {
         let Link { client: c, node: n, .. } = self.links[l];
         let bytes = self.clients[c].engine.outgoing(self.ids[n]);
@@ -74,7 +74,7 @@ impl World {
         }
     }
 
-    /// Takes note of the commands that are written to their end.
+    /// Parses the completely written commands, and queues them after showing them to the oracle.
     fn read_frames(&mut self, l: usize) {
         let frame = std::mem::take(&mut self.links[l].frame);
         let Link { client: c, written, .. } = self.links[l];
@@ -87,7 +87,7 @@ impl World {
             let end = start + done as u64;
             let token = self.asked(l, command, end);
             let local = self.clients[c].clock.local(self.now);
-            // A login has the time that a greeting has.
+            // `AUTH` has the same timeout as a handshake.
             let (connecting, answering) = (self.plan.connect_timeout, self.plan.node_timeout);
             let is_login = matches!(command, Command::Auth);
             let patience = if is_login { connecting } else { connecting.max(answering) };
@@ -109,7 +109,7 @@ impl World {
         let at = self.links[l].up_due.max(self.now + self.delay());
         let before = self.links[l].arrived;
         if !self.calm && to > before + 1 && self.rng.permille(30) {
-            // In two pieces.
+            // Deliver the bytes in two pieces.
             let part = before + 1 + self.rng.below(to - before - 1);
             self.push(at, Event::Up(l, part));
         }
@@ -129,7 +129,7 @@ impl World {
         let link = &mut self.links[l];
         link.arrived = link.arrived.max(to.min(link.up_limit));
         if !link.node_open {
-            // Nobody listens there: a reset.
+            // The node has closed its end, so the client gets a reset.
             if link.client_open && self.nodes[n].up {
                 self.end_soon(l);
             }
@@ -138,7 +138,7 @@ impl World {
         self.serve(l);
     }
 
-    /// Sends on what the node has answered.
+    /// Sends the node's new replies towards the client.
     pub fn answer(&mut self, l: usize) {
         let Link { node: n, sent, down_due, .. } = self.links[l];
         let to = self.links[l].down.len();
@@ -179,20 +179,21 @@ impl World {
         self.listen(c, l);
     }
 
-    /// What a client has left behind on a connection may take its time, and come after what it writes to the next.
+    /// May delay the unsent bytes of a closed link, so that they arrive after those of the next
+    /// link.
     pub fn hold_back(&mut self, l: usize) {
         if !self.calm && self.rng.coin() {
             self.links[l].held_until = self.now + self.rng.below(self.plan.ttls_ms[0] * MS);
         }
     }
 
-    /// The client will learn that the connection is over.
+    /// Notifies the client of the disconnect after one network delay.
     fn end_soon(&mut self, l: usize) {
         let at = self.now + self.delay();
         self.push(at, Event::Broken(l));
     }
 
-    /// A connection ends, in one of several ways.
+    /// Breaks a connection in one of four ways.
     pub fn cut(&mut self, l: usize) {
         if self.calm || !self.links[l].client_open || !self.links[l].node_open {
             return;
@@ -203,20 +204,20 @@ impl World {
         let (arrived, written) = (self.links[l].arrived, self.links[l].written);
         let some = arrived + self.rng.below(written - arrived + 1);
         match way {
-            // The client alone believes so. What it wrote goes on arriving.
+            // Only the client sees a disconnect. Its written bytes still arrive.
             0 => {
                 self.links[l].broken = true;
                 self.hold_back(l);
                 let c = self.links[l].client;
                 self.listen(c, l);
             }
-            // The node hangs up: its last replies come, and then the end.
+            // The node closes the connection. Its last replies arrive before the disconnect.
             1 => {
                 self.links[l].node_open = false;
                 let at: At = self.links[l].down_due.max(self.now) + self.delay();
                 self.push(at, Event::Broken(l));
             }
-            // A reset in the middle: some of what is under way is lost, both ways.
+            // A reset loses some of the bytes in flight in both directions.
             2 => {
                 self.links[l].lose_after(some);
                 let link = &mut self.links[l];
@@ -224,7 +225,7 @@ impl World {
                 link.down_limit = link.here + self.rng.below(lost as u64 + 1) as usize;
                 self.end_soon(l);
             }
-            // A part is lost, and nobody says so.
+            // Bytes are lost silently, and neither end sees a disconnect.
             _ => {
                 self.links[l].lose_after(some);
                 self.links[l].down_limit = self.links[l].here;
@@ -232,7 +233,8 @@ impl World {
         }
     }
 
-    /// A node's process ends, and with it all that had reached it and was not run.
+    /// Crashes a node, which drops the commands that it has not run. If `forgets` is set, it
+    /// restarts without its data.
     pub fn crash(&mut self, n: usize, downtime: u64, forgets: bool) {
         trace!(self, "n{n} crashes for {downtime} ns, forgets: {forgets}");
         self.nodes[n].up = false;
@@ -242,7 +244,7 @@ impl World {
             let leads_here = self.links[l].node == n && !self.links[l].is_former;
             if leads_here && self.links[l].node_open {
                 self.links[l].node_open = false;
-                // Some machines say so, some just go.
+                // Some hosts reset their connections, and others just go silent.
                 if self.rng.coin() {
                     self.end_soon(l);
                 }

@@ -1,7 +1,7 @@
-//! The bytes of a client, read as commands that are cheap to copy: keys and tokens are numbers.
+//! Parses a client's bytes into `Copy` commands, in which keys and tokens are numbers.
 //!
-//! Beside what `src/testing/model` reads there are `SET`s that would overwrite, or stay for ever, for the oracle to
-//! see.
+//! Unlike `src/testing/model`, this also accepts a `SET` without `NX` or `PX`, so that the oracle
+//! can detect mutants that send one.
 
 use quorlock::internal::{failover::marker::MARK, lease::COUNTER_SUFFIX, script::Script};
 
@@ -18,25 +18,26 @@ pub enum Command {
     Hello,
     Info,
     Introduce,
-    /// Whether the connection is ours alone.
+    /// `CLIENT GETREDIR`, which checks that no proxy shares the connection.
     Redirection,
     Load(Script),
     Pttl {
         key: u8,
     },
-    /// `EVALSHA` or, `by_source`, `EVAL`.
+    /// `EVALSHA`, or `EVAL` if `by_source` is set.
     Run {
-        /// One of those for a lock that has one holder. Those of other kinds go by the name of what they do; a later round for a
-        /// permit is an extension.
+        /// The exclusive-lock script with the same role as the one that was sent. The second round
+        /// for a permit counts as `Extend`.
         script: Script,
         by_source: bool,
         key: u8,
         token: u128,
-        /// 0 for a key that is to be deleted.
+        /// The TTL argument, or 0 if there is none, as in a release that deletes the key.
         ttl_ms: u64,
-        /// What is to be confirmed, or to be put back with the lock; 0 if nothing is. Or how many holders in a row are counted.
+        /// The fencing token to confirm or repair, or 0. For an acquire, the number of tokens to
+        /// reserve.
         count: u64,
-        /// Which process it is meant for, if it says so.
+        /// The server process that the command's run ID names, if it has one.
         process: Option<u32>,
     },
     Set {
@@ -45,29 +46,29 @@ pub enum Command {
         nx: bool,
         px: Option<u64>,
     },
-    /// Which run is the node's master, and since when.
+    /// The failover marker script, which returns the current master's run and its age.
     Mark,
-    /// Whether scripts run.
+    /// The probe for scripting support.
     Probe,
-    /// What only some servers have.
+    /// An optional command that the simulated servers do not support.
     Unknown,
     Track(Track),
-    /// Somebody waits for this key in vain.
+    /// Sets the contention marker of `key`.
     LeaveWord {
         key: u8,
     },
-    /// Who has it.
+    /// Reads the value of `key`.
     Get {
         key: u8,
     },
-    /// Whether anybody does.
+    /// Deletes the contention marker of `key`, and returns whether it was set.
     TakeWord {
         key: u8,
     },
 }
 
 impl Command {
-    /// Which token it is about.
+    /// Returns the lock token that the command carries, if any.
     pub fn token(self) -> Option<u128> {
         match self {
             Self::Set { token, .. } | Self::Run { token, .. } => Some(token),
@@ -75,7 +76,7 @@ impl Command {
         }
     }
 
-    /// Whether it asks of a key, or changes it.
+    /// Returns `true` if the command reads or changes a lock's key or its contention marker.
     pub fn is_about_a_key(self) -> bool {
         matches!(
             self,
@@ -88,7 +89,7 @@ impl Command {
         )
     }
 
-    /// Whether it gives its token the key.
+    /// Returns `true` if the command can create the lock's key.
     pub fn sets(self) -> bool {
         match self {
             Self::Set { .. } => true,
@@ -98,7 +99,7 @@ impl Command {
     }
 }
 
-/// The first whole command, and how many bytes it is.
+/// Parses the first command, and returns it with its length. Returns `None` if it is incomplete.
 pub fn parse(bytes: &[u8]) -> Option<(Command, usize)> {
     let mut rest = bytes;
     let words = Words::next(&mut rest)?;
@@ -136,7 +137,7 @@ fn read(words: &[&[u8]]) -> Command {
     }
 }
 
-/// Whether it is about one lock that has one holder.
+/// Returns `true` if the script call is for an exclusive lock on one resource.
 fn is_plain(script: Script, words: &[&[u8]]) -> bool {
     let is_counted = |key: &&[u8]| key.ends_with(COUNTER_SUFFIX);
     match script {
@@ -211,19 +212,19 @@ fn run(script: Script, by_source: bool, words: &[&[u8]]) -> Command {
     Command::Run { script, by_source, key, token, ttl_ms, count, process }
 }
 
-/// Runs are called by their node and its process.
+/// Extracts the process number from a run ID, which has the form `n<node>-<process>`.
 fn process_of(run: &[u8]) -> Option<u32> {
     let digits = run.rsplit(|byte| *byte == b'-').next().filter(|digits| !digits.is_empty());
     digits.map(|digits| u32::try_from(number(digits)).expect("a process"))
 }
 
-/// Keys are a prefix and one letter.
+/// Returns the index of a key, which is `PREFIX` followed by one letter.
 fn key_of(key: &[u8]) -> u8 {
     assert_eq!(key.len(), PREFIX.len() + 1);
     key[PREFIX.len()] - b'a'
 }
 
-/// Half of the token's digits are enough to tell it from all others.
+/// Packs the first 16 digits of a token, which suffice to identify it.
 pub fn token_of(digits: &[u8]) -> u128 {
     assert_eq!(digits.len(), 40);
     u128::from_le_bytes(digits[..16].try_into().unwrap())

@@ -1,4 +1,4 @@
-//! Time, and what happens in it: one queue of events, taken in the order of true time.
+//! The state of a simulation, and its event loop, which runs events in the order of true time.
 
 use std::{cmp::Reverse, collections::BinaryHeap, time::Duration};
 
@@ -18,34 +18,34 @@ use crate::{
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Event {
-    /// A connection is made, if both ends are there.
+    /// A connection attempt reaches the node.
     Connected(usize),
-    /// Bytes come to the node, up to here.
+    /// The client's bytes reach the node, up to the given offset.
     Up(usize, u64),
-    /// Replies come to the client's socket, up to here.
+    /// Replies reach the client's socket, up to the given offset.
     Down(usize, usize),
-    /// The client's socket is told that the connection is over.
+    /// The client's socket sees a disconnect.
     Broken(usize),
-    /// A socket that took only a part takes more.
+    /// A socket becomes writable again after a partial write.
     Writable(usize),
-    /// The connection is cut, soon after something was written to it.
+    /// A connection breaks shortly after a write.
     Cut(usize),
     Restart(usize),
     NodeWake(usize),
     ClientWake(usize),
-    /// The client's engine wanted to be woken.
+    /// A timer of the client's engine fires.
     Timer(usize),
-    /// A client does something.
+    /// One of the client's callers performs an operation.
     Op(usize),
     Fault,
-    /// A node looks for keys that have ended.
+    /// A node removes its expired keys.
     Expire(usize),
-    /// The client's driver has heard that another server is the node's master.
+    /// The client learns that the link leads to a replaced master.
     Leave(usize),
 }
 
 impl Event {
-    /// Whether there is quiet only without it.
+    /// Returns `true` if the world is not quiet while this event is pending.
     fn is_traffic(self) -> bool {
         !matches!(
             self,
@@ -61,37 +61,38 @@ pub struct World {
     pub rng: Random,
     pub now: At,
     queue: BinaryHeap<Reverse<(At, u32, Event)>>,
-    /// Tells apart what happens at one moment.
+    /// A sequence number that orders simultaneous events.
     drawn: u32,
-    /// How many events of `queue` are traffic.
+    /// The number of traffic events in `queue`.
     flying: u32,
     pub clients: Vec<Client>,
     pub nodes: Vec<Node>,
-    /// The masters before, and whether one of them is in its node's place for the moment.
+    /// Each node's replaced master. `is_at_former` is set while one is swapped into `nodes` to run
+    /// a command.
     pub formers: [Option<Former>; NODES_MAX],
     pub is_at_former: bool,
     pub ids: Vec<NodeId>,
-    /// The first `links_used` are of this schedule.
+    /// All connections. Only the first `links_used` are in use.
     pub links: Vec<Link>,
     pub links_used: usize,
-    /// Until when nothing passes from a client to a node (`[0]`) and back (`[1]`).
+    /// By client and node, the time until which commands (`[0]`) and replies (`[1]`) are blocked.
     pub blocked: [[[At; 2]; NODES_MAX]; crate::schedule::CLIENTS_MAX],
     pub processes: u32,
-    /// The bytes of commands that are about locks of all kinds.
+    /// The raw bytes of the key commands, in schedules with all lock kinds.
     pub calls: Vec<Vec<u8>>,
     pub steps: u32,
-    /// No more faults, and no delays beyond the usual.
+    /// Whether faults, delay spikes and random operations are switched off.
     pub calm: bool,
-    /// Something that has to come about never will.
+    /// Whether a wait for progress has failed, which ends all further waits.
     pub hopeless: bool,
     pub oracle: Oracle,
     pub tally: Tally,
-    /// Whether to print what happens.
+    /// Whether to print a trace.
     pub traced: bool,
     pub scratch: Vec<usize>,
 }
 
-/// Prints what happens, in a schedule that is looked at.
+/// Prints a timestamped line if the schedule is traced.
 macro_rules! trace {
     ($world:expr, $($what:tt)*) => {
         if $world.traced {
@@ -144,7 +145,7 @@ impl World {
         world
     }
 
-    /// Runs the schedule to its end, or to the first thing that must not be.
+    /// Runs the schedule to its end or to its first violation.
     pub fn run(&mut self) -> Result<(), Violation> {
         let what = format!("SEED={} of {:?}", self.seed, self.plan.mode);
         watch(LIMIT, what, || self.run_to_the_end())
@@ -169,7 +170,7 @@ impl World {
             self.push(first, Event::Fault);
         }
         while self.steps < self.plan.steps && self.oracle.violation.is_none() && self.step() {}
-        // What only the end shows is not looked for with anything else.
+        // Skip the final checks if the oracle looks for only one kind of violation.
         if self.oracle.only.is_none() {
             self.finish();
         }
@@ -193,7 +194,7 @@ impl World {
         self.queue.push(Reverse((at.max(self.now), self.drawn, event)));
     }
 
-    /// The next thing happens. False if there is none.
+    /// Runs the next event. Returns `false` if there is none.
     pub fn step(&mut self) -> bool {
         let Some(Reverse((at, _, event))) = self.queue.pop() else {
             self.violated(Check::Progress, "nothing will ever happen again".into());
@@ -239,7 +240,7 @@ impl World {
         true
     }
 
-    /// No bytes under way, everybody connected.
+    /// Returns `true` if no bytes are in flight and every client is connected to every node.
     fn is_quiet(&self) -> bool {
         self.flying == 0 && self.clients.iter().all(|client| client.is_at_rest(&self.links))
     }
@@ -248,7 +249,8 @@ impl World {
         self.until("quiet", Self::is_quiet)
     }
 
-    /// Goes on until something has come about, which takes a bounded time where nothing is wrong.
+    /// Runs events until `is_so` holds, and returns whether it does. Exceeding the time or step
+    /// limit is a progress violation.
     pub fn until(&mut self, what: &str, is_so: impl Fn(&Self) -> bool) -> bool {
         let (last, most) = (self.now + BOUND, self.steps + BOUND_STEPS);
         while !is_so(self) {
@@ -275,7 +277,7 @@ impl World {
         self.now = end;
     }
 
-    /// One way over the network.
+    /// Draws a one-way network delay.
     pub fn delay(&mut self) -> u64 {
         let latency = self.plan.latency;
         if !self.calm && self.rng.permille(self.plan.spikes_permille) {
@@ -285,12 +287,12 @@ impl World {
     }
 }
 
-/// The seeds from here on are of schedules with locks of all kinds.
+/// The first seed whose schedule uses all lock kinds.
 pub const COMPANY: u64 = 1 << 62;
 
-/// Enough for the longest wait of an engine before it connects again, which is half a minute.
+/// The time limit of `World::until`. It exceeds the longest reconnection backoff, which is 30 s.
 const BOUND: u64 = 120_000 * MS;
 const BOUND_STEPS: u32 = 20_000;
 
-/// A schedule takes some milliseconds.
+/// The real-time limit for one schedule, which normally takes a few milliseconds.
 const LIMIT: Duration = Duration::from_secs(60);

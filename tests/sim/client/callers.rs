@@ -1,4 +1,4 @@
-//! What callers do: they ask for locks, cancel, extend and let go, and believe what they are told.
+//! Simulated callers, which acquire, cancel, extend and release at random and trust the results.
 
 use std::time::Duration;
 
@@ -53,7 +53,8 @@ impl World {
             return;
         }
         let roll = self.rng.below(100);
-        // Out of a hundred: what becomes of a lock that is held. Where nothing is fenced there is often somebody to hand it to.
+        // Cumulative percentages for releasing and extending a held lock. In `Sound` mode, releases
+        // are more frequent while a local request waits, to exercise handoffs.
         let (releases, extends) = match self.plan.mode {
             Mode::Repaired => (16, 90),
             Mode::Sound if pending == 0 => (30, 50),
@@ -182,7 +183,7 @@ impl World {
         self.carry(c);
     }
 
-    /// Gives one node other credentials, behind whatever it was just sent.
+    /// Changes the credentials of the first node, which queues `AUTH` after the command just sent.
     fn log_in(&mut self, c: usize, now: Time) {
         let password = Some(Secret::new(b"pw".to_vec()));
         let engine = &mut self.clients[c].engine;
@@ -195,7 +196,7 @@ impl World {
         }
     }
 
-    /// By when something is settled that takes no longer than `time` once it is its turn.
+    /// Returns the deadline for an operation that takes up to `time` after it leaves the backlog.
     fn takes(&self, now: Time, time: Duration) -> Time {
         let turn = if self.plan.crowded { TURN_MAX } else { Duration::ZERO };
         now.after(turn + time)
@@ -232,13 +233,13 @@ impl World {
         self.carry(c);
     }
 
-    /// Some locks are to be kept from others for a while.
+    /// Returns the minimum hold time for a release. Every fourth token gets one.
     fn at_least(&mut self, hold: Hold) -> Ttl {
         if self.calm || hold.token % 4 != 3 {
             return Ttl::NONE;
         }
         let longest = self.longest_ttl();
-        // Counted from when it was asked for, which is a while before it was had.
+        // The hold time starts at the request, before the grant, so only check early releases.
         let token = &mut self.oracle.tokens[hold.token];
         let is_early = self.now - token.since < longest.millis() * MS / 4;
         token.stays = is_early && hold.is_believed(self.now);
@@ -270,7 +271,7 @@ impl World {
         self.carry(c);
     }
 
-    /// The caller looks up until when its lock is valid.
+    /// Updates the caller's belief from the engine's current validity, and checks any increase.
     fn believe(&mut self, c: usize, i: usize) {
         let hold = self.clients[c].holds[i];
         let until = self.clients[c].engine.valid_until(hold.lease);
@@ -328,7 +329,7 @@ impl World {
         trace!(self, "c{c} is told {event:?}");
         match event {
             Event::Acquired { request, grant } => self.granted(c, request, &grant),
-            Event::Attempted { .. } => unreachable!("nobody wants to hear of attempts"),
+            Event::Attempted { .. } => unreachable!("attempt events are not enabled"),
             Event::NotAcquired { request, error } => {
                 self.tally.not_acquired += 1;
                 self.clients[c].pending.retain(|pending| pending.id != request);
@@ -377,7 +378,7 @@ impl World {
         }
     }
 
-    /// Whether a request or a release should be settled, and nothing is about to be done about it.
+    /// Returns `true` if a request or release is past its deadline and no engine timer is due.
     pub fn is_overdue(&self, c: usize) -> bool {
         let now = self.clients[c].time(self.now.saturating_sub(2));
         let Client { engine, pending, releasing, .. } = &self.clients[c];
@@ -389,7 +390,7 @@ impl World {
         acts.is_none_or(|at| at > self.clients[c].time(self.now)) && settled_by.any(|at| at < now)
     }
 
-    /// The process dies, and another takes its place.
+    /// Replaces the client's process with a new one that knows nothing of its locks.
     pub fn client_crashes(&mut self, c: usize) {
         trace!(self, "c{c} crashes");
         for n in 0..self.plan.nodes {
@@ -410,5 +411,5 @@ impl World {
     }
 }
 
-/// For so long something may wait for its turn where nodes are sent one thing at a time.
+/// The longest time that an operation may wait in the backlog of a crowded schedule.
 const TURN_MAX: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! What a driver does: it turns the engine, carries its bytes, and tells it the time.
+//! The simulated driver, which passes bytes, connection events and the time to an engine.
 
 use crate::{
     clock::At,
@@ -8,7 +8,7 @@ use crate::{
 };
 
 impl World {
-    /// Something is to be read from a client's socket.
+    /// Handles readiness of link `l`, unless the client is suspended.
     pub fn listen(&mut self, c: usize, l: usize) {
         if !self.clients[c].sleeps(self.now) {
             self.take_in(c, l);
@@ -68,7 +68,7 @@ impl World {
         wrong
     }
 
-    /// Does what the engine wants done, and takes what it has to say.
+    /// Performs the I/O that the engine requests, handles its events and schedules its next timer.
     pub fn carry(&mut self, c: usize) {
         while let Some(id) = self.clients[c].engine.poll_close() {
             if let Some(l) = self.clients[c].links[id.index()] {
@@ -106,7 +106,7 @@ impl World {
         self.clients[c].links[self.links[l].node] = None;
         self.hold_back(l);
         if !self.calm && self.rng.permille(250) {
-            // What was not read makes it a reset, which may overtake what was written.
+            // Closing with unread data sends a reset, which may overtake written bytes.
             let (arrived, written) = (self.links[l].arrived, self.links[l].written);
             self.links[l].lose_after(arrived + self.rng.below(written - arrived + 1));
         }
@@ -119,7 +119,7 @@ impl World {
         self.wake_engine(c);
     }
 
-    /// Tells the engine the time.
+    /// Fires the engine's due timers, and checks that it does not spin.
     pub fn wake_engine(&mut self, c: usize) {
         self.clients[c].timer_at = At::MAX;
         let now = self.clients[c].time(self.now);
@@ -148,14 +148,14 @@ impl World {
             }
         }
         self.clients[c].asleep_until = 0;
-        // Its answers are waited for once more, and its second round may come only then.
+        // After a pause the engine waits one more node timeout, and a second round may follow that.
         let later = self.clients[c].time(self.now).after(self.plan.node_timeout);
         let latest = later.after(self.plan.node_timeout);
         for pending in self.clients[c].pending.iter_mut().filter(|pending| !pending.waits) {
             let later = if pending.has_one_round() { later } else { latest };
             pending.settled_by = pending.settled_by.max(later);
         }
-        // What should have been answered in the meantime is waited for once more.
+        // Releases also get one more node timeout.
         for (_, _, settled_by) in &mut self.clients[c].releasing {
             *settled_by = later.max(*settled_by);
         }
@@ -163,8 +163,8 @@ impl World {
     }
 }
 
-/// Less time than anything takes.
+/// A delay in nanoseconds that is too short for any real work.
 const INSTANT: u64 = 100;
 
-/// So many things may be due, each within an instant of the one before.
+/// The number of consecutive timers within an `INSTANT` of each other that is tolerated.
 const IN_VAIN_MAX: u32 = 20;

@@ -1,15 +1,15 @@
-//! One client: its engine, as a driver would turn it, and what its callers believe.
+//! A simulated client: a real engine, its driver, and the locks that its callers believe they hold.
 //!
-//! A caller believes what a guard says: that it holds the lock from the moment it was told so, until its own
-//! clock shows the end it was told, it was told of a loss, or it let go.
+//! A caller trusts its guard. It believes that it holds a lock from the grant until its own clock
+//! reaches the end of the validity, it is notified of a loss, or it releases the lock.
 
 mod adoption;
 mod callers;
-mod company;
 mod driver;
-mod end;
+mod lock_kinds;
 mod survival;
-mod waits;
+mod teardown;
+mod waiting;
 
 use std::time::Duration;
 
@@ -42,24 +42,25 @@ use crate::{
 pub struct Client {
     pub engine: Engine,
     pub clock: Clock,
-    /// The connection to each node.
+    /// The index of the current link to each node.
     pub links: [Option<usize>; NODES_MAX],
     pub asleep_until: At,
-    /// When the engine is to be woken next.
+    /// The true time of the engine's next timer.
     timer_at: At,
-    /// When it was last, and how often in a row no time had passed before it wanted to be again.
+    /// The time of the last timer. `in_vain` counts consecutive timers without a real delay between
+    /// them.
     woken_at: At,
     in_vain: u32,
     pub pending: Vec<Pending>,
     pub holds: Vec<Hold>,
-    /// Releases that callers wait for, of which tokens, and when each is settled at the latest.
+    /// The releases whose results callers wait for: the lease, the token and the deadline.
     releasing: Vec<(LeaseId, usize, Time)>,
-    /// A token that is said to be released, though no node was told.
+    /// A token whose release succeeded without any command, so it must be handed off at once.
     pub passed_on: Option<usize>,
-    /// What the last request came to.
+    /// The result of the last request.
     pub last: Option<Result<(), AcquireError>>,
     pub last_release: Option<bool>,
-    /// The lock whose extension is waited for, and whether it was granted.
+    /// The lease whose extension a check waits for, and whether it succeeded once that is known.
     extension: Option<(LeaseId, Option<bool>)>,
 }
 
@@ -69,9 +70,9 @@ pub struct Pending {
     lock: Lock,
     watched: bool,
     kept_alive: bool,
-    /// Whether it tries until a deadline.
+    /// Whether the request retries until a deadline.
     waits: bool,
-    /// When it is settled at the latest, if the client is awake.
+    /// The time by which the request must complete if the client is not suspended.
     settled_by: Time,
     fencing: Fencing,
 }
@@ -82,16 +83,16 @@ impl Pending {
     }
 }
 
-/// What a lock is on, and with whom it is had.
+/// The kind of a lock and the resources that it covers.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Lock {
     pub kind: Kind,
-    /// A bit for each resource.
+    /// The resources, as a bit set.
     pub keys: u8,
 }
 
 impl Lock {
-    /// One that one holder has.
+    /// Returns an exclusive lock on one resource.
     pub fn on(key: u8) -> Self {
         Self { kind: Kind::Exclusive, keys: 1 << key }
     }
@@ -104,12 +105,12 @@ impl Lock {
         self.keys.trailing_zeros() as u8
     }
 
-    /// Whether two on one resource are had at one time.
+    /// Returns `true` if both locks may be held on one resource at the same time.
     pub fn is_had_with(self, other: Self) -> bool {
         self.kind == other.kind && !self.kind.is_exclusive()
     }
 
-    /// The resources, as engines take them.
+    /// Returns the resource names in the engine's encoding.
     fn names(self) -> Vec<u8> {
         if self.kind != Kind::Several {
             return vec![b'a' + self.first()];
@@ -120,24 +121,24 @@ impl Lock {
     }
 }
 
-/// What one caller believes to hold.
+/// A lock that a caller believes it holds.
 #[derive(Clone, Copy, Debug)]
 pub struct Hold {
     pub lease: LeaseId,
     pub own_token: Token,
-    /// Its number among all tokens.
+    /// The oracle's index of the token.
     pub token: usize,
     pub lock: Lock,
-    /// Until when, by the client's clock and truly.
+    /// The end of the validity on the client's clock. `end` is the same moment in true time.
     pub until: Time,
     pub end: At,
-    /// Whether the engine says when it is lost.
+    /// Whether the engine reports the loss of this lock.
     pub watched: bool,
     /// `true` if the engine extends it without a time limit.
     pub kept_alive: bool,
-    /// Whether it has said so.
+    /// Whether the engine has reported the loss.
     pub lost: bool,
-    /// How many extensions its caller has asked for that are not settled.
+    /// The number of the caller's extensions that have not completed.
     pub extending: u32,
 }
 
@@ -173,7 +174,7 @@ impl Client {
         self.asleep_until > now
     }
 
-    /// An extension was settled. Others than the one that is waited for may be in the same turn.
+    /// Records the result of an extension if a check waits for that lease.
     fn extended(&mut self, of: LeaseId, granted: bool) {
         if let Some((_, result)) = self.extension.as_mut().filter(|(lease, _)| *lease == of) {
             *result = Some(granted);
@@ -184,7 +185,7 @@ impl Client {
         Time::from_nanos(self.clock.local(now))
     }
 
-    /// Whether every node can be asked, and none is still to answer.
+    /// Returns `true` if every node is connected and no command is unsent or unanswered.
     pub fn is_at_rest(&self, links: &[Link]) -> bool {
         let count = self.engine.nodes().len();
         let at_rest = |l: &Option<usize>| {
@@ -217,7 +218,7 @@ fn engine(plan: &Plan, clock: Clock, rng: &mut Random, now: At) -> Engine {
         ttl_longest: Ttl::parse(Duration::from_millis(plan.ttls_ms[2]), plan.drift).unwrap(),
         room: match plan.crowded {
             true => Room { bytes_per_ms: 0, bytes_min: 1, bytes_max: 200 },
-            // Scripts that nodes do not know are long, and many are sent where one is asked for the first time.
+            // Scripts are long, and many are sent in full when a node does not have them yet.
             false if plan.company => Room { bytes_min: 1 << 18, ..Room::default() },
             false => Room::default(),
         },

@@ -1,6 +1,6 @@
-//! A node whose server is another one from some moment on. The one before goes on as a master, for those who have not heard of it.
+//! Failover of a node. The old master keeps serving the clients that do not know of the change yet.
 //!
-//! Sentinels are no part of this world: when each client hears of it is the schedule's choice, within the time that it has.
+//! Sentinels are not simulated. The schedule decides when each client learns of the failover.
 
 use std::mem;
 
@@ -13,15 +13,15 @@ use crate::{
     world::{Event, World, trace},
 };
 
-/// A master that another one has replaced.
+/// A master that a failover has replaced.
 #[derive(Debug)]
 pub struct Former {
     server: Node,
-    /// When each client has left it.
+    /// The time at which each client stops using it.
     left_at: [At; CLIENTS_MAX],
 }
 
-/// What clients have noted of the run that is master.
+/// The failover marker, which records the master's process and when a client first saw it.
 #[derive(Clone, Copy, Debug)]
 pub struct Marker {
     process: u32,
@@ -30,7 +30,7 @@ pub struct Marker {
 }
 
 impl World {
-    /// Another server takes a node's place, with all but some of the last writes.
+    /// Replaces a node's master with a copy that may lack recent writes.
     pub fn fail_over(&mut self, n: usize) {
         self.processes += 1;
         let mut next = self.nodes[n].clone();
@@ -59,14 +59,14 @@ impl World {
         for l in 0..self.links_used {
             let link = &mut self.links[l];
             if link.node == n {
-                // Of the one before that nobody hears any more.
+                // Only one former master is kept, so links to an older one go silent.
                 link.node_open &= !mem::replace(&mut link.is_former, true);
                 self.push(left_at[self.links[l].client], Event::Leave(l));
             }
         }
     }
 
-    /// A new connection leads to the master that its client knows.
+    /// Routes a new link to the former master if its client does not know of the failover yet.
     pub fn follow(&mut self, l: usize) {
         let (c, n) = (self.links[l].client, self.links[l].node);
         let left_at = self.formers[n].as_ref().map(|former| former.left_at[c]);
@@ -76,7 +76,8 @@ impl World {
         }
     }
 
-    /// As a driver does, which looks before it writes: also after a sleep.
+    /// Closes a link to a former master. Like the real driver, a suspended client notices before
+    /// its next write.
     pub fn leave(&mut self, l: usize) {
         if self.links[l].client_open && self.links[l].is_former {
             self.links[l].broken = true;
@@ -84,7 +85,7 @@ impl World {
         }
     }
 
-    /// Has something happen at the server that a connection leads to.
+    /// Runs `act` with the server of link `l` in its node's place, even if that is a former master.
     pub fn at_server_of(&mut self, l: usize, act: impl FnOnce(&mut Self)) {
         if self.links[l].is_former {
             self.at_former(self.links[l].node, act);
@@ -109,7 +110,7 @@ impl World {
         }
     }
 
-    /// What the script does that keeps the marker.
+    /// Models `mark.lua`.
     pub(super) fn mark(&mut self, l: usize) {
         let n = self.links[l].node;
         let now_ms = self.nodes[n].now_ms(self.now);

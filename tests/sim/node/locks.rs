@@ -1,4 +1,4 @@
-//! What commands do to a lock's key, and to the counter beside it.
+//! The effects of commands on the key of an exclusive lock and on its fencing counter.
 
 use quorlock::internal::script::Script;
 
@@ -23,7 +23,7 @@ impl World {
         self.grant(l, token, key, px);
     }
 
-    /// A token takes the key.
+    /// Gives the key to `token`, and checks its TTL and that no other holder is overwritten.
     fn grant(&mut self, l: usize, token: usize, key: u8, px: Option<u64>) {
         let n = self.links[l].node;
         let late = !self.links[l].client_open;
@@ -55,7 +55,7 @@ impl World {
         self.changed(n, key, Some(l));
     }
 
-    /// The scripts of fenced locks, and the one that puts locks back.
+    /// Runs the fenced acquire, confirm or repair script.
     pub(super) fn fenced(
         &mut self,
         l: usize,
@@ -107,7 +107,8 @@ impl World {
         }
     }
 
-    /// It would go on from what the one before had counted, as far as that was kept.
+    /// Checks that a command names the node's current process. With a stale run ID, the script
+    /// would continue from a counter that may have lost increments.
     pub(super) fn check_process(&mut self, n: usize, told: Option<u32>) {
         let process = self.nodes[n].process;
         if let Some(told) = told.filter(|told| *told != process) {
@@ -115,12 +116,12 @@ impl World {
         }
     }
 
-    /// In microseconds.
+    /// Returns the node's wall clock in microseconds since the Unix epoch.
     pub(super) fn wall_clock(&self, n: usize) -> i64 {
         (WALL_CLOCK + (self.now + self.plan.wall_clocks[n]) / 1000) as i64
     }
 
-    /// The scripts that extend and release. What neither may do is looked for all the same, as mutants do it.
+    /// Runs the extend or release script. The checks that look unreachable detect mutated scripts.
     pub(super) fn script(&mut self, l: usize, script: Script, token: usize, key: u8, ttl_ms: u64) {
         let n = self.links[l].node;
         let slot = usize::from(key);
@@ -170,5 +171,5 @@ impl World {
     }
 }
 
-/// What a wall clock shows at the start of a schedule: some day in 2025.
+/// The wall clock at the start of a schedule, in microseconds: a day in 2025.
 const WALL_CLOCK: u64 = 1_750_000_000_000_000;

@@ -1,18 +1,18 @@
-//! A server as far as locks need one, with a clock of its own: which command is next, and what it answers.
+//! A simulated server with its own clock, which implements the commands that locks need.
 //!
-//! It reads, runs fenced scripts and answers as `src/testing/model` does. Its keys are its own, as they are known by
-//! numbers (a soak runs a million schedules) and end by its clock, and as the oracle is told of each that comes and
-//! goes. Behaviour as observed on real servers: expiry in whole milliseconds rounded so that a key never lives shorter
-//! than its ttl, bytes of a closed connection run all the same.
+//! It shares the fencing scripts and the reply formats with `src/testing/model`. It has its own key
+//! store, which uses numbers for speed, expires keys by the node's clock and reports each change to
+//! the oracle. Like a real server, it expires keys in whole milliseconds and never before their
+//! TTL, and it runs commands that it received on a connection that has since closed.
 
-mod company;
 mod failover;
+mod lock_kinds;
 mod locks;
 mod refusals;
 mod tracking;
 
-pub use company::Holder;
 pub use failover::{Former, Marker};
+pub use lock_kinds::Holder;
 pub use refusals::Refusal;
 
 use quorlock::internal::script::Script;
@@ -31,39 +31,39 @@ pub struct Node {
     pub clock: Clock,
     pub keys: [Option<Key>; KEYS_MAX],
     pub counters: [Counter; KEYS_MAX],
-    /// What it has in place of those where locks are of all kinds.
+    /// The store that replaces `keys` and `counters` in schedules with all lock kinds.
     pub server: Server,
-    /// Keys that somebody waits for in vain.
+    /// Whether the contention marker of each key is set.
     pub wanted: [bool; KEYS_MAX],
     pub scripts: u16,
-    /// Which process this is: each restart makes another one.
+    /// The ID of the server process, which changes with each restart.
     pub process: u32,
-    /// When that was, if the simulation has seen it.
+    /// The time of the last restart, if there was one.
     pub started: Option<At>,
     pub up: bool,
-    /// Whether it has taken another server's place.
+    /// Whether this server was promoted in a failover.
     pub is_heir: bool,
     pub marker: Option<Marker>,
-    /// Whether a restart finds no keys.
+    /// Whether the next restart loses all data.
     pub forgets: bool,
     pub stuck_until: At,
-    /// How long it takes for each reply, beside the network.
+    /// The delay of each reply in addition to the network's, in nanoseconds.
     pub slowness: u64,
     pub refusing: Option<Refusal>,
     pub error_next: bool,
     pub wrong_next: bool,
-    /// Knows no `HELLO`.
+    /// Whether the server lacks `HELLO` and therefore uses RESP2.
     pub plain: bool,
-    /// Promises to tell of keys, and does not.
+    /// Whether the server accepts tracking but sends no notifications.
     pub mute: bool,
-    /// Which connection wants to hear of which key.
+    /// The tracked pairs of link and key.
     trackers: Vec<(usize, u8)>,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Key {
     pub token: usize,
-    /// The last millisecond of its life, by the node's clock.
+    /// The last millisecond in which the key exists, on the node's clock.
     pub ends_ms: u64,
 }
 
@@ -103,12 +103,12 @@ impl Node {
         self.clock.local(now) / MS
     }
 
-    /// The first true moment at which the key is gone.
+    /// Returns the earliest true time at which the key has expired.
     pub fn end_of(&self, key: Key) -> At {
         if key.ends_ms == u64::MAX { At::MAX } else { self.clock.at((key.ends_ms + 1) * MS) }
     }
 
-    /// What went down with the process.
+    /// Resets the state that does not survive a restart.
     pub fn restart(&mut self) {
         self.up = true;
         self.scripts = 0;
@@ -119,7 +119,7 @@ impl Node {
 }
 
 impl World {
-    /// Runs what has come over one connection.
+    /// Runs the commands that have arrived on link `l`, and sends the replies.
     pub fn serve(&mut self, l: usize) {
         let n = self.links[l].node;
         while self.nodes[n].runs(self.now) && self.links[l].node_open {
@@ -131,7 +131,7 @@ impl World {
         self.answer(l);
     }
 
-    /// Runs what has come over any connection, in any order.
+    /// Runs the commands that have arrived on all links to node `n`, interleaved at random.
     pub fn serve_all(&mut self, n: usize) {
         while self.nodes[n].runs(self.now) {
             let mut waiting = std::mem::take(&mut self.scratch);
@@ -229,7 +229,7 @@ impl World {
             Command::Set { key, nx, px, .. } => self.set(l, sent.token, key, nx, px),
             Command::Run { script, by_source, key, ttl_ms, count, process, .. } => {
                 if by_source {
-                    // Servers forget what `EVAL` has brought, and some soon.
+                    // Servers may evict scripts loaded by `EVAL`, so usually forget it at once.
                     let keeps = self.rng.permille(200);
                     self.nodes[n].scripts |= if keeps { bit(script) } else { 0 };
                     self.tally.by_source += 1;
@@ -250,7 +250,7 @@ impl World {
         }
     }
 
-    /// What a command would do to the keys.
+    /// Returns whether the command would write, without running it.
     fn does(&self, n: usize, sent: Sent) -> Does {
         let Command::Run { script, key, .. } = sent.command else {
             return Does::Nothing;
@@ -268,7 +268,7 @@ impl World {
     fn say_who(&mut self, l: usize) {
         let n = self.links[l].node;
         let Node { clock, started, process, .. } = self.nodes[n];
-        // By its own clock, as all that it says of time.
+        // The node measures its uptime with its own clock.
         let local = |at| clock.local(at) / 1_000_000_000;
         let uptime = started.map_or(1000, |at| local(self.now) - local(at));
         let info = format!("uptime_in_seconds:{uptime:04}\r\nrun_id:n{n}-{process:08}\r\n");
@@ -276,7 +276,7 @@ impl World {
     }
 }
 
-/// Its place among those that a node knows.
+/// Returns the bit of `script` in `Node::scripts`.
 fn bit(script: Script) -> u16 {
     1 << script as u8
 }

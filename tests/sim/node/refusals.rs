@@ -1,4 +1,4 @@
-//! What a node says instead of doing as it is told.
+//! Error replies and invalid replies that a faulty node sends.
 
 use quorlock::internal::script::Script;
 
@@ -19,7 +19,7 @@ pub enum Refusal {
     ReadOnly,
 }
 
-/// What a command does to keys that are there.
+/// Whether a command would write to the keys that a node currently has.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Does {
     Nothing,
@@ -49,12 +49,13 @@ impl Refusal {
         }
     }
 
-    /// Whether a client is right to look for a better connection afterwards.
+    /// Returns `true` if a client should reconnect after this error.
     pub(super) fn is_stale(self) -> bool {
         matches!(self, Self::MasterDown | Self::NoAuth | Self::ReadOnly)
     }
 
-    /// `does` is what it would do to the keys.
+    /// Returns `true` if a server in this state rejects `command`. `does` says whether it would
+    /// write.
     pub(super) fn applies(self, command: Command, does: Does) -> bool {
         use Command as C;
         match command {
@@ -72,7 +73,7 @@ impl Refusal {
             C::Mark | C::Set { .. } | C::LeaveWord { .. } => true,
             C::TakeWord { .. } => self != Self::Oom,
             C::Run { script: Script::Repair, .. } => true,
-            // Refused where it comes to a write.
+            // A read-only replica rejects a script only when it reaches a write.
             C::Run { .. } if self == Self::ReadOnly => does != Does::Nothing,
             C::Run { script: Script::Acquire, .. } => true,
             C::Run { .. } => self != Self::Oom,
@@ -112,7 +113,8 @@ impl World {
         self.links[l].say(text, said);
     }
 
-    /// The command runs, but its reply is none that it can have; or something comes before its reply.
+    /// Runs the command, but replaces its reply with an invalid one or inserts an extra reply
+    /// before it.
     pub(super) fn answer_wrongly(&mut self, l: usize, sent: Sent) {
         self.tally.wrong_replies += 1;
         let inserted = self.rng.coin();

@@ -1,6 +1,6 @@
-//! Keys that end, and the connections that want to hear of it.
+//! Key expiry, and invalidation notifications for tracked keys.
 
-use super::{KEYS_MAX, company::name};
+use super::{KEYS_MAX, lock_kinds::name};
 use crate::{
     clock::{At, MS},
     link::Said,
@@ -17,7 +17,7 @@ impl World {
         self.links[l].say(format!(":{left}\r\n").as_bytes(), Said::Courtesy);
     }
 
-    /// The connection has read a key, and is to hear of it.
+    /// Starts tracking `key` for link `l`, and schedules the key's expiry so that it is notified.
     pub(super) fn remember(&mut self, l: usize, key: u8) {
         let n = self.links[l].node;
         if self.nodes[n].trackers.contains(&(l, key)) {
@@ -40,7 +40,7 @@ impl World {
         node.keys[usize::from(key)].map_or(At::MAX, |found| node.end_of(found))
     }
 
-    /// Removes what has ended.
+    /// Removes the expired keys of node `n`.
     pub fn expire(&mut self, n: usize) {
         let now_ms = self.nodes[n].now_ms(self.now);
         let in_company = if self.plan.company { KEYS_MAX as u8 } else { 0 };
@@ -58,7 +58,8 @@ impl World {
         }
     }
 
-    /// Tells who wants to hear of a key.
+    /// Notifies the links that track `key`, except for the link `by` that changed it, and stops
+    /// tracking it.
     pub fn changed(&mut self, n: usize, key: u8, by: Option<usize>) {
         let mut i = 0;
         while let Some(&(l, of)) = self.nodes[n].trackers.get(i) {

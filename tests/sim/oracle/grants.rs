@@ -1,4 +1,4 @@
-//! What callers are told: each node's vote, the fencing token, and what came of extensions and releases.
+//! Checks on the results that callers receive: votes, fencing tokens, extensions and releases.
 
 use quorlock::{
     Fencing, FencingToken, Vote,
@@ -14,7 +14,7 @@ use crate::{
 };
 
 impl World {
-    /// A lock is handed out.
+    /// Checks the validity and the votes of a grant.
     pub fn check_grant(&mut self, c: usize, t: usize, grant: &Grant) {
         let now = self.clients[c].time(self.now);
         if grant.valid_until <= now {
@@ -45,7 +45,8 @@ impl World {
         }
     }
 
-    /// Whether somebody else in the same client had the lock before, and has released it.
+    /// Counts a new holder of token `t`. If the grant is a local handoff, checks it and returns
+    /// `true`.
     fn is_handed_over(&mut self, c: usize, t: usize) -> bool {
         let token = &mut self.oracle.tokens[t];
         token.holders += 1;
@@ -55,7 +56,7 @@ impl World {
         }
         self.clients[c].passed_on = None;
         self.tally.handed_over += 1;
-        // Where nobody else takes it, it may stay for longer, but not for long.
+        // Without outside contention a streak may exceed the handoff limit, but only briefly.
         let is_long = self.now - token.since > LEFT_MAX;
         let is_others = token.holders > self.plan.hand_overs + 1 && is_long;
         if token.release_written != 0 {
@@ -68,7 +69,8 @@ impl World {
         true
     }
 
-    /// A lock comes with the fencing token that was asked for.
+    /// Checks that a grant has a fencing token if one was requested, that a quorum backs it, and
+    /// that it is unique and increasing.
     pub fn check_fencing(
         &mut self,
         t: usize,
@@ -84,12 +86,12 @@ impl World {
         };
         let (quorum, nodes) = (self.quorum(), self.plan.nodes);
         let token = &mut self.oracle.tokens[t];
-        // Nodes have counted to the last one's.
+        // The nodes' counters hold the last of the tokens reserved for handoffs.
         let last = *token.last.get_or_insert_with(|| number + token.counted_for.max(1) - 1);
         let which = |counts: &[u64; NODES_MAX], most: u64| -> u8 {
             (0..nodes).filter(|n| (last..=most).contains(&counts[*n])).map(|n| 1 << n).sum()
         };
-        // Those who read together raise it for each other.
+        // Concurrent readers raise the counter for each other.
         let most = if lock.kind == Kind::Shared { u64::MAX } else { last };
         let counted = which(&token.heard_counts, last);
         let confirmed = which(&token.heard_confirmed, most);
@@ -106,7 +108,8 @@ impl World {
         let before_asked = token.floor;
         let (highest, twice) = self.oracle.before(lock, number);
         let floor = match self.plan.mode {
-            // Whoever takes a token holds the lock. So did those before, and not any more.
+            // In these modes holders never overlap, so a token must exceed all that were issued
+            // earlier.
             Mode::Fenced | Mode::Repaired => highest,
             _ => before_asked,
         };
@@ -126,7 +129,8 @@ impl World {
         }
     }
 
-    /// An extension was granted, or was not.
+    /// Records the result of an extension, and checks that a successful one had a quorum of nodes
+    /// that count.
     pub fn check_extended(&mut self, t: usize, granted: bool) {
         let quorum = self.quorum();
         let token = &mut self.oracle.tokens[t];
@@ -136,7 +140,7 @@ impl World {
         }
         token.extensions = token.extensions.saturating_sub(1);
         token.begin_extension();
-        // One that has to wait for its turn begins at a moment that is not seen here.
+        // In a crowded schedule the oracle cannot see when an extension leaves the backlog.
         let is_seen = token.fenced && !self.plan.crowded;
         if granted && is_seen && standing.count_ones() < quorum {
             self.violated(Check::Standing, format!("t{t} is extended by {standing:#b}"));
@@ -160,5 +164,5 @@ impl World {
     }
 }
 
-/// By any client's clock.
+/// The engine's 50 ms limit on a prolonged handoff streak, plus a margin for clock drift.
 const LEFT_MAX: u64 = 51 * MS;

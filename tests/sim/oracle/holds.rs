@@ -1,4 +1,4 @@
-//! What callers believe to hold: alone, no longer than it is so, and told in time when it is not.
+//! Checks on the locks that callers believe they hold: mutual exclusion and timely loss reports.
 
 use quorlock::{
     LostReason,
@@ -9,7 +9,7 @@ use super::Check;
 use crate::{client::Hold, world::World};
 
 impl World {
-    /// A caller begins to believe, or believes for longer.
+    /// Checks exclusion and quorum support after a lock was granted or its validity increased.
     pub fn check_hold(&mut self, c: usize, i: usize) {
         let hold = self.clients[c].holds[i];
         if self.oracle.tokens[hold.token].deleted {
@@ -62,15 +62,16 @@ impl World {
         }
     }
 
-    /// Whether its client has read of a quorum of nodes that they do not have it.
+    /// Returns `true` if the client has read from a quorum of nodes that they do not have token
+    /// `t`.
     pub fn is_denied(&self, t: usize) -> bool {
         self.oracle.tokens[t].is_denied(self.quorum())
     }
 
-    /// What has to hold whenever a client's engine has been turned.
+    /// Checks, after each engine call, that losses are reported and that no operation is overdue.
     pub fn check_client(&mut self, c: usize) {
         if self.clients[c].asleep_until != 0 {
-            return; // It is waking up, or asleep.
+            return; // The client is suspended or just resuming.
         }
         let now = self.clients[c].time(self.now.saturating_sub(2));
         let client = &self.clients[c];

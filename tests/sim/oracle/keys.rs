@@ -1,4 +1,4 @@
-//! The keys on the nodes: enough of them under every lock, and none left behind.
+//! Checks on the nodes' keys: a quorum supports every held lock, and no key is left behind.
 
 use super::{Check, Token};
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
 };
 
 impl World {
-    /// Whoever believes to hold a token must have a quorum of nodes that keep its key until the end.
+    /// Checks that a quorum of nodes keeps the key of token `t` until its holder's validity ends.
     pub fn check_support(&mut self, t: usize) {
         let token = &self.oracle.tokens[t];
         let held = |hold: &&Hold| hold.token == t && hold.is_believed(self.now);
@@ -33,14 +33,14 @@ impl World {
         }
     }
 
-    /// A key went before its end.
+    /// Checks the lock of token `t` after node `n` has lost its key before expiry.
     pub fn gone(&mut self, n: usize, t: usize) {
         trace!(self, "n{n} has lost t{t}");
         self.check_support(t);
     }
 
-    /// Whether nothing speaks against a lock's being on a node soon: the node runs, nobody else has the key there, and
-    /// the connection is neither slow nor dead, nor has one died with a command that may yet run.
+    /// Returns `true` if nothing prevents a prompt repair on node `n`: the node runs, no other
+    /// holder has the key, and the link is fast, intact and the same as at the acquire.
     pub fn can_be_put_back(&self, c: usize, n: usize, hold: Hold) -> bool {
         let there = self.nodes[n].keys[usize::from(hold.lock.first())];
         let Some(l) = self.clients[c].links[n] else {
@@ -52,7 +52,8 @@ impl World {
             && self.links[l].passes_all_by(self.now + 4 * self.plan.latency)
     }
 
-    /// All is quiet, and every client has let go: every key that was taken was released, if it could be.
+    /// Checks that no release is pending or was omitted, after all clients have released their
+    /// locks.
     pub fn check_let_go(&mut self) {
         for c in 0..self.plan.clients {
             let releasing = self.clients[c].engine.releasing();

@@ -1,12 +1,13 @@
-//! Who truly holds what, seen from outside: every key on every node, every byte that was written and read.
+//! The oracle, which observes every key on every node and every byte written or read.
 //!
-//! It knows nothing of how an engine works. What it holds the engines to are the promises of the crate's front
-//! page, and the rules of the wire that they rest on. Here is what it takes note of; the checks are in the files below.
+//! It does not depend on the engine's internals. It checks the crate's documented guarantees and
+//! the protocol rules that they rest on. This file has the recorded state, and the submodules have
+//! the checks.
 
-mod company;
 mod grants;
 mod holds;
 mod keys;
+mod lock_kinds;
 mod traffic;
 
 use std::fmt;
@@ -20,41 +21,43 @@ use crate::{
     world::{World, trace},
 };
 
-/// What is checked.
+/// The properties that the oracle checks.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Check {
-    /// No two callers believe to hold one resource at one time.
+    /// No two callers believe at the same time that they hold conflicting locks.
     Exclusion,
-    /// A caller believes no longer than a quorum of nodes keep its key.
+    /// A quorum of nodes keeps a lock's key for as long as its caller believes that it holds the
+    /// lock.
     Support,
-    /// A vote is what that node truly said of that token.
+    /// Each reported vote matches that node's actual reply for that token.
     Credit,
-    /// A release deletes its own key alone.
+    /// No command deletes or shortens another holder's key.
     ForeignDelete,
-    /// A `SET` replaces no key.
+    /// A `SET` never replaces an existing key.
     Overwrite,
-    /// Every key goes: by the release that its client sends, or at the end of a ttl that was asked for.
+    /// Every key is eventually released by its client, or expires after a TTL that was requested.
     Leftover,
-    /// A loss is said at the validity's end, or when a quorum has denied; and not without a cause.
+    /// A loss is reported when the validity ends or a quorum denies the lock, and never otherwise.
     Loss,
-    /// Once the faults are over, everything works again. No request outlives its deadline.
+    /// Locks work again after the faults have healed, and no request outlives its deadline.
     Progress,
-    /// A lock is handed out with validity left, and before a byte of its release was written.
+    /// A lock is granted only with positive validity, and before any of its release has been
+    /// written.
     Validity,
-    /// It is left to others after so many hand-overs, and handed to nobody while all are to be kept from it.
+    /// A handoff streak is bounded, and no lock is handed off during its minimum hold time.
     Turns,
-    /// Each attempt has a token of its own.
+    /// Each attempt uses a fresh token.
     Token,
-    /// A connection is not given up without a cause, and given up with one.
+    /// A client closes a connection only for a reason, and always after an invalid reply.
     Connection,
-    /// A fencing token is what a quorum of nodes counted with the key at the attempt, and were asked about as the mode
-    /// demands.
+    /// A fencing token was counted or confirmed by a quorum, as its `Fencing` mode requires.
     Count,
-    /// Fencing tokens are unique, and go up from one lock to the next. No node counts as one that it was before.
+    /// Fencing tokens are unique and increasing, and no script is given a node's previous run ID.
     Fencing,
-    /// An extension succeeds by the nodes that stand for the lock.
+    /// A fenced lock's extension counts only nodes that are known to have held it throughout.
     Standing,
-    /// Extensions are asked of nodes that hold the lock, in its lifetime, and never bring one back.
+    /// Extensions go only to nodes that may hold the lock and only during its validity. They never
+    /// recreate a key.
     Extension,
     /// A kept-alive lock of any kind survives the loss of any minority of nodes.
     Survival,
@@ -76,73 +79,79 @@ impl fmt::Display for Violation {
 pub struct Oracle {
     pub tokens: Vec<Token>,
     pub violation: Option<Violation>,
-    /// If set, nothing else is looked for.
+    /// If set, violations of all other checks are ignored.
     pub only: Option<Check>,
-    /// The fencing tokens that were given, for each resource: to who had it alone, and to who reads.
+    /// The fencing tokens issued to exclusive holders of each resource. `read` has those of
+    /// readers.
     taken: [Vec<u64>; KEYS_MAX],
     read: [Vec<u64>; KEYS_MAX],
 }
 
-/// What is true of one token. Sets of nodes, a bit for each.
+/// The facts about one lock token. Unless noted otherwise, each `u8` is a bit set of nodes.
 #[derive(Debug, Default)]
 pub struct Token {
     id: u128,
     pub client: usize,
-    /// Its client is gone.
+    /// Whether its client has crashed or detached the lock, so that no release is expected.
     pub orphan: bool,
-    /// `client` took it over from its first owner, or tries to.
+    /// Whether `client` has adopted the lock from its first owner, or is trying to.
     adopted: bool,
-    /// The resources that were released separately, a bit for each.
+    /// The resources that were released separately, as a bit set.
     pub parts_released: u8,
-    /// Somebody else deleted a key of it.
+    /// Whether an outside client has deleted one of its keys.
     pub deleted: bool,
-    /// How many holders it had, and since when.
+    /// The number of callers that have held it. `since` is the time of the first grant.
     holders: u32,
     pub since: At,
-    /// Whether others are to be kept from it, though it was released.
+    /// Whether it was released with a minimum hold time that has not passed.
     pub stays: bool,
-    /// Its client's connections when it was first written.
+    /// The client's links when the first acquire was written.
     links: [Option<usize>; NODES_MAX],
-    /// Where the `SET` was written to, and a release.
+    /// The nodes to which the acquire was written. `release_written` is the same for the release.
     written: u8,
     release_written: u8,
-    /// Where the `SET` ran and took the key; where it did on a connection that the client had left; where it was
-    /// answered with an error.
+    /// The nodes on which the acquire took the key. `late` are those on which it did so after the
+    /// client had closed the link, and `failed` are those that replied with an error.
     pub granted: u8,
     pub late: u8,
     pub failed: u8,
-    /// Where a release ran since, or was refused for good.
+    /// The nodes that have run a release since the grant, or rejected it permanently.
     pub let_go: u8,
-    /// Where it was, or was to leave the key there for a while.
+    /// The nodes that may keep the key, because they rejected the release or it had a minimum hold
+    /// time.
     pub kept: u8,
-    /// Where the engine said that nothing was sent.
+    /// The nodes whose votes the engine reported as not sent.
     pub not_sent: u8,
-    /// What replies the client has read.
+    /// The nodes whose grant the client has read. The other `heard_` sets are for other kinds of
+    /// reply.
     heard_granted: u8,
     heard_refused: u8,
     heard_failed: u8,
     heard_denied: u8,
     heard_deleted: u8,
-    /// Whether a quorum had denied it before a node was repaired: a loss is for good.
+    /// Whether a quorum had denied the lock before a repair. A loss is permanent.
     lost: bool,
-    /// Which counts the client has read, in answers to an acquire and to a confirm; 0 for none.
+    /// The count that the client has read from each node's acquire reply, or 0.
     heard_counts: [u64; NODES_MAX],
-    /// How many holders in a row nodes count it for, and the last of their fencing tokens once the first has one.
+    /// The number of fencing tokens that the acquire reserves for local handoffs. `last` is the
+    /// highest of them, once the first has been issued.
     pub counted_for: u64,
     last: Option<u64>,
     heard_confirmed: [u64; NODES_MAX],
-    /// Which nodes were known to have granted it when those confirms were asked for.
+    /// For each node, the grants that the client had read when it sent that node's confirmation.
     known_before: [u8; NODES_MAX],
-    /// The highest fencing token that was given before the first byte was written.
+    /// The highest fencing token that was issued before the first acquire was written.
     floor: u64,
-    /// Whether it came with one, and then: the nodes that stand for it; those to which it came later; those of them to
-    /// which it had when the latest extension began; and those that have granted that one.
+    /// Whether the lock has a fencing token. If so, `stands` are the nodes that count for
+    /// extensions, `joined` those that got the key later, `joined_before` those of `joined` that
+    /// had it when the latest extension began, and `extended` those that have granted that
+    /// extension.
     fenced: bool,
     stands: u8,
     joined: u8,
     joined_before: u8,
     extended: u8,
-    /// How many extensions were asked for and are not settled.
+    /// The number of requested extensions that have not completed.
     extensions: u32,
 }
 
@@ -163,7 +172,7 @@ impl Token {
         self.lost || (self.heard_denied | self.heard_refused).count_ones() >= quorum
     }
 
-    /// A node has it again, and it counts there as if it had never been denied.
+    /// Records a repair on the node `bit`, which clears that node's earlier denials.
     fn repaired(&mut self, bit: u8, quorum: u32) {
         self.lost |= self.is_denied(quorum);
         self.heard_refused &= !bit;
@@ -172,8 +181,9 @@ impl Token {
         self.joined |= bit & !self.stands;
     }
 
-    /// Whether there was an instant between the rounds: a quorum of those that confirm were known to have granted the
-    /// lock before any of them was asked.
+    /// Returns `true` if a quorum held the key at one instant between the two rounds: the client
+    /// had read the grants of a quorum of the `confirmed` nodes before it sent any of them the
+    /// confirmation.
     fn has_instant(&self, confirmed: u8, quorum: u32) -> bool {
         let nodes = (0..NODES_MAX).filter(|n| confirmed & (1 << n) != 0);
         nodes.clone().any(|first| {
@@ -183,14 +193,14 @@ impl Token {
         })
     }
 
-    /// What a fenced reply repeats of it.
+    /// Returns the token prefix that a fenced reply echoes.
     pub fn repeated(&self) -> [u8; ID_LEN] {
         *self.id.to_le_bytes().first_chunk().expect("more digits")
     }
 }
 
 impl Oracle {
-    /// The number of a token, from its digits.
+    /// Returns the index of a token, adding the token if it is new.
     pub fn find(&mut self, id: u128) -> usize {
         match self.tokens.iter().rposition(|token| token.id == id) {
             Some(found) => found,
@@ -205,7 +215,7 @@ impl Oracle {
         self.tokens.get(t).map_or(0, |token| token.heard_granted)
     }
 
-    /// A caller asks for an extension.
+    /// Records that a caller has requested an extension.
     pub fn extension_begins(&mut self, t: usize) {
         self.tokens[t].extensions += 1;
         if self.tokens[t].extensions == 1 {
@@ -213,8 +223,8 @@ impl Oracle {
         }
     }
 
-    /// The highest fencing token of any of these resources that one who gets the lock now has to be above, and whether one of them
-    /// has this number. Those who read may share theirs.
+    /// Returns the highest earlier fencing token that a new holder of `lock` must exceed, and
+    /// whether `number` was already issued. Readers may share tokens with each other.
     fn before(&self, lock: Lock, number: u64) -> (u64, bool) {
         let of = |taken: &[Vec<u64>]| -> Vec<u64> {
             lock.each().flat_map(|key| taken[usize::from(key)].clone()).collect()

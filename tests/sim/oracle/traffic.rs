@@ -1,4 +1,4 @@
-//! What clients write and read: which commands may be asked, and what each reply truly says.
+//! Checks on the commands that clients write, and the record of the replies that they read.
 
 use quorlock::internal::script::Script;
 
@@ -57,7 +57,7 @@ impl World {
                 let was_queued = queued.iter().any(|(of, until)| *of == t && end <= *until);
                 self.check_extension(l, t, by_source || was_queued);
             }
-            // One of several is given up, and the others are not.
+            // This releases one resource of a multi-resource lock, and the rest stays held.
             Command::Run { key, .. } if token.parts_released & (1 << key) != 0 => {}
             _ if self.clients[c].holds.iter().any(|hold| hold.token == t) => {}
             _ => token.release_written |= bit,
@@ -82,7 +82,7 @@ impl World {
     fn check_extension(&mut self, l: usize, t: usize, was_decided_earlier: bool) {
         let Link { client: c, node: n, excused, .. } = self.links[l];
         if excused {
-            return; // The socket was full, and may have kept it back.
+            return; // A full socket may have delayed the command.
         }
         let token = &self.oracle.tokens[t];
         let out = token.heard_refused | token.heard_failed | token.heard_denied;
@@ -127,7 +127,8 @@ impl World {
                 Said::Stale => self.links[l].excused = true,
                 Said::Granted(t) => {
                     tokens[t].heard_granted |= bit;
-                    // Who asks for a permit once more is entered also where that had failed.
+                    // A repeated permit request can succeed on a node on which the first one
+                    // failed.
                     tokens[t].heard_failed &= !bit;
                 }
                 Said::Counted(t, count) => {
@@ -160,7 +161,7 @@ impl World {
         false
     }
 
-    /// A client closes a connection by itself.
+    /// Checks that a client that closes link `l` has a reason, such as an overdue reply.
     pub fn check_close(&mut self, l: usize) {
         let link = &self.links[l];
         if !link.ready || link.excused {

@@ -33,13 +33,14 @@ pub struct Client {
     pub cluster: Cluster,
     /// Since when it has had unanswered commands without interruption.
     pub waiting_since: Option<u64>,
-    /// By the server's place among those that the cluster knows: which it is, and what is on the way.
+    /// The open connections, keyed by the router's index of the server.
     lines: BTreeMap<usize, Open>,
     count: u64,
     state: State,
     is_open: bool,
     key: &'static str,
-    /// When the last command was sent, and until when the lock is valid.
+    /// The time at which the last acquire or extension was sent, from which `valid_until` is
+    /// computed.
     sent_at: u64,
     valid_until: u64,
     /// Whether it has acquired a lock after the faults ended.
@@ -56,7 +57,7 @@ pub struct Client {
 struct Open {
     number: u64,
     place: usize,
-    /// When what was sent last arrives, there and here.
+    /// The last arrival time in each direction: `[0]` at the client and `[1]` at the server.
     arrivals: [u64; 2],
 }
 
@@ -66,7 +67,7 @@ enum State {
     Waiting,
     Adopting,
     Holding,
-    /// `was_held` if it is known that the key is there.
+    /// Waiting for a release. `was_held` is set if the key is known to exist.
     Releasing {
         was_held: bool,
     },
@@ -125,7 +126,8 @@ impl Client {
         self.lines[&server.index()].place
     }
 
-    /// When something arrives that leaves now, behind all that left before.
+    /// Returns the arrival time of a message sent now, after all earlier ones. `there` is `true`
+    /// for the direction towards the server.
     pub fn arrival(&mut self, line: Line, there: bool, now: u64, random: &mut Random) -> u64 {
         let last =
             &mut self.lines.get_mut(&line.server.index()).unwrap().arrivals[usize::from(there)];
@@ -169,7 +171,7 @@ impl Client {
 }
 
 impl World {
-    /// A client's time has come.
+    /// Performs a client's next operation and schedules the one after it.
     pub(super) fn act(&mut self, place: usize) {
         let (is_over, now) = (self.is_over(), self.time());
         let Plan { ttl, pace, fails_over, .. } = self.plan;
@@ -237,7 +239,7 @@ impl World {
         }
     }
 
-    /// Moves what there is between a client, its cluster and the network, until nothing moves.
+    /// Exchanges data between a client, its router and the network until none is left.
     pub(super) fn turn(&mut self, place: usize) {
         loop {
             self.fulfil(place);
@@ -301,7 +303,7 @@ impl World {
                 client.expected.clear();
                 client.written.clear();
                 client.decoder.reset();
-                // What a connection took with it may have run, or not.
+                // Commands that were lost with the connection may or may not have run.
                 if !matches!(client.state, State::Holding | State::Resting) {
                     client.state = State::Releasing { was_held: false };
                 }

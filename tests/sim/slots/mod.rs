@@ -1,7 +1,7 @@
 //! Simulates the cluster router (`redlock/cluster`) while slots migrate and masters fail over.
 //!
-//! The clients are as simple as can be, one lock at a time and no quorum, so that nothing but the routing keeps two from holding
-//! one key, and a key from being left behind.
+//! Each client holds one lock at a time and uses no quorum, so only the router prevents two holders
+//! of one key and keys that are left behind.
 
 mod client;
 mod failover;
@@ -22,7 +22,7 @@ use crate::{
     random::Random,
 };
 
-/// Runs one schedule, and looks for nothing else if `only` is set.
+/// Runs one schedule. If `only` is set, violations of other checks are ignored.
 pub fn run(seed: u64, only: Option<Check>, traced: bool) -> Result<(), Violation> {
     let mut world = World::new(seed, traced);
     world.only = only;
@@ -32,7 +32,7 @@ pub fn run(seed: u64, only: Option<Check>, traced: bool) -> Result<(), Violation
 
 /// Runs fresh schedules for `make soak`: `SCHEDULES` of them, or for `SECONDS`.
 #[test]
-#[ignore = "takes as long as it is told to"]
+#[ignore = "runs for SCHEDULES or SECONDS: `make soak`"]
 fn soak() {
     let (schedules, seconds) = (number("SCHEDULES"), number("SECONDS"));
     assert!(schedules.or(seconds).is_some(), "set SCHEDULES or SECONDS");
@@ -101,7 +101,7 @@ pub struct World {
     violation: Option<Violation>,
 }
 
-/// One connection of a client. The number tells it from those before.
+/// One connection of a client. `number` distinguishes it from earlier ones to the same server.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 struct Line {
     client: usize,
@@ -136,7 +136,7 @@ enum Move {
         from: usize,
         to: usize,
     },
-    /// This server hears that it is done. The new master is the first.
+    /// The shard `told` learns that the migration is complete. The new owner learns first.
     End {
         block: usize,
         to: usize,
@@ -191,7 +191,7 @@ impl World {
         Time::from_nanos(self.now)
     }
 
-    /// In about so many microseconds.
+    /// Schedules `event` after a random delay of about `micros` microseconds.
     fn after(&mut self, micros: u64, event: Event) {
         let at = self.now + self.random.about(micros * 1000);
         self.at(at, event);
@@ -219,7 +219,7 @@ impl World {
         }
     }
 
-    /// Says whether there is more to come.
+    /// Runs the next event or timer. Returns `false` when the schedule is over.
     fn step(&mut self) -> bool {
         let due = self.clients.iter().filter_map(|client| client.cluster.poll_timeout()).min();
         let next = self.events.first_key_value().map(|((at, _), _)| *at);
@@ -358,7 +358,8 @@ impl World {
             }
             Move::Keys { block, from, to } => {
                 let now = self.time();
-                // One at a time, as the counter is one beside its lock.
+                // Move one key at a time, so that a lock and its counter can be on different
+                // servers.
                 let key = self.master(from).keys().into_iter().find(|key| block_of(key) == block);
                 if let Some(key) = key.cloned() {
                     let data = self.master(from).give(&key);
@@ -385,13 +386,13 @@ impl World {
     }
 }
 
-/// Three masters, and one that has nothing yet.
+/// The number of shards. The last one starts without slots.
 const SHARDS: usize = 4;
 const SERVERS: usize = SHARDS + 1;
 const CLIENTS: usize = 3;
 
-/// In two slots.
+/// The lock keys, which hash to two slots.
 const KEYS: [&str; 4] = ["{a}1", "{a}2", "{b}1", "{b}2"];
 
-/// In nanoseconds.
+/// The start time of a schedule, in nanoseconds.
 const START: u64 = 1_000_000_000;

@@ -1,5 +1,5 @@
-//! A server of a cluster: what it has itself it does, and for all else it sends clients to others (redis.io, "Redis cluster
-//! specification").
+//! A simulated cluster server, which runs commands for its own slots and redirects the rest as in
+//! the Redis cluster specification.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +36,8 @@ pub struct Server {
     pub masters: [usize; SHARDS],
     pub importing: BTreeSet<usize>,
     pub migrating: BTreeMap<usize, usize>,
-    /// Whether it says `TRYAGAIN` where it has some of a command's keys and not others, as some versions do.
+    /// Whether a migrating server replies `TRYAGAIN` if it has only some of a command's keys, as
+    /// some versions do.
     splits: bool,
 }
 
@@ -82,7 +83,7 @@ impl Server {
         self.migrating.remove(&block);
     }
 
-    /// All locks that there are.
+    /// Returns the keys of all locks on this server.
     pub fn locks(&self) -> impl Iterator<Item = &Vec<u8>> {
         self.data.keys.keys()
     }
@@ -173,7 +174,7 @@ impl Server {
         bulk(&format!("{run}{} {kind}", clock - since))
     }
 
-    /// Where else a command belongs, if it does.
+    /// Returns the `MOVED`, `ASK` or `TRYAGAIN` error for a command that this server cannot run.
     fn sent_on(&self, now: Time, key: &[u8], keys: &[&[u8]], asking: bool) -> Option<Vec<u8>> {
         let (slot, block) = (slot_of(key), block_of(key));
         let is_there = |key: &&&[u8]| {

@@ -1,4 +1,4 @@
-//! One client waits for what another has. Nothing is wrong with either, but for what the nodes tell.
+//! Checks that a waiter gets a released lock, even if notifications are missing or misleading.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use crate::{
 };
 
 impl World {
-    /// The lock goes from one to the other soon, whatever became of the word that it is free.
+    /// Checks that a lock passes promptly from client 0 to client 1 after extensions, muted
+    /// notifications or broken connections.
     pub fn check_waiting(&mut self) {
         let is_near = self.plan.latency <= self.plan.ttls_ms[0] * MS / 100;
         if self.plan.clients < 2 || self.plan.crowded || !is_near {
@@ -26,7 +27,7 @@ impl World {
         let attempts = |world: &Self| world.clients[1].engine.counts().attempts;
         let ttl = self.longest_ttl();
         match self.rng.below(3) {
-            // Where a node may come late to a lock, its first extensions are not alike.
+            // Skip fenced locks, whose first extensions are irregular while late nodes join.
             0 if !self.plan.mode.is_fenced() => {
                 let (before, began) = (attempts(self), self.now);
                 for extension in 0..EXTENSIONS {
@@ -36,8 +37,8 @@ impl World {
                         return;
                     }
                 }
-                // Before there were two, nobody knows what they look like; and where nodes are far away for such a ttl,
-                // some come early or late by all the clocks that they are measured with.
+                // The waiter needs two extensions to learn their interval, and with high latency
+                // some still arrive early or late.
                 if attempts(self) > before + EXTENSIONS * 2 / 3 {
                     let what = "c1 takes extensions for releases".into();
                     return self.violated(Check::Progress, what);
@@ -72,7 +73,7 @@ impl World {
         self.let_go(1);
     }
 
-    /// The first client has the lock, and the second one has been refused and waits.
+    /// Makes client 0 hold the lock and client 1 wait for it. Returns `true` if that succeeded.
     fn waits(&mut self) -> bool {
         let ttl = self.longest_ttl();
         for c in 0..2 {
@@ -91,5 +92,5 @@ impl World {
 /// The documented limit of the recheck interval, as a multiple of `Builder::recheck`.
 const RECHECK_GROWTH: u64 = 6;
 
-/// Within the time that the waiter has.
+/// The number of extensions, which must fit within the waiter's deadline.
 const EXTENSIONS: u64 = 12;

@@ -1,4 +1,4 @@
-//! What is left of a state once it is asked what can still matter.
+//! State reduction: normalizes each new state and drops details that cannot affect later steps.
 
 use quorlock::Fencing;
 
@@ -46,7 +46,7 @@ impl Model {
         })
     }
 
-    /// Forgets what makes no difference any more.
+    /// Drops the details of attempt `a` that can no longer matter.
     fn settle(&self, state: &mut State, a: usize) {
         let may_fail = state.failures > 0;
         let attempt = &mut state.attempts[a];
@@ -100,7 +100,7 @@ impl Model {
         }
     }
 
-    /// Whether a confirm will neither count nor raise the node's counter.
+    /// Returns `true` if a confirmation of `number` can neither count nor raise the node's counter.
     fn is_too_high(&self, lane: &Lane, node: &Node, number: u8, may_fail: bool) -> bool {
         use Flaw::{AnyAck, AnyAckOfMembers, EarlierRound};
         let exact = !matches!(self.flaw, Some(AnyAck | AnyAckOfMembers | EarlierRound));
@@ -124,7 +124,7 @@ impl Model {
 }
 
 impl Lane {
-    /// Failed or denied in an earlier round.
+    /// Returns `true` if the node failed or denied the lock in an earlier round.
     pub fn is_out(&self) -> bool {
         self.earlier && !self.member
     }
@@ -137,8 +137,8 @@ impl Lane {
     }
 }
 
-/// A value is set once on each node: where it is gone, it is gone for good, unless it is put back, or the node goes
-/// back to a time when it was there.
+/// Returns `true` if the node has the key or may still get it. A key that is gone returns only
+/// through a repair or, if `may_return` is set, a rewind of the node.
 fn may_hold(lane: &Lane, may_return: bool) -> bool {
     let returns = may_return && granted(lane).is_some();
     lane.holds || lane.acquire == Acquire::Sent || lane.repair || returns

@@ -1,8 +1,8 @@
-//! The transcription of the scripts about several locks, and about those that several have, against the scripts: the same
-//! commands, at random, to both.
+//! Differential test of the script model against real servers, for all lock kinds.
 //!
-//! After each, the replies are equal, and so is what is there. The time is our own, as the scripts are told it in place of the
-//! server's: so it is the same for both, and passes at once.
+//! Both get the same random commands, and must have equal replies and equal state after each one.
+//! The test substitutes its own time into the scripts, so both see the same clock and no waiting is
+//! needed.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -39,7 +39,7 @@ use crate::{
     },
 };
 
-/// A real server, and what it should be.
+/// A real server and the model that it must match.
 struct Pair {
     server: Server,
     model: Model,
@@ -48,7 +48,7 @@ struct Pair {
     last: Lock,
 }
 
-/// Somebody's lock, or one that he wants.
+/// A lock that a client holds or requests.
 #[derive(Clone)]
 struct Lock {
     kind: Kind,
@@ -75,7 +75,7 @@ impl Pair {
         Time::from_nanos(self.now_ms * 1_000_000)
     }
 
-    /// Something happens to both. Says what.
+    /// Applies one random operation to the server and the model, and returns its description.
     fn step(&mut self, rng: &mut Random) -> String {
         match rng.below(40) {
             0..5 => {
@@ -100,7 +100,7 @@ impl Pair {
             7 => {
                 let key = rng.pick(&KEYS);
                 let value = foreign(self.now_ms, rng);
-                // It ends with the last who has the lock, as it does where clients write it.
+                // The key expires with its last holder, as it does when a client writes it.
                 let soon = self.now().after(Duration::from_millis(50_000));
                 let list = List::read(self.now(), (value.as_bytes(), soon), "").written("");
                 let until = list.map_or(soon, |(_, until)| until);
@@ -113,7 +113,7 @@ impl Pair {
         }
     }
 
-    /// Keys end by our time, whatever time it is for the server.
+    /// Advances the test's time by `time` milliseconds, and adjusts the server's expiries to match.
     fn pass(&mut self, time: u64) {
         self.now_ms += time;
         for key in KEYS {
@@ -131,7 +131,7 @@ impl Pair {
         there.map(|(_, until)| until.since(self.now()).as_millis())
     }
 
-    /// The same command to both.
+    /// Runs one random command on the server and the model, and compares the replies.
     fn ask(&mut self, rng: &mut Random) -> String {
         if rng.permille(300) {
             self.last = Lock::draw(rng);
@@ -170,7 +170,7 @@ impl Pair {
                 let Reply::Integer(real) = self.server.command(&["PTTL", key]).unwrap() else {
                     panic!()
                 };
-                // Some time has passed for the server too.
+                // Some real time has also passed on the server.
                 let real = u128::try_from(real).unwrap();
                 let passed = (left + 2 * SPARE_MS - real) % SPARE_MS;
                 assert!(passed <= SLACK_MS, "{key}: {real} of {left} ms");
@@ -184,7 +184,8 @@ impl Pair {
 }
 
 impl Pair {
-    /// Whoever is past his end may be in a list or not.
+    /// Normalizes a key's value for comparison, because expired entries may or may not remain in a
+    /// list.
     fn meaning(&self, value: &str, until: Time) -> String {
         match value.split_once('\n') {
             Some((what, _)) => {
@@ -196,7 +197,7 @@ impl Pair {
     }
 }
 
-/// What a command is called that has this for its second word.
+/// Returns the name of the script with this source, or "SET" if it is not a script.
 fn name(source: &[u8]) -> String {
     let script = Script::ALL.into_iter().find(|script| script.source().as_bytes() == source);
     script.map_or_else(|| "SET".into(), |script| format!("{script:?}"))
@@ -219,7 +220,7 @@ impl Lock {
     }
 }
 
-/// What an engine would send of a lock at some time.
+/// Encodes a random command that an engine could send for `lock`.
 fn command(lock: &Lock, run_id: &str, rng: &mut Random) -> Vec<u8> {
     let &Lock { kind, ref key, token } = lock;
     let verb = match rng.below(10) {
@@ -258,7 +259,7 @@ fn command(lock: &Lock, run_id: &str, rng: &mut Random) -> Vec<u8> {
     wire
 }
 
-/// A list as somebody else may write it: cut, too long, of other words and numbers.
+/// Returns a malformed holder list: truncated, too long, or with invalid fields.
 fn foreign(now_ms: u64, rng: &mut Random) -> String {
     let what =
         ["shared:1\n", "permits:1\n", "shared:1", "shared:2\n", "\n", "", "shared:1\nshared:1\n"];
@@ -278,7 +279,8 @@ fn foreign(now_ms: u64, rng: &mut Random) -> String {
     list
 }
 
-/// What a server says, without its own words for errors. Those before 7 tell at length where in the script it was.
+/// Converts a server's reply to text, reducing errors to their kind. Servers before version 7 add
+/// the script location to an error.
 fn said(reply: Reply) -> String {
     match reply {
         Reply::Error(text) => error(&text),
@@ -289,7 +291,7 @@ fn said(reply: Reply) -> String {
     }
 }
 
-/// The same of the transcription's reply.
+/// Converts the model's RESP reply to text, reducing errors to their kind.
 fn text(reply: &[u8]) -> String {
     let reply = std::str::from_utf8(reply).unwrap().trim_end();
     match reply.split_at(1) {
@@ -306,10 +308,10 @@ fn error(text: &str) -> String {
     known.unwrap_or_else(|| panic!("{text}")).into()
 }
 
-/// On the server at hand, and the others that `make setup` fetched.
+/// Runs on the default server and on the other versions that `make setup` fetched.
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_the_transcription_does_what_the_scripts_about_several_do() {
+fn long_model_matches_the_scripts_for_all_lock_kinds() {
     let programs = programs().into_iter().map(Some);
     let mut done = Vec::new();
     for program in std::iter::once(None).chain(programs) {
@@ -335,9 +337,9 @@ fn long_the_transcription_does_what_the_scripts_about_several_do() {
     }
 }
 
-/// What is no string, and a list that ends at no time that there is: nobody has the lock, and all stays as it is.
+/// No script may modify a key that is not a string, or a list with an out-of-range expiry.
 #[test]
-fn what_no_client_writes_is_left_alone() {
+fn scripts_leave_foreign_values_unchanged() {
     let pair = Pair::start(None);
     let endless = format!("shared:1\nr {} 1 {}\n", "9".repeat(400), "e".repeat(40));
     for key in KEYS {
@@ -359,7 +361,7 @@ fn what_no_client_writes_is_left_alone() {
     }
 }
 
-/// All that they can say, and what any can.
+/// The replies that each script must produce at least once. The empty name matches any script.
 const REPLIES: [(&str, &[&str]); 14] = [
     ("Acquire ", &["set", "taken"]),
     ("AcquireShared ", &["set", "taken"]),
@@ -384,8 +386,8 @@ const TOKENS: [&str; 3] = [
     "b000000000000000000000000000000000000000",
     "c000000000000000000000000000000000000000",
 ];
-/// Less than any ttl.
+/// The tolerance for real time that passes on the server. It is less than any TTL.
 const SLACK_MS: u128 = 40_000;
-/// Keys that are about to end have so much more time on the server, which goes on while we look.
+/// Extra lifetime for keys on the server, so that they never expire in real time.
 const SPARE_MS: u128 = 1_000_000_000_000_000;
 const OPERATIONS: usize = 2000;

@@ -1,4 +1,4 @@
-//! Locks of all kinds: who asks for which, who keeps a part of his, and whether all who wait get theirs.
+//! Caller operations and progress checks for shared, multi-resource and semaphore locks.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::{
 };
 
 impl World {
-    /// Of some kind, on the few resources that there are. Often as one that is had here, so that it can be handed over.
+    /// Draws a lock of any kind. It often matches one that client `c` holds, to allow a handoff.
     pub(super) fn any_lock(&mut self, c: usize) -> Lock {
         if let Some(hold) = self.clients[c].holds.first().filter(|_| self.rng.permille(300)) {
             let kind = if hold.lock.kind.is_plain() { Exclusive } else { hold.lock.kind };
@@ -31,7 +31,7 @@ impl World {
         Lock { kind, keys: first | others }
     }
 
-    /// How many may have it.
+    /// Returns the maximum number of holders, or 0 for an exclusive kind.
     pub(super) fn most(&self, lock: Lock) -> u32 {
         match lock.kind {
             Kind::Permit => self.plan.permits,
@@ -40,7 +40,8 @@ impl World {
         }
     }
 
-    /// Who has a lock alone may go on as one who reads, and who has several may give one up. Says whether one does.
+    /// Occasionally downgrades an exclusive lock or releases one resource of a multi-resource lock.
+    /// Returns `true` if it did.
     pub(super) fn reduce(&mut self, c: usize) -> bool {
         let holds = self.clients[c].holds.len();
         if holds == 0 || !self.rng.permille(300) {
@@ -92,7 +93,7 @@ impl World {
     }
 }
 
-// Nothing is wrong, and everybody gets what he waits for.
+// Fault-free scenarios in which every waiter must eventually get its lock.
 impl World {
     pub(super) fn check_company(&mut self) {
         let is_near = self.plan.latency <= self.plan.ttls_ms[0] * MS / 100;
@@ -114,7 +115,7 @@ impl World {
         self.until_quiet();
     }
 
-    /// Asks for a lock, and waits for it until `deadline` if there is one.
+    /// Requests a lock for client `c`, with a deadline of ten TTLs if `waits` is set.
     fn want(&mut self, c: usize, lock: Lock, waits: bool) {
         let ttl = self.longest_ttl();
         let deadline = waits.then(|| self.clients[c].time(self.now).after(ttl.duration() * 10));
@@ -122,7 +123,7 @@ impl World {
         self.ask(c, lock, ttl, deadline, Duration::ZERO, Care::Engine { keep_alive: None });
     }
 
-    /// For which somebody has a lock: shorter than what others ask him for, or longer.
+    /// Draws a hold time, which may be shorter or longer than a waiter's retry delay.
     fn some_time(&mut self) -> u64 {
         self.longest_ttl().millis() * MS / self.rng.pick(&[64, 8, 3])
     }
@@ -135,7 +136,7 @@ impl World {
         matches!(self.clients[c].last, Some(Ok(())))
     }
 
-    /// They come one after another, and are never all gone.
+    /// Checks that a writer gets the lock although overlapping readers keep arriving.
     fn writer_among_readers(&mut self) {
         let reading = Lock { kind: Kind::Shared, keys: 1 };
         self.want(0, reading, true);
@@ -162,7 +163,7 @@ impl World {
         }
     }
 
-    /// Each wants two of three, and whoever has his gives them back soon.
+    /// Checks that clients with overlapping resource sets all get their locks.
     fn sets_that_overlap(&mut self) {
         let sets = [0b011, 0b110, 0b101, 0b111];
         for (c, keys) in sets.into_iter().enumerate().take(self.plan.clients) {
@@ -189,7 +190,7 @@ impl World {
         }
     }
 
-    /// All are taken, and somebody waits.
+    /// Makes client 0 take all permits and client 1 wait. Returns `true` if that succeeded.
     fn all_permits_taken(&mut self) -> bool {
         let permit = Lock { kind: Kind::Permit, keys: 1 };
         for _ in 0..self.plan.permits {
@@ -239,7 +240,8 @@ impl World {
         }
     }
 
-    /// Who gives one back takes one again at once, for as long as he gets it.
+    /// Checks that a waiter gets a permit although the holder tries to retake each one that it
+    /// releases.
     fn permit_among_others(&mut self) {
         if !self.all_permits_taken() {
             return;

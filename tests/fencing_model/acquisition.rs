@@ -1,4 +1,4 @@
-//! What a client does until it holds a lock: which rounds it begins, and which fencing token it takes.
+//! A client's transitions until it holds a lock: starting confirmation rounds and taking a token.
 
 use quorlock::internal::{fence::Fence, nodes::NodeSet};
 
@@ -8,7 +8,8 @@ use crate::{
 };
 
 impl Model {
-    /// Having read the grants of `members`, the client takes its token at once or proposes one to them.
+    /// Adds the step in which attempt `a`, having read the grants of `members`, either takes its
+    /// token at once or proposes one to them.
     pub fn decide(&self, state: &State, a: usize, members: NodeSet, found: &mut Vec<Next>) {
         let attempt = &state.attempts[a];
         let old = set(attempt, |lane| lane.member);
@@ -118,7 +119,7 @@ impl Model {
         self.push(step, next, broken, found);
     }
 
-    /// The client's own part, as it is after all that it was told. What it has not read yet is left out.
+    /// Rebuilds the client's `Fence` from the replies that it has read.
     fn fence(&self, attempt: &Attempt) -> Fence {
         let mut fence = Fence::default();
         fence.begin(self.fencing, NODES);
@@ -135,7 +136,7 @@ impl Model {
         fence
     }
 
-    /// Whether a reply to a confirm of this round counts.
+    /// Returns `true` if node `n`'s reply `count` confirms the current round's proposal.
     pub fn counts(&self, attempt: &Attempt, n: usize, count: u8) -> bool {
         let (lane, mut fence) = (attempt.lanes[n], self.fence(attempt));
         let id = ids().nth(n).unwrap();
@@ -159,5 +160,5 @@ impl Model {
     }
 }
 
-/// Behind all others.
+/// A rank that is later than all others.
 const LATEST: u8 = ATTEMPTS as u8 + 1;

@@ -1,4 +1,4 @@
-//! What has to hold on nodes where locks are of all kinds.
+//! Checks on node state in schedules with shared, multi-resource and semaphore locks.
 
 use quorlock::internal::script::Script;
 
@@ -11,7 +11,8 @@ use crate::{
 };
 
 impl World {
-    /// A node has run a command. Before, these had a lock there.
+    /// Checks the effects of a command that a node has run. `before` are the node's previous
+    /// holders.
     pub fn check_command(&mut self, l: usize, sent: Sent, said: Said, before: &[Holder]) {
         let Some(token) = sent.command.token() else {
             return;
@@ -33,7 +34,7 @@ impl World {
         }
     }
 
-    /// A token has come to a node where it was not.
+    /// Records that token `t` has been added to the node of link `l`.
     fn comes_to(&mut self, l: usize, t: usize) {
         let (bit, late) = (1 << self.links[l].node, !self.links[l].client_open);
         let facts = &mut self.oracle.tokens[t];
@@ -43,7 +44,8 @@ impl World {
         self.tally.late_sets += u64::from(late);
     }
 
-    /// It ends nothing that others have, and gives nobody more than anybody asks for.
+    /// Checks that a command neither removed nor shortened another holder's entry, and that no
+    /// entry outlives the longest TTL.
     fn check_others(
         &mut self,
         l: usize,
@@ -68,15 +70,15 @@ impl World {
         }
     }
 
-    /// Something has changed on a node.
+    /// Checks that every held lock still has a quorum, after a change on a node.
     pub fn check_all_support(&mut self) {
         let held = self.clients.iter().flat_map(|client| &client.holds);
         let held: Vec<_> = held.map(|hold| hold.token).collect();
         held.into_iter().for_each(|t| self.check_support(t));
     }
 
-    /// All have let go. Nobody is left there but whose client is gone, who came when his client had left, and whose release was
-    /// refused for good.
+    /// Checks that node `n` has no holders after all clients have released their locks. Orphaned
+    /// tokens, late grants and keys that a release did not delete are exempt.
     pub fn check_holders(&mut self, n: usize) {
         for holder in self.nodes[n].holders(self.now) {
             let t = self.oracle.find(holder.token);

@@ -1,6 +1,6 @@
-//! Builds a tree that is wrong, and has its simulation say how soon that is seen.
+//! Builds the simulation from mutated sources, and reports how quickly it finds a violation.
 //!
-//! All are built in one place, one after another, so that only what a patch touches is compiled anew.
+//! All mutants are built one at a time in the same directory, so that builds are incremental.
 
 use std::{
     fs,
@@ -15,27 +15,27 @@ use toml::Table;
 
 use crate::patch::{ROOT, Sources};
 
-/// Where trees are built: one at a time.
+/// The build directory for mutants. The mutex allows one build at a time.
 pub struct Workshop(Mutex<PathBuf>);
 
-/// After how many schedules something was seen.
+/// The number of schedules that the simulation needed to detect a mutant.
 #[derive(Debug, Default, PartialEq)]
 pub struct Found {
-    /// And which check saw it.
+    /// The schedule count at the first violation, and the name of the check that failed.
     pub caught: Option<(String, String)>,
-    /// Two holders of one resource.
+    /// The schedule count at the first violation of mutual exclusion.
     pub doubled: Option<String>,
 }
 
 impl Workshop {
     pub fn open() -> Self {
         let place = Path::new(env!("CARGO_TARGET_TMPDIR")).join("mutants");
-        // Files that have moved since would stand there twice.
+        // Remove old copies, so that files that have moved do not exist twice.
         for stale in ["src", "tests"] {
             let _ = fs::remove_dir_all(place.join(stale));
         }
         fs::create_dir_all(&place).unwrap();
-        // Only the library and the simulation are there.
+        // Only the library and the simulation are copied, so drop the other targets.
         let manifest = fs::read_to_string(Path::new(ROOT).join("Cargo.toml")).unwrap();
         let mut manifest: Table = manifest.parse().unwrap();
         for part in ["bench", "bin", "dev-dependencies", "example", "test", "workspace"] {
@@ -47,8 +47,8 @@ impl Workshop {
         Self(Mutex::new(place))
     }
 
-    /// Has the simulation look for what is wrong with these sources, in so many schedules: with locks of all kinds if it is in
-    /// `company`.
+    /// Builds `sources` and runs up to `schedules` schedules in search of a violation. If `company`
+    /// is set, the schedules use all lock kinds.
     pub fn hunt(
         &self,
         name: &str,
@@ -58,7 +58,7 @@ impl Workshop {
     ) -> Result<Found, String> {
         let program = self.build(name, sources)?;
         let simulation = Command::new(&program)
-            .args(["hunt::how_soon", "--exact", "--ignored", "--nocapture"])
+            .args(["mutation::report_first_violation", "--exact", "--ignored", "--nocapture"])
             .env("SCHEDULES", schedules.to_string())
             .envs(company.then_some(("COMPANY", "1")))
             .stdout(Stdio::piped())
@@ -75,12 +75,13 @@ impl Workshop {
         })
     }
 
-    /// Gives a copy of the program, as the next one that is built takes its place.
+    /// Builds the simulation and returns a copy of the binary, because the next build overwrites
+    /// it.
     fn build(&self, name: &str, sources: &Sources) -> Result<PathBuf, String> {
         let place = self.0.lock().unwrap();
         for (path, text) in &sources.0 {
             let path = place.join(path);
-            // What is as it was is not compiled anew.
+            // Leave unchanged files untouched, so that cargo does not rebuild them.
             if fs::read_to_string(&path).ok().as_ref() != Some(text) {
                 fs::create_dir_all(path.parent().unwrap()).unwrap();
                 fs::write(path, text).unwrap();
@@ -109,7 +110,7 @@ impl Workshop {
     }
 }
 
-/// What a simulation has said at its end, if it comes to that.
+/// Waits for the simulation and returns its stdout, or an error if it fails or times out.
 fn wait(mut simulation: Child) -> Result<String, String> {
     let begun = Instant::now();
     while simulation.try_wait().unwrap().is_none() {
@@ -125,5 +126,5 @@ fn wait(mut simulation: Child) -> Result<String, String> {
     if output.status.success() { Ok(said) } else { Err(format!("ends with {}", output.status)) }
 }
 
-/// For a few minutes' work, on a machine that may have other things to do.
+/// The time limit for one simulation, which takes a few minutes on an idle machine.
 const PATIENCE: Duration = Duration::from_secs(1800);

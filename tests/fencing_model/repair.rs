@@ -1,8 +1,10 @@
-//! What a client does with a lock that it holds: extensions, and repairs of nodes that do not have it.
+//! A client's transitions while it holds a lock: extensions, and repairs of nodes that lack the
+//! key.
 //!
-//! Which nodes count, which are to be repaired and when they join is decided by the crate's own [`Lease`]. As in the
-//! rest of the model, what only makes a client know or do less is left out: a repair is on its way wherever the rules
-//! allow one, its answer is read at once, and so is the word of a node that has lost the key for good.
+//! The crate's own [`Lease`] decides which nodes count, which need repair and when they join. The
+//! model omits steps that only make a client know or do less: a repair is in flight whenever the
+//! rules allow one, and the client reads its reply at once. It also learns at once that a node has
+//! lost the key permanently.
 
 use quorlock::{
     NodeError, Vote,
@@ -40,7 +42,8 @@ impl Model {
         }
     }
 
-    /// An acquire finds somebody else's key. From then on the node may be repaired.
+    /// Adds the step in which an acquire finds another attempt's key, which makes the node eligible
+    /// for repair.
     fn refuse(&self, state: &State, a: usize, n: usize, found: &mut Vec<Next>) {
         if state.attempts[a].lanes[n].acquire == Acquire::Sent
             && state.holder(n).is_some_and(|holder| holder != a)
@@ -52,7 +55,7 @@ impl Model {
         }
     }
 
-    /// Of interest where nodes may join by it.
+    /// Adds the step that begins an extension, if that changes the state.
     fn begin_extension(&self, state: &State, a: usize, found: &mut Vec<Next>) {
         let mut next = *state;
         self.with_lease(&mut next.attempts[a], |lease| {
@@ -64,7 +67,7 @@ impl Model {
         }
     }
 
-    /// The extension runs where the key is, and counts if the client counts the node.
+    /// Adds the step in which node `n` runs the extension, if it has the key and its vote counts.
     fn extend(&self, state: &State, a: usize, n: usize, found: &mut Vec<Next>) {
         let lane = state.attempts[a].lanes[n];
         if lane.extended || !lane.holds || !self.may_join(&state.attempts[a]) {
@@ -107,7 +110,7 @@ impl Model {
         let mut slot = slot(state, n);
         let token = i64::from(state.attempts[a].number);
         if slot.repair(a, Some(token)) != Answer::Number(4) {
-            return; // It may be tried again.
+            return; // The repair stays in flight and may run later.
         }
         let mut next = *state;
         next.nodes[n] = node(slot);
@@ -121,13 +124,14 @@ impl Model {
         self.push(Step::Repair { attempt: a, node: n }, next, Broken::default(), found);
     }
 
-    /// The client has read an answer.
+    /// Passes node `n`'s reply to the attempt's lease.
     pub fn told(&self, attempt: &mut Attempt, n: usize, verb: Verb, vote: Vote) {
         let id = ids().nth(n).unwrap();
         self.with_lease(attempt, |lease| lease.credit(id, self.command(verb), vote));
     }
 
-    /// Nodes that have lost the key for good say so, and those that may be repaired are.
+    /// Reports the nodes that have permanently lost the key, and sends all repairs that are
+    /// allowed.
     pub fn look_after(&self, attempt: &mut Attempt) {
         for n in 0..NODES {
             let lane = attempt.lanes[n];
@@ -151,7 +155,7 @@ impl Model {
         }
     }
 
-    /// Whether the extension under way makes a difference.
+    /// Returns `true` if the current extension could let a node join.
     fn may_join(&self, attempt: &Attempt) -> bool {
         self.flaw == Some(Flaw::JoinedMeanwhile)
             || attempt.lanes.iter().any(|lane| lane.joined_before)
@@ -161,7 +165,7 @@ impl Model {
         Command { lease: self.lease, kind: Kind::Exclusive, verb, round: 0 }
     }
 
-    /// Lets the crate's own lease act, as it is after all that the client was told.
+    /// Rebuilds the attempt's `Lease`, runs `act` on it, and stores the result back in the attempt.
     fn with_lease(&self, attempt: &mut Attempt, act: impl FnOnce(&mut Lease)) {
         let mut lease = Lease {
             phase: Of::Extending { until: START },
@@ -169,13 +173,13 @@ impl Model {
             joining: set(attempt, |lane| lane.joining && !lane.stands),
             joined_before: set(attempt, |lane| lane.joined_before),
             setting: set(attempt, |lane| lane.acquire == Acquire::Sent || lane.repair),
-            // Which one makes no difference.
+            // Only the presence of a token matters, not its value.
             fencing_token: Fence::default().confirmed(ids().collect(), quorum()),
             ..Lease::default()
         };
         lease.claim.begin(NODES, START, START);
         lease.change.begin(NODES, START, START);
-        // Nobody waits for the acquires any more; they may run all the same.
+        // The acquires have timed out, but may still run.
         ids().for_each(|id: NodeId| lease.claim.cast(id, Vote::Unknown(NodeError::Timeout)));
         act(&mut lease);
         for (id, lane) in ids().zip(&mut attempt.lanes) {

@@ -1,4 +1,4 @@
-//! What a node does where locks are of all kinds: it runs commands as the transcription of the scripts does.
+//! Command execution in schedules with all lock kinds, which uses the model in `src/testing/model`.
 
 use quorlock::internal::{script::Script, time::Time};
 
@@ -17,7 +17,7 @@ use crate::{
     world::{World, trace},
 };
 
-/// Who has a lock on a node, alone or with others, and the last millisecond of that by the node's clock.
+/// One holder of a key on a node, and the last millisecond of its entry on the node's clock.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Holder {
     pub key: u8,
@@ -26,12 +26,12 @@ pub struct Holder {
 }
 
 impl Node {
-    /// To the millisecond, as servers count.
+    /// Returns the node's time, truncated to milliseconds as on a real server.
     fn time(&self, now: At) -> Time {
         Time::from_nanos(self.now_ms(now) * MS)
     }
 
-    /// All who have a lock here.
+    /// Returns the unexpired holders of all keys on this node.
     pub fn holders(&self, now: At) -> Vec<Holder> {
         let mut holders = Vec::new();
         let now = self.time(now);
@@ -58,7 +58,8 @@ impl Node {
         holders
     }
 
-    /// The first true moment at which a token does not have all of these keys any more.
+    /// Returns the true time at which `token` first loses one of `keys`, or `None` if it lacks one
+    /// now.
     pub fn keeps_until(&self, now: At, token: u128, keys: u8) -> Option<At> {
         let holders = self.holders(now);
         let is_of = |holder: &&Holder| holder.token == token && keys & (1 << holder.key) != 0;
@@ -69,7 +70,7 @@ impl Node {
 }
 
 impl World {
-    /// Runs a command about keys.
+    /// Runs a key command on the model, and passes the changes to the oracle.
     pub(super) fn run_call(&mut self, l: usize, sent: Sent, call: usize, is_remembered: bool) {
         let n = self.links[l].node;
         if !self.has_script(n, call) {
@@ -116,7 +117,7 @@ impl World {
         }
     }
 
-    /// Whether the node has the script, from before or with the command.
+    /// Returns `false` if the command is an `EVALSHA` of a script that the node does not have.
     fn has_script(&mut self, n: usize, call: usize) -> bool {
         let words = Words::next(&mut &*self.calls[call]).unwrap();
         let is_known = |source| self.nodes[n].scripts & bit(command::script(source)) != 0;
@@ -124,7 +125,7 @@ impl World {
             [b"EVALSHA", digest, ..] => is_known(digest),
             [b"EVAL", source, ..] => {
                 self.tally.by_source += 1;
-                // Servers forget what `EVAL` has brought, and some soon.
+                // Servers may evict scripts loaded by `EVAL`, so usually forget it at once.
                 let keeps = self.rng.permille(200);
                 self.nodes[n].scripts |= if keeps { bit(command::script(source)) } else { 0 };
                 true
@@ -133,7 +134,7 @@ impl World {
         }
     }
 
-    /// What a command would do to the keys.
+    /// Returns whether the command would write, by running it on a copy of the store.
     pub(super) fn call_does(&self, n: usize, call: usize) -> Does {
         let Node { server: before, .. } = &self.nodes[n];
         let mut after = before.clone();
@@ -141,7 +142,7 @@ impl World {
         if before.keys == after.keys { Does::Nothing } else { Does::Write }
     }
 
-    /// What a reply truly says.
+    /// Classifies a reply for the oracle.
     fn said(sent: Sent, reply: &[u8]) -> Said {
         let (t, text) = (sent.token, std::str::from_utf8(reply).unwrap());
         let Command::Run { script, .. } = sent.command else {
@@ -167,7 +168,8 @@ impl World {
         }
     }
 
-    /// The process is another one, and knows what is kept over that.
+    /// Applies a restart to the model: marks counters as from another run, and wipes the data if it
+    /// is lost.
     pub fn restart_in_company(&mut self, n: usize) {
         let forgets = std::mem::take(&mut self.nodes[n].forgets);
         let server = &mut self.nodes[n].server;
@@ -185,7 +187,7 @@ impl World {
     }
 }
 
-/// The name of a key.
+/// Returns the name of the key with this index.
 pub fn name(key: u8) -> &'static [u8] {
     const NAMES: [&[u8]; KEYS_MAX] = [b"k:a", b"k:b", b"k:c", b"k:d"];
     NAMES[usize::from(key)]

@@ -1,4 +1,4 @@
-//! How soon a build that is wrong on purpose is seen: what `tests/mutants` asks of each.
+//! The entry point that `tests/mutants` runs to measure how quickly a mutant is detected.
 
 use std::panic::{catch_unwind, set_hook, take_hook};
 
@@ -9,7 +9,8 @@ use crate::{
     world::{COMPANY, World},
 };
 
-/// The first of so many seeds in which something is wrong, counted from one, and what. A panic is something too.
+/// Runs up to `seeds` schedules. Returns the number of the first that fails, counted from one, and
+/// the failed check. A panic counts as a failure unless `only` is set.
 fn hunt(only: Option<Check>, seeds: u64) -> Option<(u64, String)> {
     let first = if std::env::var_os("COMPANY").is_some() { COMPANY } else { 0 };
     (0..seeds).find_map(|seed| {
@@ -18,7 +19,7 @@ fn hunt(only: Option<Check>, seeds: u64) -> Option<(u64, String)> {
             let mut world = World::new(mode(seed), seed, false);
             world.oracle.only = only;
             world.run()?;
-            // Much less can go wrong there.
+            // Cluster schedules have far fewer failure modes, so run fewer of them.
             if seed % 16 == 0 { slots::run(seed, only, false) } else { Ok(()) }
         });
         let by = match result {
@@ -31,13 +32,14 @@ fn hunt(only: Option<Check>, seeds: u64) -> Option<(u64, String)> {
     })
 }
 
-/// Prints `caught N CHECK` and `doubled N`, each if it is so. With `COMPANY` in the environment locks are of all kinds.
+/// Prints `caught N CHECK` if schedule N fails a check, and `doubled N` if schedule N has two
+/// simultaneous holders. If the `COMPANY` variable is set, schedules use all lock kinds.
 #[test]
-#[ignore = "for a build that is wrong on purpose: `make mutants`"]
-fn how_soon() {
-    set_hook(Box::new(|_| {})); // Many panics are to come.
+#[ignore = "for mutated builds: `make mutants`"]
+fn report_first_violation() {
+    set_hook(Box::new(|_| {})); // Mutants are expected to panic.
     let caught = hunt(None, number("SCHEDULES").unwrap_or(1000));
-    // Few, as most do other harm first, and that is enough.
+    // A short search suffices, because most mutants fail another check first.
     let doubled = caught.as_ref().and_then(|_| hunt(Some(Check::Exclusion), 2000));
     let _ = take_hook();
     if let Some((schedules, by)) = caught {

@@ -1,4 +1,4 @@
-//! The end of a schedule: all is healed, and nothing may be left.
+//! The final phase of a schedule, which checks cleanup and progress after all faults have healed.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ use crate::{
 };
 
 impl World {
-    /// The faults heal, everybody lets go; then everything is as at the beginning.
+    /// Heals all faults and releases all locks, then checks that no keys remain and that locks
+    /// work.
     pub fn finish(&mut self) {
         if self.oracle.violation.is_some() {
             return;
@@ -63,7 +64,7 @@ impl World {
             node.error_next = false;
             node.wrong_next = false;
         }
-        // Whoever sleeps has an event to wake up by.
+        // Each suspended client already has a wake-up event.
         for c in 0..self.plan.clients {
             self.until("wake", |world| !world.clients[c].sleeps(world.now));
         }
@@ -73,7 +74,8 @@ impl World {
         Ttl::parse(Duration::from_millis(self.plan.ttls_ms[2]), self.plan.drift).unwrap()
     }
 
-    /// Whoever goes on extending a lock has it on every node in the end, and all of them count.
+    /// Checks that repeated extensions bring a lock to every reachable node, and that each then
+    /// counts.
     fn check_repairs(&mut self, c: usize) {
         let held = |hold: &Hold| !hold.watched && hold.is_believed(self.now);
         let Some(i) = self.clients[c]
@@ -89,8 +91,8 @@ impl World {
         let is_near =
             |n: &usize| matches!(ready[*n], Vote::Granted) && self.can_be_put_back(c, *n, hold);
         let near: Vec<_> = (0..self.plan.nodes).filter(is_near).collect();
-        // One learns where the lock is missing, one puts it back, one lets those nodes join; and keys may end
-        // meanwhile.
+        // One extension finds the missing keys, one repairs them, and one lets those nodes join.
+        // Keys may expire in between, so allow many more.
         let mut in_vain = 0;
         for _ in 0..60 {
             if !self.clients[c].holds[i].is_believed(self.now) || !self.extends(c, i) {
@@ -100,7 +102,7 @@ impl World {
             let Some(n) = near.iter().copied().find(|n| !self.counts(c, *n, hold)) else {
                 return;
             };
-            // Others may have it there for a while.
+            // Another client may hold the key on that node for a while.
             in_vain = if self.can_be_put_back(c, n, hold) { in_vain + 1 } else { 0 };
             if in_vain == 12 {
                 let what = format!("c{c}: n{n} never counts for t{}", hold.token);
@@ -109,17 +111,17 @@ impl World {
         }
     }
 
-    /// Whether a node has the lock, and did not vote against its latest extension.
+    /// Returns `true` if node `n` has the key and did not vote against the latest extension.
     fn counts(&self, c: usize, n: usize, hold: Hold) -> bool {
         let now = self.clients[c].time(self.now);
         let extension = self.clients[c].engine.votes(now, hold.lease).and_then(|votes| votes.1);
         let vote = extension.as_ref().and_then(|extension| extension.votes().nth(n));
-        // Who answers when a quorum has done so is not waited for.
+        // A vote is still pending if the quorum was reached without it.
         let counts = matches!(vote, Some((_, Vote::Granted | Vote::Pending)));
         counts && self.nodes[n].keys[usize::from(hold.lock.first())].is_some()
     }
 
-    /// Asks for an extension, and says whether it is granted.
+    /// Extends a lock and waits for the result. Returns `true` on success.
     pub fn extends(&mut self, c: usize, i: usize) -> bool {
         let lease = self.clients[c].holds[i].lease;
         self.clients[c].extension = Some((lease, None));
@@ -131,7 +133,7 @@ impl World {
     pub fn let_go(&mut self, c: usize) {
         if self.rng.permille(200) {
             trace!(self, "c{c} closes");
-            // The guards of locks that are lost are gone by then: nobody else could release those.
+            // Drop the guards of lost locks first, because the engine no longer knows those locks.
             let now = self.clients[c].time(self.now);
             let lost = |Client { engine, holds, .. }: &Client| {
                 holds.iter().position(|hold| engine.valid_until(hold.lease) <= now)
@@ -152,7 +154,7 @@ impl World {
         }
     }
 
-    /// A node that has put a release off is asked again when it has done something else.
+    /// Sends new traffic if releases are pending, which makes the engine retry deferred ones.
     fn nudge(&mut self, c: usize) {
         if self.clients[c].engine.releasing() > 0 {
             let ttl = self.ttl();
@@ -163,7 +165,7 @@ impl World {
         }
     }
 
-    /// A client gets a lock, extends it and gives it back.
+    /// Checks that client `c` can acquire, extend and release a lock.
     fn make_progress(&mut self, c: usize) {
         let ttl = self.longest_ttl();
         self.clients[c].last = None;
@@ -181,7 +183,7 @@ impl World {
             }
         }
         if self.clients[c].holds.is_empty() {
-            return; // A violation that is not looked for.
+            return; // The oracle is ignoring this kind of violation.
         }
         if !self.extends(c, 0) {
             self.violated(Check::Progress, format!("c{c} cannot extend though nothing is wrong"));
