@@ -1,4 +1,4 @@
-//! Locks that go from one process to another, by their token.
+//! Passing a lock to another process by its token.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -11,7 +11,7 @@ use crate::support::{
     all_have, connected, eventually, is_ready, ms, patient_shared, pttl, secs, unhurried, values,
 };
 
-/// Two processes with labels of their own, whose every node is connected.
+/// Returns two fully connected lockers with different labels.
 fn two(servers: &Servers) -> [Locker; 2] {
     ["one@here:1", "two@there:2"].map(|label| {
         let locker = unhurried().label(label).nodes(servers.tcp_urls()).connect().unwrap();
@@ -21,7 +21,7 @@ fn two(servers: &Servers) -> [Locker; 2] {
 }
 
 #[test]
-fn a_lock_goes_on_in_another_process_whatever_its_label_is() {
+fn lock_is_adopted_by_a_locker_with_another_label() {
     let servers = Servers::start(3).unwrap();
     let [one, two] = two(&servers);
     let guard = one.lock("r").ttl(secs(60)).keep_alive(KeepAlive::default()).try_acquire().unwrap();
@@ -46,7 +46,7 @@ fn a_lock_goes_on_in_another_process_whatever_its_label_is() {
 }
 
 #[test]
-fn somebody_elses_lock_is_neither_adopted_nor_released() {
+fn wrong_token_neither_adopts_nor_releases() {
     let servers = Servers::start(3).unwrap();
     let [one, two] = two(&servers);
     let guard = one.lock("r").ttl(secs(60)).try_acquire().unwrap();
@@ -58,7 +58,7 @@ fn somebody_elses_lock_is_neither_adopted_nor_released() {
 }
 
 #[test]
-fn a_future_that_is_dropped_leaves_the_lock_with_its_token() {
+fn dropped_adopt_future_does_not_release_the_lock() {
     let servers = Servers::start(3).unwrap();
     let [one, two] = [(); 2].map(|()| patient_shared(servers.tcp_urls()));
     let token = one.lock("r").ttl(secs(60)).try_acquire().unwrap().into_token();
@@ -66,7 +66,7 @@ fn a_future_that_is_dropped_leaves_the_lock_with_its_token() {
     for _ in 0..50 {
         drop(one.lock("r").ttl(secs(60)).adopt_async(&token));
     }
-    // And one that is granted, and not looked at.
+    // Also drop a future that was granted but never polled.
     let adopting = two.lock("r").ttl(secs(60)).adopt_async(&token);
     eventually("it is granted", || two.stats().unwrap().acquired == 1);
     drop(adopting);
@@ -77,7 +77,7 @@ fn a_future_that_is_dropped_leaves_the_lock_with_its_token() {
 }
 
 #[test]
-fn a_locker_of_one_thread_leaves_and_adopts_too() {
+fn local_locker_detaches_and_adopts() {
     let servers = Servers::start(3).unwrap();
     let (one, two) = (connected(&servers), connected(&servers));
     let token = one.lock("r").ttl(secs(60)).try_acquire().unwrap().into_token();
@@ -89,7 +89,7 @@ fn a_locker_of_one_thread_leaves_and_adopts_too() {
 }
 
 #[test]
-fn what_is_no_lock_is_refused_before_anybody_is_asked() {
+fn adopt_rejects_an_empty_resource() {
     let servers = Servers::start(1).unwrap();
     let locker = patient_shared(servers.tcp_urls());
     let token = "0".repeat(40).parse().unwrap();
@@ -97,9 +97,9 @@ fn what_is_no_lock_is_refused_before_anybody_is_asked() {
     assert!(matches!(error, AcquireError::InvalidRequest(InvalidRequest::EmptyResource)));
 }
 
-/// By whoever asks, in whatever way they give it up.
+/// Covers adoption by the same and by other lockers, and both release and drop.
 #[test]
-fn one_that_goes_from_process_to_process_is_nobody_elses_meanwhile() {
+fn lock_stays_exclusive_across_repeated_adoptions() {
     let servers = Servers::start(3).unwrap();
     let lockers = [(); 3].map(|()| patient_shared(servers.tcp_urls()));
     let is_held = AtomicBool::new(false);

@@ -1,4 +1,4 @@
-//! The end of a `Locker`, by its own will or not: who is told what, and that nobody waits for ever.
+//! Shutdown of a `Locker` by `close`, drop or panic. Every pending call must complete.
 
 use std::{
     pin::pin,
@@ -19,7 +19,7 @@ fn connect(servers: &Servers) -> Locker {
 }
 
 #[test]
-fn closing_ends_what_is_held_and_what_is_waited_for() {
+fn close_ends_held_locks_and_waiters() {
     let servers = Servers::start(3).unwrap();
     let locker = connect(&servers);
     let guard = locker.lock("r").try_acquire().unwrap();
@@ -36,7 +36,7 @@ fn closing_ends_what_is_held_and_what_is_waited_for() {
 }
 
 #[test]
-fn closing_says_what_could_not_be_confirmed() {
+fn close_reports_unconfirmed_releases() {
     let servers = Servers::start(3).unwrap();
     let locker = connect(&servers);
     let guard = locker.lock("r").try_acquire().unwrap();
@@ -48,7 +48,7 @@ fn closing_says_what_could_not_be_confirmed() {
 }
 
 #[test]
-fn a_flush_waits_for_releases_and_ends_nothing() {
+fn flush_waits_for_releases_and_keeps_held_locks() {
     let servers = Servers::start(3).unwrap();
     let locker = unhurried().nodes(servers.tcp_urls()).connect().unwrap();
     let lock = |resource: &str| locker.lock(resource).ttl(secs(60)).try_acquire().unwrap();
@@ -66,7 +66,7 @@ fn a_flush_waits_for_releases_and_ends_nothing() {
     assert_eq!(locker.flush(secs(60)), 0);
 }
 
-/// Has somebody else close the locker, which takes until every node has answered.
+/// Starts closing the locker on another thread, which finishes once every node has replied.
 fn closing(locker: &Locker, guard: &LockGuard) -> JoinHandle<Result<(), CloseError>> {
     let locker = locker.clone();
     let closing = thread::spawn(move || locker.close(secs(60)));
@@ -75,7 +75,7 @@ fn closing(locker: &Locker, guard: &LockGuard) -> JoinHandle<Result<(), CloseErr
 }
 
 #[test]
-fn a_release_while_the_locker_closes_says_what_the_nodes_say() {
+fn release_during_close_returns_the_result_from_the_nodes() {
     let servers = Servers::start(3).unwrap();
     let locker = unhurried().nodes(servers.tcp_urls()).connect().unwrap();
     let [held, gone, dropped] = ["held", "gone", "dropped"]
@@ -95,7 +95,7 @@ fn a_release_while_the_locker_closes_says_what_the_nodes_say() {
 }
 
 #[test]
-fn extensions_end_at_once_when_the_locker_closes() {
+fn extensions_fail_immediately_on_close() {
     let servers = Servers::start(3).unwrap();
     let locker = unhurried().nodes(servers.tcp_urls()).connect().unwrap();
     let guard = locker.lock("r").ttl(secs(60)).try_acquire().unwrap();
@@ -112,7 +112,7 @@ fn extensions_end_at_once_when_the_locker_closes() {
 }
 
 #[test]
-fn of_two_who_close_each_is_told_what_is_so() {
+fn concurrent_closes_each_return_their_own_result() {
     let servers = Servers::start(3).unwrap();
     let locker = connect(&servers);
     let guard = locker.lock("r").ttl(secs(60)).try_acquire().unwrap();
@@ -125,9 +125,9 @@ fn of_two_who_close_each_is_told_what_is_so() {
     assert_eq!(locker.close(ms(50)), Err(CloseError::Closed));
 }
 
-/// What a node has not read when a connection breaks may be lost to it.
+/// A node may lose commands that it has not read when the connection closes.
 #[test]
-fn the_last_drop_waits_until_the_nodes_have_answered() {
+fn dropping_the_last_handle_waits_for_release_replies() {
     let servers = Servers::start(3).unwrap();
     let builder = Builder::new().nodes(servers.tcp_urls()).linger(secs(60));
     let locker = builder.connect().unwrap();
@@ -143,7 +143,7 @@ fn the_last_drop_waits_until_the_nodes_have_answered() {
     assert_eq!(values(&servers, "r"), [None, None, None]);
 }
 
-/// Calls of one kind, until the locker is closed.
+/// Repeats one kind of call until the locker is closed.
 fn call(locker: &Locker, kind: usize) {
     let lock = |resource: &str| locker.lock(resource).timeout(secs(600)).acquire();
     let own = format!("r{kind}");
@@ -177,7 +177,7 @@ fn call(locker: &Locker, kind: usize) {
 }
 
 #[test]
-fn a_panic_in_the_driver_answers_every_call() {
+fn driver_panic_completes_every_call() {
     const CALLERS: usize = 63;
     let servers = Servers::start(3).unwrap();
     for _ in 0..20 {
@@ -211,7 +211,7 @@ impl Wake for Bomb {
 }
 
 #[test]
-fn a_waker_that_panics_ends_nobody_else() {
+fn waker_panic_does_not_affect_other_callers() {
     let servers = Servers::start(3).unwrap();
     let locker = connect(&servers);
     let bomb = Waker::from(Arc::new(Bomb));
@@ -226,7 +226,7 @@ fn a_waker_that_panics_ends_nobody_else() {
     assert_eq!(guard.lost_signal().wait(), LostReason::Expired);
     let _guard = block_on(waiter).expect("it is there for whoever asks");
 
-    // Not even where a panic is under way.
+    // The waker also panics while the driver is unwinding.
     let mut waiters = [request().acquire_async(), request().acquire_async()];
     assert!(pin!(&mut waiters[0]).poll(&mut context).is_pending());
     locker.panic_in_driver();
@@ -236,7 +236,7 @@ fn a_waker_that_panics_ends_nobody_else() {
 }
 
 #[test]
-fn a_panic_in_the_driver_loses_every_lock_and_hangs_nobody() {
+fn driver_panic_loses_every_lock_and_fails_waiters() {
     let servers = Servers::start(3).unwrap();
     let locker = connect(&servers);
     let guard = locker.lock("r").try_acquire().unwrap();

@@ -1,4 +1,5 @@
-//! What a lock costs, in writes, looks and bytes. What it costs in memory and system calls is in `tests/counts.rs`.
+//! The cost of a lock in writes, polls and bytes. `tests/counts.rs` covers allocations and system
+//! calls.
 
 use quorlock::{Builder, testing::Servers};
 
@@ -11,12 +12,12 @@ use crate::support::{
 };
 
 #[test]
-fn an_acquire_is_n_writes_and_a_release_is_n_writes() {
+fn acquire_and_release_each_take_one_write_per_node() {
     for nodes in [1, 3, 5] {
         let servers = Servers::start(usize::try_from(nodes).unwrap()).unwrap();
         let locker = connected(&servers);
         for _ in 0..10 {
-            // Late connections and replies are done with.
+            // Let late connections and replies finish.
             locker.lock("warm-up").try_acquire().unwrap().release().unwrap();
             locker.flush(secs(60));
         }
@@ -34,9 +35,9 @@ fn an_acquire_is_n_writes_and_a_release_is_n_writes() {
     }
 }
 
-/// Looks again and again while replies are under way, and not once when there are none.
+/// The locker polls repeatedly while replies are outstanding, and not otherwise.
 #[test]
-fn spinning_is_for_replies_only() {
+fn locker_spins_only_while_replies_are_outstanding() {
     let servers = Servers::start(3).unwrap();
     let proxies = proxies(&servers);
     let nodes = proxies.iter().map(Proxy::url);
@@ -46,7 +47,7 @@ fn spinning_is_for_replies_only() {
     for proxy in proxies.iter() {
         proxy.set_live(Plan::delay(ms(3)));
     }
-    // Others may have the core for all of that millisecond.
+    // Other processes may occupy the core for the whole millisecond.
     eventually("more than ten looks in a millisecond, and a sleep", || {
         let before = locker.io_counts();
         let guard = locker.lock("r").try_acquire().unwrap();
@@ -62,9 +63,9 @@ fn spinning_is_for_replies_only() {
     assert!(polls <= 2, "{polls} looks with nothing to come");
 }
 
-/// What goes over the wire for one lock, to the byte.
+/// Checks the exact bytes that one lock sends.
 #[test]
-fn an_acquire_is_one_set_and_a_release_is_one_evalsha() {
+fn acquire_sends_one_set_and_release_one_evalsha() {
     let servers = Servers::start(1).unwrap();
     let server = Fake::with_scripts(servers[0].tcp_url(), |_| Act::Forward).unwrap();
     let proxy = Proxy::start(server.url()).unwrap();
@@ -85,10 +86,10 @@ fn an_acquire_is_one_set_and_a_release_is_one_evalsha() {
 }
 
 #[test]
-fn callers_that_come_together_share_their_writes() {
+fn concurrent_requests_share_writes() {
     let servers = Servers::start(3).unwrap();
     let proxies = proxies(&servers);
-    // A thousand at once take their time on a busy machine.
+    // A thousand concurrent requests are slow on a busy machine.
     let builder = Builder::new().nodes(proxies.iter().map(Proxy::url)).node_timeout(secs(10));
     let locker = builder.connect().unwrap();
     let before = proxies[0].chunks();

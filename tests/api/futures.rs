@@ -1,4 +1,4 @@
-//! The futures on tokio, and dropped at any moment.
+//! The async API on tokio, including cancellation at arbitrary points.
 
 use std::{
     future::Future,
@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::support::{eventually, ms, patient_shared, random::Random, secs, values};
 
-/// Runs a test on one thread and on several.
+/// Runs `test` on a current-thread runtime and on a multi-thread runtime.
 fn on_each_runtime<F: Future<Output = ()>>(test: impl Fn() -> F) {
     use tokio::runtime::Builder;
     Builder::new_current_thread().enable_all().build().unwrap().block_on(test());
@@ -43,7 +43,7 @@ fn acquire_extend_release() {
 }
 
 #[test]
-fn dropped_at_any_moment_they_leave_nothing_behind() {
+fn cancelled_acquires_leave_no_keys() {
     on_each_runtime(|| async {
         let servers = Servers::start(3).unwrap();
         let (locker, other) =
@@ -51,7 +51,7 @@ fn dropped_at_any_moment_they_leave_nothing_behind() {
         let mut random = Random(7);
         let mut finished = 0;
         for i in 0..200 {
-            // Half of them find it taken, and wait.
+            // Half of the acquires find the lock held and have to wait.
             let holder = match i % 2 {
                 0 => None,
                 _ => Some(other.lock("r").timeout(secs(60)).acquire_async().await.unwrap()),
@@ -71,24 +71,24 @@ fn dropped_at_any_moment_they_leave_nothing_behind() {
     });
 }
 
-/// A lock that nothing but its release will end soon.
+/// Requests a lock that will not expire during the test.
 fn kept_alive(locker: &Locker) -> Acquire {
     locker.lock("r").ttl(secs(3600)).keep_alive(KeepAlive::default()).try_acquire_async()
 }
 
 #[test]
-fn a_lock_that_has_come_and_is_not_taken_is_released() {
+fn dropping_a_granted_future_releases_the_lock() {
     let servers = Servers::start(3).unwrap();
     let locker = patient_shared(servers.tcp_urls());
     let acquire = kept_alive(&locker);
-    // Who is told of a grant has it before anybody else is told anything.
+    // The grant reaches the future before the statistics show it.
     eventually("it is granted", || locker.stats().unwrap().acquired == 1);
     drop(acquire);
     assert_eq!(locker.flush(secs(60)), 0);
     assert_eq!(values(&servers, "r"), [None, None, None]);
 }
 
-/// A task that ends when it is woken, and its future with it.
+/// A waker that drops its future.
 struct EndsWhenWoken {
     acquire: Mutex<Option<Acquire>>,
     ended: Sender<()>,
@@ -101,13 +101,13 @@ impl Wake for EndsWhenWoken {
     }
 }
 
-/// On the locker's own thread, and before anybody can have taken it.
+/// The future is dropped on the background thread before any caller can take the guard.
 #[test]
-fn a_lock_whose_coming_ends_its_future_is_released() {
+fn future_dropped_by_its_waker_releases_the_lock() {
     for is_last_handle in [false, true] {
         let servers = Servers::start(3).unwrap();
         let locker = patient_shared(servers.tcp_urls());
-        // So that nothing comes before the future is polled.
+        // Prevent replies until the future has been polled.
         servers.iter().for_each(|server| server.pause().unwrap());
         let (ended, has_ended) = channel();
         let task =
@@ -128,7 +128,7 @@ fn a_lock_whose_coming_ends_its_future_is_released() {
 }
 
 #[test]
-fn the_lost_signal_ends_a_select() {
+fn lost_signal_completes_a_select() {
     on_each_runtime(|| async {
         let servers = Servers::start(3).unwrap();
         let locker = patient_shared(servers.tcp_urls());
@@ -154,7 +154,7 @@ fn the_lost_signal_ends_a_select() {
 }
 
 #[test]
-fn a_closed_locker_answers_every_future() {
+fn close_fails_every_future() {
     on_each_runtime(|| async {
         let servers = Servers::start(3).unwrap();
         let locker = patient_shared(servers.tcp_urls());

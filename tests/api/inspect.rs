@@ -1,4 +1,4 @@
-//! Reports on nodes, by a builder and by a locker that is at work.
+//! Node health reports from a `Builder` and from a running `Locker`.
 
 use std::{
     fs,
@@ -27,7 +27,7 @@ fn good(count: usize) -> Servers {
 }
 
 #[test]
-fn a_node_that_hangs_is_one_without_a_vote() {
+fn hung_node_is_reported_as_unreachable() {
     let servers = good(3);
     servers[1].pause().unwrap();
     let builder = unhurried().connect_timeout(secs(2)).nodes(servers.tcp_urls());
@@ -41,7 +41,7 @@ fn a_node_that_hangs_is_one_without_a_vote() {
 }
 
 #[test]
-fn a_locker_reports_with_the_credentials_that_it_was_given_last() {
+fn inspect_uses_the_latest_credentials() {
     let servers = good(3);
     let locker = patient_shared(servers.tcp_urls());
     on_all(&servers, &["CONFIG", "SET", "requirepass", "new"]);
@@ -55,7 +55,7 @@ fn a_locker_reports_with_the_credentials_that_it_was_given_last() {
 }
 
 #[test]
-fn a_locker_reports_which_node_it_holds_back() {
+fn inspect_reports_a_quarantined_node() {
     let mut servers = good(3);
     let locker = patient_shared(servers.tcp_urls());
     locker.lock("r").ttl(secs(3600)).try_acquire().unwrap().release().unwrap();
@@ -66,13 +66,13 @@ fn a_locker_reports_which_node_it_holds_back() {
     assert_eq!(kinds(&report), [(Severity::Warning, FindingKind::Young)]);
     assert!(report.nodes[2].stays_away.is_some_and(|left| left <= secs(3700)), "{report:?}");
     assert_eq!(report.votes, 2);
-    // Who has not seen it restart knows nothing of it.
+    // A new client has not observed the restart.
     let others = unhurried().nodes(servers.tcp_urls()).inspect().unwrap();
     assert_eq!((others.votes, kinds(&others)), (3, vec![]));
 }
 
 #[test]
-fn an_address_that_leads_to_several_servers() {
+fn inspect_detects_several_servers_behind_one_address() {
     let server = good(1);
     let other = "# Server\r\nrun_id:0123456789abcdef\r\n";
     let fake = Fake::start(server[0].tcp_url(), move |command| match &command[..] {
@@ -85,9 +85,9 @@ fn an_address_that_leads_to_several_servers() {
     assert_eq!(kinds(&report), [(Severity::Fault, FindingKind::SeveralServers)]);
 }
 
-/// As one on a network mount does that has died.
+/// Simulates a file on a dead network mount.
 #[test]
-fn a_password_file_that_blocks_is_no_fault_of_the_server() {
+fn blocking_password_file_is_reported_as_unread() {
     let pipe = std::env::temp_dir().join(format!("quorlock-unread-{}", std::process::id()));
     assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
     let builder = Builder::new().node("redis://127.0.0.1:1").password_file(&pipe);
@@ -98,7 +98,7 @@ fn a_password_file_that_blocks_is_no_fault_of_the_server() {
 }
 
 #[test]
-fn a_unix_socket_whose_queue_is_full_is_not_waited_for() {
+fn unix_socket_with_a_full_backlog_is_reported_as_unreachable() {
     let path = std::env::temp_dir().join(format!("quorlock-full-{}", std::process::id()));
     let listener = UnixListener::bind(&path).unwrap();
     rustix::net::listen(&listener, 0).unwrap();
@@ -108,9 +108,9 @@ fn a_unix_socket_whose_queue_is_full_is_not_waited_for() {
     assert_eq!(kinds(&report), [(Severity::Fault, FindingKind::Unreachable)]);
 }
 
-/// A proxy may hang up at what it does not know, and be of use all the same.
+/// A proxy may disconnect at unknown commands and still be usable.
 #[test]
-fn what_a_node_does_not_answer_is_unknown() {
+fn unanswered_queries_leave_fields_unknown() {
     let server = good(1);
     let fake = Fake::start(server[0].tcp_url(), |command| match &command[0][..] {
         b"CONFIG" | b"PTTL" => Act::Close,
@@ -123,7 +123,7 @@ fn what_a_node_does_not_answer_is_unknown() {
 }
 
 #[test]
-fn a_key_that_cannot_be_deleted_ends_by_itself() {
+fn probe_key_expires_if_del_is_denied() {
     let server = good(1);
     if lacks(&server[0], ACL) {
         return;
@@ -137,7 +137,7 @@ fn a_key_that_cannot_be_deleted_ends_by_itself() {
 }
 
 #[test]
-fn a_search_ends_though_the_node_does_not_answer() {
+fn status_scan_times_out_on_a_silent_node() {
     let server = good(1);
     let answers = "*2\r\n$1\r\n7\r\n*0\r\n";
     let fake = Fake::start(server[0].tcp_url(), move |command| match &command[..] {
@@ -151,7 +151,7 @@ fn a_search_ends_though_the_node_does_not_answer() {
 }
 
 #[test]
-fn whether_a_node_tells_is_known_only_where_it_was_asked_to() {
+fn notification_support_is_reported_only_with_tracking() {
     let server = good(1);
     let tells = |tracking| {
         let builder = unhurried().nodes(server.tcp_urls()).tracking(tracking);

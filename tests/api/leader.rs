@@ -1,4 +1,4 @@
-//! Leader election: one leads at a time, whatever becomes of it the next one does, and each knows.
+//! Leader election: there is one leader per term, and a leader that fails or resigns is replaced.
 
 use std::{
     collections::HashMap,
@@ -34,7 +34,7 @@ fn number(term: &Term) -> u64 {
 }
 
 #[test]
-fn a_leader_that_resigns_is_followed_by_another() {
+fn resigned_leader_is_replaced() {
     let servers = Servers::start(3).unwrap();
     let (first, second) = (patient_shared(servers.tcp_urls()), patient_shared(servers.tcp_urls()));
     let leader = campaign(&first);
@@ -50,13 +50,13 @@ fn a_leader_that_resigns_is_followed_by_another() {
 }
 
 #[test]
-fn a_leader_that_has_lost_its_lock_campaigns_again() {
+fn leader_campaigns_again_after_losing_its_lock() {
     let servers = Servers::start(3).unwrap();
     let locker = patient_shared(servers.tcp_urls());
     let leader = locker.lock("leader").ttl(secs(3)).campaign().unwrap();
     let mut last = leader.elected(secs(60)).unwrap();
     for _ in 0..3 {
-        // Its next extension notices.
+        // The next extension detects the loss.
         servers.take_away("leader").unwrap();
         assert_eq!(last.lost_signal().wait(), LostReason::Refused);
         let next = leader.elected(secs(60)).unwrap();
@@ -66,7 +66,7 @@ fn a_leader_that_has_lost_its_lock_campaigns_again() {
 }
 
 #[test]
-fn whoever_waits_is_told_and_whoever_does_not_any_more_is_not() {
+fn election_wakes_waiters_and_drops_cancelled_wakers() {
     let servers = Servers::start(3).unwrap();
     let locker = patient_shared(servers.tcp_urls());
     let holder = locker.lock("leader").ttl(secs(600)).try_acquire().unwrap();
@@ -86,7 +86,7 @@ fn whoever_waits_is_told_and_whoever_does_not_any_more_is_not() {
 }
 
 #[test]
-fn mistakes_and_nodes_that_need_a_person_are_told_of() {
+fn campaign_reports_invalid_requests_and_permission_errors() {
     let servers = Servers::start(3).unwrap();
     let locker = patient_shared(servers.tcp_urls());
     let mistake = locker.lock("").campaign().unwrap_err();
@@ -94,7 +94,7 @@ fn mistakes_and_nodes_that_need_a_person_are_told_of() {
     if lacks(&servers[0], ACL) {
         return;
     }
-    // They take locks, and count no holders.
+    // The nodes can still grant locks but cannot update fencing counters.
     on_all(&servers, &["ACL", "SETUSER", "default", "-hset"]);
     let leader = campaign(&locker);
     for _ in 0..2 {
@@ -108,7 +108,7 @@ fn mistakes_and_nodes_that_need_a_person_are_told_of() {
 }
 
 #[test]
-fn who_leads_is_seen_without_a_part_in_it() {
+fn status_shows_the_leader() {
     let servers = Servers::start(3).unwrap();
     let locker = Builder::new().nodes(servers.tcp_urls()).label("ann@web-2").connect().unwrap();
     let leader = campaign(&locker);
@@ -120,28 +120,29 @@ fn who_leads_is_seen_without_a_part_in_it() {
     });
 }
 
-// Leaders that are killed.
+// Killed leaders.
 
-/// How long a dead leader's lock stays.
+/// The time for which a dead leader's lock remains.
 const TTL: Duration = Duration::from_millis(300);
 
-/// What a busy machine may take to start a process, and to run it.
+/// The longest wait for a new leader, in TTLs. It allows for slow process starts on a busy machine.
 const TTLS_MAX: u32 = 100;
 
 const NODES: &str = "QUORLOCK_TEST_NODES";
 
 #[test]
-fn a_killed_leader_is_followed_by_another() {
-    kill_leaders("leader::a_killed_leader_is_followed_by_another", 8);
+fn killed_leader_is_replaced() {
+    kill_leaders("leader::killed_leader_is_replaced", 8);
 }
 
 #[test]
 #[ignore = "takes a minute"]
-fn a_hundred_killed_leaders_are_followed_by_others() {
-    kill_leaders("leader::a_killed_leader_is_followed_by_another", 100);
+fn hundred_killed_leaders_are_replaced() {
+    kill_leaders("leader::killed_leader_is_replaced", 100);
 }
 
-/// Three candidates in processes of their own, and one more for each leader that is killed, while others use the nodes.
+/// Runs three candidate processes under background load, and kills and replaces the leader `times`
+/// times.
 fn kill_leaders(test: &str, times: usize) {
     if is_child() {
         return lead();
@@ -173,7 +174,8 @@ fn kill_leaders(test: &str, times: usize) {
     });
 }
 
-/// Who leads after that term. No two have ever led for the same one.
+/// Waits for a term after `last` and returns its leader and number. Asserts that no term has two
+/// leaders.
 fn next(elections: &Receiver<(u32, u64)>, terms: &mut HashMap<u64, u32>, last: u64) -> (u32, u64) {
     loop {
         let (leader, term) = elections.recv_timeout(TTL * TTLS_MAX).expect("somebody leads");
@@ -196,7 +198,7 @@ impl Candidate {
         thread::spawn(move || {
             for line in output.lines().map_while(Result::ok) {
                 if let Some((_, term)) = line.split_once("leads for ") {
-                    // Fails where the test is over.
+                    // Fails once the test has ended.
                     let _ = elected.send((id, term.parse().unwrap()));
                 }
             }
@@ -212,7 +214,7 @@ impl Drop for Candidate {
     }
 }
 
-/// What a candidate does until it is killed.
+/// Campaigns and prints each term until the process is killed.
 fn lead() {
     let nodes = std::env::var(NODES).unwrap();
     let locker = unhurried().nodes(nodes.split(',')).connect().unwrap();

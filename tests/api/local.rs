@@ -1,4 +1,4 @@
-//! `LocalLocker` on real servers: what it promises, and what it says when things go wrong.
+//! `LocalLocker` on real servers: normal operation and errors.
 
 use std::{
     collections::HashSet,
@@ -16,12 +16,12 @@ use crate::support::{
     pttl, secs, unhurried, values,
 };
 
-// The main job.
+// Basic operations.
 
-/// The system asks after peers that are idle, or a firewall would forget all connections at a time.
+/// Without TCP keepalive, a firewall could drop all idle connections at once.
 #[test]
 #[cfg(target_os = "linux")]
-fn idle_connections_are_kept_alive() {
+fn idle_connections_use_tcp_keepalive() {
     let servers = Servers::start(3).unwrap();
     let _locker = connected(&servers);
     let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
@@ -59,7 +59,7 @@ fn acquire_extend_release() {
 }
 
 #[test]
-fn one_node_alone_is_a_plain_lock() {
+fn single_node_lock_is_exclusive() {
     let servers = Servers::start(1).unwrap();
     let locker = connected(&servers);
     let guard = locker.lock("r").try_acquire().unwrap();
@@ -69,7 +69,7 @@ fn one_node_alone_is_a_plain_lock() {
 }
 
 #[test]
-fn unix_sockets_and_ipv6_and_names() {
+fn connects_by_unix_socket_ipv6_and_host_name() {
     let servers = Servers::start(3).unwrap();
     let urls = [
         servers[0].unix_url(),
@@ -77,7 +77,7 @@ fn unix_sockets_and_ipv6_and_names() {
         format!("redis://localhost:{}", servers[2].port()),
     ];
     let locker = unhurried().nodes(urls).connect_local().unwrap();
-    // The name takes a thread: the third node may come a little later.
+    // Name resolution runs on a thread, so the third node may connect later.
     eventually("all nodes vote", || {
         let guard = locker.lock("r").try_acquire().unwrap();
         let token = guard.token().to_string();
@@ -88,7 +88,7 @@ fn unix_sockets_and_ipv6_and_names() {
 }
 
 #[test]
-fn a_second_locker_is_refused_and_waits_for_its_turn() {
+fn second_locker_is_refused_until_the_release() {
     let servers = Servers::start(3).unwrap();
     let (ours, theirs) = (connected(&servers), connected(&servers));
     let guard = ours.lock("r").try_acquire().unwrap();
@@ -106,9 +106,9 @@ fn a_second_locker_is_refused_and_waits_for_its_turn() {
     drop(guard);
 }
 
-/// A timeout is for waiting for others.
+/// The timeout limits only the wait for other holders.
 #[test]
-fn a_wait_of_nothing_is_one_attempt() {
+fn zero_timeout_makes_one_attempt() {
     let servers = Servers::start(3).unwrap();
     let locker = connected_by(unhurried(), &servers);
     let request = locker.lock("r").ttl(secs(60)).timeout(Duration::ZERO);
@@ -118,7 +118,7 @@ fn a_wait_of_nothing_is_one_attempt() {
 }
 
 #[test]
-fn several_guards_at_a_time_and_none_disturbs_another() {
+fn guards_are_independent() {
     let servers = Servers::start(3).unwrap();
     let locker = connected(&servers);
     let guards: Vec<_> = (0..100)
@@ -140,7 +140,7 @@ fn several_guards_at_a_time_and_none_disturbs_another() {
 }
 
 #[test]
-fn keys_carry_the_prefix_and_any_bytes() {
+fn keys_are_prefixed_and_binary_safe() {
     let servers = Servers::start(1).unwrap();
     let builder = unhurried().nodes(servers.tcp_urls()).key_prefix("locks:");
     let locker = builder.connect_local().unwrap();
@@ -154,7 +154,7 @@ fn keys_carry_the_prefix_and_any_bytes() {
     assert!(locker.lock(&every_byte).try_acquire().is_ok());
 }
 
-// Drop.
+// Dropping guards and lockers.
 
 #[test]
 fn a_drop_releases_without_waiting_for_replies() {
@@ -164,7 +164,7 @@ fn a_drop_releases_without_waiting_for_replies() {
     for server in servers.iter() {
         server.pause().unwrap();
     }
-    drop(guard); // Returns although nobody can answer.
+    drop(guard); // Returns although no server can reply.
     for server in servers.iter() {
         server.resume().unwrap();
     }
@@ -180,10 +180,10 @@ fn a_guard_outlives_its_locker() {
     eventually("the release arrives", || values(&servers, "r") == [None, None, None]);
 }
 
-// Requests that are refused before any I/O.
+// Requests that are rejected before any I/O.
 
 #[test]
-fn bad_requests_name_what_is_wrong_and_send_nothing() {
+fn invalid_requests_are_rejected_without_io() {
     let servers = Servers::start(1).unwrap();
     let locker = connected(&servers);
     let before = locker.io_counts();
@@ -208,29 +208,29 @@ fn bad_requests_name_what_is_wrong_and_send_nothing() {
     guard.release().unwrap();
 }
 
-// Time.
+// Validity and timing.
 
 #[test]
-fn a_lock_ends_with_its_validity() {
+fn lock_expires_with_its_validity() {
     let servers = Servers::start(3).unwrap();
     let locker = connected(&servers);
     let guard = locker.lock("r").ttl(ms(500)).timeout(secs(60)).acquire().unwrap();
     eventually("its validity is over", || !guard.is_valid());
     assert_eq!(guard.validity(), Duration::ZERO);
     assert!(matches!(guard.extend(secs(1)), Err(ExtendError::Expired)));
-    // The keys are there for a little longer.
+    // The keys outlive the validity slightly.
     let theirs = locker.lock("r").timeout(secs(60)).acquire().unwrap();
     assert!(matches!(guard.release(), Err(ReleaseError::NotHeld(_))));
     locker.flush(secs(60));
     let token = theirs.token().to_string();
-    // A quorum may have been free before the last node was.
+    // The new lock may have been granted before the last node's key expired.
     let values = values(&servers, "r");
     assert!(values.iter().all(|value| value.as_ref().is_none_or(|value| *value == token)));
     assert!(values.iter().flatten().count() >= 2, "{values:?}");
 }
 
 #[test]
-fn an_extension_of_a_lock_that_was_taken_away_says_lost() {
+fn extending_a_deleted_lock_fails_with_lost() {
     let servers = Servers::start(3).unwrap();
     let locker = connected(&servers);
     let guard = locker.lock("r").try_acquire().unwrap();
@@ -244,7 +244,7 @@ fn an_extension_of_a_lock_that_was_taken_away_says_lost() {
 }
 
 #[test]
-fn a_minimum_validity_that_cannot_be_kept_is_expired() {
+fn unmet_minimum_validity_fails_with_expired() {
     let servers = Servers::start(3).unwrap();
     let proxies = proxies(&servers);
     let locker = unhurried().nodes(proxies.iter().map(Proxy::url)).connect_local().unwrap();
@@ -262,7 +262,7 @@ fn a_minimum_validity_that_cannot_be_kept_is_expired() {
 }
 
 #[test]
-fn drift_is_taken_off_the_validity() {
+fn drift_is_subtracted_from_the_validity() {
     let servers = Servers::start(1).unwrap();
     let builder = unhurried().nodes(servers.tcp_urls()).drift(Drift::new(500_000, secs(10)));
     let builder = builder.ttl(secs(100));
@@ -272,10 +272,10 @@ fn drift_is_taken_off_the_validity() {
 }
 
 #[test]
-fn retries_pause_as_configured() {
+fn retries_use_the_configured_delay() {
     let servers = Servers::start(1).unwrap();
     let holder = connected(&servers).lock("r").ttl(secs(60)).try_acquire().unwrap();
-    // Nodes that tell are not asked.
+    // With tracking, the waiter would not poll.
     let builder = unhurried().nodes(servers.tcp_urls()).tracking(false);
     let locker = builder.retry(RetryPolicy::jittered(ms(20), ms(20))).connect_local().unwrap();
     let error = locker.lock("r").timeout(secs(2)).acquire().unwrap_err();
@@ -285,7 +285,7 @@ fn retries_pause_as_configured() {
 }
 
 #[test]
-fn a_label_stands_behind_the_token_and_changes_nothing_else() {
+fn label_is_stored_after_the_token() {
     let servers = Servers::start(3).unwrap();
     let labelled = connected_by(unhurried().label("me@here:1"), &servers);
     let plain = connected(&servers);

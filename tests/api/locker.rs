@@ -1,4 +1,4 @@
-//! `Locker` on real servers: threads, futures, keep-alive, the lost signal, and much at a time.
+//! `Locker` on real servers: threads, futures, keep-alive, the lost signal, load and statistics.
 
 use std::{
     pin::pin,
@@ -24,7 +24,7 @@ fn connect(servers: &Servers) -> Locker {
 }
 
 #[test]
-fn it_goes_anywhere() {
+fn handles_and_futures_are_send() {
     fn goes_anywhere<T: Send + Sync + 'static>() {}
     goes_anywhere::<Locker>();
     goes_anywhere::<LockGuard>();
@@ -37,7 +37,7 @@ fn it_goes_anywhere() {
 }
 
 #[test]
-fn acquire_extend_release_by_blocking_and_by_waiting() {
+fn acquire_extend_release_blocking_and_async() {
     let servers = Servers::start(3).unwrap();
     let locker = connect(&servers);
     let guard = locker.lock("r").ttl(secs(50)).try_acquire().unwrap();
@@ -60,7 +60,7 @@ fn acquire_extend_release_by_blocking_and_by_waiting() {
 }
 
 #[test]
-fn many_threads_share_it_and_a_lock_has_one_holder() {
+fn lock_is_exclusive_across_threads() {
     let servers = Servers::start(3).unwrap();
     let locker = connect(&servers);
     let inside = AtomicUsize::new(0);
@@ -84,7 +84,7 @@ fn many_threads_share_it_and_a_lock_has_one_holder() {
 }
 
 #[test]
-fn a_dropped_future_leaves_nothing_behind() {
+fn dropped_acquire_future_leaves_no_keys() {
     let servers = Servers::start(3).unwrap();
     let locker = connect(&servers);
     for i in 0..200 {
@@ -98,7 +98,7 @@ fn a_dropped_future_leaves_nothing_behind() {
         }
     }
     let holder = locker.lock("r").timeout(secs(60)).acquire().unwrap();
-    // A waiter that is dropped while it pauses between attempts.
+    // Drop a waiter during its retry delay.
     drop(locker.lock("r").timeout(secs(60)).acquire_async());
     holder.release().unwrap();
     locker.close(secs(60)).unwrap();
@@ -106,7 +106,7 @@ fn a_dropped_future_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_wait_of_nothing_is_one_attempt() {
+fn zero_timeout_makes_one_attempt() {
     let servers = Servers::start(3).unwrap();
     let locker = unhurried().nodes(servers.tcp_urls()).connect().unwrap();
     let request = locker.lock("r").ttl(secs(60)).timeout(Duration::ZERO);
@@ -116,7 +116,7 @@ fn a_wait_of_nothing_is_one_attempt() {
 }
 
 #[test]
-fn a_drop_hands_the_release_over() {
+fn dropping_a_guard_releases_the_lock() {
     let servers = Servers::start(3).unwrap();
     let locker = connect(&servers);
     drop(locker.lock("r").try_acquire().unwrap());
@@ -124,7 +124,7 @@ fn a_drop_hands_the_release_over() {
 }
 
 #[test]
-fn the_last_guard_keeps_the_locker() {
+fn guard_outlives_its_locker() {
     let servers = Servers::start(3).unwrap();
     let guard = connect(&servers).lock("r").try_acquire().unwrap();
     guard.extend(secs(5)).unwrap();
@@ -132,9 +132,9 @@ fn the_last_guard_keeps_the_locker() {
     assert_eq!(values(&servers, "r").iter().flatten().count(), 0);
 }
 
-/// Each of many that fail at once is told, and none is taken for another.
+/// Each of many simultaneous failures must reach its own request.
 #[test]
-fn requests_that_fail_at_once_are_all_answered() {
+fn simultaneous_failures_complete_every_request() {
     let mut servers = Servers::start(3).unwrap();
     let locker = connect(&servers);
     servers[0].kill().unwrap();
@@ -153,13 +153,13 @@ fn requests_that_fail_at_once_are_all_answered() {
 // Keep-alive and loss.
 
 #[test]
-fn a_lock_is_kept_alive_and_not_longer_than_asked() {
+fn keep_alive_extends_up_to_the_maximum_hold() {
     let servers = Servers::start(3).unwrap();
     let locker = connect(&servers);
     let request = || locker.lock("r").ttl(secs(3));
     let extended = || locker.stats().unwrap().extended;
     let guard = request().keep_alive(KeepAlive::default()).try_acquire().unwrap();
-    // Each a third of the ttl after the one before: without them it would be over.
+    // Extensions are a third of the TTL apart, so the lock would have expired without them.
     eventually("it is extended again and again", || extended() == 4);
     assert!(guard.is_valid());
     guard.release().unwrap();
@@ -188,7 +188,7 @@ fn a_lock_is_kept_alive_and_not_longer_than_asked() {
 }
 
 #[test]
-fn a_guard_says_how_its_keep_alive_is_doing() {
+fn guard_reports_keep_alive_status() {
     let mut servers = Servers::start(3).unwrap();
     let locker = connect(&servers);
     let request = locker.lock("r").ttl(secs(600)).keep_alive(KeepAlive::default().every(ms(50)));
@@ -207,7 +207,7 @@ fn a_guard_says_how_its_keep_alive_is_doing() {
 }
 
 #[test]
-fn the_signal_fires_although_nobody_answers() {
+fn lost_signal_fires_when_nodes_are_silent() {
     let servers = Servers::start(3).unwrap();
     let locker = connect(&servers);
     let request = locker.lock("r").ttl(secs(2)).keep_alive(KeepAlive::default());
@@ -227,7 +227,7 @@ fn the_signal_fires_although_nobody_answers() {
 }
 
 #[test]
-fn the_signal_fires_early_when_a_quorum_denies_the_lock() {
+fn lost_signal_fires_early_when_a_quorum_denies_the_lock() {
     let servers = Servers::start(3).unwrap();
     let locker = connect(&servers);
     let request = locker.lock("r").ttl(secs(600)).keep_alive(KeepAlive::default().every(ms(50)));
@@ -241,7 +241,7 @@ fn the_signal_fires_early_when_a_quorum_denies_the_lock() {
 }
 
 #[test]
-fn a_released_lock_is_lost_to_its_signals() {
+fn release_fires_the_lost_signal() {
     let servers = Servers::start(1).unwrap();
     let locker = connect(&servers);
     let guard = locker.lock("r").try_acquire().unwrap();
@@ -251,9 +251,9 @@ fn a_released_lock_is_lost_to_its_signals() {
     assert_eq!(signal.reason(), Some(LostReason::Released));
 }
 
-/// Whatever other locks come after it, by the same thread and with the same memory.
+/// Later locks on the same thread reuse memory, which must not change an old signal.
 #[test]
-fn a_signal_that_is_kept_tells_of_its_own_lock() {
+fn lost_signal_is_unaffected_by_later_locks() {
     let cluster = Cluster::new(3);
     let locker = Locker::connect(cluster.urls()).unwrap();
     let guard = locker.lock("r").try_acquire().unwrap();
@@ -272,7 +272,7 @@ fn a_signal_that_is_kept_tells_of_its_own_lock() {
 }
 
 #[test]
-fn a_failing_extension_does_not_delay_the_signal() {
+fn stalled_extension_does_not_delay_the_lost_signal() {
     let servers = Servers::start(3).unwrap();
     let proxies = proxies(&servers);
     let builder = Builder::new().nodes(proxies.iter().map(Proxy::url)).node_timeout(secs(60));
@@ -290,11 +290,11 @@ fn a_failing_extension_does_not_delay_the_signal() {
     }
 }
 
-// Much at a time.
+// Load.
 
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_real_servers_grant_thirty_thousand_at_once() {
+fn long_thirty_thousand_concurrent_acquires_succeed() {
     let servers = Servers::start(3).unwrap();
     let locker = patient_shared(servers.tcp_urls());
     let begin = |i: u32| locker.lock(i.to_string()).ttl(secs(600)).try_acquire_async();
@@ -307,9 +307,9 @@ fn long_real_servers_grant_thirty_thousand_at_once() {
     assert!(servers.iter().all(|server| size(server) == 0));
 }
 
-/// A task for each, as those that wait for a loss and for their work at the same time.
+/// Each future has its own task, as when callers select over the signal and their work.
 #[test]
-fn futures_for_a_loss_leave_nothing_behind() {
+fn dropped_lost_futures_free_their_wakers() {
     let servers = Servers::start(1).unwrap();
     let locker = patient_shared(servers.tcp_urls());
     let guard = locker.lock("r").ttl(secs(60)).try_acquire().unwrap();
@@ -318,10 +318,10 @@ fn futures_for_a_loss_leave_nothing_behind() {
     assert_eq!(tasks.iter().filter(|task| task.strong_count() > 0).count(), 0);
 }
 
-// Numbers.
+// Statistics.
 
 #[test]
-fn what_happened_is_counted() {
+fn stats_count_attempts_votes_and_losses() {
     let mut servers = Servers::start(3).unwrap();
     let locker = connect(&servers);
     let guard = locker.lock("r").try_acquire().unwrap();

@@ -1,29 +1,29 @@
-//! What the crate promises to those who call it, on real servers.
+//! Tests of the public API, mostly on real servers.
 #![allow(clippy::unwrap_used)] // helpers are test code too
 
 mod adopting;
-mod beside;
 mod closing;
-mod cluster;
 mod costs;
-mod driving;
+mod event_loop;
+mod fairness;
 mod futures;
+mod guard_run;
 mod inspect;
+mod invalid_input;
 mod leader;
 mod local;
+mod local_waiters;
+mod lock_kinds;
 mod locker;
-mod mistakes;
+mod min_hold;
+mod mock_cluster;
 mod outages;
 #[cfg(feature = "tokio")]
 mod runtime;
 mod sharded;
-mod starting;
-mod staying;
+mod startup;
 #[path = "../support/mod.rs"]
 mod support;
 mod testing;
-mod together;
-mod turns;
 mod upgrades;
 mod waiting;
-mod work;

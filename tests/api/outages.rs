@@ -1,4 +1,4 @@
-//! Nodes that are stopped, gone or back again: what callers see of it.
+//! Behaviour of callers while nodes are paused, killed or restarted.
 
 use std::time::Instant;
 
@@ -13,13 +13,13 @@ use crate::support::{
     said, secs, unhurried, values,
 };
 
-/// A locker that takes restarted servers as they are.
+/// Returns a locker without a restart guard.
 fn unguarded(servers: &Servers) -> LocalLocker {
     connected_by(unhurried().restart_guard(RestartGuard::Off), servers)
 }
 
 #[test]
-fn one_node_of_three_in_trouble_changes_no_outcome() {
+fn locks_work_while_one_of_three_nodes_fails() {
     let mut servers = Servers::start(3).unwrap();
     let locker = unguarded(&servers);
     let round = |count: u32| {
@@ -56,7 +56,7 @@ fn one_node_of_three_in_trouble_changes_no_outcome() {
 }
 
 #[test]
-fn a_majority_that_is_paused_is_named_and_nothing_stays() {
+fn paused_majority_is_reported_and_leaves_no_keys() {
     let servers = Servers::start(3).unwrap();
     let locker = connected_by(unhurried().node_timeout(secs(2)), &servers);
     servers[0].pause().unwrap();
@@ -76,7 +76,7 @@ fn a_majority_that_is_paused_is_named_and_nothing_stays() {
 }
 
 #[test]
-fn a_majority_that_is_gone_fails_at_once_and_comes_back() {
+fn dead_majority_fails_fast_and_recovers() {
     let mut servers = Servers::start(3).unwrap();
     let locker = unguarded(&servers);
     locker.lock("r").try_acquire().unwrap().release().unwrap();
@@ -93,7 +93,7 @@ fn a_majority_that_is_gone_fails_at_once_and_comes_back() {
 }
 
 #[test]
-fn no_quorum_at_connect_says_why_of_each_node() {
+fn connect_error_gives_a_reason_for_each_node() {
     let servers = Servers::start(1).unwrap();
     let proxy = Proxy::start(servers[0].tcp_url()).unwrap();
     proxy.set(Plan::silent());
@@ -111,7 +111,7 @@ fn no_quorum_at_connect_says_why_of_each_node() {
 }
 
 #[test]
-fn servers_that_were_restarted_while_idle_cost_nothing() {
+fn first_acquire_succeeds_after_idle_restarts() {
     let mut servers = Servers::start(3).unwrap();
     let locker = unguarded(&servers);
     locker.lock("r").try_acquire().unwrap().release().unwrap();
@@ -121,10 +121,10 @@ fn servers_that_were_restarted_while_idle_cost_nothing() {
     locker.lock("r").try_acquire().unwrap().release().unwrap();
 }
 
-/// What becomes of a request when its time is over is told then, and not when something else happens next: here
-/// that would be after a minute.
+/// A timeout must complete the request immediately. The next unrelated event would come only after
+/// a minute.
 #[test]
-fn an_end_that_no_reply_brings_is_not_slept_on() {
+fn timeouts_fire_promptly_without_replies() {
     let servers = Servers::start(3).unwrap();
     let patient = Builder::new().node_timeout(ms(500)).connect_timeout(secs(60));
     let locker = connected_by(patient, &servers);

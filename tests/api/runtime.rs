@@ -1,4 +1,4 @@
-//! A locker that is turned in a tokio runtime, and one whose runtime is held up or gone. Nobody is to notice.
+//! A locker whose event loop runs on a tokio runtime, including a blocked or stopped runtime.
 
 use std::{thread, time::Instant};
 
@@ -6,11 +6,11 @@ use quorlock::{Builder, KeepAlive, Locker, LostReason, testing::Servers};
 use tokio::runtime::{self, Handle, Runtime};
 
 use crate::{
-    driving::sleeps,
+    event_loop::sleeps,
     support::{block_on, child::apart, eventually, is_ready, ms, patient_shared, secs, values},
 };
 
-/// With one thread, and with several.
+/// Returns a current-thread runtime and a multi-thread runtime.
 fn runtimes() -> [Runtime; 2] {
     [runtime::Builder::new_current_thread(), runtime::Builder::new_multi_thread()]
         .map(|mut builder| builder.worker_threads(2).enable_all().build().unwrap())
@@ -33,7 +33,7 @@ async fn make_pairs(locker: &Locker) {
 const PAIRS: u64 = 40;
 
 #[test]
-fn tasks_get_what_they_ask_for_and_nothing_is_left() {
+fn tasks_acquire_extend_and_release() {
     for runtime in runtimes() {
         let servers = Servers::start(3).unwrap();
         let locker = turned_in(runtime.handle(), &servers);
@@ -59,7 +59,7 @@ fn tasks_get_what_they_ask_for_and_nothing_is_left() {
 }
 
 #[test]
-fn a_lock_is_kept_alive_and_others_are_served_while_the_runtime_is_held_up() {
+fn locker_works_while_the_runtime_is_blocked() {
     for runtime in runtimes() {
         let servers = Servers::start(3).unwrap();
         let other = patient_shared(servers.tcp_urls());
@@ -68,7 +68,7 @@ fn a_lock_is_kept_alive_and_others_are_served_while_the_runtime_is_held_up() {
         runtime.block_on(async {
             let request = locker.lock("r").ttl(secs(2)).keep_alive(KeepAlive::default());
             let guard = request.acquire_async().await.unwrap();
-            // After which it is the runtime's task that drives.
+            // After this, the runtime's task runs the event loop.
             make_pairs(&locker).await;
             let held_up = [(); 2].map(|()| tokio::spawn(async { thread::sleep(secs(3)) }));
             let waiting = locker.lock("taken").timeout(secs(60)).acquire_async();
@@ -108,7 +108,7 @@ fn a_locker_outlives_its_runtime() {
 }
 
 #[test]
-fn a_locker_needs_no_runtime_that_has_ended() {
+fn locker_works_with_a_runtime_that_has_shut_down() {
     for runtime in runtimes() {
         let servers = Servers::start(3).unwrap();
         let ended = runtime.handle().clone();
@@ -119,7 +119,7 @@ fn a_locker_needs_no_runtime_that_has_ended() {
 }
 
 #[test]
-fn a_loss_is_told_to_a_task() {
+fn lost_signal_wakes_a_task() {
     for runtime in runtimes() {
         let servers = Servers::start(3).unwrap();
         let locker = turned_in(runtime.handle(), &servers);
@@ -130,10 +130,11 @@ fn a_loss_is_told_to_a_task() {
     }
 }
 
-/// It only looks around, a millisecond after it last did. It would be woken twice for each pair.
+/// The thread wakes only for its periodic check, at most once a millisecond. Running the loop would
+/// wake it twice per acquire and release.
 #[test]
-fn the_lockers_thread_is_not_woken_for_a_task() {
-    apart("runtime::the_lockers_thread_is_not_woken_for_a_task", || {
+fn background_thread_is_not_woken_for_tasks() {
+    apart("runtime::background_thread_is_not_woken_for_tasks", || {
         for runtime in runtimes() {
             let servers = Servers::start(3).unwrap();
             let locker = turned_in(runtime.handle(), &servers);

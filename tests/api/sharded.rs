@@ -1,4 +1,4 @@
-//! `ShardedLocker` on real servers: where locks go, what a group that is down takes away, and the end.
+//! `ShardedLocker` on real servers: routing, group outages and shutdown.
 
 use std::{
     sync::atomic::{AtomicUsize, Ordering},
@@ -13,7 +13,7 @@ use quorlock::{
 
 use crate::support::{eventually, ms, secs, size, unhurried, values};
 
-/// Two groups of three, and a builder with both.
+/// Starts two groups of three servers and returns them with a builder for both.
 fn two_groups() -> ([Servers; 2], ShardedBuilder) {
     let groups = [Servers::start(3).unwrap(), Servers::start(3).unwrap()];
     let builder =
@@ -22,7 +22,7 @@ fn two_groups() -> ([Servers; 2], ShardedBuilder) {
     (groups, builder)
 }
 
-/// A locker with every node connected: a quorum is enough to connect, and on a busy machine the others are late.
+/// Connects and waits for every node, because `connect` waits only for a quorum.
 fn connect(builder: ShardedBuilder) -> ShardedLocker {
     let locker = builder.connect().unwrap();
     eventually("every node is connected", || {
@@ -31,7 +31,7 @@ fn connect(builder: ShardedBuilder) -> ShardedLocker {
     locker
 }
 
-/// The first resources of a group.
+/// Returns the first `count` resource names that map to `group`.
 fn resources(locker: &ShardedLocker, group: &str, count: usize) -> Vec<String> {
     let all = (0..).map(|i| format!("orders/{i}"));
     all.filter(|resource| locker.group_of(resource) == group).take(count).collect()
@@ -42,13 +42,13 @@ fn keys(servers: &[Server]) -> Vec<i64> {
 }
 
 #[test]
-fn it_goes_anywhere() {
+fn sharded_locker_is_clone_send_and_sync() {
     fn goes_anywhere<T: Clone + Send + Sync + 'static>() {}
     goes_anywhere::<ShardedLocker>();
 }
 
 #[test]
-fn keys_are_on_the_servers_of_their_group_and_nowhere_else() {
+fn keys_are_stored_only_in_their_group() {
     let ([a, b], builder) = two_groups();
     let settings = unhurried().ttl(secs(60)).key_prefix("p/");
     let locker = connect(builder.settings(settings));
@@ -67,7 +67,7 @@ fn keys_are_on_the_servers_of_their_group_and_nowhere_else() {
         };
         counts[usize::from(std::ptr::eq(own, &b))] += 1;
         let key = format!("p/{name}");
-        // A quorum has it now, and the third in a moment.
+        // A quorum has the key now, and the third node follows shortly.
         eventually("the key is on each server of the group", || {
             let token = Some(guard.token().as_str().to_owned());
             values(own, &key).iter().all(|value| *value == token)
@@ -95,7 +95,7 @@ fn keys_are_on_the_servers_of_their_group_and_nowhere_else() {
 }
 
 #[test]
-fn a_lock_has_one_holder_whatever_the_order_of_groups_and_nodes() {
+fn lock_is_exclusive_regardless_of_group_and_node_order() {
     let (groups, builder) = two_groups();
     let reversed = |servers: &Servers| servers.tcp_urls().into_iter().rev().collect::<Vec<_>>();
     let other =
@@ -130,7 +130,7 @@ fn a_lock_has_one_holder_whatever_the_order_of_groups_and_nodes() {
 }
 
 #[test]
-fn a_group_that_is_down_takes_away_its_own_resources_only() {
+fn group_outage_affects_only_its_own_resources() {
     let ([_a, mut b], builder) = two_groups();
     let locker = connect(builder);
     let [of_a, of_b] = ["a", "b"].map(|group| resources(&locker, group, 20));
@@ -143,7 +143,7 @@ fn a_group_that_is_down_takes_away_its_own_resources_only() {
     for resource in &of_b {
         let error = locker.lock(resource).try_acquire().unwrap_err();
         let AcquireError::NoQuorum(attempt) = &error else { panic!("{error:?}") };
-        // Settled once two have failed: the third may be on its way to be connected to again.
+        // The attempt settles after two failures. The third node may still be reconnecting.
         assert!(attempt.failed() >= 2, "{error}");
         let names: Vec<_> = attempt.votes().map(|(name, _)| format!("redis://{name}")).collect();
         assert_eq!(names, b.tcp_urls());
@@ -165,7 +165,7 @@ fn a_group_that_is_down_takes_away_its_own_resources_only() {
 }
 
 #[test]
-fn connecting_says_which_group_has_no_quorum() {
+fn connect_error_names_the_group_without_a_quorum() {
     let ([_a, mut b], builder) = two_groups();
     b[0].kill().unwrap();
     builder.clone().connect().unwrap();
@@ -181,7 +181,7 @@ fn connecting_says_which_group_has_no_quorum() {
 }
 
 #[test]
-fn status_asks_the_group_of_the_resource() {
+fn status_queries_the_group_of_the_resource() {
     let (groups, builder) = two_groups();
     let builder = builder.settings(unhurried().key_prefix("p/"));
     let locker = connect(builder.clone());
@@ -201,7 +201,7 @@ fn status_asks_the_group_of_the_resource() {
 }
 
 #[test]
-fn locks_of_every_group_are_kept_alive_awaited_and_ended_by_closing() {
+fn keep_alive_and_close_cover_every_group() {
     let (groups, builder) = two_groups();
     let locker = connect(builder);
     let names = [resources(&locker, "a", 1), resources(&locker, "b", 1)].concat();
@@ -212,7 +212,7 @@ fn locks_of_every_group_are_kept_alive_awaited_and_ended_by_closing() {
         let [one, other] = guards;
         vec![one.await.unwrap(), other.await.unwrap()]
     });
-    // Each a third of the ttl after the one before: without them it would be over.
+    // Extensions are a third of the TTL apart, so the locks would have expired without them.
     let extended = |group| locker.group_stats(group).unwrap().extended;
     eventually("both are extended", || ["a", "b"].iter().all(|group| extended(group) >= 4));
     assert!(guards.iter().all(LockGuard::is_valid));
@@ -233,7 +233,7 @@ fn locks_of_every_group_are_kept_alive_awaited_and_ended_by_closing() {
 }
 
 #[test]
-fn closing_sums_what_could_not_be_confirmed() {
+fn close_sums_unconfirmed_releases() {
     let (groups, builder) = two_groups();
     let locker = connect(builder);
     let names = [resources(&locker, "a", 2), resources(&locker, "b", 3)].concat();
@@ -254,7 +254,7 @@ fn closing_sums_what_could_not_be_confirmed() {
 }
 
 #[test]
-fn guards_keep_their_group() {
+fn guards_outlive_the_sharded_locker() {
     let (_groups, builder) = two_groups();
     let locker = connect(builder);
     let names = [resources(&locker, "a", 1), resources(&locker, "b", 1)].concat();

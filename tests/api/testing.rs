@@ -1,4 +1,4 @@
-//! `quorlock::testing`: servers start, do what they are told, and are gone afterwards.
+//! The servers and network faults of `quorlock::testing`, and their cleanup.
 
 use std::{
     fs,
@@ -14,7 +14,7 @@ use quorlock::{
     testing::{Answer, Data, Fault, Network, Server, Servers},
 };
 
-/// Whether a process is there, and not only waiting to be buried.
+/// Returns `true` if the process exists and is not a zombie.
 fn is_alive(pid: u32) -> bool {
     fs::read_to_string(format!("/proc/{pid}/stat"))
         .is_ok_and(|stat| !stat.rsplit(')').next().unwrap().starts_with(" Z"))
@@ -29,7 +29,7 @@ fn eventually(what: &str, mut done: impl FnMut() -> bool) {
 }
 
 #[test]
-fn it_answers_on_both_its_addresses() {
+fn server_listens_on_tcp_and_a_unix_socket() {
     let server = Server::start().unwrap();
     assert_eq!(server.command(&["SET", "k", "v"]).unwrap(), Answer::Text("OK".into()));
     assert_eq!(server.get("k").unwrap(), Some("v".into()));
@@ -51,7 +51,7 @@ fn a_drop_leaves_neither_process_nor_directory() {
 }
 
 #[test]
-fn a_paused_server_takes_connections_and_answers_later() {
+fn paused_server_accepts_connections_and_replies_after_resume() {
     let server = Server::start().unwrap();
     server.pause().unwrap();
     assert!(server.is_running());
@@ -83,7 +83,7 @@ fn a_restart_keeps_or_wipes_the_data() {
 }
 
 #[test]
-fn it_can_be_asked_to_end() {
+fn terminate_stops_the_server() {
     let mut server = Server::start().unwrap();
     server.terminate().unwrap();
     assert!(!server.is_running());
@@ -91,28 +91,28 @@ fn it_can_be_asked_to_end() {
 }
 
 #[test]
-fn directives_are_passed_on() {
+fn config_directives_reach_the_server() {
     let server = Server::builder().config("requirepass", "hunter2").start().unwrap();
     let Answer::Error(text) = server.command(&["GET", "k"]).unwrap() else { panic!() };
     assert!(text.starts_with("NOAUTH"), "{text}");
 }
 
 #[test]
-fn what_does_not_start_says_why() {
+fn startup_failure_reports_the_cause() {
     let error = Server::builder().config("no-such-directive", "1").start().unwrap_err();
     assert!(error.to_string().contains("does not start"), "{error}");
     let error = Server::builder().binary("/no/such/server").start().unwrap_err();
     assert!(error.to_string().contains("/no/such/server"), "{error}");
 }
 
-/// This test starts itself again in a child process, has that start servers, and kills it.
+/// Reruns itself in a child process that starts servers, then kills the child.
 #[test]
 fn servers_do_not_outlive_a_process_that_is_killed() {
     const IN_CHILD: &str = "QUORLOCK_TEST_IN_CHILD";
     if let Some(report) = std::env::var_os(IN_CHILD) {
         let mut servers = Servers::start(3).unwrap();
         servers[1].pause().unwrap();
-        // One that was killed before has left a directory.
+        // A server that was killed earlier still has a directory.
         let dead = servers[2].pid().unwrap();
         servers[2].kill().unwrap();
         let line = |server: &Server| {
@@ -152,7 +152,7 @@ fn servers_do_not_outlive_a_process_that_is_killed() {
 
 /// Each on one connection that is there, and on those that come.
 #[test]
-fn faults_do_to_connections_what_they_are_called() {
+fn network_faults_affect_existing_and_new_connections() {
     let servers = Servers::start(1).unwrap();
     let network = Network::before(servers.tcp_urls()).unwrap();
     let address = network[0].url().trim_start_matches("redis://").to_owned();
@@ -197,7 +197,7 @@ fn faults_do_to_connections_what_they_are_called() {
     assert_eq!(later(&mut new), 7);
 }
 
-/// A timeout is none.
+/// Returns `true` if the read shows a closed connection. A timeout does not count.
 fn is_end(read: &io::Result<usize>) -> bool {
     match read {
         Ok(len) => *len == 0,
@@ -206,7 +206,7 @@ fn is_end(read: &io::Result<usize>) -> bool {
 }
 
 #[test]
-fn what_is_lost_is_lost_at_once_and_nothing_else_is() {
+fn lose_ends_only_the_named_lock() {
     let servers = Servers::start(3).unwrap();
     let locker = Locker::builder().nodes(servers.tcp_urls()).key_prefix("a/").connect().unwrap();
     let guards = ["r", "s"].map(|name| {
@@ -216,7 +216,7 @@ fn what_is_lost_is_lost_at_once_and_nothing_else_is() {
     assert!(!locker.lose("a/r") && locker.lose("r") && !locker.lose("r"));
     assert_eq!(guards[0].lost_signal().reason(), Some(LostReason::Refused));
     assert!(guards[1].is_valid());
-    // Its guard still releases it.
+    // The keys remain until the guard releases them.
     assert!(locker.lock("r").try_acquire().is_err());
     drop(guards);
     assert!(!locker.lose("s"));
@@ -224,7 +224,7 @@ fn what_is_lost_is_lost_at_once_and_nothing_else_is() {
 }
 
 #[test]
-fn servers_are_restarted_and_robbed_together() {
+fn restart_and_take_away_apply_to_all_servers() {
     let mut servers = Servers::start_each(2, Server::builder().persistent(true)).unwrap();
     let set = |servers: &Servers| {
         servers.iter().for_each(|server| drop(server.command(&["SET", "k", "v"]).unwrap()));

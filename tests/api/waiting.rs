@@ -1,5 +1,7 @@
-//! Waiting for a lock without polling, on real servers. The pause between attempts is an hour here, so that whoever
-//! gets a lock long before its deadline was told that it is free.
+//! Waiting for a lock by notification, on real servers.
+//!
+//! Most tests set the retry delay to an hour, so a waiter that gets the lock well before its
+//! deadline must have been notified.
 
 use std::{
     sync::atomic::{AtomicUsize, Ordering},
@@ -23,7 +25,7 @@ use crate::support::{
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// For waiters that are told.
+/// The timeout of waiters that expect a notification.
 const LONG: Duration = Duration::from_secs(300);
 
 fn patient(urls: &[String]) -> Builder {
@@ -44,7 +46,7 @@ fn await_ttl_check(servers: &[Server]) {
     eventually("the waiter reads the TTL", || servers.iter().all(|it| calls(it, "pttl") > 0));
 }
 
-/// A waiter that has been refused, and what it gets.
+/// Starts a waiter and returns its thread once its first attempt has been refused.
 fn wait_for<'a>(
     scope: &'a thread::Scope<'a, '_>,
     locker: &Locker,
@@ -58,7 +60,7 @@ fn wait_for<'a>(
     waiter
 }
 
-/// What the waiter gets now that the lock is free.
+/// Returns the waiter's guard, and asserts that it arrived well before the deadline.
 #[track_caller]
 fn is_told(waiter: thread::ScopedJoinHandle<'_, Result<LockGuard, AcquireError>>) -> LockGuard {
     let free = Instant::now();
@@ -68,7 +70,7 @@ fn is_told(waiter: thread::ScopedJoinHandle<'_, Result<LockGuard, AcquireError>>
 }
 
 #[test]
-fn a_release_in_another_locker_is_heard_of() {
+fn release_by_another_locker_wakes_the_waiter() {
     let servers = Servers::start(5).unwrap();
     if lacks(&servers[0], TRACKING) {
         return;
@@ -86,14 +88,15 @@ fn a_release_in_another_locker_is_heard_of() {
 }
 
 #[test]
-fn so_are_expiry_and_deletion_and_a_flush() {
+fn expiry_deletion_and_flushall_wake_the_waiter() {
     let servers = Servers::start(3).unwrap();
     if lacks(&servers[0], TRACKING) {
         return;
     }
     let (ours, theirs) = (patient_shared(servers.tcp_urls()), patient(&servers.tcp_urls()));
     let theirs = theirs.connect().unwrap();
-    // On every node: else two are free already when one is freed, and the other's turn comes under the next holder.
+    // Hold the lock on every node. Otherwise the waiter could win before the last deletion, which
+    // would then remove its key.
     let hold = |ttl| {
         eventually("nothing is left", || values(&servers, "r") == [None, None, None]);
         std::mem::forget(ours.lock("r").ttl(ttl).try_acquire().unwrap());
@@ -114,9 +117,9 @@ fn so_are_expiry_and_deletion_and_a_flush() {
     }
 }
 
-/// A `LocalLocker` hears while it waits, which is when it matters.
+/// A `LocalLocker` reads notifications while it waits.
 #[test]
-fn so_is_one_by_who_drives_the_sockets_itself() {
+fn release_wakes_a_local_locker_waiter() {
     let servers = Servers::start(3).unwrap();
     if lacks(&servers[0], TRACKING) {
         return;
@@ -139,7 +142,7 @@ fn so_is_one_by_who_drives_the_sockets_itself() {
     });
 }
 
-/// All that a server was asked since its counts were reset, but for what a test asks.
+/// Returns the number of locker commands that the server ran since its counts were reset.
 fn asked(server: &Server) -> u64 {
     ["set", "evalsha", "eval", "pttl", "client|caching", "client|tracking"]
         .map(|command| calls(server, command))
@@ -148,20 +151,20 @@ fn asked(server: &Server) -> u64 {
 }
 
 #[test]
-fn who_will_be_told_asks_nothing() {
+fn waiter_with_tracking_does_not_poll() {
     let servers = Servers::start(3).unwrap();
     if lacks(&servers[0], TRACKING) {
         return;
     }
     let ours = patient_shared(servers.tcp_urls());
-    // One that would ask again some fifty times in this test.
+    // Without notifications, this locker would retry about fifty times during the test.
     let theirs = connect_and_reset(unhurried().nodes(servers.tcp_urls()).recheck(LONG), &servers);
     let guard = ours.lock("r").ttl(HOUR).try_acquire().unwrap();
     all_have(&servers, "r");
     thread::scope(|scope| {
         let waiter = wait_for(scope, &theirs, LONG);
         await_ttl_check(&servers);
-        thread::sleep(secs(1)); // Answers that are late on a busy machine.
+        thread::sleep(secs(1)); // Let late replies arrive.
         reset_calls(&servers);
         thread::sleep(secs(6));
         let asked: Vec<_> = servers.iter().map(asked).collect();
@@ -172,9 +175,9 @@ fn who_will_be_told_asks_nothing() {
     assert!(theirs.stats().unwrap().told > 0);
 }
 
-/// The holder's extensions are told too.
+/// Each extension by the holder also triggers a notification.
 #[test]
-fn a_lock_that_is_kept_alive_is_looked_at_once_for_each_extension() {
+fn waiter_checks_the_ttl_once_per_extension() {
     let servers = Servers::start(3).unwrap();
     if lacks(&servers[0], TRACKING) {
         return;
@@ -195,9 +198,9 @@ fn a_lock_that_is_kept_alive_is_looked_at_once_for_each_extension() {
     });
 }
 
-/// Servers that promise to tell, and do not know of what.
+/// The fake servers accept `CLIENT TRACKING` but never send notifications.
 #[test]
-fn a_promise_that_is_broken_costs_no_more_than_the_recheck() {
+fn recheck_recovers_from_missing_notifications() {
     let servers = Servers::start(3).unwrap();
     let promise = |command: &Command| match &command[..] {
         [client, tracking, ..] if client == b"CLIENT" && tracking == b"TRACKING" => {
@@ -211,13 +214,13 @@ fn a_promise_that_is_broken_costs_no_more_than_the_recheck() {
     let ours = patient_shared(servers.tcp_urls());
     let theirs = unhurried().nodes(&urls).recheck(ms(500)).connect().unwrap();
     if !theirs.stats().unwrap().nodes[0].tells {
-        return; // One that cannot even promise.
+        return; // The server does not support tracking.
     }
     let told_by = |locker: &Locker| {
         let nodes = locker.stats().unwrap().nodes;
         nodes.iter().filter(|node| node.tells).count()
     };
-    // Each may break two, and the third node's answer is not waited for.
+    // Each round may expose only two nodes, because the third node's reply is not awaited.
     for _ in 0..6 {
         let looks = theirs.stats().unwrap().looks;
         let guard = ours.lock("r").ttl(HOUR).try_acquire().unwrap();
@@ -236,7 +239,7 @@ fn a_promise_that_is_broken_costs_no_more_than_the_recheck() {
 }
 
 #[test]
-fn a_lock_that_cannot_be_heard_of_is_asked_for_after_the_pause() {
+fn waiter_without_tracking_polls_after_the_retry_delay() {
     let servers = Servers::start(3).unwrap();
     let ours = patient_shared(servers.tcp_urls());
     let deaf = patient(&servers.tcp_urls()).node_timeout(secs(2)).tracking(false);
@@ -246,10 +249,10 @@ fn a_lock_that_cannot_be_heard_of_is_asked_for_after_the_pause() {
     thread::scope(|scope| {
         let started = Instant::now();
         let waiter = wait_for(scope, &deaf, secs(6));
-        // Each node has said how long the lock is held: later it would say that it is free.
+        // Every node must report the TTL before the release, or it would report the lock as free.
         await_ttl_check(&servers);
         guard.release().unwrap();
-        // Its one chance is the last attempt, which ends with the deadline at the latest.
+        // The only retry is the final attempt, which ends by the deadline.
         let guard = waiter.join().unwrap().unwrap();
         assert!(started.elapsed() > secs(3), "{:?}", started.elapsed());
         guard.release().unwrap();
@@ -264,7 +267,7 @@ fn a_lock_that_cannot_be_heard_of_is_asked_for_after_the_pause() {
 }
 
 #[test]
-fn a_release_next_door_goes_to_the_next_in_line() {
+fn local_release_serves_the_next_waiter() {
     let servers = Servers::start(3).unwrap();
     let locker = patient(&servers.tcp_urls()).tracking(false).connect().unwrap();
     let served = AtomicUsize::new(0);
@@ -281,9 +284,9 @@ fn a_release_next_door_goes_to_the_next_in_line() {
     eventually("the last release arrives", || values(&servers, "r") == [None, None, None]);
 }
 
-/// And so does one of a lock that was not waited for.
+/// The holder got the lock without entering the wait queue.
 #[test]
-fn a_try_next_door_is_heard_of_too() {
+fn local_release_after_try_acquire_wakes_the_waiter() {
     let servers = Servers::start(3).unwrap();
     let locker = patient(&servers.tcp_urls()).connect().unwrap();
     let guard = locker.lock("r").try_acquire().unwrap();
@@ -295,7 +298,7 @@ fn a_try_next_door_is_heard_of_too() {
 }
 
 #[test]
-fn a_thousand_waiters_here_are_one_attempt_on_the_wire() {
+fn thousand_local_waiters_send_one_attempt() {
     let servers = Servers::start(3).unwrap();
     let proxies = proxies(&servers);
     let urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
@@ -306,7 +309,7 @@ fn a_thousand_waiters_here_are_one_attempt_on_the_wire() {
     let waiters: Vec<_> =
         (0..1000).map(|_| theirs.lock("r").timeout(LONG).acquire_async()).collect();
     eventually("the first is refused", || theirs.stats().unwrap().contended == 1);
-    thread::sleep(ms(100)); // Whatever else there might be has its time.
+    thread::sleep(ms(100)); // Give any further attempts time to appear.
     let sets = |proxy: &Proxy| {
         let sent = proxy.sent().concat();
         sent.windows(9).filter(|window| window == b"\r\nSET\r\n$1").count()
@@ -319,9 +322,9 @@ fn a_thousand_waiters_here_are_one_attempt_on_the_wire() {
     eventually("nothing is left", || values(&servers, "r") == [None, None, None]);
 }
 
-/// The word that it is free goes to connections that are no more.
+/// The release happens while the waiter is disconnected, so the notification is lost.
 #[test]
-fn a_waiter_asks_again_when_its_connections_are_back() {
+fn waiter_retries_after_reconnecting() {
     let servers = Servers::start(3).unwrap();
     let proxies = proxies(&servers);
     let urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
@@ -345,7 +348,7 @@ fn a_waiter_asks_again_when_its_connections_are_back() {
 }
 
 #[test]
-fn a_waiter_in_line_keeps_its_own_deadline() {
+fn queued_waiter_keeps_its_own_deadline() {
     let servers = Servers::start(3).unwrap();
     let locker = patient(&servers.tcp_urls()).connect().unwrap();
     let guard = locker.lock("r").try_acquire().unwrap();
@@ -359,9 +362,9 @@ fn a_waiter_in_line_keeps_its_own_deadline() {
     });
 }
 
-/// The one at the head leaves; the next one takes its place.
+/// The second waiter takes over when the first is cancelled.
 #[test]
-fn a_head_that_leaves_does_not_stop_the_line() {
+fn cancelling_the_first_waiter_promotes_the_next() {
     let servers = Servers::start(3).unwrap();
     if lacks(&servers[0], TRACKING) {
         return;
@@ -384,7 +387,7 @@ fn a_head_that_leaves_does_not_stop_the_line() {
 }
 
 #[test]
-fn waiters_survive_nodes_that_come_and_go() {
+fn waiter_survives_dropped_connections() {
     let servers = Servers::start(3).unwrap();
     let proxies = proxies(&servers);
     let urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
@@ -403,7 +406,7 @@ fn waiters_survive_nodes_that_come_and_go() {
     });
 }
 
-/// Two processes with several callers each, who take the lock again as soon as they have let it go.
+/// Two lockers have several callers each, which reacquire immediately after each release.
 #[test]
 fn each_of_two_lockers_gets_its_share() {
     const LOCKS: usize = 400;

@@ -1,4 +1,4 @@
-//! `quorlock check`: what is wrong with nodes is found, by its name, and what is well is left in peace.
+//! `quorlock check`: each problem is reported by kind, and healthy nodes produce no findings.
 
 use std::net::TcpListener;
 
@@ -7,20 +7,20 @@ use serde_json::Value;
 
 use crate::{
     authority::Authority,
-    documented::{is_like, lines},
     features::{ACL, can, lacks},
+    json_examples::{is_like, lines},
     preload::Preload,
     *,
 };
 
-/// `quorlock check` on these nodes, which have all the time that a busy machine may take.
+/// Returns `quorlock check` for these nodes, with timeouts that suit a busy machine.
 fn check(urls: &[String], args: &[&str]) -> Command {
     let mut command = quorlock(&[&["check", "--connect-timeout", "10s"], args].concat());
     command.env("QUORLOCK_NODES", urls.join(",")).env("QUORLOCK_NODE_TIMEOUT", "10s");
     command
 }
 
-/// The exit code, and each finding as `severity kind nodes`.
+/// Runs the check and returns its exit code and each finding as `severity kind nodes`.
 fn found(command: &mut Command) -> (i32, Vec<String>) {
     let output = output(command.arg("--json"));
     let report = &lines(&output)[0];
@@ -32,7 +32,7 @@ fn found(command: &mut Command) -> (i32, Vec<String>) {
     (output.status.code().expect("a code"), findings.collect())
 }
 
-/// Servers of which there is nothing to say.
+/// Starts servers that produce no findings.
 fn good(count: usize) -> Servers {
     Servers::start_each(count, Server::builder().persistent(true)).expect("servers start")
 }
@@ -41,7 +41,7 @@ fn name(url: &str) -> String {
     url.split_once("://").expect("a scheme").1.rsplit('@').next().expect("an address").into()
 }
 
-/// That this and no more is found where this node is added to two good ones.
+/// Asserts that `expected` is the only finding when `url` is added to two healthy nodes.
 #[track_caller]
 fn assert_found(url: &str, expected: &str) {
     let others = good(2);
@@ -55,14 +55,14 @@ fn start(server: ServerBuilder) -> Server {
     server.persistent(true).start().expect("a server starts")
 }
 
-/// One with directives that not every build or version knows; then none, and a word about it.
+/// Starts a server, or prints a `skipped:` line if it does not support the directives.
 fn started(server: ServerBuilder) -> Option<Server> {
     let started = server.persistent(true).start();
     started.inspect_err(|error| println!("skipped: {error}")).ok()
 }
 
 #[test]
-fn of_good_nodes_nothing_is_said_and_nothing_is_left_on_them() {
+fn healthy_nodes_have_no_findings_and_keep_no_keys() {
     let servers = good(3);
     let output = output(&mut check(&servers.tcp_urls(), &[]));
     assert_code(&output, 0);
@@ -72,9 +72,9 @@ fn of_good_nodes_nothing_is_said_and_nothing_is_left_on_them() {
     assert_eq!(keys(&servers), 0);
 }
 
-/// As most of them run.
+/// Most servers run without persistence.
 #[test]
-fn of_a_server_without_persistence_there_is_a_remark() {
+fn missing_persistence_is_a_remark_unless_the_restart_guard_is_off() {
     let server = Server::start().expect("a server starts");
     let command = || check(&[server.tcp_url()], &[]);
     let name = name(&server.tcp_url());
@@ -85,18 +85,18 @@ fn of_a_server_without_persistence_there_is_a_remark() {
 }
 
 #[test]
-fn a_host_that_is_unknown() {
+fn unknown_host_is_a_fault() {
     assert_found("redis://no-such-host.invalid:6379", "fault unknown-host");
 }
 
 #[test]
-fn a_port_that_nobody_listens_at() {
+fn closed_port_is_a_fault() {
     let port = TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr()).expect("a port");
     assert_found(&format!("redis://{port}"), "fault unreachable");
 }
 
 #[test]
-fn a_wrong_password() {
+fn wrong_password_is_a_fault() {
     let server = start(Server::builder().config("requirepass", "right"));
     let url = server.tcp_url();
     assert_found(&url, "fault login");
@@ -105,7 +105,7 @@ fn a_wrong_password() {
 }
 
 #[test]
-fn a_replica() {
+fn replica_is_a_fault() {
     let master = start(Server::builder());
     let port = master.port().to_string();
     let replica = start(Server::builder());
@@ -114,7 +114,7 @@ fn a_replica() {
 }
 
 #[test]
-fn a_server_under_two_names() {
+fn same_server_under_two_addresses_is_a_fault() {
     let servers = good(2);
     let urls = [servers.tcp_urls(), vec![servers[0].unix_url()]].concat();
     let expected = format!("fault same-server {}", urls[2]);
@@ -122,14 +122,14 @@ fn a_server_under_two_names() {
 }
 
 #[test]
-fn a_server_that_throws_keys_away() {
+fn eviction_is_a_warning() {
     let server = Server::builder().config("maxmemory", "100mb");
     let server = start(server.config("maxmemory-policy", "volatile-lru"));
     assert_found(&server.tcp_url(), "warning eviction");
 }
 
 #[test]
-fn a_right_that_a_script_takes() {
+fn missing_permissions_are_reported_by_severity() {
     let server = start(Server::builder());
     if lacks(&server, ACL) {
         return;
@@ -146,7 +146,7 @@ fn a_right_that_a_script_takes() {
     }
     user(&["~*", "+@all", "-eval", "-evalsha"]);
     assert_found(&url, "fault rights");
-    // They may be all that are locked.
+    // Only a warning, because the pattern may cover every resource in use.
     user(&["~other/*", "+@all"]);
     assert_found(&url, "warning rights");
     if can(&server, &["ACL", "SETUSER", "bob", "%W~*"]) {
@@ -155,15 +155,15 @@ fn a_right_that_a_script_takes() {
     }
     user(&["~*", "+@all", "-hget"]);
     assert_found(&url, "remark rights");
-    // What managed servers keep to themselves is unknown, and no fault.
+    // Managed servers deny these commands, which is not a fault.
     user(&["~*", "+@all", "-config", "-info"]);
     assert_found(&url, "remark rights");
     assert_eq!(server.command(&["DBSIZE"]).expect("an answer"), Answer::Integer(0));
 }
 
 #[test]
-fn a_node_of_a_cluster_that_nobody_serves() {
-    // Else it is the port and 10000, which may be none.
+fn cluster_node_without_slots_is_a_fault() {
+    // The default bus port is the client port plus 10000, which may be out of range.
     let bus = TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr()).expect("a port");
     let server = Server::builder().config("cluster-enabled", "yes");
     let server = started(server.config("cluster-port", &bus.port().to_string()));
@@ -172,7 +172,7 @@ fn a_node_of_a_cluster_that_nobody_serves() {
 }
 
 #[test]
-fn a_clock_that_is_wrong_and_a_node_that_was_just_started() {
+fn clock_skew_and_recent_start_are_warnings() {
     let Some(preload) = Preload::new() else { return };
     let servers = good(2);
     let odd = start(preload.server());
@@ -182,7 +182,7 @@ fn a_clock_that_is_wrong_and_a_node_that_was_just_started() {
     let expected = vec![format!("warning clock {}", name_of(2))];
     assert_eq!(found(&mut check(&urls, &[])), (1, expected));
 
-    // By this clock two servers are a year old, and so it is for whoever asks.
+    // The checker shares this clock, by which two servers are a year old.
     let Some(preload) = Preload::new() else { return };
     let old = Servers::start_each(2, preload.server()).expect("servers start");
     preload.set_clock(365 * 86_400);
@@ -196,7 +196,7 @@ fn a_clock_that_is_wrong_and_a_node_that_was_just_started() {
 }
 
 #[test]
-fn tls_that_does_not_come_about() {
+fn tls_failures_are_faults() {
     let authority = Authority::new();
     let server = started(authority.server(&authority.issue(&["127.0.0.1"])));
     let Some(server) = server else { return };
@@ -212,15 +212,15 @@ fn tls_that_does_not_come_about() {
     assert!(line["nodes"][0]["tls"].is_object() && is_like(line, &example()), "{line:#}");
 }
 
-/// What the help shows, without what only groups have.
+/// Returns the help example without the `group` field.
 fn example() -> Value {
-    let mut example = documented::example("check");
+    let mut example = json_examples::example("check");
     example.as_object_mut().expect("a map").remove("group").expect("it is shown");
     example
 }
 
 #[test]
-fn json_is_as_the_help_has_it() {
+fn json_matches_the_help_example() {
     let mut servers = good(3);
     servers[2].kill().expect("it ends");
     let urls = servers.tcp_urls();
@@ -238,7 +238,7 @@ fn json_is_as_the_help_has_it() {
 }
 
 #[test]
-fn a_watch_goes_on_until_a_signal() {
+fn watch_repeats_until_interrupted() {
     let servers = good(1);
     let scratch = Scratch::new("watch");
     let reports = fs::File::create(scratch.path("reports")).expect("a file");

@@ -1,9 +1,9 @@
-//! What the command is given, and what ties it to us.
+//! The child process of `quorlock run`: its environment, descriptors and lifetime.
 
 use crate::*;
 
 #[test]
-fn the_command_is_told_what_it_holds() {
+fn command_receives_the_resource_and_token() {
     let servers = servers(1);
     let line = r#"echo "$QUORLOCK_RESOURCE"; echo "$QUORLOCK_TOKEN""#;
     let output = output(&mut run(&servers, &["orders/4 2", "-c", line]));
@@ -14,7 +14,7 @@ fn the_command_is_told_what_it_holds() {
 }
 
 #[test]
-fn the_token_is_what_the_key_begins_with() {
+fn exported_token_matches_the_stored_value() {
     let servers = servers(1);
     let scratch = Scratch::new("token");
     let line = format!("echo $QUORLOCK_TOKEN > {}; sleep 30", scratch.text("token"));
@@ -25,7 +25,7 @@ fn the_token_is_what_the_key_begins_with() {
 }
 
 #[test]
-fn with_fencing_it_has_a_number_that_goes_up() {
+fn exported_fencing_token_increases() {
     let servers = servers(3);
     let number = || {
         let line = r#"printf %s "$QUORLOCK_FENCING_TOKEN""#;
@@ -38,7 +38,7 @@ fn with_fencing_it_has_a_number_that_goes_up() {
 }
 
 #[test]
-fn without_fencing_it_has_not_even_that_of_a_lock_around_it() {
+fn inherited_fencing_token_is_unset_without_fencing() {
     let servers = servers(1);
     let line = r#"echo "${QUORLOCK_FENCING_TOKEN-none}""#;
     let mut command = run(&servers, &["r", "-c", line]);
@@ -47,7 +47,7 @@ fn without_fencing_it_has_not_even_that_of_a_lock_around_it() {
 }
 
 #[test]
-fn any_bytes_make_a_resource() {
+fn resource_may_contain_non_utf8_bytes() {
     use std::{ffi::OsStr, os::unix::ffi::OsStrExt};
     let servers = servers(1);
     let mut command = run(&servers, &[]);
@@ -57,7 +57,7 @@ fn any_bytes_make_a_resource() {
     assert_eq!(output.stdout, b"\xff\n{x}");
 }
 
-/// Standard in, out and error, and the directory that is being listed.
+/// The listing shows stdin, stdout, stderr and the listed directory itself.
 #[test]
 #[cfg(target_os = "linux")]
 fn the_command_inherits_no_socket() {
@@ -70,7 +70,8 @@ fn the_command_inherits_no_socket() {
     assert_eq!(listed.lines().count(), unlisted, "{listed}");
 }
 
-/// How long the same list is without us: the test's own surroundings may leave descriptors open.
+/// Returns the length of the listing without quorlock, because the test may have inherited open
+/// descriptors.
 #[cfg(target_os = "linux")]
 fn quorlock_free_listing() -> usize {
     let mut ls = Command::new("ls");
@@ -79,7 +80,7 @@ fn quorlock_free_listing() -> usize {
 }
 
 #[test]
-fn the_command_has_our_stdin() {
+fn command_inherits_stdin() {
     let servers = servers(1);
     let mut cat = start(run(&servers, &["r", "--", "cat"]).stdin(Stdio::piped()));
     let mut stdin = cat.child.as_mut().and_then(|child| child.stdin.take()).unwrap();
@@ -88,10 +89,10 @@ fn the_command_has_our_stdin() {
     assert_eq!(stdout(&cat.output()), "through");
 }
 
-/// Nobody is left to extend the lock, so the command must not run on.
+/// No process would extend the lock, so the command must not keep running.
 #[test]
 #[cfg(target_os = "linux")]
-fn the_command_dies_with_us() {
+fn command_dies_when_quorlock_is_killed() {
     let servers = servers(1);
     let scratch = Scratch::new("pdeathsig");
     let line = format!("echo $$ > {}; exec sleep 30", scratch.text("pid"));
@@ -103,9 +104,9 @@ fn the_command_dies_with_us() {
     assert_eq!(ended_by(running.output().status), Some(9));
 }
 
-/// Who kills a whole job kills us and all that the command has started, as it does without us.
+/// Killing a job must kill everything that the command started, as it would without quorlock.
 #[test]
-fn what_kills_our_group_kills_the_command_and_its_children() {
+fn killing_the_process_group_kills_the_command_and_its_children() {
     let servers = servers(1);
     let scratch = Scratch::new("killpg");
     let line = format!("sleep 100 & echo $! > {}; wait", scratch.text("inner"));
@@ -117,10 +118,11 @@ fn what_kills_our_group_kills_the_command_and_its_children() {
     assert_ended_by(&running.output(), Signal::KILL);
 }
 
-/// Some supervisors ignore `CHLD`, and who is started by them does: then no child is ever waited for.
+/// Some supervisors ignore `SIGCHLD`. Children inherit that, and then cannot wait for their own
+/// children.
 #[test]
 #[cfg(target_os = "linux")]
-fn an_end_is_noticed_though_we_were_told_to_ignore_it() {
+fn exit_is_detected_when_sigchld_was_ignored() {
     let servers = servers(1);
     let mut command = Command::new("env");
     command.args(["--ignore-signal=CHLD", env!("CARGO_BIN_EXE_quorlock"), "run", "r"]);
@@ -129,16 +131,16 @@ fn an_end_is_noticed_though_we_were_told_to_ignore_it() {
     assert_eq!(keys(&servers), 0);
 }
 
-/// At every limit: either the command ran to its end under the lock, or it was not started.
+/// At every limit, the command either completes under the lock or does not start.
 #[test]
 #[cfg(target_os = "linux")]
-fn a_limit_of_processes_leaves_no_command_without_its_lock() {
+fn process_limit_never_leaves_a_command_without_its_lock() {
     if !rustix::process::getuid().is_root() {
         return println!("skipped: a user without processes can only be had by root");
     }
     let servers = servers(1);
     let scratch = Scratch::new("nproc");
-    // Where that user may read it.
+    // The other user needs a copy that it can read.
     let program = scratch.copy(env!("CARGO_BIN_EXE_quorlock"), "quorlock");
     let mut ran = 0;
     for limit in 1..=12 {
@@ -146,7 +148,7 @@ fn a_limit_of_processes_leaves_no_command_without_its_lock() {
         let mut command = Command::new("setpriv");
         command.args(["--reuid=47110", "--clear-groups", "prlimit", &limits, &program, "run"]);
         command.env("QUORLOCK_NODES", servers.tcp_urls().join(","));
-        // No process is needed for this, so only we can fail.
+        // The shell forks nothing here, so only quorlock can hit the limit.
         let output = start(command.args(["-w", "1", "r", "-c", "read a; echo alive"])).output();
         let is_alive = stdout(&output) == "alive\n";
         let code = output.status.code();
@@ -160,7 +162,7 @@ fn a_limit_of_processes_leaves_no_command_without_its_lock() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn a_limit_of_processes_is_said_by_whoever_asks_nodes() {
+fn check_and_status_report_a_process_limit() {
     if !rustix::process::getuid().is_root() {
         return println!("skipped: a user without processes can only be had by root");
     }
@@ -177,11 +179,10 @@ fn a_limit_of_processes_is_said_by_whoever_asks_nodes() {
     }
 }
 
-/// A container's first process inherits all that have lost their parents, and no signal has an effect on it that it
-/// does not ask for.
+/// PID 1 of a container inherits all orphans, and receives only the signals that it handles.
 #[test]
 #[cfg(target_os = "linux")]
-fn the_first_process_of_a_container_reaps_and_heeds() {
+fn pid_1_reaps_orphans_and_handles_sigterm() {
     let mut unshare = Command::new("unshare");
     unshare.args(["--pid", "--fork", "--mount-proc", "--kill-child"]);
     if !unshare.arg("true").status().is_ok_and(|status| status.success()) {
@@ -195,7 +196,7 @@ fn the_first_process_of_a_container_reaps_and_heeds() {
         unshare.args([env!("CARGO_BIN_EXE_quorlock"), "run", "r", "-c", line]);
         start(unshare.env("QUORLOCK_NODES", servers.tcp_urls().join(",")))
     };
-    // Each ends as a child of ours.
+    // Each orphan is reparented to quorlock.
     let orphans = "for i in 1 2 3; do (sleep 0.1 & echo $! >>pids); done; \
         while kill -0 $(cat pids) 2>/dev/null; do sleep 0.05; done; exit 7";
     let orphans = format!("cd {}; {orphans}", scratch.text(""));
@@ -218,10 +219,10 @@ fn the_first_process_of_a_container_reaps_and_heeds() {
     assert_eq!(keys(&servers), 0);
 }
 
-/// As in a `chroot`.
+/// `/proc` may be missing in a `chroot`.
 #[test]
 #[cfg(target_os = "linux")]
-fn without_proc_a_command_runs_and_ends_all_the_same() {
+fn run_works_without_proc() {
     let hidden = "mount -t tmpfs none /proc && exec \"$@\"";
     let without_proc = |args: &[&str]| {
         let mut unshare = Command::new("unshare");
@@ -249,7 +250,7 @@ fn without_proc_a_command_runs_and_ends_all_the_same() {
 }
 
 #[test]
-fn nodes_are_passed_on_unless_told_otherwise() {
+fn nodes_are_inherited_unless_the_environment_is_cleared() {
     let servers = servers(1);
     let inner = format!("{} run inner -- echo nested", env!("CARGO_BIN_EXE_quorlock"));
     let nested = output(&mut run(&servers, &["r", "-c", &inner]));
@@ -258,9 +259,9 @@ fn nodes_are_passed_on_unless_told_otherwise() {
     assert_eq!(stdout(&output(&mut run(&servers, &args))), "none r\n");
 }
 
-/// Its lock is not kept from others for what it left in the background, nor is that killed.
+/// The lock is released without waiting for background processes or killing them.
 #[test]
-fn what_the_command_leaves_behind_runs_on() {
+fn background_processes_outlive_the_command() {
     let servers = servers(1);
     let scratch = Scratch::new("background");
     let line = format!("sleep 30 >/dev/null 2>&1 & echo $! > {}", scratch.text("pid"));

@@ -1,4 +1,4 @@
-//! Where settings come from, and which of them holds.
+//! Configuration sources and their precedence.
 
 use std::os::unix::fs::PermissionsExt;
 
@@ -6,7 +6,7 @@ use quorlock::ShardedLocker;
 
 use crate::{features::ACL, *};
 
-/// A file with this text, in a folder of the test's own.
+/// Writes a configuration file and returns its scratch directory and path.
 fn file(test: &str, text: &str) -> (Scratch, String) {
     let scratch = Scratch::new(test);
     fs::write(scratch.path("quorlock.toml"), text).expect("a file");
@@ -14,7 +14,7 @@ fn file(test: &str, text: &str) -> (Scratch, String) {
     (scratch, path)
 }
 
-/// The line of `quorlock config` about this setting.
+/// Returns the line that `quorlock config` prints for `key`.
 #[track_caller]
 fn shown(command: &mut Command, key: &str) -> String {
     let output = output(command);
@@ -36,7 +36,7 @@ nodes = ['redis://d']
 ";
 
 #[test]
-fn an_argument_is_before_the_environment_and_that_before_the_file() {
+fn arguments_override_variables_and_variables_override_the_file() {
     let (scratch, path) = file("precedence", TWO_GROUPS);
     let config = |args: &[&str]| quorlock(&[&["config", "--config", &path], args].concat());
     let group = format!(" # {path}, group billing");
@@ -52,7 +52,7 @@ fn an_argument_is_before_the_environment_and_that_before_the_file() {
     let given = shown(given.env("QUORLOCK_CONNECT_TIMEOUT", "3s"), "connect_timeout");
     assert_eq!(given, r#"connect_timeout = "4s" # argument"#);
 
-    // The group, and the file.
+    // Selecting the group and the file.
     assert!(shown(&mut config(&["-g", "other"]), "nodes").contains("redis://d:6379"));
     let exported = &mut config(&["-g", "other"]);
     assert!(shown(exported.env("QUORLOCK_NODES", "redis://x"), "nodes").contains("redis://d:6379"));
@@ -61,16 +61,16 @@ fn an_argument_is_before_the_environment_and_that_before_the_file() {
     found.env("XDG_CONFIG_HOME", scratch.path(""));
     assert!(shown(&mut found, "ttl").ends_with("group billing"));
     assert!(shown(quorlock(&["config"]).env("QUORLOCK_CONFIG", &path), "ttl").contains("60s"));
-    // A password for the file's nodes is not for others.
+    // Nodes from an argument get no settings from the file, which may include a password.
     let other = shown(&mut config(&["-N", "redis://x"]), "ttl");
     assert_eq!(other, r#"ttl = "30s" # default"#);
     let all = output(config(&[]).env("QUORLOCK_PASSWORD", "hunter2"));
     assert!(!stdout(&all).contains("hunter2") && stdout(&all).contains("QUORLOCK_PASSWORD"));
 }
 
-/// Those that are no setting of a locker too. What begins with an argument wins.
+/// This includes options that are not locker settings. Arguments take precedence.
 #[test]
-fn every_option_of_run_has_a_variable() {
+fn run_options_can_be_set_by_variables() {
     let servers = servers(1);
     let _held = start(&mut run(&servers, &["r", "sleep", "60"]));
     wait_until_held(&servers);
@@ -88,9 +88,9 @@ fn every_option_of_run_has_a_variable() {
     assert_eq!(stderr(&output), "");
 }
 
-/// What a `ShardedLocker` holds, the command finds taken: each resource is on one group's nodes.
+/// The command and a `ShardedLocker` must map each resource to the same group.
 #[test]
-fn a_group_of_groups_is_what_a_sharded_locker_locks() {
+fn nested_groups_route_like_a_sharded_locker() {
     let (first, second) = (servers(1), servers(1));
     let (a, b) = (first[0].tcp_url(), second[0].tcp_url());
     let text = format!("[group.orders.groups]\na = ['{a}']\nb = ['{b}']\n");
@@ -112,7 +112,7 @@ fn a_group_of_groups_is_what_a_sharded_locker_locks() {
 }
 
 #[test]
-fn nodes_and_passwords_may_stand_in_files_and_variables() {
+fn nodes_and_passwords_are_read_from_files_and_variables() {
     let servers = servers(1);
     if features::lacks(&servers[0], ACL) {
         return;

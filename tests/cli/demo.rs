@@ -1,9 +1,9 @@
-//! The demo is a check of its own: it fails if anything does not go as it says.
+//! `quorlock demo`, which verifies its own steps and fails if one goes wrong.
 
 use crate::*;
 
 #[test]
-fn the_demo_goes_as_it_says() {
+fn demo_succeeds() {
     for nodes in ["3", "5"] {
         let output = output(&mut quorlock(&["demo", "--nodes", nodes]));
         assert_code(&output, 0);
@@ -22,7 +22,7 @@ fn an_interrupted_demo_leaves_no_server_behind() {
     assert_eq!(servers_of(demo), 0);
 }
 
-/// How many running processes have this one among their ancestors.
+/// Returns the number of descendants of `ancestor`.
 fn servers_of(ancestor: Pid) -> usize {
     let parent = |pid: i32| -> Option<i32> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;

@@ -1,4 +1,4 @@
-//! The one thing that it is for: two processes, one resource, never both.
+//! Mutual exclusion between two processes that compete for one resource.
 
 use crate::*;
 
@@ -19,8 +19,8 @@ fn soak() {
     count_together(1000);
 }
 
-/// Two loops of `quorlock run`, each of which reads a number from a file and writes back one more. Nothing but
-/// the lock keeps their rounds apart, so a round that overlaps another is missing from the number.
+/// Runs two loops of `quorlock run` that each increment a number in a file. Only the lock separates
+/// them, so any overlap loses an update.
 fn count_together(rounds_each: u32) {
     let servers = servers(3);
     let scratch = Scratch::new("exclusion");
@@ -39,7 +39,7 @@ fn count_together(rounds_each: u32) {
     for contender in both {
         let output = contender.output();
         assert_code(&output, 0);
-        // A busy machine may be slow to answer; nothing else is worth a word.
+        // Timeouts are possible on a busy machine. Any other message is a failure.
         let is_slow = |line: &str| line.ends_with("; trying again") || line.contains("timed out");
         let slow = stderr(&output).lines().all(is_slow);
         assert!(slow, "{output:?}");

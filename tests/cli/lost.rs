@@ -1,8 +1,8 @@
-//! The lock is lost under a command that runs: what becomes of it, and of us.
+//! Behaviour of `quorlock run` when the lock is lost while the command runs.
 
 use crate::*;
 
-/// Says when it is ready, and when it is told to end.
+/// Returns a shell line that creates the file `ready`, and the file `term` on `SIGTERM`.
 fn obedient(scratch: &Scratch) -> String {
     format!(
         "trap 'echo term > {}; exit 0' TERM; echo ready > {}; while :; do sleep 0.05; done",
@@ -12,7 +12,7 @@ fn obedient(scratch: &Scratch) -> String {
 }
 
 #[test]
-fn a_lost_lock_ends_the_command() {
+fn lost_lock_terminates_the_command() {
     let mut servers = servers(3);
     let scratch = Scratch::new("obedient");
     let args = ["-t", "3", "r", "-c", &obedient(&scratch)];
@@ -29,14 +29,14 @@ fn a_lost_lock_ends_the_command() {
 }
 
 #[test]
-fn with_repair_a_lock_outlives_restarts_of_all_nodes_one_after_another() {
+fn repair_keeps_the_lock_across_a_rolling_restart() {
     let mut servers = servers(3);
     let scratch = Scratch::new("repair");
     let args = ["--repair", "-t", "3", "r", "-c", &scratch.until_end()];
     let running = start(&mut run(&servers, &args));
     wait_until_held(&servers);
     for i in 0..3 {
-        // The nodes that came late to it count.
+        // Wait until repaired nodes count towards the quorum.
         wait_until_extended(&servers, 3);
         servers[i].restart(Data::Wipe).unwrap();
         wait_until("the key to be back", || servers[i].get("r").unwrap().is_some());
@@ -46,9 +46,9 @@ fn with_repair_a_lock_outlives_restarts_of_all_nodes_one_after_another() {
     assert_eq!(keys(&servers), 0);
 }
 
-/// Connections that are open stay logged in, and those that are made have no password that is taken.
+/// Open connections stay authenticated, but new ones are rejected.
 #[test]
-fn a_lock_that_is_lost_with_its_password_says_so() {
+fn loss_after_a_password_change_reports_the_login_error() {
     let servers = servers(3);
     if features::lacks(&servers[0], features::ACL) {
         return;
@@ -73,7 +73,7 @@ fn a_lock_that_is_lost_with_its_password_says_so() {
 }
 
 #[test]
-fn a_command_that_will_not_end_is_killed() {
+fn command_that_ignores_sigterm_is_killed() {
     let mut servers = servers(3);
     let scratch = Scratch::new("stubborn");
     let line =
@@ -87,10 +87,10 @@ fn a_command_that_will_not_end_is_killed() {
     assert!(!is_running(command));
 }
 
-/// The keys run out on the servers' own clocks, and the next holder is there at once.
+/// The keys expire on the servers, and the next holder starts immediately.
 #[cfg(target_os = "linux")]
 #[test]
-fn the_command_is_dead_before_anybody_else_has_the_lock() {
+fn command_is_dead_before_the_next_holder_starts() {
     let servers = servers(3);
     if features::lacks(&servers[0], features::ACL) {
         return;
@@ -112,10 +112,10 @@ fn the_command_is_dead_before_anybody_else_has_the_lock() {
         start(run(&servers, &args).env("QUORLOCK_NODES", &urls))
     });
     let pids = holds.map(|(resource, _)| scratch.pid(resource));
-    // From now on they can extend nothing.
+    // From now on every extension fails.
     rights(&["-eval", "-evalsha", "-pexpire"]);
     let next = holds.map(|(resource, _)| {
-        // A zombie does nothing any more.
+        // A zombie counts as dead.
         let pid = scratch.line(resource);
         let line = format!("! grep -q 'State:.[^Z]' /proc/{pid}/status");
         start(&mut run(&servers, &[resource, "-c", &line]))
@@ -131,12 +131,12 @@ fn the_command_is_dead_before_anybody_else_has_the_lock() {
     }
 }
 
-/// `run … 2>&1 | less`: what we have to say waits for the reader, and ending the command does not.
+/// In `run … 2>&1 | less`, messages may block on the reader, but terminating the command must not.
 #[test]
-fn nobody_has_to_read_our_messages() {
+fn full_stderr_pipe_does_not_delay_termination() {
     let servers = servers(1);
     let scratch = Scratch::new("unread");
-    // More than a pipe takes.
+    // More than the pipe capacity.
     let line = format!("echo >{}; exec head -c 1000000 /dev/zero >&2", scratch.text("ready"));
     let mut running = start(&mut run(&servers, &["-t", "1", "r", "-c", &line]));
     scratch.line("ready");
@@ -146,14 +146,15 @@ fn nobody_has_to_read_our_messages() {
     assert_code(&running.output(), 75);
 }
 
-/// What was there before us is not the command's: a shell starts the `tee` of `run … > >(tee log)` and becomes us.
+/// Children that predate quorlock must survive. In `run … > >(tee log)`, the shell starts `tee` and
+/// then executes quorlock.
 #[test]
 #[cfg(target_os = "linux")]
-fn only_what_the_command_has_started_is_ended() {
+fn only_descendants_in_the_session_are_terminated() {
     let servers = servers(1);
     let scratch = Scratch::new("others");
     let file = |name| scratch.text(name);
-    // One that has lost its parent, one in a group of its own, and one that has left on purpose.
+    // Start an orphan, a process in its own group and a process in its own session.
     let command = format!(
         "(sleep 100 & echo $! >{}); timeout 100 sh -c 'echo $$ >{}; exec sleep 100' & \
          setsid sh -c 'echo $$ >{}; exec sleep 100' & wait",
@@ -164,7 +165,7 @@ fn only_what_the_command_has_started_is_ended() {
     let line = format!("sleep 100 & echo $! >{}; exec \"$@\"", file("before"));
     let mut shell = Command::new("sh");
     shell.args(["-c", &line, "sh", env!("CARGO_BIN_EXE_quorlock"), "run", "r", "-c", &command]);
-    // What stays must not keep our pipes open.
+    // Surviving processes must not keep the test's pipes open.
     shell.env("QUORLOCK_NODES", servers.tcp_urls().join(",")).stdin(Stdio::null());
     let mut quorlock = shell.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let [orphan, group, left, before] =
@@ -178,10 +179,10 @@ fn only_what_the_command_has_started_is_ended() {
     }
 }
 
-/// As with `sudo`: it has become another user's, whom we may not signal.
+/// As with `sudo`, the command switches to a user that quorlock may not signal.
 #[test]
 #[cfg(target_os = "linux")]
-fn a_command_that_we_cannot_end_is_named_at_once() {
+fn command_that_cannot_be_signalled_is_reported_immediately() {
     if !rustix::process::getuid().is_root() {
         return println!("skipped: a program that becomes root can only be made by root");
     }
@@ -206,14 +207,14 @@ fn a_command_that_we_cannot_end_is_named_at_once() {
     scratch.line("ready");
     servers[0].command(&["DEL", "r"]).unwrap();
     said("the lock is lost, ending the command");
-    // Which it waits for, and so do we.
+    // The command waits for this removal, and quorlock waits for the command.
     fs::remove_file(scratch.path("ready")).unwrap();
     assert_eq!(quorlock.wait().unwrap().code(), Some(75));
 }
 
-/// A shell ends at TERM, and what it has started may not: the lock must not be outlived by either.
+/// A shell exits on `SIGTERM` while its children may not. Neither may outlive the lock.
 #[test]
-fn the_commands_own_children_are_ended_too() {
+fn children_of_the_command_are_killed_too() {
     let mut servers = servers(3);
     let scratch = Scratch::new("children");
     let line = format!(
@@ -229,10 +230,10 @@ fn the_commands_own_children_are_ended_too() {
     assert!(!is_running(inner));
 }
 
-/// Its grace is for all of the group: a child that cleans up is not cut short by its parent's end.
+/// A child that is cleaning up is not killed when its parent exits.
 #[test]
 #[cfg(target_os = "linux")]
-fn the_grace_is_for_the_whole_group() {
+fn grace_period_covers_the_children_of_the_command() {
     let mut servers = servers(3);
     let scratch = Scratch::new("grace");
     let line = format!(
@@ -245,13 +246,13 @@ fn the_grace_is_for_the_whole_group() {
     scratch.line("ready");
     servers[0].kill().unwrap();
     servers[1].kill().unwrap();
-    // Long before the grace is over.
+    // quorlock exits long before the grace period ends.
     assert_code(&running.output(), 75);
     assert_eq!(scratch.line("clean"), "clean");
 }
 
 #[test]
-fn a_lost_lock_can_be_ignored() {
+fn on_lost_ignore_lets_the_command_finish() {
     let mut servers = servers(3);
     let scratch = Scratch::new("ignored");
     let line = format!("{}; echo done; exit 4", scratch.until_end());
@@ -269,9 +270,9 @@ fn a_lost_lock_can_be_ignored() {
     assert_eq!(scratch.told().matches(words).count(), 1, "{}", scratch.told());
 }
 
-/// Somebody deletes the keys: a quorum says so, and no validity that is left makes up for it.
+/// A quorum reports the keys as missing, which ends the lock regardless of its validity.
 #[test]
-fn deleted_keys_are_a_lost_lock() {
+fn deleted_keys_count_as_a_lost_lock() {
     let servers = servers(3);
     let scratch = Scratch::new("deleted");
     let running = start(&mut run(&servers, &["-t", "6", "r", "-c", &obedient(&scratch)]));
@@ -284,14 +285,14 @@ fn deleted_keys_are_a_lost_lock() {
     assert!(stderr(&output).contains("a quorum of nodes does not hold it"), "{output:?}");
 }
 
-/// The same, noticed only when the command has ended by itself: what it did may not have been exclusive.
+/// The loss is detected only after the command has exited, so its work may not have been exclusive.
 #[test]
-fn a_loss_found_at_the_end_is_a_loss() {
+fn loss_detected_at_release_is_reported() {
     let servers = servers(3);
     for (on_lost, expected) in [("kill", 75), ("ignore", 6)] {
         let scratch = Scratch::new(on_lost);
         let line = format!("{}; exit 6", scratch.until_end());
-        // No extension is due, which would find it out.
+        // No extension is due, so only the release can detect the loss.
         let args = ["-t", "1h", "--on-lost", on_lost, "r", "-c", &line];
         let running = start(&mut run(&servers, &args));
         wait_until_held(&servers);
@@ -305,9 +306,9 @@ fn a_loss_found_at_the_end_is_a_loss() {
     }
 }
 
-/// Somebody else may have it: the command has a quarter of the ttl, and not the hours that it was given.
+/// Another client may hold the lock already, so a longer `--kill-after` is capped.
 #[test]
-fn a_command_without_its_lock_is_killed_within_a_quarter_of_the_ttl() {
+fn grace_period_after_a_loss_is_at_most_a_quarter_of_the_ttl() {
     let servers = servers(1);
     let scratch = Scratch::new("capped");
     let line = format!("trap '' TERM; echo > {}; while :; do sleep 0.05; done", scratch.text("on"));
@@ -319,9 +320,9 @@ fn a_command_without_its_lock_is_killed_within_a_quarter_of_the_ttl() {
     assert!(stderr(&output).contains("a quorum of nodes does not hold it"), "{output:?}");
 }
 
-/// An outage that ends while there is time for the command to end is nothing but a message.
+/// An outage that ends before the grace period must start only produces messages.
 #[test]
-fn a_short_outage_is_survived() {
+fn lock_survives_a_short_outage() {
     let servers = servers(3);
     let scratch = Scratch::new("survived");
     let line = format!("{}; exit 8", scratch.until_end());
@@ -345,7 +346,7 @@ fn a_lock_is_extended_for_as_long_as_the_command_runs() {
     let running = start(&mut run(&servers, &["-t", "3", "r", "-c", &scratch.until_end()]));
     wait_until_held(&servers);
     let held = servers[0].get("r").unwrap();
-    // Each gives it another ttl, of which they take a third: it would be over by then.
+    // Extensions are a third of the TTL apart, so the lock would have expired without them.
     wait_until_extended(&servers, 4);
     assert!(servers.iter().all(|server| server.get("r").unwrap() == held), "{held:?}");
     scratch.end();
@@ -354,9 +355,9 @@ fn a_lock_is_extended_for_as_long_as_the_command_runs() {
     assert!(output.stderr.is_empty(), "{output:?}");
 }
 
-/// Nobody extends the lock while we are stopped. All that can be done is to notice it first thing afterwards.
+/// A stopped process cannot extend its lock. It must detect the expiry as soon as it resumes.
 #[test]
-fn a_lock_that_runs_out_while_we_are_stopped_is_lost() {
+fn lock_that_expires_while_stopped_is_lost() {
     let servers = servers(3);
     let scratch = Scratch::new("stopped");
     let running = start(&mut run(&servers, &["-t", "2", "r", "-c", &obedient(&scratch)]));
@@ -370,10 +371,10 @@ fn a_lock_that_runs_out_while_we_are_stopped_is_lost() {
     assert!(stderr(&output).contains("its validity is over"), "{output:?}");
 }
 
-/// Extending is overdue then, and nobody has tried it yet. Many at a time, as it depends on which of our threads runs
-/// first.
+/// On resume, the extension is overdue but not yet attempted. The test uses many holders, because
+/// the result depends on thread scheduling.
 #[test]
-fn a_lock_that_is_still_valid_after_we_were_stopped_is_kept() {
+fn lock_still_valid_after_a_stop_is_kept() {
     let servers = servers(3);
     let scratch = Scratch::new("continued");
     let resources: Vec<_> = (0..8).map(|i| format!("r{i}")).collect();
@@ -385,7 +386,7 @@ fn a_lock_that_is_still_valid_after_we_were_stopped_is_kept() {
     for holder in &holders {
         holder.signal(Signal::STOP);
     }
-    // The command would have been told to end with 2.8 seconds left.
+    // quorlock would normally terminate the command with 2.8 seconds left.
     let left = |resource: &String| match servers[0].command(&["PTTL", resource]).unwrap() {
         Answer::Integer(left) => left,
         answer => panic!("PTTL: {answer:?}"),

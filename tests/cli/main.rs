@@ -1,6 +1,6 @@
-//! The command as its users meet it: the binary, its exit codes and what it prints, against real servers.
+//! Tests of the `quorlock` binary against real servers: exit codes, output and process handling.
 //!
-//! What the tests have in common is here; each file has one side of the command.
+//! This file holds the shared helpers.
 
 #[path = "../support/authority.rs"]
 #[allow(dead_code, unreachable_pub)]
@@ -9,16 +9,17 @@ mod check;
 mod child;
 mod config;
 mod demo;
-mod documented;
 mod exclusion;
+mod exit_codes;
 #[path = "../support/features.rs"]
 mod features;
-mod holds;
+mod hold_limits;
+mod invalid_input;
+mod json_examples;
+mod lock_kinds;
 mod lost;
 mod manual;
-mod mistakes;
 mod operating;
-mod outcome;
 #[path = "../support/preload.rs"]
 #[allow(dead_code, unreachable_pub)]
 mod preload;
@@ -28,7 +29,6 @@ mod status;
 mod steps;
 mod terminal;
 mod tls;
-mod together;
 mod upgrades;
 mod usage;
 mod watch;
@@ -47,21 +47,21 @@ use std::{
 use quorlock::testing::{Answer, Data, Server, Servers};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process};
 
-/// `quorlock` with these arguments, and no node.
+/// Returns a `quorlock` command with these arguments and no nodes.
 fn quorlock(args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorlock"));
-    // No file of whoever runs the tests counts.
+    // Ignore the configuration of the user who runs the tests.
     command.env_remove("QUORLOCK_NODES").env("XDG_CONFIG_HOME", "/no/such/folder");
     command.args(args).stdin(Stdio::null());
     command
 }
 
-/// `quorlock run` with these arguments, on these servers, which have all the time that a busy machine may take.
+/// Returns `quorlock run` for these servers, with a node timeout that suits a busy machine.
 fn run(servers: &Servers, args: &[&str]) -> Command {
     run_giving(servers, "10s", args)
 }
 
-/// The same where a node may take no longer than this to answer: for nodes that will not.
+/// Returns `quorlock run` for these servers, with the given node timeout.
 fn run_giving(servers: &Servers, node_timeout: &str, args: &[&str]) -> Command {
     let mut command = quorlock(&["run", "--node-timeout", node_timeout]);
     command.env("QUORLOCK_NODES", servers.tcp_urls().join(",")).args(args);
@@ -72,26 +72,27 @@ fn servers(n: usize) -> Servers {
     Servers::start(n).expect("servers start")
 }
 
-/// Runs it to its end.
+/// Runs `command` to completion and returns its output.
 #[track_caller]
 fn output(command: &mut Command) -> Output {
     start(command).output()
 }
 
-/// Starts it in the background, with both its outputs kept.
+/// Starts `command` in the background and captures stdout and stderr.
 fn start(command: &mut Command) -> Running {
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     Running { child: Some(child.expect("quorlock starts")) }
 }
 
-/// The same with what it says in a file, where it can be read while it runs.
+/// Starts `command` in the background with stderr in a file, which [`Scratch::told`] can read while
+/// it runs.
 fn start_telling(command: &mut Command, scratch: &Scratch) -> Running {
     let told = fs::File::create(scratch.path(TOLD)).expect("a file");
     let child = command.stdout(Stdio::piped()).stderr(told).spawn();
     Running { child: Some(child.expect("quorlock starts")) }
 }
 
-/// Starts one that waits for a lock that somebody holds on every server, and has been refused it by each.
+/// Starts `quorlock run` for a held lock and waits until every server has refused it.
 fn start_waiting(servers: &Servers, args: &[&str]) -> Running {
     let asked = || servers.iter().map(|server| calls(server, &["set"])).collect::<Vec<_>>();
     let before = asked();
@@ -100,12 +101,12 @@ fn start_waiting(servers: &Servers, args: &[&str]) -> Running {
     waiter
 }
 
-/// Longer than anything here takes.
+/// The time after which a command counts as hung.
 const HANGS_AFTER: Duration = Duration::from_secs(300);
 
 const TOLD: &str = "told";
 
-/// A command in the background, which does not outlive its test.
+/// A background command that is killed on drop.
 struct Running {
     child: Option<Child>,
 }
@@ -116,7 +117,7 @@ impl Running {
         kill_process(Pid::from_child(child), signal).expect("it runs");
     }
 
-    /// Waits for its end, which must come: one that hangs is killed, and fails its test.
+    /// Waits for the command to exit. Kills it and fails the test if it hangs.
     #[track_caller]
     fn output(mut self) -> Output {
         let child = self.child.take().expect("it was not waited for");
@@ -125,7 +126,7 @@ impl Running {
         let watch = std::thread::spawn(move || {
             let hangs = end.recv_timeout(HANGS_AFTER) == Err(RecvTimeoutError::Timeout);
             if hangs {
-                // Its outputs may be held open by others of its group, which are not its own.
+                // Other members of its process group may be holding its pipes open.
                 let _ = kill_process(pid, Signal::KILL);
             }
             hangs
@@ -154,24 +155,24 @@ fn stderr(output: &Output) -> &str {
     std::str::from_utf8(&output.stderr).expect("stderr is text")
 }
 
-/// Fails with all there is to know if the exit code is another.
+/// Asserts the exit code, and prints the whole output on failure.
 #[track_caller]
 fn assert_code(output: &Output, expected: i32) {
     assert_eq!(output.status.code(), Some(expected), "{output:?}");
 }
 
-/// The same if no signal, or another, ended it.
+/// Asserts that the process was terminated by the signal `expected`.
 #[track_caller]
 fn assert_ended_by(output: &Output, expected: Signal) {
     assert_eq!(ended_by(output.status), Some(expected.as_raw()), "{output:?}");
 }
 
-/// A directory of a test's own, empty, and removed with it.
+/// A temporary directory that is removed on drop.
 struct Scratch(PathBuf);
 
 impl Scratch {
     fn new(test: &str) -> Self {
-        // Two tests may have called theirs the same.
+        // Two tests may use the same name.
         static NEXT: AtomicUsize = AtomicUsize::new(0);
         let (process, number) = (std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
         let path = std::env::temp_dir().join(format!("quorlock-{test}-{process}-{number}"));
@@ -184,8 +185,10 @@ impl Scratch {
         self.0.join(name)
     }
 
-    /// A copy of a program, to be run as another user may. It is made by another process: a file that this one has
-    /// written may still be open in a child of another test, and cannot be run for that long.
+    /// Copies a program so that another user can run it, and returns the new path.
+    ///
+    /// `cp` makes the copy. A file written by this process could still be open in another test's
+    /// forked child, and could not be executed until that closes it.
     fn copy(&self, program: &str, name: &str) -> String {
         let copy = self.text(name);
         let copied = Command::new("cp").args([program, &copy]).status();
@@ -193,7 +196,7 @@ impl Scratch {
         copy
     }
 
-    /// What a command wrote into the file, once it has written a whole line.
+    /// Waits until the file `name` ends in a newline, and returns its trimmed contents.
     fn line(&self, name: &str) -> String {
         let path = self.path(name);
         let mut text = String::new();
@@ -204,7 +207,7 @@ impl Scratch {
         text.trim_end().into()
     }
 
-    /// What one that was started telling has said so far.
+    /// Returns the stderr so far of a command started with [`start_telling`].
     fn told(&self) -> String {
         fs::read_to_string(self.path(TOLD)).expect("text")
     }
@@ -227,7 +230,7 @@ impl Scratch {
         self.line(name).parse().ok().and_then(Pid::from_raw).expect("a process number")
     }
 
-    /// For a shell line.
+    /// Returns the path of `name` as a string, for use in a shell line.
     fn text(&self, name: &str) -> String {
         self.path(name).to_str().expect("a printable path").into()
     }
@@ -248,7 +251,7 @@ fn wait_until(what: &str, mut is: impl FnMut() -> bool) {
     }
 }
 
-/// Whether a process runs. A zombie does not.
+/// Returns `true` if the process exists and is not a zombie.
 fn is_running(pid: Pid) -> bool {
     if !Path::new("/proc/self").exists() {
         return test_kill_process(pid).is_ok();
@@ -256,13 +259,13 @@ fn is_running(pid: Pid) -> bool {
     state(pid).is_some_and(|state| state != 'Z')
 }
 
-/// A process's state, by the letter that `ps` has for it.
+/// Returns the state letter of a process, as shown by `ps`.
 fn state(pid: Pid) -> Option<char> {
     let stat = fs::read_to_string(format!("/proc/{}/stat", Pid::as_raw(Some(pid)))).ok()?;
     stat.rsplit_once(") ")?.1.chars().next()
 }
 
-/// Whether a process has asked for `TERM`, as we do first of all.
+/// Returns `true` if the process handles `SIGTERM`, which quorlock sets up first.
 fn listens(pid: Pid) -> bool {
     let path = format!("/proc/{}/status", Pid::as_raw(Some(pid)));
     let status = fs::read_to_string(path).unwrap_or_default();
@@ -271,7 +274,7 @@ fn listens(pid: Pid) -> bool {
     mask.is_some_and(|mask| mask >> (Signal::TERM.as_raw() - 1) & 1 == 1)
 }
 
-/// How many keys all the servers have together.
+/// Returns the total number of keys on all servers.
 fn keys(servers: &Servers) -> usize {
     let count = |answer| match answer {
         Answer::Integer(count) => usize::try_from(count).expect("a count"),
@@ -280,13 +283,13 @@ fn keys(servers: &Servers) -> usize {
     servers.iter().map(|server| count(server.command(&["DBSIZE"]).expect("an answer"))).sum()
 }
 
-/// Until somebody holds something on each of the servers. Some may be connected to later than others.
+/// Waits until there is one key per server. Some servers may be connected later than others.
 #[track_caller]
 fn wait_until_held(servers: &Servers) {
     wait_until("the lock on every server", || keys(servers) == servers.len());
 }
 
-/// How often a server has run these commands, all together.
+/// Returns the total number of times that the server ran these commands.
 fn calls(server: &Server, commands: &[&str]) -> u64 {
     let Ok(Answer::Text(info)) = server.command(&["INFO", "commandstats"]) else {
         panic!("no statistics")
@@ -299,7 +302,7 @@ fn calls(server: &Server, commands: &[&str]) -> u64 {
     commands.iter().map(calls).sum()
 }
 
-/// Until each server was asked so often to extend a lock, from now on.
+/// Waits until each server has run `times` more scripts, that is, extensions.
 #[track_caller]
 fn wait_until_extended(servers: &[Server], times: u64) {
     let asked = |server| calls(server, &["eval", "evalsha"]);

@@ -1,4 +1,4 @@
-//! What shells and `man` are told of the command.
+//! Shell completions and man pages.
 
 use crate::*;
 
@@ -20,7 +20,7 @@ fn bash_completes_subcommands_and_their_options() {
 }
 
 #[test]
-fn other_shells_have_theirs() {
+fn zsh_and_fish_completions_are_generated() {
     for (shell, start) in [("zsh", "#compdef quorlock\n"), ("fish", "# ")] {
         let output = output(&mut quorlock(&["completions", shell]));
         assert_code(&output, 0);
@@ -29,7 +29,7 @@ fn other_shells_have_theirs() {
 }
 
 #[test]
-fn each_subcommand_has_a_page() {
+fn each_subcommand_has_a_man_page() {
     let scratch = Scratch::new("pages");
     let folder = scratch.text("share/man/man1");
     assert_code(&output(&mut quorlock(&["man", &folder])), 0);
@@ -37,12 +37,12 @@ fn each_subcommand_has_a_page() {
     let help = output(&mut quorlock(&["--help"]));
     let (_, subcommands) = stdout(&help).split_once("Commands:\n").expect("a list");
     let lines = subcommands.lines().take_while(|line| !line.is_empty());
-    // Others are indented more.
+    // Skip continuation lines, which are indented further.
     let lines = lines.filter(|line| !line.starts_with("   ") && !line.starts_with("  help "));
     let pages = lines.filter_map(|line| line.split_whitespace().next());
     assert!(pages.map(|name| page(&format!("quorlock-{name}"))).count() > 5);
     assert!(page("quorlock").contains("quorlock\\-status(1)"));
-    // Which is a table.
+    // The exit codes are formatted as a table.
     assert!(page("quorlock-status").contains(".nf\nExit codes:\n  0    "));
     let refused = output(&mut quorlock(&["man", "/dev/null/man1"]));
     assert_code(&refused, 71);

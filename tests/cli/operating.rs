@@ -1,4 +1,4 @@
-//! `docs/operating.md`, followed to the letter: what it says to type is typed, and what is said then is what it says.
+//! Runs the commands in `docs/operating.md` and compares their output with the page.
 
 use crate::{
     authority::{Authority, speaking_tls},
@@ -8,7 +8,7 @@ use crate::{
 
 const PAGE: &str = include_str!("../../docs/operating.md");
 
-/// What the page has in blocks of this kind below a heading, up to the next one.
+/// Returns the code blocks of language `kind` in the section under `heading`.
 fn blocks<'a>(heading: &str, kind: &'a str) -> impl Iterator<Item = &'static str> + use<'a> {
     let (_, below) = PAGE.split_once(&format!("# {heading}\n")).expect(heading);
     let section = below.split("\n##").next().expect("a section");
@@ -18,12 +18,12 @@ fn blocks<'a>(heading: &str, kind: &'a str) -> impl Iterator<Item = &'static str
     })
 }
 
-/// A text of the page with other things in the place of those that it has for examples.
+/// Replaces each example value in `text` with its substitute from `others`.
 fn with(text: &str, others: &[(&str, String)]) -> String {
     others.iter().fold(text.into(), |text, (example, other)| text.replace(example, other))
 }
 
-/// Where its nodes are here.
+/// Maps the node addresses on the page to the test servers.
 fn addresses(servers: &Servers) -> Vec<(&'static str, String)> {
     let at = |server: &Server| format!("127.0.0.1:{}", server.port());
     let [a, b, c] = [0, 1, 2].map(|node: usize| at(&servers[node]));
@@ -32,7 +32,8 @@ fn addresses(servers: &Servers) -> Vec<(&'static str, String)> {
     ports.zip([a.clone(), b.clone(), c.clone()]).chain(hosts.into_iter().zip([a, b, c])).collect()
 }
 
-/// Types what is below a heading. Fails if something else is said than the page has, where `…` is anything.
+/// Runs the console blocks under `heading` and asserts that the output matches the page. `…`
+/// matches any text.
 #[track_caller]
 fn follow(heading: &str, others: &[(&str, String)]) {
     if Command::new("redis-cli").arg("--version").output().is_err() {
@@ -80,7 +81,7 @@ fn fits(expected: &str, said: &str) -> bool {
 }
 
 #[test]
-fn a_job_that_is_stuck_is_found_and_its_lock_taken_away() {
+fn stuck_job_runbook_works() {
     let (servers, scratch) = (servers(3), Scratch::new("stuck"));
     let holder = start(&mut run(
         &servers,
@@ -95,7 +96,7 @@ fn a_job_that_is_stuck_is_found_and_its_lock_taken_away() {
 }
 
 #[test]
-fn nodes_that_are_away_are_named() {
+fn node_outage_runbooks_work() {
     let mut servers = servers(3);
     servers[0].kill().expect("it ends");
     follow("A node is down for an hour", &addresses(&servers));
@@ -104,13 +105,13 @@ fn nodes_that_are_away_are_named() {
 }
 
 #[test]
-fn what_makes_two_holders_can_be_looked_up() {
+fn two_holders_runbook_works() {
     follow("Two ran at once", &addresses(&servers(3)));
 }
 
-/// The files of the page, for servers and for clients; and a certificate that is changed under them.
+/// Uses the server and client configuration from the page, then rotates the certificates.
 #[test]
-fn nodes_and_clients_are_set_up_by_pasting() {
+fn documented_setup_and_certificate_rotation_work() {
     if features::lacks(&servers(1)[0], ACL) {
         return;
     }
@@ -129,7 +130,7 @@ fn nodes_and_clients_are_set_up_by_pasting() {
     let user = file.lines().find(|line| line.starts_with("user quorlock")).expect("a user");
     let rights = user.replace("user ", "ACL SETUSER ");
     assert!(include_str!("../../SECURITY.md").contains(&rights), "SECURITY.md has other rights");
-    // Where it listens is the test's business.
+    // The test chooses the ports.
     let file = file.lines().filter(|line| !line.contains("port ")).collect::<Vec<_>>().join("\n");
     fs::write(scratch.path("redis.conf"), with(&file, std::slice::from_ref(&tls))).expect("a file");
     let [cert, key, ca] = ["node.pem", "node.key", "ca.pem"].map(|name| scratch.path(name));

@@ -1,15 +1,15 @@
-//! `--report`: what became of a run, for programs.
+//! `--report`: the machine-readable outcome of a run.
 
 use serde_json::Value;
 
-use crate::{documented::is_like, *};
+use crate::{json_examples::is_like, *};
 
-/// The object in the file, and no other file beside it.
+/// Reads the report, checks its shape and asserts that no draft file remains.
 #[track_caller]
 fn report(scratch: &Scratch) -> Value {
     let text = fs::read_to_string(scratch.path("report")).expect("a report");
     let report = serde_json::from_str(&text).expect("JSON");
-    let example = documented::example("run");
+    let example = json_examples::example("run");
     assert!(is_like(&report, &example), "{report:#}\nis not like\n{example:#}");
     let drafts = fs::read_dir(scratch.path("")).expect("a folder").flatten();
     assert_eq!(
@@ -38,7 +38,7 @@ fn votes(report: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn every_outcome_is_told_when_all_is_over() {
+fn report_records_every_outcome() {
     let mut servers = servers(3);
     let scratch = Scratch::new("report");
     let file = scratch.text("report");
@@ -55,7 +55,7 @@ fn every_outcome_is_told_when_all_is_over() {
     let line = format!("echo >{}; exec sleep 600", scratch.text("on"));
     let killed = start(&mut telling(&servers, &["r", "-c", &line]));
     scratch.line("on");
-    assert_told(&report(&scratch), "ended", Some(3), None, None); // Nothing of the new one yet.
+    assert_told(&report(&scratch), "ended", Some(3), None, None); // Still the old report.
     assert_code(&output(&mut telling(&servers, &["-n", "-E", "69", "r", "true"])), 69);
     let taken = report(&scratch);
     assert_told(&taken, "taken", Some(69), None, None);
@@ -87,9 +87,9 @@ fn every_outcome_is_told_when_all_is_over() {
     assert!(none["votes"][0]["error"].as_str().expect("a reason").contains("refused"), "{none:#}");
 }
 
-/// The file is replaced, and whatever the command writes to it would go nowhere.
+/// The report replaces the file, so the command's own output to it would be lost.
 #[test]
-fn a_place_that_a_report_cannot_have_is_a_mistake() {
+fn unusable_report_path_is_a_usage_error() {
     let servers = servers(1);
     let scratch = Scratch::new("place");
     let log = scratch.path("log");

@@ -1,4 +1,4 @@
-//! Signals: while waiting they end the wait, and while holding they are the command's.
+//! Signals end a wait. While the lock is held, they are forwarded to the command.
 
 use crate::*;
 
@@ -8,7 +8,7 @@ fn a_signal_ends_the_wait_at_once() {
     let holder = start(&mut run(&servers, &["r", "--", "sleep", "600"]));
     wait_until_held(&servers);
     for signal in [Signal::INT, Signal::TERM, Signal::HUP] {
-        // It would wait for ever.
+        // Without the signal, this would wait forever.
         let waiter = start_waiting(&servers, &["r", "--", "echo", "never"]);
         waiter.signal(signal);
         let output = waiter.output();
@@ -21,7 +21,7 @@ fn a_signal_ends_the_wait_at_once() {
 }
 
 #[test]
-fn a_signal_ends_the_wait_for_nodes_too() {
+fn signal_ends_the_wait_for_a_quorum() {
     let mut servers = servers(3);
     servers[0].pause().unwrap();
     servers[1].kill().unwrap();
@@ -32,9 +32,9 @@ fn a_signal_ends_the_wait_for_nodes_too() {
     assert_ended_by(&waiter.output(), Signal::INT);
 }
 
-/// However long that may take.
+/// The signal takes effect regardless of the connect timeout.
 #[test]
-fn a_signal_ends_connecting() {
+fn signal_interrupts_connecting() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let node = format!("redis://{}", silent.local_addr().unwrap());
     let args = ["run", "--connect-timeout", "60s", "-N", &node, "r", "--", "true"];
@@ -66,7 +66,7 @@ fn the_whole_group_gets_the_signal() {
     assert_eq!(keys(&servers), 0);
 }
 
-/// The command decides when it is over, not the signal.
+/// After a forwarded signal, the lock is held until the command exits.
 #[test]
 fn the_lock_is_kept_until_the_command_has_ended() {
     let servers = servers(1);
@@ -88,9 +88,9 @@ fn the_lock_is_kept_until_the_command_has_ended() {
     assert_eq!(keys(&servers), 0);
 }
 
-/// None of them ends us and leaves the lock to its ttl.
+/// None of these signals may kill quorlock and leave the lock to expire.
 #[test]
-fn other_signals_are_passed_on() {
+fn other_signals_are_forwarded() {
     let servers = servers(1);
     let scratch = Scratch::new("usr");
     for signal in [
@@ -123,8 +123,9 @@ fn other_signals_are_passed_on() {
     }
 }
 
-/// `nohup quorlock run …`: what was ignored when we were started stays ignored, for us and for the command. Signals
-/// that wait are told in the order of their numbers, so that the second one comes behind what the first would do.
+/// As with `nohup`, a signal that was ignored at startup stays ignored for quorlock and the
+/// command. Pending signals are delivered in numeric order, so `SIGHUP` would take effect before
+/// `SIGUSR1`.
 #[test]
 #[cfg(target_os = "linux")]
 fn an_ignored_signal_stays_ignored() {

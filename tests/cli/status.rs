@@ -1,7 +1,7 @@
-//! `quorlock status`: who holds what.
+//! `quorlock status`: showing the holders of locks.
 
 use crate::{
-    documented::{example, is_like, lines},
+    json_examples::{example, is_like, lines},
     *,
 };
 
@@ -16,7 +16,7 @@ fn set(servers: &Servers, node: usize, args: &[&str]) {
 }
 
 #[test]
-fn a_free_resource_is_free() {
+fn free_resource_is_shown_as_free() {
     let servers = servers(3);
     let output = status(&servers, &["r"]);
     assert_code(&output, 1);
@@ -26,14 +26,14 @@ fn a_free_resource_is_free() {
 }
 
 #[test]
-fn a_holder_is_shown_by_the_start_of_its_token() {
+fn holder_is_shown_by_a_token_prefix() {
     let servers = servers(3);
     let scratch = Scratch::new("status");
     let line = format!("echo $QUORLOCK_TOKEN > {}; exec sleep 600", scratch.text("token"));
     let _holder =
         start(&mut run(&servers, &["--key-prefix", "p:", "--label", "job-7", "r", "-c", &line]));
     let token = scratch.line("token");
-    // A node that was slower to connect gets its share a moment later.
+    // A node that was slower to connect gets the key slightly later.
     wait_until("the lock to be on all nodes", || keys(&servers) == 3);
     let output = status(&servers, &["--key-prefix", "p:", "r"]);
     assert_code(&output, 0);
@@ -49,11 +49,11 @@ fn a_holder_is_shown_by_the_start_of_its_token() {
 }
 
 #[test]
-fn a_holder_says_who_it_is_unless_told_not_to() {
+fn holder_has_a_default_label_unless_disabled() {
     let servers = servers(3);
     let _holder = start(run(&servers, &["r", "sleep", "600"]).env("USER", "ann b"));
     let _shy = start(&mut run(&servers, &["s", "--no-label", "sleep", "600"]));
-    // Debian's cron tells no more.
+    // Debian's cron sets only `LOGNAME`.
     let mut job = run(&servers, &["t", "sleep", "600"]);
     let _job = start(job.env_remove("USER").env("LOGNAME", "bob"));
     wait_until("all locks to be on all nodes", || keys(&servers) == 9);
@@ -66,7 +66,7 @@ fn a_holder_says_who_it_is_unless_told_not_to() {
 }
 
 #[test]
-fn nodes_that_disagree_are_split() {
+fn holders_without_a_quorum_are_shown_as_split() {
     let servers = servers(3);
     set(&servers, 0, &["aaaa", "PX", "60000"]);
     set(&servers, 1, &["bbbb", "PX", "60000"]);
@@ -83,7 +83,7 @@ fn nodes_that_disagree_are_split() {
 }
 
 #[test]
-fn odd_keys_are_told_from_locks() {
+fn foreign_values_are_escaped_and_other_key_types_flagged() {
     let servers = servers(3);
     set(&servers, 0, &["a\u{1b}[31m"]);
     servers[1].command(&["LPUSH", "r", "x"]).unwrap();
@@ -95,7 +95,7 @@ fn odd_keys_are_told_from_locks() {
 }
 
 #[test]
-fn nodes_that_cannot_say_say_why() {
+fn unreachable_nodes_are_shown_with_the_reason() {
     let mut servers = servers(3);
     let down = servers[0].tcp_url().replace("redis://", "");
     servers[0].kill().unwrap();
@@ -116,7 +116,7 @@ fn nodes_that_cannot_say_say_why() {
     servers[1].resume().unwrap();
 }
 
-/// A lock as another process may have it: what it is counts, and not how it came there.
+/// Writes a lock with the label `who` directly to the servers.
 fn lock(servers: &[Server], key: &str, who: &str) {
     let value = format!("{} {who}", "0a".repeat(20));
     for server in servers {
@@ -126,7 +126,7 @@ fn lock(servers: &[Server], key: &str, who: &str) {
 }
 
 #[test]
-fn all_locks_are_found_and_nothing_else() {
+fn all_lists_only_locks_under_the_prefix() {
     let servers = servers(3);
     let fenced = ["--key-prefix", "p[*]:", "--fencing", "--label", "me", "jobs/1", "sleep", "600"];
     let _holder = start(&mut run(&servers, &fenced));
@@ -166,7 +166,7 @@ fn all_locks_are_found_and_nothing_else() {
 }
 
 #[test]
-fn that_there_may_be_other_locks_is_said() {
+fn all_warns_if_the_list_is_incomplete() {
     let mut servers = servers(3);
     lock(&servers[..], "r", "me");
     servers[0].kill().unwrap();
@@ -174,7 +174,7 @@ fn that_there_may_be_other_locks_is_said() {
     assert_code(&output, 0);
     assert!(stdout(&output).ends_with(": no answer\n"), "{output:?}");
     assert!(stderr(&output).ends_with(": Connection refused (os error 111)\n"), "{output:?}");
-    // More than anybody wants to see.
+    // Exceed the limit on listed locks.
     let fill = "for i = 1, 1000 do redis.call('SET', ARGV[2] .. i, ARGV[1], 'PX', 600000) end";
     for batch in 0..20 {
         let (token, prefix) = ("0a".repeat(20), format!("{batch}/"));
@@ -192,7 +192,7 @@ fn that_there_may_be_other_locks_is_said() {
 }
 
 #[test]
-fn json_is_as_the_help_has_it() {
+fn json_matches_the_help_example() {
     let mut servers = servers(3);
     lock(&servers[..2], "r", "me");
     let example = example("status");

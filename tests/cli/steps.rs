@@ -4,21 +4,21 @@ use std::io::{BufRead, BufReader};
 
 use serde_json::Value;
 
-use crate::{documented::is_like, *};
+use crate::{json_examples::is_like, *};
 
-/// `quorlock` with these arguments, on these servers.
+/// Returns a `quorlock` command with these arguments for these servers.
 fn step(servers: &Servers, args: &[&str]) -> Command {
     on(servers, quorlock(args))
 }
 
-/// Tells a command of these servers, which have all the time that a busy machine may take.
+/// Sets the nodes of `command`, with timeouts that suit a busy machine.
 fn on(servers: &Servers, mut command: Command) -> Command {
     command.env("QUORLOCK_NODES", servers.tcp_urls().join(","));
     command.env("QUORLOCK_NODE_TIMEOUT", "10s").env("QUORLOCK_CONNECT_TIMEOUT", "10s");
     command
 }
 
-/// Takes a lock, and gives its handle.
+/// Acquires a lock and returns its handle.
 #[track_caller]
 fn acquire(servers: &Servers, args: &[&str]) -> String {
     let acquired = output(&mut step(servers, &[&["acquire"], args].concat()));
@@ -26,7 +26,7 @@ fn acquire(servers: &Servers, args: &[&str]) -> String {
     stdout(&acquired).strip_suffix('\n').expect("a line").into()
 }
 
-/// How long each server keeps the key, in seconds.
+/// Returns the remaining TTL of `key` on each server, in seconds.
 fn remaining(servers: &Servers, key: &str) -> Vec<i64> {
     let ttl = |server: &Server| match server.command(&["TTL", key]) {
         Ok(Answer::Integer(secs)) => secs,
@@ -35,9 +35,9 @@ fn remaining(servers: &Servers, key: &str) -> Vec<i64> {
     servers.iter().map(ttl).collect()
 }
 
-/// As the help has it, to the letter.
+/// Runs the script from the help unchanged.
 #[test]
-fn a_script_of_separate_processes_has_the_lock_all_along() {
+fn help_example_script_holds_the_lock_across_steps() {
     let (servers, scratch) = (servers(3), Scratch::new("steps"));
     let help = output(&mut quorlock(&["acquire", "--help"]));
     let (_, script) = stdout(&help).split_once("are separate processes:\n").expect("a script");
@@ -61,9 +61,9 @@ fn a_script_of_separate_processes_has_the_lock_all_along() {
     assert_eq!(keys(&servers), 0);
 }
 
-/// And has the label of whoever goes on with it.
+/// The label names the parent process, which continues to use the lock.
 #[test]
-fn a_lock_is_extended_by_what_it_was_taken_for_unless_told_otherwise() {
+fn extend_defaults_to_the_original_ttl() {
     let servers = servers(3);
     let handle = acquire(&servers, &["-t", "10m", "a b\n*"]);
     assert!(handle.ends_with(":600000ms:a%20b%0A%2A"), "{handle}");
@@ -79,7 +79,7 @@ fn a_lock_is_extended_by_what_it_was_taken_for_unless_told_otherwise() {
 }
 
 #[test]
-fn a_lock_that_is_over_is_lost_and_its_handle_good_for_nothing() {
+fn stale_handle_neither_extends_nor_releases() {
     let servers = servers(3);
     let handle = acquire(&servers, &["r"]);
     let refused = output(&mut step(&servers, &["acquire", "-nq", "-E", "9", "r"]));
@@ -102,7 +102,7 @@ fn a_lock_that_is_over_is_lost_and_its_handle_good_for_nothing() {
 }
 
 #[test]
-fn what_is_no_handle_is_a_mistake() {
+fn malformed_handle_is_a_usage_error() {
     for args in [&["extend", ""][..], &["release", ""], &["release", "nightly-report"]] {
         let refused = output(quorlock(args).env("QUORLOCK_NODES", "redis://192.0.2.1"));
         assert_code(&refused, 64);
@@ -114,7 +114,7 @@ fn what_is_no_handle_is_a_mistake() {
 }
 
 #[test]
-fn nodes_that_are_away_leave_the_lock_as_it_is() {
+fn steps_without_a_quorum_leave_the_lock_intact() {
     let servers = servers(3);
     let handle = acquire(&servers, &["r"]);
     (0..2).for_each(|node| servers[node].pause().expect("it stops"));
@@ -127,7 +127,7 @@ fn nodes_that_are_away_leave_the_lock_as_it_is() {
 }
 
 #[test]
-fn a_lock_is_released_by_the_token_that_status_shows() {
+fn release_accepts_the_token_from_status() {
     let servers = servers(3);
     let handle = acquire(&servers, &["r"]);
     let shown = output(&mut step(&servers, &["status", "--full-token", "r"]));
@@ -138,7 +138,7 @@ fn a_lock_is_released_by_the_token_that_status_shows() {
 }
 
 #[test]
-fn whoever_takes_a_lock_away_is_shown_whose_it_is_and_has_to_mean_it() {
+fn forced_release_shows_the_holder_and_needs_confirmation() {
     let servers = servers(3);
     let force = |args: &[&str]| {
         output(&mut step(&servers, &[&["release", "--force"], args, &["r"]].concat()))
@@ -156,7 +156,7 @@ fn whoever_takes_a_lock_away_is_shown_whose_it_is_and_has_to_mean_it() {
 }
 
 #[test]
-fn what_is_no_lock_is_not_taken_away() {
+fn forced_release_refuses_a_foreign_key() {
     let servers = servers(3);
     for server in &*servers {
         server.command(&["SET", "r", "somebody else's"]).expect("an answer");
@@ -167,7 +167,7 @@ fn what_is_no_lock_is_not_taken_away() {
     assert_eq!(keys(&servers), 3);
 }
 
-/// A `quorlock hold` that has the lock, with its standard input.
+/// Starts `quorlock hold`, waits until it has the lock, and returns it with its stdin.
 fn hold(servers: &Servers, args: &[&str]) -> (std::process::ChildStdin, Running) {
     let mut command = step(servers, &[&["hold"], args].concat());
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -180,7 +180,7 @@ fn hold(servers: &Servers, args: &[&str]) -> (std::process::ChildStdin, Running)
 }
 
 #[test]
-fn a_lock_is_held_until_the_input_ends() {
+fn hold_ends_when_stdin_closes() {
     let servers = servers(3);
     let (input, holder) = hold(&servers, &["-t", "2", "r"]);
     wait_until_extended(&servers, 2);
@@ -190,7 +190,7 @@ fn a_lock_is_held_until_the_input_ends() {
 }
 
 #[test]
-fn or_until_a_signal_comes() {
+fn hold_ends_on_a_signal() {
     let servers = servers(3);
     let (_input, holder) = hold(&servers, &["r"]);
     holder.signal(Signal::TERM);
@@ -199,7 +199,7 @@ fn or_until_a_signal_comes() {
 }
 
 #[test]
-fn or_until_it_is_lost() {
+fn hold_ends_when_the_lock_is_lost() {
     let servers = servers(3);
     let (_input, holder) = hold(&servers, &["-t", "2", "r"]);
     assert_code(&output(&mut step(&servers, &["release", "--force", "--yes", "r"])), 0);
@@ -208,9 +208,9 @@ fn or_until_it_is_lost() {
     assert!(stderr(&lost).contains("the lock is lost: a quorum of nodes does not hold it"));
 }
 
-/// Which is all the input that there is for what a script runs in the background.
+/// A shell script gives its background jobs `/dev/null` as stdin.
 #[test]
-fn an_input_that_was_never_there_does_not_end() {
+fn hold_continues_if_stdin_is_dev_null() {
     let servers = servers(3);
     let holder = start(&mut step(&servers, &["hold", "-t", "2", "r"]));
     wait_until_held(&servers);
@@ -220,9 +220,9 @@ fn an_input_that_was_never_there_does_not_end() {
 }
 
 #[test]
-fn programs_are_told_as_the_help_says() {
+fn json_and_fencing_output_match_the_help() {
     let servers = servers(3);
-    let example = documented::example("acquire");
+    let example = json_examples::example("acquire");
     let told = |args: &[&str]| -> Value {
         let told = output(&mut step(&servers, args));
         let told = serde_json::from_str(stdout(&told)).expect("JSON");
@@ -240,7 +240,7 @@ fn programs_are_told_as_the_help_says() {
     assert!(
         number.parse::<u64>().expect("a number") > taken["fencing_token"].as_u64().expect("one")
     );
-    // A script has both in one variable.
+    // A script may pass the handle and the fencing token as one argument.
     for verb in ["extend", "release"] {
         assert_code(&output(&mut step(&servers, &[verb, &line])), 0);
     }

@@ -1,14 +1,14 @@
-//! A command on a terminal, where people use it as `flock(1)`: in pipes, in loops, suspended and continued.
+//! Interactive use on a terminal: pipelines, loops and job control.
 //!
-//! `script` (util-linux) makes the terminal, and `bash` is the shell on it. Where they are missing, these tests say so
-//! and pass.
+//! `script` from util-linux provides the terminal, which runs `bash`. The tests are skipped if
+//! `script` is missing.
 #![cfg(target_os = "linux")]
 
 use std::{io::Write, process::ChildStdin};
 
 use crate::*;
 
-/// A shell with job control, `$Q run` on these servers, and a directory of its own.
+/// A shell with job control in a scratch directory. `$Q` runs quorlock on the test servers.
 struct Terminal {
     keys: ChildStdin,
     _shell: Running,
@@ -44,7 +44,8 @@ impl Terminal {
         String::from_utf8_lossy(&fs::read(self.scratch.path("seen")).unwrap_or_default()).into()
     }
 
-    /// Waits for a text. What is typed is seen as well, so a line that makes this text must not have it in one piece.
+    /// Waits until `text` appears. The terminal echoes input, so the typed line must not contain
+    /// `text` literally.
     #[track_caller]
     fn see(&self, text: &str) {
         let deadline = Instant::now() + Duration::from_secs(20);
@@ -54,7 +55,7 @@ impl Terminal {
         }
     }
 
-    /// The status of the last line, as the shell has it.
+    /// Asserts the shell's exit status for the last line.
     #[track_caller]
     fn see_status(&mut self, expected: i32) {
         self.enter("echo stat''us $?.");
@@ -64,7 +65,7 @@ impl Terminal {
 }
 
 #[test]
-fn a_command_can_read_the_terminal_and_so_can_what_comes_after() {
+fn command_and_then_the_shell_can_read_the_terminal() {
     let servers = servers(1);
     let Some(mut terminal) = Terminal::start("reads", &servers) else { return };
     terminal.enter(
@@ -79,9 +80,9 @@ fn a_command_can_read_the_terminal_and_so_can_what_comes_after() {
     terminal.see_status(0);
 }
 
-/// `quorlock run r -- job | less`: who reads the terminal is another, while the command runs.
+/// In `quorlock run r -- job | less`, another process reads the terminal while the command runs.
 #[test]
-fn others_in_a_pipe_can_read_the_terminal() {
+fn other_pipeline_members_can_read_the_terminal() {
     let servers = servers(1);
     let Some(mut terminal) = Terminal::start("pipe", &servers) else { return };
     terminal.enter(
@@ -96,7 +97,7 @@ fn others_in_a_pipe_can_read_the_terminal() {
     assert_eq!(keys(&servers), 0);
 }
 
-/// Its own standard input is a pipe, and it asks for a password, say.
+/// The command's stdin is a pipe, and it reads something like a password from the terminal.
 #[test]
 fn a_command_in_a_pipe_can_read_the_terminal() {
     let servers = servers(1);
@@ -109,7 +110,7 @@ fn a_command_in_a_pipe_can_read_the_terminal() {
 }
 
 #[test]
-fn a_lock_is_held_until_the_end_of_what_is_typed() {
+fn hold_ends_on_ctrl_d() {
     let servers = servers(1);
     let Some(mut terminal) = Terminal::start("hold", &servers) else { return };
     terminal.enter("$Q hold r");
@@ -120,9 +121,9 @@ fn a_lock_is_held_until_the_end_of_what_is_typed() {
     assert_eq!(keys(&servers), 0);
 }
 
-/// Who reads from the terminal there is stopped, and a lock that nobody extends is lost.
+/// Reading the terminal would stop a background job, which would then lose its lock.
 #[test]
-fn or_in_the_background_until_it_is_told() {
+fn background_hold_lasts_until_a_signal() {
     let servers = servers(1);
     let Some(mut terminal) = Terminal::start("background", &servers) else { return };
     terminal.enter("$Q hold -t 1 r &");
@@ -134,12 +135,12 @@ fn or_in_the_background_until_it_is_told() {
 }
 
 #[test]
-fn who_takes_a_lock_away_is_asked() {
+fn forced_release_prompts_for_confirmation() {
     let servers = servers(1);
     let Some(mut terminal) = Terminal::start("force", &servers) else { return };
     terminal.enter("$Q acquire -t 10m r");
     terminal.see("ms:r");
-    // Nobody would see the question.
+    // With stderr redirected, the prompt would be invisible.
     terminal.enter("$Q release --force r 2>told; echo co''de $?, unseen");
     terminal.see("code 64, unseen");
     for (answer, code, left) in [("", 1, 1), ("y", 0, 0)] {
@@ -152,7 +153,7 @@ fn who_takes_a_lock_away_is_asked() {
 }
 
 #[test]
-fn an_interrupt_is_the_commands() {
+fn ctrl_c_reaches_the_command_once() {
     let servers = servers(1);
     let Some(mut terminal) = Terminal::start("trap", &servers) else { return };
     terminal.enter("$Q run r -c 'trap \"echo in\"\"t; exit 9\" INT; echo re\"\"ady; while :; do sleep 0.05; done'");
@@ -163,9 +164,9 @@ fn an_interrupt_is_the_commands() {
     assert_eq!(keys(&servers), 0);
 }
 
-/// It ends when the shell sees that a signal has ended us. Both while the command runs and while we wait.
+/// The shell ends a loop only if its child dies from the signal. Covers both running and waiting.
 #[test]
-fn an_interrupt_ends_a_loop_around_us() {
+fn ctrl_c_ends_an_enclosing_shell_loop() {
     let servers = servers(1);
     let Some(mut terminal) = Terminal::start("loop", &servers) else { return };
     terminal.enter("while :; do $Q run r -c 'echo ro\"\"und; exec sleep 100'; done");
@@ -186,9 +187,9 @@ fn an_interrupt_ends_a_loop_around_us() {
     drop(holder);
 }
 
-/// `timeout` makes a process group of its own, which no key reaches.
+/// `timeout` creates its own process group, which terminal signals do not reach.
 #[test]
-fn an_interrupt_reaches_a_command_that_has_left_our_group() {
+fn ctrl_c_reaches_a_command_in_another_process_group() {
     let servers = servers(1);
     let Some(mut terminal) = Terminal::start("timeout", &servers) else { return };
     terminal.enter("$Q run r -- timeout 100 sh -c 'echo re\"\"ady; exec sleep 100'");
@@ -199,10 +200,10 @@ fn an_interrupt_reaches_a_command_that_has_left_our_group() {
 }
 
 #[test]
-fn a_command_is_suspended_and_continued_with_us() {
+fn job_control_suspends_and_resumes_the_command() {
     let servers = servers(1);
     let Some(mut terminal) = Terminal::start("suspended", &servers) else { return };
-    // One lock in another, and a child in a group of its own.
+    // Nest two locks, and start a child in its own process group.
     terminal.enter(
         "$Q run a -- $Q run b -c 'timeout 100 sh -c \"echo \\$\\$ >other; exec sleep 100\" & \
          echo $PPID >us; echo $$ >command; echo re\"\"ady; read a; echo got $a; exit 5'",
@@ -239,7 +240,7 @@ fn a_waiter_is_suspended_and_continued() {
 }
 
 #[test]
-fn a_command_that_is_suspended_for_too_long_has_lost_the_lock() {
+fn suspension_beyond_the_ttl_loses_the_lock() {
     let servers = servers(1);
     let Some(mut terminal) = Terminal::start("overslept", &servers) else { return };
     terminal
@@ -256,7 +257,7 @@ fn a_command_that_is_suspended_for_too_long_has_lost_the_lock() {
 }
 
 #[test]
-fn a_watch_runs_down_in_one_line() {
+fn watch_redraws_its_countdown_in_place() {
     let servers = servers(1);
     let Some(mut terminal) = Terminal::start("live", &servers) else { return };
     terminal.enter("$Q run r -- $Q watch r");
@@ -264,16 +265,16 @@ fn a_watch_runs_down_in_one_line() {
     terminal.press("\u{3}");
     terminal.see_status(130);
     let shown = terminal.seen();
-    // Each but the first over the one before.
+    // Every line after the first overwrites the previous one.
     assert_eq!(shown.matches("held by").count(), shown.matches("\u{1b}[A\u{1b}[2K").count() + 1);
 }
 
-/// In the background nobody may read the terminal. The system stops all of the group for it, and us with them.
+/// A background read from the terminal stops the whole process group, including quorlock.
 #[test]
-fn a_command_in_the_background_waits_for_the_terminal() {
+fn background_command_stops_until_it_gets_the_terminal() {
     let servers = servers(1);
     let Some(mut terminal) = Terminal::start("background", &servers) else { return };
-    // Says at once that a job is stopped.
+    // Make the shell report stopped jobs immediately.
     terminal.enter("set -b");
     terminal.enter("$Q run r -c 'echo $PPID >us; echo $$ >command; read a; echo got $a' &");
     let all = ["us", "command"].map(|name| terminal.scratch.pid(name));
@@ -285,9 +286,9 @@ fn a_command_in_the_background_waits_for_the_terminal() {
     terminal.see_status(0);
 }
 
-/// Nor write, with this setting: we would be stopped for a message, and the command would not.
+/// With `tostop`, a message could stop quorlock while the command keeps running.
 #[test]
-fn a_message_does_not_stop_us_in_the_background() {
+fn messages_do_not_stop_a_background_run_with_tostop() {
     let servers = servers(1);
     let Some(mut terminal) = Terminal::start("tostop", &servers) else { return };
     terminal.enter("stty tostop");

@@ -1,9 +1,9 @@
-//! Nodes that are spoken to by TLS, of which a URL says all that there is to say.
+//! TLS connections that are configured entirely by URL parameters.
 
 use crate::{authority::Authority, *};
 
 #[test]
-fn a_url_has_all_that_tls_takes() {
+fn url_parameters_configure_mutual_tls() {
     let authority = Authority::new();
     let ours = authority.issue(&["client"]);
     let server = authority.server(&authority.issue(&["locks.example"]));
@@ -19,7 +19,7 @@ fn a_url_has_all_that_tls_takes() {
     };
     let ca = format!("&ca={}", authority.ca().display());
     assert_code(&run(&format!("{ca}&server_name=locks.example")), 3);
-    // Only a person can mend it, so it is not waited for.
+    // This error is permanent, so the command does not wait.
     let strange = run(&ca);
     assert_code(&strange, 69);
     assert!(stderr(&strange).contains("`server_name` says what to expect"), "{strange:?}");

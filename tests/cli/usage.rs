@@ -1,9 +1,9 @@
-//! Mistakes, and what is asked of the command itself.
+//! Help, version, output errors, password redaction and the node list.
 
 use crate::*;
 
 #[test]
-fn help_and_version_are_answers() {
+fn help_and_version_print_to_stdout() {
     for args in [&["--help"][..], &["run", "--help"], &["status", "-h"], &["--version"]] {
         let output = output(&mut quorlock(args));
         assert_code(&output, 0);
@@ -21,9 +21,9 @@ fn help_lists_the_exit_codes() {
     }
 }
 
-/// As `| head` does. The lock that nobody has heard of is released.
+/// `| head` closes the pipe in this way. A lock whose handle could not be printed is released.
 #[test]
-fn who_reads_no_further_ends_us_without_a_word() {
+fn closed_stdout_exits_silently_with_sigpipe() {
     let servers = servers(1);
     for args in [
         &["--help"][..],
@@ -49,7 +49,7 @@ fn who_reads_no_further_ends_us_without_a_word() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn an_answer_that_cannot_be_written_is_a_failure() {
+fn stdout_write_error_exits_with_71() {
     let full = fs::File::options().write(true).open("/dev/full").expect("a device");
     let child = quorlock(&["--help"]).stdout(full).stderr(Stdio::piped()).spawn();
     let ended = Running { child: Some(child.expect("quorlock starts")) }.output();
@@ -61,7 +61,7 @@ fn an_answer_that_cannot_be_written_is_a_failure() {
 }
 
 #[test]
-fn passwords_are_not_repeated() {
+fn passwords_are_never_printed() {
     let servers = servers(1);
     servers[0].command(&["CONFIG", "SET", "requirepass", "correct-horse"]).unwrap();
     let address = servers[0].tcp_url().replace("redis://", "");
@@ -83,7 +83,7 @@ fn passwords_are_not_repeated() {
         assert!(!said.contains("hunter2"), "{said}");
     }
     let right = format!("redis://:correct-horse@{address}");
-    // The second node lacks its option, and is a command.
+    // The second URL lacks `-N`, so it is taken as the command.
     let forgotten = output(&mut quorlock(&["run", "-N", &right, "r", &right]));
     assert_code(&forgotten, 127);
     assert!(!format!("{forgotten:?}").contains("correct-horse"), "{forgotten:?}");
@@ -92,9 +92,10 @@ fn passwords_are_not_repeated() {
     assert!(!format!("{output:?}").contains("correct-horse"), "{output:?}");
 }
 
-/// Commas separate the URLs of the variable. One in a password makes pieces of it, none of which is shown.
+/// Commas separate the URLs in the variable, so a comma splits a password. No part of it may be
+/// printed.
 #[test]
-fn a_comma_in_a_password_shows_no_part_of_it() {
+fn password_with_a_comma_is_not_leaked() {
     for url in ["redis://:hun,ter2@127.0.0.1:1", "redis://:hun,te:r2@127.0.0.1:1"] {
         let mut command = quorlock(&["run", "-v", "r", "--", "true"]);
         let output = output(command.env("QUORLOCK_NODES", url));
@@ -112,7 +113,7 @@ fn a_comma_in_a_password_shows_no_part_of_it() {
 }
 
 #[test]
-fn nodes_that_cannot_be_read_are_not_said_to_be_missing() {
+fn non_utf8_nodes_variable_has_its_own_error() {
     use std::{ffi::OsStr, os::unix::ffi::OsStrExt};
     let mut command = quorlock(&["run", "r", "--", "true"]);
     let output = output(command.env("QUORLOCK_NODES", OsStr::from_bytes(b"redis://\xff")));
@@ -124,7 +125,7 @@ fn nodes_that_cannot_be_read_are_not_said_to_be_missing() {
 }
 
 #[test]
-fn an_even_number_of_nodes_is_warned_of() {
+fn even_number_of_nodes_causes_a_warning() {
     let servers = servers(2);
     let output = output(&mut run(&servers, &["r", "--", "true"]));
     assert_code(&output, 0);
@@ -145,7 +146,7 @@ fn nodes_come_from_arguments_or_the_environment() {
         // One line for the time, and one for each node.
         assert_eq!(stderr(&output).lines().count(), 4, "{output:?}");
     }
-    // Arguments win over the environment, as a whole.
+    // Node arguments replace the whole list from the environment.
     let mut command =
         quorlock(&["run", "--node-timeout", "10", "-v", "-N", &urls[0], "r", "--", "true"]);
     let output = output(command.env("QUORLOCK_NODES", "redis://192.0.2.1"));

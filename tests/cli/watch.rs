@@ -1,21 +1,21 @@
-//! `quorlock watch`: each change is told, and nobody is asked without need.
+//! `quorlock watch`: prints every change, and polls only without notifications.
 
 use serde_json::Value;
 
 use crate::{
-    documented::{example, is_like},
     features::{TRACKING, lacks},
+    json_examples::{example, is_like},
     *,
 };
 
-/// `quorlock watch r`, with what it says in a file.
+/// A running `quorlock watch r` with its stdout in a file.
 struct Watch {
     running: Running,
     scratch: Scratch,
 }
 
 impl Watch {
-    /// Looks again of its own accord once an hour.
+    /// Starts the watch with a recheck interval of an hour.
     fn start(test: &str, servers: &Servers, args: &[&str]) -> Self {
         let scratch = Scratch::new(test);
         let said = fs::File::create(scratch.path("said")).expect("a file");
@@ -37,7 +37,7 @@ impl Watch {
 }
 
 #[test]
-fn each_change_is_told_and_takes_one_look() {
+fn each_change_takes_one_read_and_prints_one_line() {
     let servers = servers(1);
     if lacks(&servers[0], TRACKING) {
         return;
@@ -60,7 +60,7 @@ fn each_change_is_told_and_takes_one_look() {
     change(&["SET", "r", &format!("{} ann", "0a".repeat(20)), "PX", "600000"]);
     let (label, remaining) = line(1);
     assert!(label.as_deref() == Some("ann") && remaining > Some(300.0), "{label:?} {remaining:?}");
-    // Also where there is less time than before.
+    // A shortened TTL also counts as a change.
     change(&["PEXPIRE", "r", "300000"]);
     assert!(line(2).1 <= Some(300.0));
     change(&["DEL", "r"]);
@@ -68,9 +68,9 @@ fn each_change_is_told_and_takes_one_look() {
     assert_eq!((looks() - before, watch.lines().len()), (3, 4));
 }
 
-/// And not that the same one goes on waiting, who says so again and again.
+/// A waiter that renews its entry does not count as a change.
 #[test]
-fn readers_are_seen_to_come_and_to_leave() {
+fn watch_shows_readers_joining_and_leaving() {
     let servers = servers(1);
     if lacks(&servers[0], TRACKING) {
         return;
@@ -97,7 +97,7 @@ fn readers_are_seen_to_come_and_to_leave() {
 }
 
 #[test]
-fn a_lock_that_changes_hands_is_seen_and_so_is_a_node_that_goes() {
+fn watch_shows_holder_changes_and_node_outages() {
     let mut servers = servers(3);
     let scratch = Scratch::new("hands");
     let line = scratch.until_end();
@@ -105,7 +105,8 @@ fn a_lock_that_changes_hands_is_seen_and_so_is_a_node_that_goes() {
     wait_until_held(&servers);
     let watch = Watch::start("watched", &servers, &[]);
     watch.wait_for("… (ann) on 3 of 3 nodes, expires in ");
-    // A node that hears of the first one's end last refuses the second, which has it back with an extension.
+    // The node that gets the first release last may refuse the second holder, whose next extension
+    // repairs it.
     let bob = ["--label", "bob", "--repair", "-t", "10", "r", "sleep", "600"];
     let _second = start_waiting(&servers, &bob);
     scratch.end();
@@ -121,7 +122,7 @@ fn a_lock_that_changes_hands_is_seen_and_so_is_a_node_that_goes() {
 }
 
 #[test]
-fn a_node_that_does_not_tell_is_asked() {
+fn watch_polls_without_tracking() {
     let servers = servers(1);
     let scratch = Scratch::new("untold");
     let mut command = quorlock(&["watch", "r"]);
@@ -133,9 +134,9 @@ fn a_node_that_does_not_tell_is_asked() {
     wait_until("more looks", || looks() > before + 1);
 }
 
-/// Though nothing more happens. The shell waits for both.
+/// The watch must exit without further changes, because the shell waits for both commands.
 #[test]
-fn it_ends_when_nobody_reads_any_more() {
+fn watch_exits_when_its_reader_closes() {
     let servers = servers(1);
     let mut shell = Command::new("sh");
     shell.args(["-c", "\"$Q\" watch r | head -n 1"]).env("Q", env!("CARGO_BIN_EXE_quorlock"));

@@ -1,11 +1,11 @@
-//! What locks do on a cluster that is well.
+//! Basic lock operations on a healthy cluster.
 
 use quorlock::{Fencing, LocalLocker};
 
 use crate::support::{cluster::Cluster, secs, unhurried};
 
 #[test]
-fn a_cluster_is_one_node() {
+fn cluster_acts_as_a_single_node() {
     let cluster = Cluster::start(3, &[]);
     let locker: LocalLocker = unhurried().node(cluster.url()).connect_local().unwrap();
     for master in 0..3 {

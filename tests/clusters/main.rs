@@ -1,15 +1,15 @@
-//! Nodes that are clusters: real ones, whose slots move and whose masters fail.
+//! Real Redis Clusters used as nodes, including slot migration and failover.
 #![allow(clippy::as_conversions, clippy::unwrap_used)] // test code, outside of test functions
 
-mod failing;
+mod failover;
+mod inspect;
 mod locks;
-mod looking;
-mod moving;
+mod migration;
 mod operations;
 mod plain;
 mod quarantine;
-#[cfg(feature = "tls-ring")]
-mod secured;
 #[path = "../support/mod.rs"]
 mod support;
+#[cfg(feature = "tls-ring")]
+mod tls;
 mod waiting;

@@ -1,11 +1,11 @@
-//! Servers in cluster mode that are named as any server is: by `redis://`.
+//! Servers in cluster mode that are addressed by a plain `redis://` URL.
 
 use quorlock::{Fencing, LocalLocker, testing::Answer};
 
 use crate::support::{cluster::Cluster, no_quorum, said, secs, unhurried};
 
 #[test]
-fn the_only_master_of_a_cluster_is_a_node_as_any() {
+fn sole_master_works_as_a_plain_node() {
     let cluster = Cluster::start(1, &[]);
     let locker = unhurried().node(cluster.servers[0].tcp_url()).connect_local().unwrap();
     let request = || locker.lock("r").fencing(Fencing::Confirmed);
@@ -24,7 +24,7 @@ fn the_only_master_of_a_cluster_is_a_node_as_any() {
 }
 
 #[test]
-fn one_of_several_masters_is_none() {
+fn one_of_several_masters_is_rejected() {
     let cluster = Cluster::start(3, &[]);
     let error = LocalLocker::connect([cluster.servers[0].tcp_url()]).unwrap_err().to_string();
     let remedy = "one of 3 masters of a cluster, which is one node: name it by redis+cluster://";
@@ -32,7 +32,7 @@ fn one_of_several_masters_is_none() {
 }
 
 #[test]
-fn what_takes_several_keys_takes_one_slot() {
+fn multi_key_locks_need_a_single_slot() {
     let (one, three) = (Cluster::start(1, &[]), Cluster::start(3, &[]));
     for url in [one.servers[0].tcp_url(), three.url()] {
         let locker = unhurried().node(url).connect_local().unwrap();
@@ -44,7 +44,7 @@ fn what_takes_several_keys_takes_one_slot() {
             "{said}"
         );
         request(["{x}a", "{x}b"]).try_acquire().unwrap().release().unwrap();
-        // No name beside this one is in its slot.
+        // No counter key can be derived that shares this name's slot.
         let odd = locker.lock("a}b").fencing(Fencing::Confirmed).try_acquire();
         assert!(odd.is_err());
         locker.lock("a}b").try_acquire().unwrap().release().unwrap();

@@ -1,4 +1,4 @@
-//! Three sentinels, and pairs of a master and its replica that they look after.
+//! Test fixtures: three sentinels and the master-replica pairs that they monitor.
 
 use std::{
     path::Path,
@@ -13,14 +13,14 @@ use quorlock::testing::{Server, ServerBuilder, Servers};
 
 use crate::support::{eventually, info};
 
-/// A service of its own name. The test says what becomes of its servers.
+/// A Sentinel service with a unique name, one master and one replica.
 pub(crate) struct Pair {
     pub(crate) name: String,
     pub(crate) servers: [Server; 2],
 }
 
 impl Pair {
-    /// The first server is the master. All sentinels know of both.
+    /// Starts the servers, with the first as master, and registers the service with every sentinel.
     pub(crate) fn start() -> Self {
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let name = format!("svc-{}", COUNT.fetch_add(1, Ordering::Relaxed));
@@ -43,7 +43,7 @@ impl Pair {
         pair
     }
 
-    /// So many at once, as sentinels take their time.
+    /// Starts `count` pairs in parallel, because sentinels are slow to discover them.
     pub(crate) fn start_some(count: usize) -> Vec<Self> {
         let begun: Vec<_> = (0..count).map(|_| thread::spawn(Self::start)).collect();
         let pairs: Vec<_> = begun.into_iter().map(|pair| pair.join().unwrap()).collect();
@@ -73,12 +73,12 @@ impl Pair {
         format!("redis+sentinel://{}/{}", places.join(","), self.name)
     }
 
-    /// What errors call the server.
+    /// Returns the address of a server as it appears in errors.
     pub(crate) fn address(&self, place: usize) -> String {
         format!("127.0.0.1:{}", self.servers[place].port())
     }
 
-    /// Has the replica take the master's place, with nothing wrong.
+    /// Starts a manual failover to the replica.
     pub(crate) fn switch(&self) {
         let sentinel = &sentinels()[0];
         let begun = || {
@@ -88,25 +88,26 @@ impl Pair {
         eventually("the failover begins", begun);
     }
 
-    /// Whether the second server is a master. While it becomes one it ends all connections.
+    /// Returns `true` if the second server is a master. The query can fail, because a promotion
+    /// closes all connections.
     pub(crate) fn is_switched(&self) -> bool {
         let role = self.servers[1].command(&["ROLE"]);
         role.is_ok_and(|role| format!("{role:?}").contains("\"master\""))
     }
 
-    /// The replica hears nothing of its master any more, and does not know of it.
+    /// Cuts off replication by pointing the replica at a closed port.
     pub(crate) fn part(&self) {
         self.servers[1].command(&["REPLICAOF", "127.0.0.1", "1"]).unwrap();
     }
 }
 
-/// For all tests, as it takes them seconds to find each other.
+/// Returns the sentinels, which all tests share because they take seconds to discover each other.
 fn sentinels() -> &'static Servers {
     static SENTINELS: OnceLock<Servers> = OnceLock::new();
     SENTINELS.get_or_init(|| Servers::start_each(3, sentinel(Server::builder())).unwrap())
 }
 
-/// The same server as a sentinel.
+/// Configures `server` to run as a sentinel.
 pub(crate) fn sentinel(server: ServerBuilder) -> ServerBuilder {
     server.binary(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/failover/sentinel.sh"))
 }

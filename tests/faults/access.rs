@@ -1,4 +1,5 @@
-//! Rows S7 to S9 and S12: servers that will not have us, for who we are, for how many, or for what they are.
+//! Rows S7 to S9 and S12: servers that reject a client because of credentials, permissions,
+//! connection limits or cluster mode.
 
 use std::{thread, time::Instant};
 
@@ -19,7 +20,7 @@ use crate::support::{
 };
 
 #[test]
-fn s7_a_refused_login_is_one_node_out_and_not_repeated_soon() {
+fn s7_refused_login_costs_one_vote_and_backs_off() {
     let servers = Servers::start(3).unwrap();
     servers[0].command(&["CONFIG", "SET", "requirepass", "s3cret"]).unwrap();
     let proxy = Proxy::start(servers[0].tcp_url()).unwrap();
@@ -39,16 +40,16 @@ fn s7_a_refused_login_is_one_node_out_and_not_repeated_soon() {
     let error = stats.nodes[0].last_error.as_ref().unwrap();
     let words = if can(&servers[1], ACL) { "WRONGPASS" } else { "refused AUTH" };
     assert!(error.is_permanent() && error.to_string().contains(words), "{error}");
-    // The first pause is half a second at the least.
+    // The first backoff is at least half a second.
     let most = 1 + started.elapsed().as_millis() / 500;
     let logins = proxy.connections();
     assert!(logins as u128 <= most, "{logins} logins, and no more than {most} were due");
 }
 
-/// Each right is missed by the command that needs it, and not before: which keys a user may touch is known of those
-/// keys alone.
+/// A missing permission shows only when a command needs it, because key permissions cannot be
+/// checked in advance.
 #[test]
-fn s8_a_right_that_is_missing_is_said_by_the_command_that_needs_it() {
+fn s8_missing_permission_fails_only_the_commands_that_need_it() {
     let servers = Servers::start(3).unwrap();
     if lacks(&servers[0], ACL) {
         return;
@@ -56,8 +57,8 @@ fn s8_a_right_that_is_missing_is_said_by_the_command_that_needs_it() {
     let fakes = with_scripts(&servers);
     let builder = Builder::new().nodes(fakes.iter().map(Fake::url)).node_timeout(secs(5));
     let locker = all_vote(builder.connect_local().unwrap(), &servers);
-    // What is refused: an acquire, an extension, a release.
-    // Also what only a fenced lock needs, and also where it waits.
+    // A permission that only fenced locks need fails the acquire, even one that may wait. The loop
+    // below lists whether each rule fails an acquire, an extension and a release.
     on_all(&servers[..2], &["ACL", "SETUSER", "default", "-hmget"]);
     let fenced = locker.lock("fenced").fencing(Fencing::Confirmed).timeout(secs(60)).acquire();
     let attempt = no_quorum(fenced.unwrap_err());
@@ -68,7 +69,7 @@ fn s8_a_right_that_is_missing_is_said_by_the_command_that_needs_it() {
     for (rule, refused) in [
         ("-set", [true, false, false]),
         ("resetkeys", [true, true, true]),
-        ("-evalsha", [false, false, false]), // As `+eval` does.
+        ("-evalsha", [false, false, false]), // Falls back to `EVAL`.
         ("-get", [false, true, true]),
         ("-pexpire", [false, true, false]),
         ("-del", [false, false, true]),
@@ -77,7 +78,7 @@ fn s8_a_right_that_is_missing_is_said_by_the_command_that_needs_it() {
         let deny = ["ACL", "SETUSER", "default", rule];
         on_all(&servers[..2], &deny);
         let denied = |attempt: &Attempt| {
-            // Within a script it is not NOPERM, and other words in each version.
+            // Inside a script the error is not NOPERM, and its text depends on the version.
             let words = ["The user executing the script can", "ERR ACL failure in script"];
             let said = said(attempt);
             let denied = |said: &String| {
@@ -92,7 +93,7 @@ fn s8_a_right_that_is_missing_is_said_by_the_command_that_needs_it() {
         let results = [acquired.is_err(), extended.is_err(), released.is_err()];
         assert_eq!(results, refused, "{rule}");
         match acquired {
-            Err(error) => denied(&no_quorum(error)), // At once, not after a minute.
+            Err(error) => denied(&no_quorum(error)), // Fails without waiting.
             Ok(guard) => std::mem::forget(guard),
         }
         if let Err(error) = extended {
@@ -105,7 +106,7 @@ fn s8_a_right_that_is_missing_is_said_by_the_command_that_needs_it() {
         }
         let owed = usize::from(released.is_err());
         eventually("all that can be released is", || locker.flush(ms(50)) == owed);
-        // Once a person has acted, the rest is.
+        // The pending release completes once the permission is restored.
         on_all(&servers[..2], &["ACL", "SETUSER", "default", "+@all", "allkeys"]);
         eventually("the rest is released", || locker.flush(ms(50)) == 0);
         assert_eq!(values(&servers, "held"), [None, None, None], "{rule}");
@@ -117,7 +118,7 @@ fn s8_a_right_that_is_missing_is_said_by_the_command_that_needs_it() {
 }
 
 #[test]
-fn s9_connections_that_were_closed_while_idle_cost_nothing() {
+fn s9_first_acquire_succeeds_after_idle_connections_close() {
     let servers = Servers::start_each(3, Server::builder().config("timeout", "1")).unwrap();
     let locker = patient(&servers);
     locker.lock("r").try_acquire().unwrap().release().unwrap();
@@ -131,7 +132,7 @@ fn s9_connections_that_were_closed_while_idle_cost_nothing() {
 }
 
 #[test]
-fn s9_a_server_that_is_full_of_clients_says_so() {
+fn s9_max_clients_error_is_reported() {
     let server = Server::builder().config("maxclients", "1").start().unwrap();
     let first = unhurried().node(server.tcp_url()).connect_local().unwrap();
     let builder = Builder::new().node(server.tcp_url()).connect_timeout(secs(1));
@@ -141,7 +142,7 @@ fn s9_a_server_that_is_full_of_clients_says_so() {
 }
 
 #[test]
-fn s12_a_server_of_a_cluster_without_slots_is_refused() {
+fn s12_cluster_server_without_slots_is_rejected() {
     let Some(servers) = started(1, Server::builder().config("cluster-enabled", "yes")) else {
         return;
     };
@@ -152,7 +153,7 @@ fn s12_a_server_of_a_cluster_without_slots_is_refused() {
     if lacks(server, ACL) {
         return;
     }
-    // Where it may not be asked, its first refusal tells.
+    // If `INFO` is denied, the first error reply reveals cluster mode.
     server.command(&["ACL", "SETUSER", "default", "-info"]).unwrap();
     let locker = LocalLocker::connect([server.tcp_url()]).unwrap();
     let error = locker.lock("r").timeout(secs(60)).acquire().unwrap_err();
@@ -164,7 +165,7 @@ fn of_cluster(words: &str) -> String {
 }
 
 #[test]
-fn s12_a_redirection_is_followed_by_nobody_and_retried_by_nobody() {
+fn s12_redirections_are_neither_followed_nor_retried() {
     let servers = Servers::start(3).unwrap();
     let apart = "CROSSSLOT Keys in request don't hash to the same slot";
     for (words, expected) in [

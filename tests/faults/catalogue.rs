@@ -1,10 +1,10 @@
-//! `docs/faults.md` and the tests say the same: each row is there once, and the tests that it names are there.
+//! Checks that `docs/faults.md` has every row exactly once and matches the tests.
 
 use std::{fs, path::Path};
 
 use crate::support::files::sources;
 
-/// The rows of each section.
+/// The title, row prefix and row count of each section.
 const SECTIONS: [(&str, char, usize); 7] = [
     ("Connect and transport", 'T', 20),
     ("Replies and protocol", 'R', 10),
@@ -15,13 +15,13 @@ const SECTIONS: [(&str, char, usize); 7] = [
     ("Inputs and load", 'L', 22),
 ];
 
-/// How the reason begins why a row has no test.
+/// The prefix of a cell that explains why a row has no test.
 const NOT_PRODUCED: &str = "not produced: ";
 
 struct Row {
     section: String,
     name: String,
-    /// What is in its last cell.
+    /// The contents of the last cell.
     tests: String,
 }
 
@@ -46,7 +46,7 @@ fn rows() -> Vec<Row> {
 }
 
 #[test]
-fn every_row_of_the_catalogue_is_there_once_and_in_its_section() {
+fn every_row_appears_once_in_its_section() {
     let mut found: Vec<_> = rows().into_iter().map(|row| (row.section, row.name)).collect();
     let mut expected: Vec<(String, String)> = Vec::new();
     for (title, letter, count) in SECTIONS {
@@ -60,9 +60,9 @@ fn every_row_of_the_catalogue_is_there_once_and_in_its_section() {
     assert!(found.is_empty(), "twice, or unknown: {found:?}");
 }
 
-/// Or it says why there is none.
+/// A row without tests must give the reason.
 #[test]
-fn every_test_that_a_row_names_is_there() {
+fn every_listed_test_exists() {
     let sources = sources(Path::new(ROOT));
     for Row { name, tests, .. } in rows() {
         if tests.starts_with(NOT_PRODUCED) {
@@ -81,9 +81,9 @@ fn every_test_that_a_row_names_is_there() {
     }
 }
 
-/// And no test is forgotten that has a row's name.
+/// Every test whose name starts with a row ID must appear in that row.
 #[test]
-fn every_test_of_a_row_is_named_by_it() {
+fn every_fault_test_is_listed_in_its_row() {
     let rows = rows();
     for (path, text) in
         sources(Path::new(ROOT)).iter().filter(|(path, _)| path.starts_with("tests/faults"))

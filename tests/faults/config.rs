@@ -1,4 +1,4 @@
-//! Nodes that are not what they are taken for. Rows I2 to I9 of `docs/faults.md`.
+//! Rows I2 to I9: misconfigured node lists and nodes whose identity changes.
 
 use std::time::Instant;
 
@@ -21,7 +21,7 @@ fn i2_one_server_under_two_addresses_is_refused() {
 }
 
 #[test]
-fn i2_an_address_that_comes_to_lead_to_another_node_loses_its_vote() {
+fn i2_address_repointed_to_another_node_loses_its_vote() {
     let mut servers = Servers::start(3).unwrap();
     let address = Address::of(&servers[0]);
     let urls = [address.url(), servers[1].tcp_url(), servers[2].tcp_url()];
@@ -37,7 +37,8 @@ fn i2_an_address_that_comes_to_lead_to_another_node_loses_its_vote() {
     let guard = locker.lock("r").try_acquire().unwrap();
     assert_eq!(said(guard.attempt())[0], format!("not sent: {twin}"));
     guard.release().unwrap();
-    // With one of the two others gone there is no quorum of two servers, whatever the addresses say.
+    // With one of the two remaining servers paused there is no quorum, although two addresses lead
+    // to it.
     servers[1].pause().unwrap();
     let attempt = no_quorum(locker.lock("r").try_acquire().unwrap_err());
     assert_eq!(
@@ -47,9 +48,9 @@ fn i2_an_address_that_comes_to_lead_to_another_node_loses_its_vote() {
     servers[1].resume().unwrap();
 }
 
-/// A name that leads to one master now and to another then. A lock that one has the other has not.
+/// One address alternates between two masters, which do not share their locks.
 #[test]
-fn i3_masters_that_take_turns_at_one_address_have_no_vote() {
+fn i3_masters_alternating_at_one_address_are_quarantined() {
     let mut servers = Servers::start(3).unwrap();
     let other = Server::start().unwrap();
     let address = Address::of(&servers[0]);
@@ -71,7 +72,7 @@ fn i3_masters_that_take_turns_at_one_address_have_no_vote() {
 }
 
 #[test]
-fn i5_an_even_number_outlives_what_one_less_does() {
+fn i5_even_node_count_tolerates_no_extra_failure() {
     for (nodes, outlived) in [(2, 0), (3, 1), (4, 1)] {
         let servers = Servers::start(nodes).unwrap();
         let locker = connected_by(Builder::new().node_timeout(secs(2)), &servers);
@@ -87,10 +88,10 @@ fn i5_an_even_number_outlives_what_one_less_does() {
     }
 }
 
-/// Two clients with two lists: nothing that either is told can say so. It is the one fault here that costs the
-/// exclusion, and the reason why lists are to be the same.
+/// Neither client can detect that the lists differ. This fault breaks mutual exclusion, which is
+/// why all clients must use the same list.
 #[test]
-fn i6_clients_with_different_lists_are_not_told_and_both_hold() {
+fn i6_clients_with_different_node_lists_can_both_hold() {
     let servers = Servers::start(5).unwrap();
     let urls = servers.tcp_urls();
     let connect = |urls: &[String]| unhurried().nodes(urls).connect_local().unwrap();
@@ -98,15 +99,15 @@ fn i6_clients_with_different_lists_are_not_told_and_both_hold() {
     let (first, second) =
         (ours.lock("r").try_acquire().unwrap(), theirs.lock("r").try_acquire().unwrap());
     assert!(first.is_valid() && second.is_valid());
-    // With one list it cannot be.
+    // Clients with the same list exclude each other.
     let same = connect(&urls[..3]);
     assert!(same.lock("r").try_acquire().unwrap_err().is_contended());
     drop((first, second));
 }
 
-/// Every majority of a list has a node in common with every one of a list with one node more, and not with two more.
+/// Majorities of two lists always intersect if one list has one extra node, but not if it has two.
 #[test]
-fn i7_lists_that_differ_by_one_node_have_one_holder_and_by_two_there_may_be_two() {
+fn i7_node_lists_exclude_if_they_differ_by_one_node_but_not_by_two() {
     let servers = Servers::start(5).unwrap();
     let lockers = [3, 4, 5].map(|count: usize| patient_shared(&servers.tcp_urls()[..count]));
     for (ours, theirs, expected) in
@@ -132,7 +133,7 @@ fn i7_lists_that_differ_by_one_node_have_one_holder_and_by_two_there_may_be_two(
 }
 
 #[test]
-fn i9_nodes_that_a_person_must_mend_are_each_named_with_the_reason() {
+fn i9_misconfigured_nodes_are_each_reported_with_the_reason() {
     let open = Server::start().unwrap();
     let locked = Server::builder().config("requirepass", "s3cret").start().unwrap();
     let small = Server::builder().config("databases", "1").start().unwrap();
@@ -147,9 +148,9 @@ fn i9_nodes_that_a_person_must_mend_are_each_named_with_the_reason() {
     }
 }
 
-/// The same of nodes that are connected, and while somebody holds the resource on the others.
+/// The nodes are connected, and another client holds the resource.
 #[test]
-fn i9_a_majority_that_refuses_us_is_not_taken_for_a_lock_that_is_taken() {
+fn i9_permission_errors_on_a_majority_are_not_contention() {
     let servers = Servers::start(3).unwrap();
     if lacks(&servers[0], ACL) {
         return;
@@ -160,7 +161,8 @@ fn i9_a_majority_that_refuses_us_is_not_taken_for_a_lock_that_is_taken() {
     for server in &servers[..2] {
         server.command(&["ACL", "SETUSER", "default", "-set"]).unwrap();
     }
-    // It may take attempts: one that the holder's node settles with one of the others is contended.
+    // This may take several attempts, because one that settles on a refusal and one error counts as
+    // contended.
     let started = Instant::now();
     let error = theirs.lock("r").timeout(secs(60)).acquire().unwrap_err();
     assert!(!error.is_contended() && started.elapsed() < secs(30));

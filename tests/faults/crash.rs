@@ -1,4 +1,4 @@
-//! Servers that stop and come back, and servers whose clocks are set. Rows C4 to C8 of `docs/faults.md`.
+//! Rows C4 to C8: server restarts, pauses and clock jumps.
 
 use std::{thread, time::Duration};
 
@@ -13,12 +13,12 @@ use crate::support::{
     secs, values,
 };
 
-/// Takes restarted servers as they are: here it is seen what they remember.
+/// Returns a locker without a restart guard, so that tests see what restarted servers remember.
 fn unguarded(servers: &Servers) -> LocalLocker {
     connected_by(Builder::new().restart_guard(RestartGuard::Off).node_timeout(secs(5)), servers)
 }
 
-/// A lock on every node.
+/// Acquires a lock and waits until every node has it.
 fn hold(locker: &LocalLocker, servers: &Servers, ttl: Duration) -> LocalGuard {
     let guard = locker.lock("r").ttl(ttl).try_acquire().unwrap();
     let token = guard.token().to_string();
@@ -26,7 +26,7 @@ fn hold(locker: &LocalLocker, servers: &Servers, ttl: Duration) -> LocalGuard {
     guard
 }
 
-/// Ends every server as an operator does. It saves what it has.
+/// Shuts down every server cleanly, so that it saves its data.
 fn stop(servers: &mut Servers) {
     for server in servers.iter_mut() {
         server.command(&["CONFIG", "SET", "save", "3600 1"]).unwrap();
@@ -40,13 +40,13 @@ fn start(servers: &mut Servers) {
     }
 }
 
-/// Somebody else's keys are there, and that is said as soon as the nodes are connected.
+/// Waits until an acquire fails because another client holds the lock.
 fn refused(locker: &LocalLocker) {
     eventually("it is contended", || locker.lock("r").try_acquire().unwrap_err().is_contended());
 }
 
 #[test]
-fn c4_a_clean_stop_keeps_the_lock_and_its_time_goes_on() {
+fn c4_clean_restart_keeps_the_lock_and_its_expiry() {
     let mut servers = Servers::start(3).unwrap();
     let (ours, theirs) = (unguarded(&servers), unguarded(&servers));
     let guard = hold(&ours, &servers, secs(60));
@@ -65,7 +65,7 @@ fn c4_a_clean_stop_keeps_the_lock_and_its_time_goes_on() {
 }
 
 #[test]
-fn c5_a_lock_that_ends_while_the_servers_are_down_does_not_come_back() {
+fn c5_lock_that_expires_during_downtime_stays_expired() {
     let mut servers = Servers::start(3).unwrap();
     let (ours, theirs) = (unguarded(&servers), unguarded(&servers));
     let guard = hold(&ours, &servers, secs(4));
@@ -81,9 +81,9 @@ fn c5_a_lock_that_ends_while_the_servers_are_down_does_not_come_back() {
     assert!(next.extend(secs(2)).is_ok(), "the old guard's release left it alone");
 }
 
-/// Servers expire keys by their wall clock. From here nothing is to be seen of it but by asking.
+/// Servers expire keys by their wall clock. A client detects a jump only on its next command.
 #[test]
-fn c6_a_clock_that_is_set_forward_ends_the_lock_and_the_next_extension_says_so() {
+fn c6_server_clock_jump_forward_loses_the_lock() {
     let Some(preload) = Preload::new() else { return };
     let servers = Servers::start_each(3, preload.server()).unwrap();
     let locker = patient(&servers);
@@ -102,30 +102,30 @@ fn c6_a_clock_that_is_set_forward_ends_the_lock_and_the_next_extension_says_so()
 }
 
 #[test]
-fn c7_a_clock_that_is_set_back_holds_the_lock_up_and_its_status_shows_it() {
+fn c7_server_clock_jump_back_prolongs_the_lock_and_shows_in_status() {
     let Some(preload) = Preload::new() else { return };
     let servers = Servers::start_each(3, preload.server()).unwrap();
     let locker = patient(&servers);
     let guard = hold(&locker, &servers, secs(3));
     preload.set_clock(-3600);
     eventually("the lock is over for its holder", || !guard.is_valid());
-    std::mem::forget(guard); // Its holder dies.
+    std::mem::forget(guard); // Simulate a holder that dies.
     thread::sleep(secs(1));
     refused(&locker);
     for node in Builder::new().nodes(servers.tcp_urls()).status("r").unwrap() {
         let KeyState::Held { remaining: Some(left), .. } = node.state() else { panic!("{node:?}") };
         assert!(*left > secs(3590), "more than any lock was taken for: {left:?}");
     }
-    // Other locks go on, and this one once the clock is right.
+    // Other locks still work, and this one does once the clock is corrected.
     locker.lock("other").try_acquire().unwrap().release().unwrap();
     preload.set_clock(0);
     locker.lock("r").timeout(secs(10)).acquire().unwrap().release().unwrap();
 }
 
 #[test]
-fn c8_a_server_that_was_stopped_for_longer_than_the_ttl_has_no_old_lock_and_keeps_no_new_one() {
+fn c8_server_paused_beyond_the_ttl_keeps_no_lock() {
     let servers = Servers::start(3).unwrap();
-    // Their silence is not to end the connections.
+    // The pause must not time out the connections.
     let builder = Builder::new().connect_timeout(secs(20)).node_timeout(secs(2));
     let (ours, theirs) = (connected_by(builder.clone(), &servers), connected_by(builder, &servers));
     let guard = hold(&ours, &servers, secs(3));

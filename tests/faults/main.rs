@@ -1,14 +1,14 @@
-//! The fault suite: what lock clients meet, by the rows of `docs/faults.md`. Each test is named by its row.
+//! Fault tests. The name of each test starts with its row in `docs/faults.md`.
 #![allow(clippy::as_conversions, clippy::unwrap_used)] // test code, outside of test functions
 
 mod access;
 mod catalogue;
 mod config;
 mod crash;
-mod credit;
-mod inputs;
+mod load;
 mod process;
 mod replies;
+mod reply_matching;
 mod server;
 #[path = "../support/mod.rs"]
 mod support;

@@ -1,8 +1,8 @@
-//! The client's own process: stopped, ended, out of randomness, with its clock set. Rows P1 to P14 of
-//! `docs/faults.md`; what the command does about them is in `tests/cli`.
+//! Rows P1 to P14: the client process is stopped, crashes, lacks randomness or sees its clock jump.
+//! `tests/cli` covers the same faults for the command.
 //!
-//! Where a process of its own is needed, a test starts itself again in one and tells it by the environment what to
-//! do there. The two talk in lines.
+//! A test that needs a separate process reruns itself with a role in the environment. The two
+//! processes exchange lines over stdin and stdout.
 
 use std::{
     future::Future,
@@ -30,10 +30,10 @@ use crate::support::{
     eventually, ms, patient, patient_shared, preload::Preload, pttl, secs, values,
 };
 
-/// What this process is to do, if it is one that a test has started.
+/// The environment variable that holds the role of a child process.
 const ROLE: &str = "QUORLOCK_TEST_ROLE";
 
-/// Where it finds its servers.
+/// The environment variable that holds the server URLs for a child process.
 const NODES: &str = "QUORLOCK_TEST_NODES";
 
 fn role() -> Option<String> {
@@ -44,7 +44,7 @@ fn nodes() -> Vec<String> {
     std::env::var(NODES).unwrap().split(',').map(String::from).collect()
 }
 
-/// The test of that name in a process of its own.
+/// Returns a command that reruns `test` in a child process with `role`.
 fn again(test: &str, role: &str, servers: &Servers) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", "--nocapture", &format!("process::{test}")]);
@@ -52,17 +52,17 @@ fn again(test: &str, role: &str, servers: &Servers) -> Command {
     command
 }
 
-/// In the started process: one line for the test.
+/// Sends one line from the child to the parent.
 fn tell(line: &str) {
     println!("@{line}");
 }
 
-/// In the started process: waits until the test says something.
+/// Blocks the child until the parent sends a line.
 fn listen() {
     std::io::stdin().read_line(&mut String::new()).unwrap();
 }
 
-/// A process that a test has started. It does not outlive it.
+/// A child process that is killed on drop.
 struct Other {
     child: Child,
     lines: std::io::Lines<BufReader<std::process::ChildStdout>>,
@@ -76,7 +76,7 @@ impl Other {
         Self { child, lines }
     }
 
-    /// What it tells next. (Its test harness talks too.)
+    /// Returns the child's next message, skipping the output of its test harness.
     #[track_caller]
     fn hears(&mut self) -> String {
         let told = self.lines.by_ref().map(Result::unwrap);
@@ -104,14 +104,15 @@ impl Drop for Other {
     }
 }
 
-/// The keys outlive the stop, as the servers' clock is set back: an extension that came late would be granted.
+/// The servers' clock is set back so that the keys outlive the stop. A late extension would
+/// therefore succeed.
 #[test]
-fn p1_a_process_that_was_stopped_for_too_long_knows_it_first_thing() {
+fn p1_process_stopped_beyond_the_ttl_sees_the_expiry_immediately() {
     if role().is_some() {
         let locker = patient_shared(nodes());
         let request = |resource| locker.lock(resource).ttl(secs(2));
         let plain = request("plain").try_acquire().unwrap();
-        // Due while the process is stopped.
+        // The extension falls due while the process is stopped.
         let kept = request("kept").keep_alive(KeepAlive::default().every(ms(1900)));
         let kept = kept.try_acquire().unwrap();
         let local = Builder::new().nodes(nodes()).node_timeout(secs(1)).connect_local().unwrap();
@@ -129,7 +130,7 @@ fn p1_a_process_that_was_stopped_for_too_long_knows_it_first_thing() {
     let Some(preload) = Preload::new() else { return };
     let servers = Servers::start_each(3, preload.server()).unwrap();
     let mut other = Other::start(&mut again(
-        "p1_a_process_that_was_stopped_for_too_long_knows_it_first_thing",
+        "p1_process_stopped_beyond_the_ttl_sees_the_expiry_immediately",
         "hold",
         &servers,
     ));
@@ -146,17 +147,18 @@ fn p1_a_process_that_was_stopped_for_too_long_knows_it_first_thing() {
     assert_eq!(other.hears(), "Some(Expired)");
     assert_eq!(other.hears(), "0", "nothing was extended");
     for server in servers.iter() {
-        // No extension has come: those would have set the time anew, by the clock that was set back.
+        // An extension would have reset the TTL according to the shifted clock.
         assert!(pttl(server, "kept") > 3_500_000 || pttl(server, "kept") == -2);
     }
     other.go_on();
     assert!(other.end().success());
 }
 
-/// A machine that sleeps stops one clock and not the other. In a time namespace the two are apart.
+/// `CLOCK_MONOTONIC` stops during suspend and `CLOCK_BOOTTIME` does not. A time namespace simulates
+/// the difference.
 #[test]
 #[cfg(target_os = "linux")]
-fn p3_the_clock_of_validity_is_the_one_that_counts_sleep() {
+fn p3_validity_clock_counts_suspended_time() {
     const APART: u64 = 86_400;
     if role().is_some() {
         let at = |id| Duration::try_from(clock_gettime(id)).unwrap();
@@ -166,7 +168,7 @@ fn p3_the_clock_of_validity_is_the_one_that_counts_sleep() {
         tell(&format!("{}", ours >= awake + secs(APART) && ours <= all));
         return;
     }
-    let test = "process::p3_the_clock_of_validity_is_the_one_that_counts_sleep";
+    let test = "process::p3_validity_clock_counts_suspended_time";
     let mut namespace = Command::new("unshare");
     namespace.args(["--time", "--boottime", &APART.to_string(), "--fork"]);
     let probe = Command::new("unshare").args(["--time", "--fork", "true"]).output();
@@ -180,7 +182,7 @@ fn p3_the_clock_of_validity_is_the_one_that_counts_sleep() {
 }
 
 #[test]
-fn p4_a_wall_clock_that_is_set_changes_nothing_for_the_client() {
+fn p4_client_wall_clock_jumps_have_no_effect() {
     const JUMP: Duration = Duration::from_secs(7200);
     if role().is_some() {
         let began = SystemTime::now();
@@ -209,7 +211,7 @@ fn p4_a_wall_clock_that_is_set_changes_nothing_for_the_client() {
     }
     let Some(preload) = Preload::new() else { return };
     let servers = Servers::start(3).unwrap();
-    let test = "p4_a_wall_clock_that_is_set_changes_nothing_for_the_client";
+    let test = "p4_client_wall_clock_jumps_have_no_effect";
     let mut other = Other::start(preload.apply(&mut again(test, "hold", &servers)));
     for (sign, seen) in [(1, "ahead true"), (-1, "behind true")] {
         assert_eq!(other.hears(), "held");
@@ -221,7 +223,7 @@ fn p4_a_wall_clock_that_is_set_changes_nothing_for_the_client() {
 }
 
 #[test]
-fn p7_a_panic_releases_on_its_way_out() {
+fn p7_unwinding_releases_the_lock() {
     let servers = Servers::start(3).unwrap();
     let locker = patient(&servers);
     let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
@@ -232,7 +234,7 @@ fn p7_a_panic_releases_on_its_way_out() {
     eventually("the release arrives", || values(&servers, "r") == [None, None, None]);
 }
 
-/// Drops what it holds in whatever thread wakes it.
+/// A waker that drops a guard on the waking thread.
 struct DropsWhenWoken(Mutex<Option<LockGuard>>);
 
 impl Wake for DropsWhenWoken {
@@ -242,14 +244,14 @@ impl Wake for DropsWhenWoken {
 }
 
 #[test]
-fn p8_a_drop_in_an_event_loop_waits_for_nobody() {
+fn p8_drop_in_an_event_loop_does_not_block() {
     let servers = Servers::start(3).unwrap();
     let builder = Builder::new().nodes(servers.tcp_urls()).node_timeout(ms(500));
     let locker = builder.connect().unwrap();
     let on_all = |act: fn(&Server) -> std::io::Result<()>| {
         servers.iter().for_each(|server| act(server).unwrap());
     };
-    // On a runtime's only thread.
+    // Drop on the only thread of a runtime.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     runtime.block_on(async {
         let guard = locker.lock("r").try_acquire_async().await.unwrap();
@@ -260,7 +262,7 @@ fn p8_a_drop_in_an_event_loop_waits_for_nobody() {
     });
     eventually("the release arrives", || values(&servers, "r") == [None, None, None]);
 
-    // On the locker's own thread: that is where the answer to another request wakes its waiter.
+    // Drop on the background thread, which calls the waker when another request completes.
     let held = locker.lock("held").try_acquire().unwrap();
     let dropper = Arc::new(DropsWhenWoken(Mutex::new(Some(held))));
     on_all(Server::pause);
@@ -273,9 +275,9 @@ fn p8_a_drop_in_an_event_loop_waits_for_nobody() {
     locker.lock("r").timeout(secs(10)).acquire().unwrap().release().unwrap();
 }
 
-/// Nothing is released, and the next one has the lock when the ttl is over.
+/// Nothing is released, so the next client gets the lock after the TTL.
 #[test]
-fn p9_a_process_that_ends_without_a_word_leaves_its_lock_to_the_ttl() {
+fn p9_lock_of_a_crashed_process_expires_with_its_ttl() {
     if let Some(end) = role() {
         let locker = patient_shared(nodes());
         let kept = locker.lock(&end).ttl(secs(2)).keep_alive(KeepAlive::default().every(ms(100)));
@@ -291,7 +293,7 @@ fn p9_a_process_that_ends_without_a_word_leaves_its_lock_to_the_ttl() {
     }
     let servers = Servers::start(3).unwrap();
     let locker = patient(&servers);
-    let test = "p9_a_process_that_ends_without_a_word_leaves_its_lock_to_the_ttl";
+    let test = "p9_lock_of_a_crashed_process_expires_with_its_ttl";
     let others = ["abort", "exit", "kill"].map(|end| {
         let mut other = Other::start(&mut again(test, end, &servers));
         assert_eq!(other.hears(), "held");
@@ -314,7 +316,7 @@ fn p9_a_process_that_ends_without_a_word_leaves_its_lock_to_the_ttl() {
 }
 
 #[test]
-fn p13_without_randomness_there_is_no_locker() {
+fn p13_connect_fails_without_randomness() {
     if role().is_some() {
         let io = |error: Result<(), ConnectError>| match error {
             Err(ConnectError::Io(error)) => error.raw_os_error() == Some(5),
@@ -327,14 +329,14 @@ fn p13_without_randomness_there_is_no_locker() {
     }
     let Some(preload) = Preload::new() else { return };
     let servers = Servers::start(3).unwrap();
-    let mut command = again("p13_without_randomness_there_is_no_locker", "connect", &servers);
+    let mut command = again("p13_connect_fails_without_randomness", "connect", &servers);
     let mut other = Other::start(preload.apply(&mut command).env("PRELOAD_NO_SEED", "1"));
     assert_eq!(other.hears(), "true true");
 }
 
-/// That it is released twice, and used after that, does not compile.
+/// Double release and use after release are compile errors.
 #[test]
-fn p14_threads_share_a_guard_and_its_late_release_says_so() {
+fn p14_threads_share_a_guard_and_a_late_release_fails() {
     let servers = Servers::start(3).unwrap();
     let locker = patient_shared(servers.tcp_urls());
     let guard = locker.lock("r").ttl(secs(10)).try_acquire().unwrap();

@@ -1,4 +1,4 @@
-//! Rows R2 to R6 and R8: replies that no server sends, or that fit no command, and what must not be made of them.
+//! Rows R2 to R6 and R8: malformed, unsolicited and mistyped replies.
 
 use std::{
     io::{Read, Write},
@@ -18,7 +18,8 @@ use crate::support::{
     first_is_out, ms, no_quorum, said, secs, unhurried, values,
 };
 
-/// A server with a pretender before it, which answers each `SET NX` with these bytes, and all else as the server does.
+/// A fake node that answers each `SET NX` with fixed bytes and forwards other commands, plus two
+/// healthy servers.
 struct Pretender {
     server: Server,
     fake: Fake,
@@ -35,21 +36,21 @@ impl Pretender {
         Self { server, fake: fake.unwrap(), others: Servers::start(2).unwrap() }
     }
 
-    /// With a quorum of servers beside it.
+    /// Returns the URLs of the fake node and the two healthy servers.
     fn urls(&self) -> Vec<String> {
         let others = self.others.tcp_urls().into_iter();
         std::iter::once(self.fake.url()).chain(others).collect()
     }
 }
 
-/// What a locker of this one node says of an attempt.
+/// Connects to a single node and returns the locker and its failed attempt.
 fn alone(url: String) -> (LocalLocker, Attempt) {
     let locker = unhurried().node(url).connect_local().unwrap();
     let attempt = no_quorum(locker.lock("r").try_acquire().unwrap_err());
     (locker, attempt)
 }
 
-/// The node's one vote, which is that it broke the protocol.
+/// Returns the protocol error in the first node's vote.
 fn protocol_error(attempt: &Attempt) -> ProtocolError {
     match attempt.votes().next().unwrap().1 {
         Vote::Unknown(NodeError::Protocol(error)) => *error,
@@ -57,10 +58,10 @@ fn protocol_error(attempt: &Attempt) -> ProtocolError {
     }
 }
 
-// R2, R3, R4: what no server sends.
+// R2, R3, R4: malformed replies.
 
 #[test]
-fn r2_garbage_ends_the_connection_and_the_vote() {
+fn r2_malformed_reply_is_a_protocol_error_and_costs_one_vote() {
     for (reply, error) in [
         (&b"?\r\n"[..], ProtocolError::BadTypeByte(b'?')),
         (b"\r\n", ProtocolError::BadTypeByte(b'\r')),
@@ -83,7 +84,7 @@ fn r2_garbage_ends_the_connection_and_the_vote() {
         assert_eq!(locker.reply_counts(), (0, 1), "{}", reply.escape_ascii());
         assert_eq!(pretender.server.get("r").unwrap(), None);
 
-        // Among others it is one vote less.
+        // With two healthy nodes, the error costs only one vote.
         let locker = unhurried().nodes(pretender.urls()).connect_local().unwrap();
         let guard = locker.lock("r").try_acquire().unwrap();
         guard.release().unwrap();
@@ -93,7 +94,7 @@ fn r2_garbage_ends_the_connection_and_the_vote() {
 }
 
 #[test]
-fn r3_a_size_that_is_out_of_all_proportion_is_refused_before_any_of_it_comes() {
+fn r3_oversized_length_is_rejected_from_its_header() {
     for reply in [
         &b"$1073741824\r\n"[..],
         b"$9223372036854775807\r\n",
@@ -115,14 +116,14 @@ fn r3_a_size_that_is_out_of_all_proportion_is_refused_before_any_of_it_comes() {
 }
 
 #[test]
-fn r3_a_line_without_an_end_is_refused() {
+fn r3_unterminated_line_is_rejected() {
     let pretender = Pretender::answering([b"+".as_slice(), &[b'x'; 1 << 17]].concat());
     let (_, attempt) = alone(pretender.fake.url());
     assert_eq!(protocol_error(&attempt), ProtocolError::ReplyTooLarge);
 }
 
 #[test]
-fn r4_replies_within_replies_within_replies_are_refused() {
+fn r4_deeply_nested_reply_is_rejected() {
     for deep in [100, 100_000] {
         let pretender = Pretender::answering(b"*1\r\n".repeat(deep));
         let (locker, attempt) = alone(pretender.fake.url());
@@ -131,11 +132,11 @@ fn r4_replies_within_replies_within_replies_are_refused() {
     }
 }
 
-// R5: what is no reply.
+// R5: frames that are not replies.
 
-/// RESP3 has frames that answer nothing: they are read past, wherever they stand.
+/// RESP3 pushes and attributes answer no command, so the decoder skips them.
 #[test]
-fn r5_pushes_and_attributes_are_left_out_and_the_reply_behind_them_counts() {
+fn r5_pushes_and_attributes_before_a_reply_are_skipped() {
     for frame in [
         &b">2\r\n+invalidate\r\n*1\r\n$1\r\nr\r\n"[..],
         b">3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$3\r\n+OK\r\n",
@@ -158,9 +159,9 @@ fn r5_pushes_and_attributes_are_left_out_and_the_reply_behind_them_counts() {
     }
 }
 
-/// In RESP2 the same is an array, which none of our commands is answered with.
+/// In RESP2 the message is an array, which is not a valid reply to `SET`.
 #[test]
-fn r5_a_message_of_a_subscription_in_resp2_is_nobodys() {
+fn r5_resp2_subscription_message_is_a_protocol_error() {
     let message = b"*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$2\r\nOK\r\n";
     let pretender = Pretender::answering([&message[..], b"+OK\r\n"].concat());
     let (locker, attempt) = alone(pretender.fake.url());
@@ -168,12 +169,12 @@ fn r5_a_message_of_a_subscription_in_resp2_is_nobodys() {
     assert_eq!(locker.reply_counts(), (0, 1));
 }
 
-// R6: words before anything was asked.
+// R6: data before the first command.
 
-/// The server's own words, and no retry at every turn.
+/// The error quotes the server, and reconnects back off.
 #[test]
-fn r6_words_that_come_before_any_question_are_the_nodes_last_error() {
-    // Only what a person must mend ends connecting before its time.
+fn r6_unsolicited_message_on_connect_is_reported() {
+    // Only a permanent error ends the connect before its timeout.
     for (words, last_error, time) in [
         ("-ERR max number of clients reached", "ERR max number of clients reached", secs(2)),
         (
@@ -196,8 +197,8 @@ fn r6_words_that_come_before_any_question_are_the_nodes_last_error() {
 }
 
 #[test]
-fn r6_a_server_in_protected_mode_says_so_in_its_greeting() {
-    in_namespace("replies::r6_a_server_in_protected_mode_says_so_in_its_greeting", || {
+fn r6_protected_mode_is_reported_at_the_handshake() {
+    in_namespace("replies::r6_protected_mode_is_reported_at_the_handshake", || {
         ip("address add 10.9.0.1/32 dev lo");
         let protected = Server::builder().config("bind", "0.0.0.0").config("protected-mode", "yes");
         let server = protected.start().unwrap();
@@ -219,7 +220,7 @@ fn r6_a_server_in_protected_mode_says_so_in_its_greeting() {
 }
 
 #[test]
-fn r6_a_server_that_is_full_of_clients_is_tried_again_and_votes_when_it_has_room() {
+fn r6_server_at_max_clients_votes_once_it_has_room() {
     let servers = Servers::start_each(3, Server::builder().config("maxclients", "1")).unwrap();
     let first = unhurried().nodes(servers.tcp_urls()).connect_local().unwrap();
     let builder = || unhurried().nodes(servers.tcp_urls()).connect_timeout(secs(1));
@@ -232,7 +233,7 @@ fn r6_a_server_that_is_full_of_clients_is_tried_again_and_votes_when_it_has_room
     second.lock("r").timeout(secs(5)).acquire().unwrap().release().unwrap();
 }
 
-// R8: a reply of another shape.
+// R8: a reply of the wrong shape.
 
 #[test]
 fn r8_a_reply_of_the_wrong_shape_is_never_a_grant() {
@@ -256,9 +257,9 @@ fn r8_a_reply_of_the_wrong_shape_is_never_a_grant() {
     }
 }
 
-/// Neither of a release nor of an extension.
+/// Neither operation may treat such a reply as a success.
 #[test]
-fn r8_each_verb_takes_only_its_own_replies() {
+fn r8_extend_and_release_reject_replies_of_the_wrong_shape() {
     for shape in [&b"+OK\r\n"[..], b":3\r\n", b":-9\r\n", b"$1\r\n1\r\n", b"_\r\n", b"*1\r\n:1\r\n"]
     {
         let server = Server::start().unwrap();

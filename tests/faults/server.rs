@@ -1,5 +1,5 @@
-//! Rows S1 to S6, S10, S11 and S13: servers that run and will not serve. They load, were demoted, are full or busy, or
-//! keep what is no lock.
+//! Rows S1 to S6, S10, S11 and S13: servers that are loading, demoted, full, busy or paused, or
+//! that hold a key of another type.
 
 use std::{fs, thread, time::Duration};
 
@@ -14,8 +14,8 @@ use crate::support::{
     on_all, patient, patient_shared, said, secs, send, size, values,
 };
 
-/// The first two of three nodes are in trouble, and say so in these words. The third one works, and may not have been
-/// waited for.
+/// Asserts that the first two of three nodes failed with a message that starts with `words`. The
+/// third node's vote may still be pending.
 #[track_caller]
 pub(super) fn assert_two_say(attempt: &Attempt, words: &str) {
     assert_eq!((attempt.failed(), attempt.refused()), (2, 0), "{attempt}");
@@ -23,13 +23,13 @@ pub(super) fn assert_two_say(attempt: &Attempt, words: &str) {
     assert!(said[..2].iter().all(|said| said.starts_with(words)), "{words}: {said:?}");
 }
 
-/// The same of an acquire. What the third node granted is released.
+/// Asserts that an acquire failed with `words` on the first two nodes.
 #[track_caller]
 fn assert_not_acquired(error: AcquireError, words: &str) {
     assert_two_say(&no_quorum(error), words);
 }
 
-/// The same of an extension, which leaves the lock as it is.
+/// Asserts that an extension failed with `words` on the first two nodes and left the lock valid.
 #[track_caller]
 fn assert_not_extended(error: ExtendError, words: &str) {
     let ExtendError::NoQuorum { attempt, validity } = error else { panic!("{error:?}") };
@@ -37,14 +37,14 @@ fn assert_not_extended(error: ExtendError, words: &str) {
     assert!(validity > secs(1), "{validity:?}");
 }
 
-/// The same of a release: done on the third node, or about to be.
+/// Asserts that a release failed with `words` on the first two nodes.
 #[track_caller]
 fn assert_not_released(error: ReleaseError, words: &str) {
     let ReleaseError::NoQuorum(attempt) = error else { panic!("{error:?}") };
     assert_two_say(&attempt, words);
 }
 
-/// Waits until the third node has done what it was sent, and the first two still have the key.
+/// Waits until only the first two nodes have the key.
 fn assert_kept_by_two(servers: &[Server], key: &str) {
     eventually("the third node has released it", || {
         let there: Vec<_> = values(servers, key).iter().map(Option::is_some).collect();
@@ -52,14 +52,14 @@ fn assert_kept_by_two(servers: &[Server], key: &str) {
     });
 }
 
-/// A lock on every node.
+/// Acquires a lock and waits until every node has it.
 pub(super) fn held(locker: &LocalLocker, servers: &Servers) -> LocalGuard {
     let guard = locker.lock("held").ttl(secs(600)).try_acquire().unwrap();
     all_have(servers, "held");
     guard
 }
 
-/// Servers with directives that older ones do not know; then none, and a word about it.
+/// Starts servers, or prints a `skipped:` line if they do not support the directives.
 pub(super) fn started(count: usize, builder: ServerBuilder) -> Option<Servers> {
     match Servers::start_each(count, builder) {
         Err(error) if error.to_string().contains("does not start") => {
@@ -71,12 +71,12 @@ pub(super) fn started(count: usize, builder: ServerBuilder) -> Option<Servers> {
 }
 
 #[test]
-fn s1_a_server_that_loads_is_no_vote_and_does_later_what_it_is_owed() {
+fn s1_loading_server_does_not_vote_and_gets_pending_releases_later() {
     let slow = Server::builder()
         .config("key-load-delay", "10000")
         .config("loading-process-events-interval-bytes", "1024");
     let Some(mut servers) = started(3, slow) else { return };
-    // Between two looks at its clients a server loads for longer than nodes are given by default.
+    // A loading server serves its clients less often than the default node timeout allows.
     let builder = Builder::new().restart_guard(RestartGuard::Off).node_timeout(secs(5));
     let locker = connected_by(builder, &servers);
     let guard = held(&locker, &servers);
@@ -109,7 +109,7 @@ fn s1_a_server_that_loads_is_no_vote_and_does_later_what_it_is_owed() {
     assert_eq!(values(&servers, "r"), [None, None, None]);
 }
 
-/// What the first two servers call the locker's connections.
+/// Returns the client ID of the locker's connection on each of the first two servers.
 fn connections(servers: &[Server]) -> Vec<Option<String>> {
     let connection = |server: &Server| {
         let Answer::Text(list) = server.command(&["CLIENT", "LIST"]).unwrap() else { panic!() };
@@ -124,7 +124,7 @@ fn all_are_new(known: &[Option<String>], now: &[Option<String>]) -> bool {
 }
 
 #[test]
-fn s2_a_demoted_server_is_left_for_another_connection_and_owed_the_release() {
+fn s2_demoted_server_is_reconnected_and_its_release_stays_pending() {
     let servers = Servers::start(3).unwrap();
     let locker = patient_shared(servers.tcp_urls());
     let guard = locker.lock("held").ttl(secs(60)).try_acquire().unwrap();
@@ -156,9 +156,10 @@ fn s2_a_demoted_server_is_left_for_another_connection_and_owed_the_release() {
     assert_eq!(values(&servers, "r"), [None, None, None]);
 }
 
-/// As managed offerings do it: the name leads to the new master, and the old one lives on as its replica.
+/// As in managed services, the address moves to the new master and the old master becomes its
+/// replica.
 #[test]
-fn s2_a_failover_behind_a_name_is_followed_and_is_a_restart() {
+fn s2_failover_behind_one_address_counts_as_a_restart() {
     let servers = Servers::start(3).unwrap();
     let promoted = Server::start().unwrap();
     let address = Address::of(&servers[0]);
@@ -184,13 +185,13 @@ fn s2_a_failover_behind_a_name_is_followed_and_is_a_restart() {
 }
 
 #[test]
-fn s3_a_replica_in_its_masters_place_is_a_node_that_was_restarted() {
+fn s3_replica_that_replaces_its_master_counts_as_a_restart() {
     let mut servers = Servers::start(3).unwrap();
     let replica = Server::start().unwrap();
     let address = Address::of(&servers[0]);
     let urls = [address.url(), servers[1].tcp_url(), servers[2].tcp_url()];
     let locker = patient_shared(urls);
-    // It was not copied when its master died.
+    // The lock is not replicated before the master dies.
     let guard = locker.lock("held").ttl(secs(10)).try_acquire().unwrap();
     all_have(&servers, "held");
     servers[0].kill().unwrap();
@@ -224,7 +225,7 @@ fn s4_a_full_server_grants_nothing_and_still_extends_and_releases() {
     locker.lock("r").try_acquire().unwrap().release().unwrap();
 }
 
-/// Counters outlive their locks. Where they have filled the servers, what is held is kept and given back all the same.
+/// Fencing counters outlive their locks. If they fill the servers, held locks must still work.
 #[test]
 fn s4_servers_full_of_counters_still_extend_and_release() {
     let servers = Servers::start(3).unwrap();
@@ -256,9 +257,9 @@ fn s4_servers_full_of_counters_still_extend_and_release() {
     assert_eq!(values(&servers, "held"), [None, None, None]);
 }
 
-/// Nothing but the warning can be had of a client: a server that evicts gives a held lock away.
+/// An evicting server can drop a held lock. A client can only warn about that.
 #[test]
-fn s5_a_server_that_evicts_is_warned_of_and_its_loss_is_noticed() {
+fn s5_eviction_is_reported_and_the_loss_is_detected() {
     let servers = Servers::start(3).unwrap();
     for (server, policy) in servers.iter().zip(["volatile-ttl", "allkeys-lru", "noeviction"]) {
         server.command(&["CONFIG", "SET", "maxmemory-policy", policy]).unwrap();
@@ -289,7 +290,7 @@ fn s5_a_server_that_evicts_is_warned_of_and_its_loss_is_noticed() {
     assert!(!guard.is_valid());
 }
 
-/// A directory in the place of its file: the server cannot save, whoever it runs as.
+/// Breaks or restores saving. A directory in place of the dump file makes saves fail even for root.
 fn break_disk(server: &Server, broken: bool) {
     let file = server.socket_path().with_file_name("dump.rdb");
     if broken {
@@ -304,7 +305,7 @@ fn break_disk(server: &Server, broken: bool) {
 }
 
 #[test]
-fn s6_a_server_that_cannot_save_releases_when_it_can() {
+fn s6_release_is_retried_until_the_server_can_save() {
     let servers = Servers::start(3).unwrap();
     let locker = patient(&servers);
     let guard = held(&locker, &servers);
@@ -321,7 +322,7 @@ fn s6_a_server_that_cannot_save_releases_when_it_can() {
 }
 
 #[test]
-fn s10_a_long_script_is_left_to_run() {
+fn s10_busy_server_gets_the_release_after_its_script_ends() {
     let servers = Servers::start_each(3, Server::builder().config("lua-time-limit", "20")).unwrap();
     let locker = patient(&servers);
     let guard = held(&locker, &servers);
@@ -337,7 +338,7 @@ fn s10_a_long_script_is_left_to_run() {
     assert_not_acquired(locker.lock("r").try_acquire().unwrap_err(), "BUSY");
     assert_not_extended(guard.extend(secs(60)).unwrap_err(), "BUSY");
     assert_not_released(guard.release().unwrap_err(), "BUSY");
-    // Nobody but us ends the scripts.
+    // The locker must not kill the scripts.
     assert!(servers[..2].iter().all(busy));
     on_all(&servers[..2], &["SCRIPT", "KILL"]);
     eventually("the releases are done", || {
@@ -346,7 +347,7 @@ fn s10_a_long_script_is_left_to_run() {
     assert_eq!(values(&servers, "r"), [None, None, None]);
 }
 
-/// How many `SET`s a server has run.
+/// Returns the number of `SET` commands that the server has run.
 fn sets(server: &Server) -> usize {
     let stats = info(server, "commandstats");
     let calls = stats.lines().find_map(|line| line.strip_prefix("cmdstat_set:calls="));
@@ -354,14 +355,14 @@ fn sets(server: &Server) -> usize {
 }
 
 #[test]
-fn s11_what_a_paused_server_was_sent_it_does_late_and_undoes() {
+fn s11_paused_server_runs_the_set_and_its_release_late() {
     let debugged = Server::builder().config("enable-debug-command", "yes");
-    // Before version 7 nobody need ask.
+    // Versions before 7 do not have this directive.
     let servers = Servers::start_each(3, debugged).or_else(|_| Servers::start(3)).unwrap();
-    // Their silence is not to end the connections.
+    // The pause must not time out the connections.
     let builder = Builder::new().connect_timeout(secs(20)).node_timeout(ms(200));
     let locker = connected_by(builder, &servers);
-    // Before 6.2 a pause is for all that clients send.
+    // Before 6.2 a pause applies to all commands.
     let writes = can(&servers[0], &["CLIENT", "PAUSE", "0", "WRITE"]);
     let clients = &["CLIENT", "PAUSE", "1500", "WRITE"][..if writes { 4 } else { 3 }];
     for pause in [clients, &["DEBUG", "SLEEP", "1.5"]] {
@@ -386,7 +387,7 @@ fn s11_what_a_paused_server_was_sent_it_does_late_and_undoes() {
 }
 
 #[test]
-fn s13_a_key_that_is_no_lock_is_taken_left_alone_and_counted() {
+fn s13_key_of_another_type_is_contention_and_is_left_untouched() {
     let servers = Servers::start(3).unwrap();
     let locker = patient_shared(servers.tcp_urls());
     on_all(&servers, &["RPUSH", "r", "x"]);
@@ -401,7 +402,7 @@ fn s13_a_key_that_is_no_lock_is_taken_left_alone_and_counted() {
     }
     let states = Builder::new().nodes(servers.tcp_urls()).status("r").unwrap();
     assert!(states.iter().all(|node| matches!(node.state(), KeyState::NotALock)), "{states:?}");
-    // Another resource's counter stays.
+    // Locks on other resources still work.
     locker.lock("other").try_acquire().unwrap().release().unwrap();
     assert!(locker.lock("r").timeout(Duration::from_millis(1)).acquire().is_err());
 }

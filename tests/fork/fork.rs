@@ -1,5 +1,5 @@
-//! In a forked child a locker is closed: it sends nothing, its drops do nothing, and what it connects to anew
-//! draws other tokens.
+//! A locker is closed in a forked child: it sends nothing and dropping its guards does nothing. A
+//! new locker in the child generates different tokens.
 
 use std::{
     error::Error,
@@ -21,7 +21,7 @@ fn fork_leaves_the_parents_locks_alone() -> Result<(), Box<dyn Error>> {
     let guards = (local.lock("local").try_acquire()?, shared.lock("shared").try_acquire()?);
     let token = guards.0.token().to_string();
 
-    // It turns the loop, or sleeps beside it, whenever there is a fork.
+    // This thread runs the event loop or waits on it during every fork.
     static IS_OVER: AtomicBool = AtomicBool::new(false);
     let busy = shared.clone();
     let driver = thread::spawn(move || {
@@ -30,8 +30,8 @@ fn fork_leaves_the_parents_locks_alone() -> Result<(), Box<dyn Error>> {
         }
     });
     for _ in 0..20 {
-        // SAFETY: the child touches nothing that another thread of the parent may have locked, and ends by `exit`
-        // without running destructors of the servers.
+        // SAFETY: the child touches nothing that another thread of the parent may have locked, and
+        // ends by `exit` without running destructors of the servers.
         let child = unsafe { libc::fork() };
         if child == 0 {
             let closed =
@@ -63,7 +63,7 @@ fn fork_leaves_the_parents_locks_alone() -> Result<(), Box<dyn Error>> {
             "shared is held",
         );
     }
-    // The parent's connections are as they were.
+    // The parent's connections are unaffected.
     guards.0.extend(Duration::from_secs(5))?;
     guards.1.extend(Duration::from_secs(5))?;
     guards.0.release()?;

@@ -1,5 +1,7 @@
-//! Locks beside those of other libraries, on the same servers: they exclude one another, with a label in the key or without,
-//! and nobody ends or extends what another has by now. `make interop` installs the others.
+//! Interoperation with other Redlock libraries on the same servers.
+//!
+//! Locks exclude each other with or without a label, and neither side releases or extends a lock
+//! that the other has since taken. `make interop` installs the libraries.
 #![allow(clippy::unwrap_used)] // test code
 
 use std::{
@@ -21,7 +23,7 @@ fn redlock_py() {
     exclude_each_other("redlock-py", "python/bin/python", "peer.py", "");
 }
 
-/// All its keys begin so.
+/// Pottery prefixes all of its keys with `redlock:`.
 #[test]
 fn pottery() {
     exclude_each_other("pottery", "python/bin/python", "peer.py", "redlock:");
@@ -87,7 +89,7 @@ fn exclude_each_other(name: &str, installed: &str, script: &str, key_prefix: &st
     }
 }
 
-/// None if it is taken.
+/// Tries to acquire the lock, and returns `None` if it is held.
 fn take(locker: &LocalLocker) -> Option<LocalGuard> {
     match locker.lock("r").ttl(TTL).try_acquire() {
         Ok(guard) => Some(guard),

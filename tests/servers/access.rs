@@ -1,4 +1,4 @@
-//! Passwords, users, databases, and the rights that the documents say are needed.
+//! Passwords, users, databases and the documented ACL permissions.
 
 use std::thread;
 
@@ -14,7 +14,7 @@ use crate::support::{
 };
 
 #[test]
-fn passwords_users_and_databases() {
+fn urls_set_the_password_user_and_database() {
     let server = Server::builder().config("requirepass", "s3cret/&").start().unwrap();
     let at = format!("127.0.0.1:{}", server.port());
     let works = |url: String| {
@@ -43,7 +43,7 @@ fn passwords_users_and_databases() {
 }
 
 #[test]
-fn the_rights_that_the_readme_names_are_enough() {
+fn readme_permissions_are_sufficient() {
     let server = Server::start().unwrap();
     if lacks(&server, ACL) {
         return;
@@ -64,7 +64,7 @@ fn the_rights_that_the_readme_names_are_enough() {
     assert!(said(&attempt)[0].starts_with("NOPERM"), "{attempt}");
 }
 
-/// The line in SECURITY.md that makes a user, as it would be pasted.
+/// Returns the words of the `ACL SETUSER` line in SECURITY.md.
 fn acl_line() -> Vec<String> {
     let security = include_str!("../../SECURITY.md");
     let start = security.find("ACL SETUSER").unwrap();
@@ -73,7 +73,7 @@ fn acl_line() -> Vec<String> {
 }
 
 #[test]
-fn the_rights_that_are_said_to_be_needed_are_enough() {
+fn security_md_acl_line_is_sufficient() {
     let server = Server::start().unwrap();
     let line = acl_line();
     let words: Vec<_> = line.iter().map(String::as_str).collect();
@@ -83,7 +83,7 @@ fn the_rights_that_are_said_to_be_needed_are_enough() {
         }
         answer => assert_eq!(answer, Answer::Text("OK".into())),
     }
-    // Not all servers know it.
+    // Some servers do not have this subcommand.
     let _ = server.command(&["ACL", "SETUSER", "quorlock", "+client|setinfo"]).unwrap();
     let url = format!("redis://quorlock:PASSWORD@127.0.0.1:{}", server.port());
     let builder = || unhurried().nodes([&url]).key_prefix("locks/").repair(true);
@@ -105,12 +105,12 @@ fn the_rights_that_are_said_to_be_needed_are_enough() {
     assert_eq!(builder().status_all("").unwrap().found.len(), 5);
     drop((writer, reader, both, permit));
 
-    // A waiter is told by the node, which takes rights too: or it would ask again at random.
+    // Notifications need permissions too. Without them the waiter would poll.
     let waiter = locker.lock("r").timeout(secs(30)).acquire_async();
     eventually("it waits", || locker.stats().unwrap().contended > 0);
     guard.release().unwrap();
     drop(waiter);
-    // Nor is it denied to leave word, and to look for it.
+    // Setting and reading the contention marker must also be allowed.
     let lockers = [builder().connect().unwrap(), locker.clone()];
     thread::scope(|scope| {
         for locker in &lockers {
@@ -124,7 +124,7 @@ fn the_rights_that_are_said_to_be_needed_are_enough() {
     let node = &locker.stats().unwrap().nodes[0];
     assert!(node.ready && node.identified, "{node:?}");
     let Answer::Array(denied) = server.command(&["ACL", "LOG"]).unwrap() else { panic!() };
-    // But for commands that would spare the server scripts, which are not missed.
+    // The native compare-and-delete commands are optional.
     let mut denied = denied.iter().map(|entry| format!("{entry:?}"));
     let missed = denied.find(|entry| !["delex", "delifeq"].iter().any(|name| entry.contains(name)));
     assert_eq!(missed, None, "nothing else was denied");
@@ -132,7 +132,7 @@ fn the_rights_that_are_said_to_be_needed_are_enough() {
 
 /// The counter of `orders` has a key of its own, which the pattern `~orders` does not cover.
 #[test]
-fn keys_that_the_user_may_not_touch_are_named_before_anything_is_set() {
+fn denied_keys_are_named_and_nothing_is_written() {
     let servers = Servers::start(3).unwrap();
     if lacks(&servers[0], ACL) {
         return;
@@ -155,7 +155,7 @@ fn keys_that_the_user_may_not_touch_are_named_before_anything_is_set() {
     assert_eq!(locker.flush(secs(60)), 0);
     assert!(servers.iter().all(|server| size(server) == 0));
 
-    // One node of three is one vote less.
+    // A denial on one of three nodes costs only its vote.
     allow(&servers[1..], &["~orders*", "+@all"]);
     let guard = fenced.timeout(secs(60)).acquire().unwrap();
     assert_eq!(guard.attempt().granted(), 2);

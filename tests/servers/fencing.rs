@@ -1,4 +1,4 @@
-//! Real servers: what they count, through restarts and in the face of what should not be there.
+//! Fencing tokens on real servers, including restarts and corrupt counters.
 
 use quorlock::{
     Fencing, FencingToken, InvalidRequest, LocalLocker, NodeError, RestartGuard,
@@ -45,7 +45,7 @@ fn each_holder_has_a_higher_token_than_the_one_before() {
 }
 
 #[test]
-fn callers_on_many_threads_have_different_tokens_in_the_order_in_which_they_held_it() {
+fn tokens_increase_in_acquisition_order_across_threads() {
     let servers = Servers::start(3).unwrap();
     let locker = patient_shared(servers.tcp_urls());
     let order = std::sync::Mutex::new(Vec::new());
@@ -67,7 +67,7 @@ fn callers_on_many_threads_have_different_tokens_in_the_order_in_which_they_held
 }
 
 #[test]
-fn a_server_that_forgot_its_counter_goes_on_from_its_clock() {
+fn lost_counter_restarts_from_the_server_clock() {
     let mut servers = Servers::start(3).unwrap();
     let locker = connected_by(unhurried().restart_guard(RestartGuard::Off), &servers);
     let mut last = locked(&locker, Fencing::Confirmed);
@@ -82,9 +82,10 @@ fn a_server_that_forgot_its_counter_goes_on_from_its_clock() {
     }
 }
 
-/// It may be back at a time before somebody else was counted there, and would confirm their number again.
+/// A restart may roll back the counter, so the server could confirm a number that another client
+/// already has.
 #[test]
-fn a_server_that_was_restarted_between_the_rounds_confirms_nothing() {
+fn server_restarted_between_rounds_does_not_confirm() {
     let mut server = Server::builder().persistent(true).start().unwrap();
     let locker = unhurried().nodes([server.tcp_url()]).connect_local().unwrap();
     let guard = locker.lock("r").ttl(secs(60)).fencing(Fencing::Confirmed).try_acquire().unwrap();
@@ -100,7 +101,7 @@ fn a_server_that_was_restarted_between_the_rounds_confirms_nothing() {
 }
 
 #[test]
-fn a_server_with_a_connection_of_our_own_is_not_asked_for_its_run() {
+fn dedicated_connection_needs_no_info_call_per_token() {
     let servers = Servers::start(1).unwrap();
     if lacks(&servers[0], REDIRECTION) {
         return;
@@ -112,9 +113,9 @@ fn a_server_with_a_connection_of_our_own_is_not_asked_for_its_run() {
     assert_eq!(calls(&servers[0], "info"), before + 1, "but for this look");
 }
 
-/// It keeps our connection, so that nobody is told of the restart.
+/// The proxy keeps the client's connection open, which hides the restart.
 #[test]
-fn behind_a_proxy_that_shares_connections_a_restarted_server_repeats_no_token() {
+fn restart_behind_a_multiplexing_proxy_repeats_no_token() {
     let mut server = Server::builder().persistent(true).start().unwrap();
     let proxy = Fake::start(server.tcp_url(), |command| match &**command {
         [_, question, ..] if question == b"GETREDIR" => Act::Reply(b"-ERR unsupported\r\n".into()),
@@ -124,7 +125,7 @@ fn behind_a_proxy_that_shares_connections_a_restarted_server_repeats_no_token() 
     let locker = unhurried().node(proxy.url()).connect_local().unwrap();
     for fencing in [Fencing::OneRoundTrip, Fencing::Confirmed] {
         let last = locked(&locker, fencing);
-        // As if that had not come to its disk.
+        // Simulate that the last increment was not persisted.
         let before = (last.get() - 1).to_string();
         server.command(&["HSET", COUNTER, "count", &before]).unwrap();
         server.restart(Data::Keep).unwrap();
@@ -133,9 +134,9 @@ fn behind_a_proxy_that_shares_connections_a_restarted_server_repeats_no_token() 
     assert_eq!(proxy.connections(), 1);
 }
 
-/// Three of five stay, and two of them have not heard of the last token.
+/// Three of five nodes remain, and two of them missed the last token.
 #[test]
-fn with_two_nodes_less_a_token_comes_again_unless_those_that_stay_were_restarted() {
+fn removing_two_nodes_repeats_a_token_unless_the_rest_restart() {
     for restarts in [false, true] {
         let mut servers = Servers::start(5).unwrap();
         let last = locked(&connected(&servers), Fencing::Confirmed);
@@ -166,7 +167,7 @@ fn a_flushed_counter_repeats_no_token() {
 }
 
 #[test]
-fn the_counter_stays_for_as_long_as_it_is_told_to_and_by_default_a_week() {
+fn counter_ttl_is_configurable_and_defaults_to_a_week() {
     const HOUR: i64 = 60 * 60 * 1000;
     let servers = Servers::start(1).unwrap();
     let assert_stays = |ttl: i64| {
@@ -180,9 +181,9 @@ fn the_counter_stays_for_as_long_as_it_is_told_to_and_by_default_a_week() {
     assert_stays(HOUR);
 }
 
-/// By the count that the lock came with.
+/// The repair restores the counter from the lock's fencing token.
 #[test]
-fn a_counter_that_is_put_back_stays_as_long() {
+fn repaired_counter_gets_the_counter_ttl() {
     let server = Server::start().unwrap();
     let repair = Script::Repair.source();
     let token = "a000000000000000000000000000000000000000";
@@ -191,9 +192,9 @@ fn a_counter_that_is_put_back_stays_as_long() {
     assert!((1_800_000..=3_600_000).contains(&pttl(&server, COUNTER)));
 }
 
-/// Lua does not roll back: what can fail has to fail before anything is set.
+/// Lua scripts do not roll back, so every check must come before the first write.
 #[test]
-fn a_counter_that_is_none_is_reported_and_leaves_nothing_behind() {
+fn corrupt_counter_is_reported_and_leaves_no_lock() {
     let servers = Servers::start(1).unwrap();
     let locker = connected(&servers);
     let broken: [&[&str]; 4] = [
@@ -206,7 +207,7 @@ fn a_counter_that_is_none_is_reported_and_leaves_nothing_behind() {
         servers[0].command(&["DEL", COUNTER]).unwrap();
         locked(&locker, Fencing::Confirmed);
         servers[0].command(command).unwrap();
-        // At once, though it might wait: only a person can mend that.
+        // The error is permanent, so the request fails without waiting.
         let request = locker.lock("r").fencing(Fencing::Confirmed).timeout(secs(60));
         let error = request.acquire().unwrap_err();
         let vote = error.attempt().unwrap().votes().next().unwrap().1.error().cloned();
@@ -229,7 +230,7 @@ fn the_last_tokens_below_two_to_the_fifty_third_are_exact() {
 }
 
 #[test]
-fn a_resource_that_would_be_another_ones_counter_is_refused() {
+fn counter_key_name_is_a_reserved_resource() {
     let servers = Servers::start(1).unwrap();
     let locker = connected(&servers);
     let error = locker.lock("r:fencing-counter").try_acquire().unwrap_err();
@@ -238,7 +239,7 @@ fn a_resource_that_would_be_another_ones_counter_is_refused() {
 }
 
 #[test]
-fn a_user_who_may_not_read_the_clock_is_told_so_and_leaves_nothing_behind() {
+fn denied_time_command_fails_and_leaves_no_lock() {
     let servers = Servers::start(1).unwrap();
     let user = ["ACL", "SETUSER", "default", "-time"];
     if let Answer::Error(error) = servers[0].command(&user).unwrap() {
@@ -251,13 +252,14 @@ fn a_user_who_may_not_read_the_clock_is_told_so_and_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_held_lock_is_put_back_on_a_node_that_was_restarted() {
+fn repair_restores_a_fenced_lock_on_a_restarted_node() {
     let mut servers = Servers::start(3).unwrap();
     let builder = unhurried().repair(true).restart_guard(RestartGuard::Off);
     let locker = connected_by(builder, &servers);
     let request = locker.lock("r").ttl(secs(60)).fencing(Fencing::Confirmed);
     let guard = request.try_acquire().unwrap();
-    // A node that came to it late: one extension reads its answer, and after the next one it counts.
+    // A late node counts after two extensions: the first reads its grant and the second confirms
+    // it.
     let let_join = || {
         for _ in 0..2 {
             std::thread::sleep(ms(20));
@@ -280,7 +282,7 @@ fn a_held_lock_is_put_back_on_a_node_that_was_restarted() {
     assert_eq!(values(&servers, "r"), vec![None; 3]);
 }
 
-/// Runs a script of ours on a server that says this of itself.
+/// Runs `script` with `INFO` stubbed to return `info`.
 fn run_where(server: &Server, info: &str, script: Script, args: &[&str]) -> Answer {
     let source = format!(
         "local real = redis\n\
@@ -293,7 +295,7 @@ fn run_where(server: &Server, info: &str, script: Script, args: &[&str]) -> Answ
 }
 
 #[test]
-fn a_server_that_does_not_name_its_run_is_known_by_its_start_and_its_replication() {
+fn server_without_a_run_id_is_identified_by_uptime_or_replication_id() {
     let server = Server::start().unwrap();
     let token = "a000000000000000000000000000000000000000";
     let acquire = |info: &str| {
@@ -310,10 +312,11 @@ fn a_server_that_does_not_name_its_run_is_known_by_its_start_and_its_replication
     };
     for [before, after] in [
         ["master_replid:abc", "master_replid:abd"],
-        // As long ago as nothing else is, so that the second in which it is asked does not matter.
+        // The uptimes differ so much that the exact second of the query does not matter.
         ["uptime_in_seconds:1000000", "uptime_in_seconds:0"],
     ] {
-        // Each of them counts by one as long as it is the same; two tries, should a second end in between.
+        // The counter increments by one while the identity is unchanged. Try twice, because the
+        // clock may tick in between.
         let steady = (0..2).any(|_| acquire(before) + 1 == acquire(before));
         assert!(steady, "{before}");
         assert!((0..2).any(|_| confirm(before, acquire(before))), "{before}");
@@ -321,7 +324,7 @@ fn a_server_that_does_not_name_its_run_is_known_by_its_start_and_its_replication
         assert!(!confirm(after, count), "{after} confirms what {before} has counted");
         assert!(acquire(after) > count + 1, "{after} does not go on from the clock");
     }
-    // One that says nothing grants none, and leaves nothing.
+    // A server without any identity grants nothing and stores nothing.
     server.command(&["FLUSHALL"]).unwrap();
     let answer =
         run_where(&server, "redis_version:7", Script::Acquire, &[token, "60000", "60000", ""]);

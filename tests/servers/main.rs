@@ -1,10 +1,10 @@
-//! Servers that know less than others, refuse, forget and come back; and what each version is counted on for.
+//! Server compatibility: versions, missing features, error replies and restarts.
 #![allow(clippy::as_conversions, clippy::unwrap_used)] // test code, outside of test functions
 
 mod access;
-mod described;
+mod emulated;
 mod fencing;
-mod greetings;
+mod handshake;
 mod refusals;
 mod restart;
 mod rotation;

@@ -1,5 +1,7 @@
-//! Servers that refuse what locks need, for a while or for good, and what becomes of the lock, of its release, of the
-//! connection and of those who wait. `make matrix` asks every version for its own words.
+//! Servers that temporarily or permanently refuse the commands that locks need, and the effect on
+//! locks, releases, connections and waiters.
+//!
+//! `make matrix` runs these tests against the error messages of every server version.
 
 use std::{
     fs,
@@ -29,16 +31,16 @@ fn ask(server: &Server, words: &str) -> Answer {
     server.command(&words.split(' ').collect::<Vec<_>>()).unwrap()
 }
 
-// What is held is given back, though the nodes refuse it at first.
+// Releases that nodes refuse at first.
 
-/// A way to have a server refuse, and to have it work again.
+/// A server fault and the way to undo it.
 struct Trouble {
     name: &'static str,
     begin: fn(&Server),
     end: fn(&Server),
-    /// How the refusal of a new lock begins.
+    /// The start of the error for a new acquire.
     says: &'static str,
-    /// Whether this server also refuses the release.
+    /// Returns `true` if the fault also makes this server refuse releases.
     keeps: fn(&Server) -> bool,
 }
 
@@ -59,7 +61,7 @@ fn end_long_script(server: &Server) {
     });
 }
 
-/// A directory in the place of its file: the server cannot save, whoever it runs as.
+/// Makes saves fail, even for root, by putting a directory in place of the dump file.
 fn break_disk(server: &Server) {
     fs::create_dir(server.socket_path().with_file_name("dump.rdb")).unwrap();
     save(server, "rdb_last_bgsave_status:err");
@@ -82,7 +84,7 @@ const TROUBLES: &[Trouble] = &[
         begin: |server| set(server, "min-replicas-to-write 1"),
         end: |server| set(server, "min-replicas-to-write 0"),
         says: "NOREPLICAS",
-        // Some let scripts write all the same, as Redis 5.0 and 6.2.6.
+        // Some versions, such as Redis 5.0 and 6.2.6, still let scripts write.
         keeps: |server| {
             !can(server, &["EVAL", "return redis.call('DEL', KEYS[1])", "1", "nobodys"])
         },
@@ -128,7 +130,7 @@ const TROUBLES: &[Trouble] = &[
     Trouble {
         name: "rights taken away",
         begin: |server| {
-            // Each by itself: no server knows all of them.
+            // Revoke each separately, because no server has all of these commands.
             for right in ["set", "del", "delex", "delifeq"] {
                 ask(server, &format!("ACL SETUSER default -{right}"));
             }
@@ -147,7 +149,7 @@ const TROUBLES: &[Trouble] = &[
 ];
 
 #[test]
-fn a_release_that_nodes_refuse_is_done_once_they_take_it() {
+fn refused_release_is_retried_until_it_succeeds() {
     for Trouble { name, begin, end, says, keeps } in TROUBLES {
         let servers = Servers::start(3).unwrap();
         let unknown = match *name {
@@ -158,7 +160,7 @@ fn a_release_that_nodes_refuse_is_done_once_they_take_it() {
         if unknown {
             continue;
         }
-        // Nodes that are paused are to be silent, and those that are busy are not.
+        // The node timeout must expire for paused nodes but not for busy ones.
         let builder = Builder::new().nodes(servers.tcp_urls()).connect_timeout(secs(30));
         let locker = builder.node_timeout(secs(2)).connect().unwrap();
         eventually("all are connected", || is_ready(&locker));
@@ -169,14 +171,14 @@ fn a_release_that_nodes_refuse_is_done_once_they_take_it() {
         let attempt = no_quorum(locker.lock("new").try_acquire().unwrap_err());
         assert!(said(&attempt)[..2].iter().all(|said| said.starts_with(says)), "{name}: {attempt}");
         assert_eq!(attempt.refused(), 0, "{name}: {attempt}");
-        // Answered by the first two before they work again, or known not to be.
+        // The release fails or succeeds on the first two nodes before they recover.
         assert_eq!(guard.release().is_err(), keeps(&servers[0]), "{name}");
         eventually("the third has released it", || servers[2].get("held").unwrap().is_none());
         servers[..2].iter().for_each(end);
         eventually(&format!("{name}: what is owed is done"), || {
             values(&servers, "held") == [None, None, None]
         });
-        // Every node votes again, and knows nothing of the attempt that failed.
+        // Every node votes again, and the failed attempt has left no key.
         eventually(&format!("{name}: all vote"), || {
             let guard = locker.lock("new").timeout(secs(10)).acquire().unwrap();
             let granted = guard.attempt().granted();
@@ -190,7 +192,7 @@ fn a_release_that_nodes_refuse_is_done_once_they_take_it() {
 
 // Scripts.
 
-/// Servers that do not know these commands.
+/// Starts `count` servers with `commands` disabled.
 fn without(commands: &[&str], count: usize) -> Servers {
     static FILES: AtomicUsize = AtomicUsize::new(0);
     let number = FILES.fetch_add(1, Ordering::Relaxed);
@@ -205,7 +207,7 @@ fn without(commands: &[&str], count: usize) -> Servers {
 }
 
 #[test]
-fn where_only_one_way_to_run_scripts_is_left_it_does() {
+fn locks_work_without_one_of_eval_evalsha_and_script() {
     for gone in [&["EVALSHA"][..], &["EVAL"], &["SCRIPT"]] {
         let servers = without(gone, 3);
         let locker = patient_shared(servers.tcp_urls());
@@ -219,23 +221,23 @@ fn where_only_one_way_to_run_scripts_is_left_it_does() {
     }
 }
 
-/// What could not be given back is not taken.
+/// A lock must not be acquired on a node that could not release it.
 #[test]
-fn a_node_that_runs_no_scripts_is_out_before_it_grants_anything() {
+fn node_without_scripting_is_excluded_before_any_grant() {
     for gone in [&["EVAL", "EVALSHA"][..], &["EVAL", "SCRIPT"]] {
         let servers = without(gone, 3);
         let ConnectError::NoQuorum(attempt) = Locker::connect(servers.tcp_urls()).unwrap_err()
         else {
             panic!()
         };
-        // Two are enough to know that there will be no quorum.
+        // Two failures already rule out a quorum.
         let errors = attempt.votes().filter_map(|(_, vote)| vote.error());
         let hopeless = errors.filter(|error| error.is_permanent());
         let hopeless: Vec<_> = hopeless.map(ToString::to_string).collect();
         assert!(hopeless.len() >= 2, "{gone:?}: {attempt}");
         assert!(hopeless.iter().all(|error| error.contains("no scripts")), "{hopeless:?}");
     }
-    // One of three costs nothing.
+    // One such node out of three is tolerated.
     let whole = Servers::start(2).unwrap();
     let lame = &without(&["EVAL", "EVALSHA"], 1)[0];
     let urls = [whole[0].tcp_url(), whole[1].tcp_url(), lame.tcp_url()];
@@ -250,9 +252,9 @@ fn a_node_that_runs_no_scripts_is_out_before_it_grants_anything() {
     assert_eq!(calls(lame, "set"), 0);
 }
 
-/// Only a person can mend it, so nobody waits.
+/// The error is permanent, so the request does not wait.
 #[test]
-fn where_scripts_may_not_ask_who_the_server_is_there_are_no_fencing_tokens() {
+fn fencing_fails_if_info_is_disabled() {
     let servers = without(&["INFO"], 3);
     let locker = patient_shared(servers.tcp_urls());
     locker.lock("r").try_acquire().unwrap().release().unwrap();
@@ -262,9 +264,9 @@ fn where_scripts_may_not_ask_who_the_server_is_there_are_no_fencing_tokens() {
     assert!(named >= 2, "{attempt}");
 }
 
-/// Nor is what a user could take, but not give back.
+/// A user must not acquire a lock that it could not release.
 #[test]
-fn a_user_who_may_not_do_what_scripts_do_has_no_vote_and_is_told_why() {
+fn user_without_script_permissions_is_rejected_with_the_reason() {
     let servers = Servers::start(3).unwrap();
     if lacks(&servers[0], ACL) {
         return;
@@ -288,7 +290,7 @@ fn a_user_who_may_not_do_what_scripts_do_has_no_vote_and_is_told_why() {
         let said = said(&attempt);
         assert!(said.iter().filter(|said| said.contains(words)).count() >= 2, "{said:?}");
         assert!(!said.iter().any(|said| said.contains("timed out")), "{said:?}");
-        // Who only looks still sees what is there.
+        // `status` still works if the user may read the keys.
         servers[0].command(&["SET", "r", "x", "PX", "60000"]).unwrap();
         ours += 1;
         let status = unhurried().nodes(&urls).status("r").unwrap();
@@ -302,9 +304,9 @@ fn a_user_who_may_not_do_what_scripts_do_has_no_vote_and_is_told_why() {
     assert_eq!(calls(&servers[0], "set"), ours);
 }
 
-/// A lock that was taken when its release was allowed.
+/// The permission is revoked after the lock was acquired.
 #[test]
-fn who_refuses_a_release_for_want_of_a_right_has_no_vote_until_it_is_given() {
+fn node_that_denies_a_release_has_no_vote_until_permission_returns() {
     let servers = Servers::start(3).unwrap();
     if lacks(&servers[0], ACL) {
         return;
@@ -334,7 +336,7 @@ fn who_refuses_a_release_for_want_of_a_right_has_no_vote_until_it_is_given() {
 
 // Reconnects.
 
-/// A few connects come soon, and then there are no more than two a second.
+/// Asserts that there were at most eight connections plus two per second.
 #[track_caller]
 fn assert_spaced(started: Instant, made: usize) {
     let most = 8 + 2 * started.elapsed().as_secs() as usize;
@@ -342,7 +344,7 @@ fn assert_spaced(started: Instant, made: usize) {
 }
 
 #[test]
-fn real_replicas_are_connected_to_less_and_less_too() {
+fn reconnects_to_replicas_back_off() {
     let servers = Servers::start(3).unwrap();
     let proxies = proxies(&servers);
     let locker = patient_shared(proxies.iter().map(Proxy::url));
@@ -363,7 +365,7 @@ fn real_replicas_are_connected_to_less_and_less_too() {
 }
 
 #[test]
-fn a_node_that_refuses_a_release_and_hangs_up_is_not_stormed() {
+fn reconnects_back_off_if_a_node_refuses_a_release_and_disconnects() {
     let server = Server::start().unwrap();
     let refuses = Arc::new(AtomicBool::new(false));
     let (connects, refusing) = (Arc::new(AtomicUsize::new(0)), refuses.clone());
@@ -383,7 +385,7 @@ fn a_node_that_refuses_a_release_and_hangs_up_is_not_stormed() {
     })
     .unwrap();
     let locker = patient_shared([fake.url()]);
-    // Two, so that there is something to hang up on.
+    // Two locks, so that a second release triggers the disconnect.
     let guards = ["a", "b"].map(|resource| locker.lock(resource).ttl(secs(600)).try_acquire());
     let started = Instant::now();
     refuses.store(true, Ordering::SeqCst);

@@ -1,4 +1,4 @@
-//! Servers that are killed and come back without their keys, with the guard against that and without it.
+//! Server restarts with and without the restart guard.
 
 use std::{
     thread,
@@ -17,9 +17,9 @@ use crate::support::{
     ms, patient_shared, secs, unhurried, values,
 };
 
-/// For locks that are to end, and for nodes that are to be old enough.
+/// A TTL for tests that wait for a lock or a quarantine to end.
 const TTL: Duration = Duration::from_secs(6);
-/// For those that are not.
+/// A TTL that outlasts any test.
 const LONG: Duration = Duration::from_secs(600);
 
 fn locker(servers: &Servers, guard: RestartGuard, ttl: Duration) -> LocalLocker {
@@ -42,10 +42,10 @@ fn forget_a_majority(servers: &mut Servers) {
 struct Scene {
     _servers: Servers,
     theirs: LocalLocker,
-    /// Since before it was taken.
+    /// A time just before the first acquire.
     taken: Instant,
     held: LocalGuard,
-    /// What the other client was told once it was connected to the restarted nodes.
+    /// The second client's result after it reconnected to the restarted nodes.
     told: Result<LocalGuard, AcquireError>,
 }
 
@@ -70,20 +70,20 @@ fn scene(guard: RestartGuard, ttl: Duration) -> Scene {
 }
 
 #[test]
-fn without_the_guard_a_restart_makes_a_second_holder() {
+fn restart_allows_a_second_holder_without_the_guard() {
     let Scene { held, told, .. } = scene(RestartGuard::Off, LONG);
     let second = told.unwrap();
     assert!(held.is_valid() && second.is_valid(), "both rely on it");
 }
 
 #[test]
-fn with_the_guard_there_is_none_until_the_first_lock_is_over() {
+fn guard_blocks_a_second_holder_until_the_first_lock_expires() {
     let Scene { theirs, taken, held, told, _servers } = scene(RestartGuard::AfterChange, TTL);
     let error = told.unwrap_err();
     assert!(matches!(error, AcquireError::NoQuorum(_)), "{error}");
     let text = error.to_string();
     assert!(text.contains("restarted, asked for no new lock for another "), "{text}");
-    // Its holder dies, and releases nothing.
+    // Simulate a holder that dies without releasing.
     std::mem::forget(held);
     let again = theirs.lock("r").timeout(LONG).acquire().unwrap();
     assert!(taken.elapsed() > TTL, "not before the first lock was over");
@@ -91,7 +91,7 @@ fn with_the_guard_there_is_none_until_the_first_lock_is_over() {
 }
 
 #[test]
-fn a_fresh_cluster_starts_at_once_by_default_and_waits_where_always_is_asked_for() {
+fn new_nodes_vote_immediately_unless_the_guard_is_always() {
     let servers = Servers::start(3).unwrap();
     let connect = |guard, ttl| {
         let builder = unhurried().nodes(servers.tcp_urls()).restart_guard(guard);
@@ -105,7 +105,7 @@ fn a_fresh_cluster_starts_at_once_by_default_and_waits_where_always_is_asked_for
 }
 
 #[test]
-fn a_node_that_keeps_its_keys_on_disk_is_trusted_where_that_is_asked_for() {
+fn trust_persisted_skips_the_quarantine_for_persistent_nodes() {
     let mut servers = Servers::start_each(3, Server::builder().persistent(true)).unwrap();
     let (ours, theirs) = (
         locker(&servers, RestartGuard::TrustPersisted, LONG),
@@ -125,9 +125,9 @@ fn a_node_that_keeps_its_keys_on_disk_is_trusted_where_that_is_asked_for() {
     held.release().unwrap();
 }
 
-/// One node after another, and each time somebody comes who has seen nothing of it.
+/// The nodes restart in turn, and after each restart a new client tries the lock.
 #[test]
-fn empty_nodes_make_a_second_holder_unless_they_stay_away_for_the_longest_ttl() {
+fn wiped_nodes_allow_a_second_holder_unless_down_for_the_longest_ttl() {
     for (ttl, waits) in [(LONG, false), (secs(2), true)] {
         let mut servers = Servers::start(3).unwrap();
         // With repair the first holder would keep its lock through the slow restarts.
@@ -151,9 +151,9 @@ fn empty_nodes_make_a_second_holder_unless_they_stay_away_for_the_longest_ttl() 
     }
 }
 
-/// What is held is held: only new locks are not asked for.
+/// A quarantine blocks only new locks.
 #[test]
-fn a_restarted_node_is_still_asked_to_extend_and_release() {
+fn quarantined_node_still_extends_and_releases() {
     let mut servers = Servers::start_each(3, Server::builder().persistent(true)).unwrap();
     let locker = locker(&servers, RestartGuard::AfterChange, LONG);
     let held = locker.lock("r").ttl(LONG).try_acquire().unwrap();
@@ -171,7 +171,7 @@ fn a_restarted_node_is_still_asked_to_extend_and_release() {
 }
 
 #[test]
-fn a_node_that_may_not_be_asked_is_used_and_said_to_be_unknown() {
+fn node_that_denies_info_votes_and_is_marked_unidentified() {
     let servers = Servers::start(3).unwrap();
     if lacks(&servers[0], ACL) {
         return;
@@ -200,7 +200,7 @@ fn restarts_are_counted() {
 }
 
 #[test]
-fn more_than_the_longest_ttl_is_refused() {
+fn ttl_above_the_maximum_is_rejected() {
     let servers = Servers::start(1).unwrap();
     let builder = unhurried().nodes(servers.tcp_urls()).ttl(secs(5)).ttl_max(secs(6));
     let locker = builder.connect_local().unwrap();

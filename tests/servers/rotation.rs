@@ -1,4 +1,4 @@
-//! Credentials that change under a locker that lives on.
+//! Changing the credentials of a running locker.
 
 use std::{
     fs,
@@ -15,7 +15,7 @@ use crate::support::{
     is_ready, ms, on_all, secs, size, unhurried, values,
 };
 
-/// Three, with a user that has this password; none where servers know no users.
+/// Starts three servers whose user `locks` has this password. Returns `None` without ACL support.
 fn servers(password: &str) -> Option<Servers> {
     let servers = Servers::start(3).unwrap();
     (!lacks(&servers[0], ACL)).then(|| {
@@ -24,7 +24,7 @@ fn servers(password: &str) -> Option<Servers> {
     })
 }
 
-/// What is said of an empty password, and of a node that there is not.
+/// Asserts the errors for an empty password and for an unknown node.
 fn assert_refusals(
     servers: &Servers,
     empty: Result<(), ConfigError>,
@@ -35,7 +35,7 @@ fn assert_refusals(
     assert_eq!(unknown.unwrap_err().to_string(), format!("node: there is no a, but {names}"));
 }
 
-/// Has the user log in with this password and no other, on each server.
+/// Replaces the password of the user `locks` on every server.
 fn rotate(servers: &Servers, password: &str) {
     let rule = format!(">{password}");
     on_all(servers, &["ACL", "SETUSER", "locks", "on", "resetpass", &rule, "~*", "&*", "+@all"]);
@@ -48,9 +48,9 @@ fn connected(servers: &Servers, password: &str) -> Locker {
     locker
 }
 
-/// For a minute with `ROTATIONS=60`.
+/// Set `ROTATIONS=60` to run for a minute.
 #[test]
-fn a_password_that_changes_every_second_costs_no_lock() {
+fn rotating_the_password_every_second_loses_no_lock() {
     let Some(servers) = servers("first") else {
         return;
     };
@@ -75,7 +75,7 @@ fn a_password_that_changes_every_second_costs_no_lock() {
         for i in 0..rotations {
             let password = format!("password-{i}");
             rotate(&servers, &password);
-            // One has to be connected to again, with a password that is no more, and then with the new one.
+            // Force one node to reconnect, first with the old password and then with the new one.
             servers[i % 3].command(&["CLIENT", "KILL", "USER", "locks"]).unwrap();
             locker.set_credentials("locks", password).unwrap();
             thread::sleep(secs(1));
@@ -93,7 +93,7 @@ fn a_password_that_changes_every_second_costs_no_lock() {
 }
 
 #[test]
-fn credentials_that_are_refused_end_no_connection_and_are_said() {
+fn rejected_credentials_are_reported_and_keep_the_connection() {
     let Some(servers) = servers("right") else {
         return;
     };
@@ -122,7 +122,7 @@ fn credentials_that_are_refused_end_no_connection_and_are_said() {
 }
 
 #[test]
-fn a_locker_of_one_thread_takes_a_new_password_too() {
+fn local_locker_accepts_new_credentials() {
     let Some(servers) = servers("first") else {
         return;
     };
@@ -141,9 +141,9 @@ fn a_locker_of_one_thread_takes_a_new_password_too() {
     );
 }
 
-/// As one on a network mount does that has died.
+/// Simulates a file on a dead network mount.
 #[test]
-fn a_password_file_that_blocks_holds_up_its_own_node_alone() {
+fn blocking_password_file_affects_only_its_node() {
     let Some(servers) = servers("secret") else {
         return;
     };

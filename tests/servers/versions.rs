@@ -1,5 +1,6 @@
-//! The main job on other servers than the one at hand, as far as `make setup` could fetch them: Valkey 9.1 and
-//! Redis 5.0, which knows no `HELLO`, no users and no RESP3. And on servers that only pretend.
+//! Basic lock operations on the additional servers that `make setup` fetches, and on fake proxies.
+//!
+//! The servers are Valkey 9.1 and Redis 5.0. Redis 5.0 has no `HELLO`, ACLs or RESP3.
 
 use std::path::PathBuf;
 
@@ -35,9 +36,9 @@ fn acquire_extend_release() {
     }
 }
 
-/// Where a server compares by itself, a release is a command of its own. None is believed to: it is tried.
+/// The handshake probes for the native command instead of relying on the version.
 #[test]
-fn a_server_that_compares_runs_no_script_for_a_release() {
+fn native_compare_and_delete_replaces_the_release_script() {
     for program in programs() {
         let server = of(program.clone()).start().unwrap();
         let compares = [&["DELIFEQ", "r", "x"][..], &["DELEX", "r", "IFEQ", "x"]]
@@ -55,7 +56,7 @@ fn a_server_that_compares_runs_no_script_for_a_release() {
             panic!()
         };
         assert_eq!(!stats.contains("cmdstat_eval"), compares, "{}: {stats}", program.display());
-        // Another's key is neither extended nor deleted.
+        // Another client's key is neither extended nor deleted.
         let guard = locker.lock("r").try_acquire().unwrap();
         server.command(&["SET", "r", "another's"]).unwrap();
         assert!(guard.extend(secs(100)).is_err());
@@ -97,7 +98,7 @@ fn a_restarted_server_votes_again() {
 }
 
 #[test]
-fn passwords_and_databases() {
+fn passwords_and_databases_work_without_leaking_secrets() {
     for program in programs() {
         let server = of(program.clone()).config("requirepass", "s3cretpw").start().unwrap();
         let at = format!("127.0.0.1:{}", server.port());
@@ -119,7 +120,7 @@ fn passwords_and_databases() {
 }
 
 #[test]
-fn a_wrong_password_is_told_from_a_missing_one() {
+fn wrong_and_missing_passwords_have_different_errors() {
     for program in programs() {
         let server = of(program).config("requirepass", "s3cretpw").start().unwrap();
         let refused = |url: String| match unhurried().node(url).connect_local().unwrap_err() {
@@ -136,10 +137,10 @@ fn a_wrong_password_is_told_from_a_missing_one() {
     }
 }
 
-// Pretenders.
+// Fake proxies.
 
 #[test]
-fn a_proxy_that_knows_no_hello_is_greeted_plainly() {
+fn handshake_falls_back_if_a_proxy_rejects_hello() {
     for by_closing in [false, true] {
         let server = Server::start().unwrap();
         let fake = Fake::start(server.tcp_url(), move |command| match &*command[0] {
@@ -157,8 +158,8 @@ fn a_proxy_that_knows_no_hello_is_greeted_plainly() {
 }
 
 #[test]
-fn a_greeting_that_is_not_answered_to_the_end_is_no_connection() {
-    // Others are courtesies, which the next greeting leaves out.
+fn incomplete_handshake_times_out() {
+    // Stall `INFO`, because the next handshake would skip an optional command.
     let server = Server::start().unwrap();
     let fake = Fake::start(server.tcp_url(), |command| {
         if command[0] == b"INFO" { Act::Ignore } else { Act::Forward }

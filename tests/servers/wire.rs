@@ -1,4 +1,4 @@
-//! The wire format and the scripts, held against a real server.
+//! Checks the RESP decoder, the scripts and the server model against a real server.
 
 use std::{
     io::{Read, Write},
@@ -24,7 +24,7 @@ use crate::support::{
 };
 
 #[test]
-fn the_digests_are_the_servers_own() {
+fn script_digests_match_the_server() {
     let server = Server::start().unwrap();
     for script in Script::ALL {
         let digest = server.command(&["SCRIPT", "LOAD", script.source()]).unwrap();
@@ -33,7 +33,7 @@ fn the_digests_are_the_servers_own() {
 }
 
 #[test]
-fn each_script_replies_as_its_file_says() {
+fn extend_and_release_scripts_return_the_documented_codes() {
     let server = Server::start().unwrap();
     let run = |script: Script, args: &[&str]| {
         let mut all = vec!["EVAL", script.source(), "1", "k"];
@@ -61,12 +61,12 @@ fn each_script_replies_as_its_file_says() {
     server.command(&["RPUSH", "k", "x"]).unwrap();
     for (script, args) in [(Script::Extend, &["ours", "90000"][..]), (Script::Release, &["ours"])] {
         let Answer::Error(text) = run(script, args) else { panic!() };
-        // Up to 6.2 it is wrapped.
+        // Versions up to 6.2 wrap the error.
         assert!(text.starts_with("WRONGTYPE") || text.contains(": WRONGTYPE "), "{text}");
     }
 }
 
-/// A connection that shows each reply as it is decoded, byte by byte.
+/// A connection that decodes replies byte by byte and formats them as text.
 struct Line {
     stream: TcpStream,
     decoder: Decoder,
@@ -121,15 +121,15 @@ fn shown(reply: Reply<'_>) -> String {
 }
 
 #[test]
-fn every_type_a_server_can_be_made_to_send() {
-    // Up to 6.2 there is no such directive, and no need of one.
+fn decoder_reads_every_resp_type() {
+    // Versions up to 6.2 neither have nor need this directive.
     let server = Server::builder().config("enable-debug-command", "yes").start();
     let server = server.or_else(|_| Server::start()).unwrap();
     if lacks(&server, HELLO) {
         return;
     }
     let mut line = Line::open(&server);
-    // In RESP2, and in RESP3.
+    // The expected replies in RESP2 and in RESP3.
     for (kind, two, three) in [
         ("string", "$Hello World", "$Hello World"),
         ("integer", ":12345", ":12345"),
@@ -148,7 +148,7 @@ fn every_type_a_server_can_be_made_to_send() {
         let hello = line.ask(&["HELLO", "2"]);
         assert!(hello.starts_with("[$server $"), "{hello}");
     }
-    // With more digits up to 6.2.
+    // Versions up to 6.2 send more digits.
     let double = line.ask(&["DEBUG", "PROTOCOL", "double"]);
     assert!(double.starts_with("$3.141"), "{double}");
     line.ask(&["HELLO", "3"]);
@@ -165,7 +165,7 @@ fn every_type_a_server_can_be_made_to_send() {
 }
 
 #[test]
-fn replies_that_lock_clients_never_ask_for_are_read_all_the_same() {
+fn decoder_reads_replies_to_unrelated_commands() {
     let server = Server::start().unwrap();
     if lacks(&server, HELLO) {
         return;
@@ -180,9 +180,9 @@ fn replies_that_lock_clients_never_ask_for_are_read_all_the_same() {
     assert_eq!(line.ask(&["BLPOP", "none", "0.01"]), "_");
 }
 
-/// What stands for a node where there is no server is no better and no worse than one.
+/// Tests without servers rely on the model, so it must behave like a real server.
 #[test]
-fn a_model_of_a_node_answers_as_a_server_does() {
+fn model_replies_match_a_real_server() {
     let server = Server::start().unwrap();
     if lacks(&server, HELLO) {
         return;

@@ -1,4 +1,4 @@
-//! What a locker has sent, read back from the bytes that went through a proxy.
+//! Parses the lock commands that a locker sent from the bytes recorded by a proxy.
 #![allow(clippy::unwrap_used)] // test code, outside of test functions
 
 use super::{
@@ -6,7 +6,7 @@ use super::{
     proxy::Proxy,
 };
 
-/// A lock's command: what it does, and the token that it is about.
+/// A lock command: its operation and its token.
 pub type Asked = (&'static str, String);
 
 pub const SET: &str = "set";
@@ -15,8 +15,8 @@ pub const EXTEND_IN_FULL: &str = "extend, in full";
 pub const RELEASE: &str = "release";
 pub const RELEASE_IN_FULL: &str = "release, in full";
 
-/// What passed up each connection for this resource, without the greetings. What is not there to its last byte was
-/// not asked.
+/// Returns the lock commands for `resource` that were sent on each connection. Skips handshake
+/// commands and an incomplete last command.
 pub fn asked(proxy: &Proxy, resource: &str) -> Vec<Vec<Asked>> {
     proxy.sent().iter().map(|bytes| read(bytes, resource)).collect()
 }

@@ -1,4 +1,4 @@
-//! An authority of our own, and what it issues: certificates for servers and for clients, in files.
+//! A test certificate authority that writes server and client certificates to files.
 #![allow(clippy::unwrap_used)] // test code, outside of test functions
 
 use std::{
@@ -43,19 +43,19 @@ impl Authority {
         Self { dir, issuer }
     }
 
-    /// Its own certificate.
+    /// Returns the path of the CA certificate.
     pub fn ca(&self) -> PathBuf {
         self.dir.join("ca.pem")
     }
 
-    /// The key of its own certificate.
+    /// Writes the CA's private key to a file and returns its path.
     pub fn own_key(&self) -> PathBuf {
         let file = self.dir.join("ca-key.pem");
         fs::write(&file, self.issuer.key().serialize_pem()).unwrap();
         file
     }
 
-    /// A certificate for these names and addresses.
+    /// Issues a certificate for the given host names and IP addresses.
     pub fn issue(&self, names: &[&str]) -> Issued {
         self.issue_with(names, |_| {})
     }
@@ -78,18 +78,18 @@ impl Authority {
         issued
     }
 
-    /// A server that shows this certificate.
+    /// Returns a builder for a server that presents `issued`.
     pub fn server(&self, issued: &Issued) -> ServerBuilder {
         speaking_tls(&issued.cert, &issued.key, &self.ca())
     }
 
-    /// So many servers with one certificate for all.
+    /// Starts `count` TLS servers that share one certificate.
     pub fn servers(&self, count: usize) -> Servers {
         let issued = self.issue(&["127.0.0.1", "localhost"]);
         Servers::start_each(count, self.server(&issued)).unwrap()
     }
 
-    /// A URL of which the node's certificate must be from us.
+    /// Appends a `ca` parameter to `url`, so that the client trusts this authority.
     pub fn trusted(&self, url: &str) -> String {
         format!("{url}?ca={}", self.ca().display())
     }
@@ -99,8 +99,10 @@ impl Authority {
     }
 }
 
-/// A server with these files. The one at hand may have been built without TLS: then it is the system's, as clients see no
-/// difference between versions in it.
+/// Returns a builder for a TLS server that uses these files.
+///
+/// Falls back to `redis-server` on the `PATH` if the server under test was built without TLS. The
+/// server version makes no difference to a TLS client.
 pub fn speaking_tls(cert: &Path, key: &Path, ca: &Path) -> ServerBuilder {
     let server = Server::builder().tls(cert, key, ca);
     if has_tls(cert, key, ca) { server } else { server.binary("redis-server") }

@@ -1,5 +1,5 @@
-//! Tests that run themselves again in a process of their own: for limits, signals and namespaces that the other
-//! tests must not see.
+//! Reruns a test in a child process, to isolate resource limits, signals and namespaces from the
+//! other tests.
 #![allow(clippy::unwrap_used)] // test code, outside of test functions
 
 use std::{
@@ -11,17 +11,19 @@ use std::{
 
 const IN_CHILD: &str = "QUORLOCK_TEST_IN_CHILD";
 
-/// Whether this process is the one that a test has started for itself.
+/// Returns `true` if this process was started by a test that reruns itself.
 pub fn is_child() -> bool {
     std::env::var_os(IN_CHILD).is_some()
 }
 
-/// This test binary once more, for one test, by its full path.
+/// Returns a command that reruns this test binary for one test, given by its full path.
 pub fn again(test: &str) -> Command {
     prepared(Command::new(std::env::current_exe().unwrap()), test)
 }
 
-/// Runs `body` in a child process of the test with this name, and fails with it.
+/// Reruns `test` in a child process and calls `body` there. Panics if the child fails.
+///
+/// `test` must be the full path of the calling test.
 pub fn apart(test: &str, body: impl FnOnce()) {
     if is_child() {
         return body();
@@ -29,8 +31,11 @@ pub fn apart(test: &str, body: impl FnOnce()) {
     succeeds(&mut again(test));
 }
 
-/// The same in a network and a mount namespace, where `body` is root; not at all where the system has none for us.
-/// There is a loopback interface, and [`black_hole`] can be called.
+/// Reruns `test` in new network and mount namespaces and calls `body` there as root. Skips the test
+/// if namespaces are unavailable.
+///
+/// `test` must be the full path of the calling test. The namespace has a loopback interface and
+/// supports [`black_hole`].
 pub fn in_namespace(test: &str, body: impl FnOnce()) {
     if is_child() {
         ip("link set lo up");
@@ -50,7 +55,7 @@ pub fn in_namespace(test: &str, body: impl FnOnce()) {
             return println!("skipped: there is no `{program}`");
         }
     }
-    // In a namespace of its own, so that nothing is left of it.
+    // The probe runs in its own namespace, so it leaves no interface behind.
     let mut probe = Command::new("unshare");
     probe.args(["--map-root-user", "--net", "--mount", "ip", "link"]);
     probe.args(["add", "hole", "type", "veth", "peer", "name", "nothing"]);
@@ -61,10 +66,10 @@ pub fn in_namespace(test: &str, body: impl FnOnce()) {
     succeeds(&mut prepared(unshare, test));
 }
 
-/// From now on whatever is sent to this address is gone without a word, also on connections that there are.
+/// Silently drops all packets to `address`, including those of existing connections.
 pub fn black_hole(address: &str) {
     ip(&format!("route replace {address}/32 dev hole src 10.10.10.10"));
-    // Delivered to a neighbour that is not there.
+    // Route the packets to a neighbour that does not exist.
     ip(&format!("neighbour replace {address} lladdr 02:00:00:00:00:01 dev hole nud permanent"));
 }
 
@@ -78,7 +83,8 @@ pub fn ip(arguments: &str) {
     assert!(output.status.success(), "ip {arguments}: {output:?}");
 }
 
-/// In a mount namespace: has this file hold this text, for this process and its children.
+/// Replaces the contents of `path` with `text` for this process and its children. Requires a mount
+/// namespace.
 pub fn overlay(path: &str, text: &str) {
     static LAID: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     if LAID.lock().unwrap().insert(path.into()) {
@@ -86,7 +92,7 @@ pub fn overlay(path: &str, text: &str) {
         let own = std::env::temp_dir().join(name);
         fs::write(&own, "").unwrap();
         let mount = Command::new("mount").arg("--bind").arg(&own).arg(path).status();
-        // The mount goes on without its name, and ends with this process.
+        // The mount outlives the file name and ends with this process.
         fs::remove_file(&own).unwrap();
         assert!(mount.unwrap().success(), "{path}");
     }

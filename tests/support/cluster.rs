@@ -1,4 +1,5 @@
-//! A real cluster: masters that share the slots, and replicas of some. Formed by commands, as `redis-cli` is not everywhere.
+//! A real Redis Cluster of masters and optional replicas. It is formed with `CLUSTER` commands,
+//! because `redis-cli` may not be installed.
 #![allow(dead_code, unreachable_pub)] // every test binary uses its own part
 
 use std::{
@@ -19,18 +20,19 @@ use quorlock::{
 use super::{eventually, info};
 
 pub struct Cluster {
-    /// The masters, and behind them their replicas.
+    /// The masters, followed by the replicas.
     pub servers: Vec<Server>,
     ids: Vec<String>,
 }
 
 impl Cluster {
-    /// So many masters with as many slots each. Those of `replicated` have a replica.
+    /// Starts `masters` masters with equal shares of the slots. Each master whose index is in
+    /// `replicated` gets a replica.
     pub fn start(masters: usize, replicated: &[usize]) -> Self {
         Self::of(&Server::builder(), masters, replicated)
     }
 
-    /// The same of servers that are started so.
+    /// Starts a cluster like [`Self::start`], with `server` as the template for every member.
     pub fn of(server: &ServerBuilder, masters: usize, replicated: &[usize]) -> Self {
         let slots = (0..masters).map(|index| share(index, masters).collect()).collect();
         Self::with_slots(server, slots, replicated)
@@ -88,7 +90,7 @@ impl Cluster {
         });
     }
 
-    /// Waits until every server that runs takes commands.
+    /// Waits until every running server reports `cluster_state:ok`.
     pub fn await_ok(&self) {
         eventually("the cluster is well", || {
             let states = self.servers.iter().filter_map(|it| it.command(&["CLUSTER", "INFO"]).ok());
@@ -134,7 +136,7 @@ impl Cluster {
         slot_of(&name_in(&owned(&self.servers[master]), b"quorlock:run").unwrap())
     }
 
-    /// As one node, by way of these servers.
+    /// Returns a `redis+cluster://` URL that uses the servers at these indices as seeds.
     pub fn url_by(&self, seeds: &[usize]) -> String {
         let seeds = seeds.iter().map(|seed| format!("127.0.0.1:{}", self.servers[*seed].port()));
         format!("redis+cluster://{}", seeds.collect::<Vec<_>>().join(","))
@@ -144,33 +146,33 @@ impl Cluster {
         self.url_by(&[0, 1])
     }
 
-    /// The server that says it is the master of a slot.
+    /// Returns the index of the master that claims `slot`.
     pub fn owner(&self, slot: u16) -> usize {
         let has = |server: &Server| {
-            // One that does not answer has none.
+            // A server that does not reply owns no slot.
             server.command(&["ROLE"]).is_ok_and(|role| format!("{role:?}").contains("master"))
                 && owned(server).iter().any(|slots| slots.contains(&slot))
         };
         self.servers.iter().position(has).expect("somebody has it")
     }
 
-    /// All that a master has.
+    /// Returns all slots of a master.
     pub fn slots(&self, master: usize) -> Vec<u16> {
         owned(&self.servers[master]).into_iter().flatten().collect()
     }
 
-    /// What a key holds, wherever it is.
+    /// Reads `key` from the master that owns its slot.
     pub fn get(&self, key: &str) -> Option<String> {
         self.servers[self.owner(slot_of(key.as_bytes()))].get(key).unwrap()
     }
 
-    /// A name whose slot is this master's.
+    /// Returns a resource name whose slot belongs to `master`.
     pub fn name_at(&self, master: usize) -> String {
         let mut names = (0..).map(|number| format!("r{number}"));
         names.find(|name| self.owner(slot_of(name.as_bytes())) == master).unwrap()
     }
 
-    /// Begins to move a slot: from now on keys go from one to the other.
+    /// Starts migrating `slot` to the server `to`, and returns the index of its current owner.
     pub fn begin_to_move(&self, slot: u16, to: usize) -> usize {
         let from = self.owner(slot);
         self.set_slots(to, &[slot], &["IMPORTING", &self.ids[from]]);
@@ -178,7 +180,7 @@ impl Cluster {
         from
     }
 
-    /// Moves the keys of a slot that there are now.
+    /// Migrates the keys that are currently in `slot`.
     pub fn move_keys(&self, slot: u16, from: usize, to: usize) {
         let port = self.servers[to].port().to_string();
         loop {
@@ -192,7 +194,7 @@ impl Cluster {
             for key in keys {
                 let Answer::Text(key) = key else { panic!("{key:?}") };
                 let words = ["MIGRATE", "127.0.0.1", &port, &key, "0", "5000"];
-                // It may have expired.
+                // The key may have expired.
                 let answer = self.servers[from].command(&words).unwrap();
                 assert!(matches!(answer, Answer::Text(_)), "{answer:?}");
             }
@@ -205,7 +207,8 @@ impl Cluster {
         }
     }
 
-    /// Moves several slots of one master at a time, which then writes them down once.
+    /// Migrates several slots of one master. The commands are pipelined, so that each server saves
+    /// its configuration once per batch.
     pub fn move_slots(&self, slots: &[u16], to: usize) {
         let from = self.owner(slots[0]);
         self.set_slots(to, slots, &["IMPORTING", &self.ids[from]]);
@@ -214,7 +217,7 @@ impl Cluster {
         self.end_move(slots, from, to);
     }
 
-    /// Has all others forget a server that has no slots any more.
+    /// Makes all other servers forget `server`, which must own no slots.
     pub fn forget(&self, server: usize) {
         let others = self.servers.iter().enumerate().filter(|(index, _)| *index != server);
         others.for_each(|(_, other)| ok(other, &["CLUSTER", "FORGET", &self.ids[server]]));
@@ -231,7 +234,7 @@ impl Cluster {
         stream.write_all(&commands).unwrap();
         for line in BufReader::new(stream).lines().take(slots.len()) {
             let line = line.unwrap();
-            // One that has given its last slot away becomes a replica.
+            // A master that gives away its last slot becomes a replica.
             assert!(line == "+OK" || line.contains("only with masters"), "{line}");
         }
     }
@@ -262,7 +265,7 @@ fn add_slots(server: &Server, slots: &[u16]) {
     ok(server, &words.collect::<Vec<_>>());
 }
 
-/// What a server says that it has itself.
+/// Returns the slot ranges that `server` reports as its own.
 fn owned(server: &Server) -> Vec<RangeInclusive<u16>> {
     let nodes = text(server, &["CLUSTER", "NODES"]);
     let own = nodes.lines().find(|line| line.contains("myself")).unwrap();

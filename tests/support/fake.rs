@@ -1,4 +1,4 @@
-//! A server that answers as a test likes, and has a real one answer the rest.
+//! Fake servers that intercept chosen commands or send fixed bytes.
 #![allow(clippy::as_conversions, clippy::unwrap_used)] // test code, outside of test functions
 
 use std::{
@@ -25,15 +25,16 @@ use super::model::command::Words;
 
 pub type Command = Vec<Vec<u8>>;
 
-/// What to do with a command.
+/// The action that a [`Fake`] takes for one command.
 pub enum Act {
     Close,
-    /// Let the real server answer.
+    /// Forward the command to the real server.
     Forward,
-    /// Say nothing, ever.
+    /// Never reply.
     Ignore,
     Reply(Vec<u8>),
-    /// Let the real server answer, over another connection than before: a proxy's clients may share some.
+    /// Forward the command over a new connection, like a proxy that shares connections among its
+    /// clients.
     Share,
 }
 
@@ -44,7 +45,8 @@ pub struct Fake {
 }
 
 impl Fake {
-    /// In front of `redis://127.0.0.1:port`.
+    /// Starts a fake in front of `upstream`, a `redis://127.0.0.1:port` URL. `decide` chooses the
+    /// action for each command.
     pub fn start(
         upstream: impl AsRef<str>,
         decide: impl FnMut(&Command) -> Act + Send + 'static,
@@ -60,7 +62,8 @@ impl Fake {
         Ok(Self { acceptor })
     }
 
-    /// The same before a server that knows none of the commands that would spare it scripts.
+    /// Starts a fake that also rejects `DELEX`, `DELIFEQ` and `IFEQ`, so that the client has to use
+    /// scripts.
     pub fn with_scripts(
         upstream: impl AsRef<str>,
         mut decide: impl FnMut(&Command) -> Act + Send + 'static,
@@ -79,13 +82,13 @@ impl Fake {
         self.acceptor.address.port()
     }
 
-    /// How often somebody connected.
+    /// Returns the number of connections accepted so far.
     pub fn connections(&self) -> usize {
         self.acceptor.connections.load(Ordering::SeqCst)
     }
 }
 
-/// One before each server, so that all of them run scripts.
+/// Starts a fake in front of each server that forces clients to use scripts.
 pub fn with_scripts(servers: &[Server]) -> Vec<Fake> {
     let before = |server: &Server| Fake::with_scripts(server.tcp_url(), |_| Act::Forward).unwrap();
     servers.iter().map(before).collect()
@@ -95,19 +98,21 @@ fn spares_a_script(command: &Command) -> bool {
     matches!(&*command[0], b"DELEX" | b"DELIFEQ") || command.iter().any(|word| word == b"IFEQ")
 }
 
-/// Whether it releases a lock, by a script or without. What a greeting tries has no token.
+/// Returns `true` if `command` releases a lock, by script or natively. Handshake probes have no
+/// token and do not match.
 pub fn is_release(command: &Command) -> bool {
     let has_token = command.last().is_some_and(|word| word.len() == Token::NONE.as_str().len());
     has_token && matches!(&*command[0], b"EVALSHA" | b"DELEX" | b"DELIFEQ")
 }
 
-/// A peer that is no Redis server: it says something of its own accord, and then nothing more.
+/// A peer that is not a Redis server. It sends fixed bytes on each connection and nothing more.
 pub struct Speaker {
     acceptor: Acceptor,
 }
 
 impl Speaker {
-    /// Says this to everybody who connects, and hangs up if it `hangs_up`.
+    /// Starts a peer that sends `words` to each client, and then closes its side if `hangs_up` is
+    /// set.
     pub fn start(words: &[u8], hangs_up: bool) -> io::Result<Self> {
         let words = words.to_vec();
         let take = move |mut client: TcpStream, _| {
@@ -124,13 +129,13 @@ impl Speaker {
         format!("redis://{}", self.acceptor.address)
     }
 
-    /// How often somebody connected.
+    /// Returns the number of connections accepted so far.
     pub fn connections(&self) -> usize {
         self.acceptor.connections.load(Ordering::SeqCst)
     }
 }
 
-/// A thread that takes connections on a port of its own, until it is dropped.
+/// A thread that accepts connections on a free port until this value is dropped.
 struct Acceptor {
     address: SocketAddr,
     connections: Arc<AtomicUsize>,
@@ -139,7 +144,7 @@ struct Acceptor {
 }
 
 impl Acceptor {
-    /// What `take` makes of each connection is kept, and given to `end` when all is over.
+    /// Calls `take` for each connection, and passes each result to `end` at shutdown.
     fn start<T: 'static>(
         mut take: impl FnMut(TcpStream, Arc<AtomicBool>) -> T + Send + 'static,
         end: fn(T),
@@ -212,7 +217,7 @@ fn serve(
     Ok(())
 }
 
-/// Has the real server answer one command.
+/// Sends one command to the real server and returns its raw reply.
 fn forward(server: &mut TcpStream, words: &[&[u8]]) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     command(&mut bytes, words);

@@ -1,34 +1,35 @@
-//! What a server can do, found out by asking it.
+//! Detects the optional features of the server under test.
 #![allow(dead_code, unreachable_pub)] // every test binary uses its own part
 
 use quorlock::testing::{Answer, Server};
 
-/// Users, with rights of their own.
+/// Probe for ACL users.
 pub const ACL: &[&str] = &["ACL", "WHOAMI"];
-/// The greeting that asks for RESP3.
+/// Probe for `HELLO`, which negotiates RESP3.
 pub const HELLO: &[&str] = &["HELLO", "2"];
-/// Which other connection is told in place of one's own.
+/// Probe for redirection of notifications to another connection.
 pub const REDIRECTION: &[&str] = &["CLIENT", "GETREDIR"];
-/// Word of keys that change.
+/// Probe for key invalidation notifications.
 pub const TRACKING: &[&str] = &["CLIENT", "TRACKING", "OFF"];
 
-/// The server's own command that releases a lock, where that takes no script.
+/// Returns the server's native compare-and-delete command, if it has one.
 pub fn own_release(server: &Server) -> Option<&'static str> {
     ["delex", "delifeq"].into_iter().find(|command| is_known(server, command))
 }
 
-/// Whether the server describes the command, which is not called for that.
+/// Returns `true` if `COMMAND DOCS` lists `command`. Does not run the command.
 fn is_known(server: &Server, command: &str) -> bool {
     let answer = server.command(&["COMMAND", "DOCS", command]).expect("an answer");
     matches!(answer, Answer::Array(_)) && format!("{answer:?}").to_lowercase().contains(command)
 }
 
-/// Whether the server answers this with anything but an error.
+/// Returns `true` if the server replies to the probe `feature` without an error.
 pub fn can(server: &Server, feature: &[&str]) -> bool {
     !matches!(server.command(feature).expect("an answer"), Answer::Error(_))
 }
 
-/// Whether it does not, and the test is to end: that it was skipped is said here.
+/// Returns `true` and prints a `skipped:` line if the server lacks `feature`. The calling test
+/// should then return.
 pub fn lacks(server: &Server, feature: &[&str]) -> bool {
     let lacks = !can(server, feature);
     if lacks {

@@ -1,10 +1,11 @@
-//! The files of the tree, as tests that read it see them.
+//! Lists the files of the repository, for tests that inspect the source tree.
 #![allow(clippy::unwrap_used)] // test code, outside of test functions
-#![allow(dead_code, unreachable_pub)] // each uses its own part
+#![allow(dead_code, unreachable_pub)] // every test binary uses its own part
 
 use std::{fs, path::Path};
 
-/// The paths of all files below `root`, sorted. What is built or fetched is not looked at.
+/// Returns the sorted relative paths of all files under `root`, except Git data, build output and
+/// downloaded tools.
 pub fn paths(root: &Path) -> Vec<String> {
     let mut folders = vec![root.to_path_buf()];
     let mut paths = Vec::new();
@@ -22,7 +23,7 @@ pub fn paths(root: &Path) -> Vec<String> {
     paths
 }
 
-/// Each source file below `root` by its path, and its text.
+/// Returns the relative path and the text of each Rust file under `root`.
 pub fn sources(root: &Path) -> Vec<(String, String)> {
     let mut paths = paths(root);
     paths.retain(|path| path.ends_with(".rs"));

@@ -1,5 +1,5 @@
-//! What the tests share: a fault proxy, servers that answer as a test likes, a clock that can be set, child processes,
-//! and small helpers.
+//! Shared test helpers: fake servers, fault proxies, an adjustable clock, child processes and
+//! functions that connect lockers and query servers.
 #![allow(clippy::as_conversions, clippy::unwrap_used)] // test code, outside of test functions
 #![allow(dead_code, unreachable_pub)] // every test binary uses its own part
 
@@ -49,7 +49,7 @@ pub const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// What a key holds on each server.
+/// Returns the value of `key` on each server.
 pub fn values(servers: &[Server], key: &str) -> Vec<Option<String>> {
     servers.iter().map(|server| server.get(key).unwrap()).collect()
 }
@@ -59,7 +59,7 @@ pub fn all_have(servers: &[Server], key: &str) {
     eventually("all have it", || values(servers, key).iter().all(Option::is_some));
 }
 
-/// Has every server run this.
+/// Runs a command on every server and asserts that it succeeds.
 pub fn on_all(servers: &[Server], words: &[&str]) {
     for server in servers {
         let answer = server.command(words).unwrap();
@@ -67,7 +67,7 @@ pub fn on_all(servers: &[Server], words: &[&str]) {
     }
 }
 
-/// Sends a command whose answer is not waited for. It is lost with the stream.
+/// Sends a command without waiting for the reply. Dropping the returned stream discards the reply.
 pub fn send(server: &Server, words: &[&str]) -> UnixStream {
     let mut stream = UnixStream::connect(server.socket_path()).unwrap();
     let words: Vec<_> = words.iter().map(|word| word.as_bytes()).collect();
@@ -77,7 +77,7 @@ pub fn send(server: &Server, words: &[&str]) -> UnixStream {
     stream
 }
 
-/// What a server says of itself.
+/// Returns one section of the server's `INFO` output.
 pub fn info(server: &Server, section: &str) -> String {
     match server.command(&["INFO", section]).unwrap() {
         Answer::Text(info) => info,
@@ -85,12 +85,12 @@ pub fn info(server: &Server, section: &str) -> String {
     }
 }
 
-/// For how long a key will live, in milliseconds.
+/// Returns the remaining TTL of `key` in milliseconds.
 pub fn pttl(server: &Server, key: &str) -> i64 {
     integer(server, &["PTTL", key])
 }
 
-/// How many keys a server has.
+/// Returns the number of keys on the server.
 pub fn size(server: &Server) -> i64 {
     integer(server, &["DBSIZE"])
 }
@@ -102,12 +102,12 @@ fn integer(server: &Server, words: &[&str]) -> i64 {
     }
 }
 
-/// Every node's vote, in words.
+/// Returns each node's vote as text.
 pub fn said(attempt: &Attempt) -> Vec<String> {
     attempt.votes().map(|(_, vote)| vote.to_string()).collect()
 }
 
-/// The record of an attempt that too few nodes answered.
+/// Returns the attempt of a `NoQuorum` error. Panics on any other error.
 #[track_caller]
 pub fn no_quorum(error: AcquireError) -> Attempt {
     match error {
@@ -116,7 +116,8 @@ pub fn no_quorum(error: AcquireError) -> Attempt {
     }
 }
 
-/// An address that leads to one server, and later to another, as a name or a virtual IP does: a link to its socket.
+/// An address that can be repointed to another server, like a DNS name or a virtual IP. It is a
+/// symlink to the server's Unix socket.
 pub struct Address {
     link: PathBuf,
 }
@@ -135,7 +136,7 @@ impl Address {
         format!("unix:{}", self.link.display())
     }
 
-    /// For connections from now on.
+    /// Points the address at `server`. Existing connections are not affected.
     pub fn lead_to(&self, server: &Server) {
         let new = self.link.with_extension("new");
         symlink(server.socket_path(), &new).unwrap();
@@ -149,12 +150,14 @@ impl Drop for Address {
     }
 }
 
-/// For lockers that wait for a busy machine, where it is not their patience that is tested.
+/// Returns a builder with long timeouts, for tests that must pass on a busy machine and do not test
+/// timeouts.
 pub fn unhurried() -> Builder {
     Builder::new().node_timeout(secs(10)).connect_timeout(secs(10))
 }
 
-/// An unhurried locker of which every node is connected: `connect` itself is content with a quorum.
+/// Returns a locker with long timeouts once every node is connected. `connect_local` alone waits
+/// only for a quorum.
 pub fn connected(servers: &Servers) -> LocalLocker {
     connected_by(unhurried(), servers)
 }
@@ -163,7 +166,7 @@ pub fn connected_by(builder: Builder, servers: &Servers) -> LocalLocker {
     all_vote(builder.nodes(servers.tcp_urls()).connect_local().unwrap(), servers)
 }
 
-/// So many servers, a proxy before each, and a locker that is connected through them.
+/// Starts `count` servers with a proxy in front of each, and connects a locker through the proxies.
 pub fn behind_proxies(count: usize, builder: Builder) -> (Servers, Network, LocalLocker) {
     let servers = Servers::start(count).unwrap();
     let proxies = proxies(&servers);
@@ -172,12 +175,12 @@ pub fn behind_proxies(count: usize, builder: Builder) -> (Servers, Network, Loca
     (servers, proxies, locker)
 }
 
-/// A proxy before each server.
+/// Starts a proxy in front of each server.
 pub fn proxies(servers: &[Server]) -> Network {
     Network::before(servers.iter().map(Server::tcp_url)).unwrap()
 }
 
-/// Waits until every node is connected and has nothing left to do.
+/// Waits until every node has granted a warm-up lock, then flushes the release.
 pub fn all_vote(locker: LocalLocker, servers: &Servers) -> LocalLocker {
     eventually("every node votes", || {
         let Ok(guard) = locker.lock("warm-up").try_acquire() else {
@@ -192,24 +195,25 @@ pub fn all_vote(locker: LocalLocker, servers: &Servers) -> LocalLocker {
     locker
 }
 
-/// The same with settings that give the nodes all the time that a busy machine may take.
+/// Returns a fully connected `LocalLocker` with a node timeout that suits a busy machine.
 pub fn patient(servers: &Servers) -> LocalLocker {
     connected_by(Builder::new().node_timeout(secs(5)), servers)
 }
 
-/// And for many threads.
+/// Returns a fully connected `Locker` with a node timeout that suits a busy machine.
 pub fn patient_shared(urls: impl IntoIterator<Item: AsRef<str>>) -> Locker {
     let locker = Builder::new().nodes(urls).node_timeout(secs(5)).connect().unwrap();
     eventually("all are connected", || is_ready(&locker));
     locker
 }
 
-/// Whether every node is connected.
+/// Returns `true` if every node is connected.
 pub fn is_ready(locker: &Locker) -> bool {
     locker.stats().unwrap().nodes.iter().all(|node| node.ready)
 }
 
-/// Waits until the first node has no vote for this reason, and the others go on.
+/// Waits until acquires succeed while the first node is excluded for `reason`. Returns the locker's
+/// statistics.
 pub fn first_is_out(locker: &Locker, reason: &str) -> Stats {
     eventually("it is out", || {
         let guard = locker.lock("r").try_acquire().unwrap();
@@ -222,7 +226,8 @@ pub fn first_is_out(locker: &Locker, reason: &str) -> Stats {
     stats
 }
 
-/// From which ports of ours there are connections to this one in a state, numbered as the system does.
+/// Returns the local addresses of the TCP connections to `port` that are in `state`. The state is a
+/// `/proc/net/tcp` code: `01` is established and `02` is connecting.
 pub fn connections_to(port: u16, state: &str) -> HashSet<String> {
     let table = fs::read_to_string("/proc/self/net/tcp").unwrap();
     let port = format!(":{port:04X}");
@@ -231,14 +236,16 @@ pub fn connections_to(port: u16, state: &str) -> HashSet<String> {
     rows.map(|row| row[1].to_owned()).collect()
 }
 
-/// How often a server ran a command since it was started, or since `CONFIG RESETSTAT`. From Redis 6.2 on without what it did not
-/// understand: a greeting tries that.
+/// Returns how often the server ran `command` since its start or the last `CONFIG RESETSTAT`.
+///
+/// From Redis 6.2 on, the count excludes failed calls, such as handshake probes for unsupported
+/// syntax.
 pub fn calls(server: &Server, command: &str) -> u64 {
     let info = info(server, "commandstats");
     figure(&info, command, "calls=") - figure(&info, command, "failed_calls=")
 }
 
-/// One of the numbers that a server has of a command.
+/// Returns one field of a command's line in `INFO commandstats`, or 0 if it is absent.
 fn figure(info: &str, command: &str, name: &str) -> u64 {
     let start = format!("cmdstat_{command}:");
     let stats = info.lines().find_map(|line| line.strip_prefix(&start));
@@ -246,18 +253,21 @@ fn figure(info: &str, command: &str, name: &str) -> u64 {
     number.map_or(0, |number| number.trim_end().parse().unwrap())
 }
 
-/// How often a server was asked to release a lock, by a script or without. Where extensions are scripts they count too, and so does
-/// what a greeting tries, once.
+/// Returns the number of release commands that the server ran.
+///
+/// The count includes one probe per handshake. If releases use a script, it also includes
+/// extensions and all other `EVALSHA` calls.
 pub fn releases(server: &Server) -> u64 {
     calls(server, own_release(server).unwrap_or("evalsha"))
 }
 
-/// How often it ran a script, or a command that takes the place of one.
+/// Returns the number of `EVALSHA` calls plus native compare-and-delete calls.
 pub fn scripts(server: &Server) -> u64 {
     calls(server, "evalsha") + own_release(server).map_or(0, |command| calls(server, command))
 }
 
-/// How often it deleted a lock's key for that. Where it needs no script it also counts those that were not there.
+/// Returns how often a release deleted a key. With a native compare-and-delete command, the count
+/// includes releases that found no key.
 pub fn deletes(server: &Server) -> u64 {
     calls(server, own_release(server).unwrap_or("del"))
 }
@@ -268,7 +278,7 @@ pub fn reset_calls(servers: &[Server]) {
     }
 }
 
-/// Waits for what must come true by itself, however busy the machine is.
+/// Polls `done` until it returns `true`. Panics after two minutes.
 #[track_caller]
 pub fn eventually(what: &str, mut done: impl FnMut() -> bool) {
     let start = Instant::now();
@@ -278,7 +288,7 @@ pub fn eventually(what: &str, mut done: impl FnMut() -> bool) {
     }
 }
 
-/// The smallest executor there is.
+/// Runs `future` to completion on the current thread.
 pub fn block_on<F: Future>(future: F) -> F::Output {
     struct Unpark(Thread);
     impl Wake for Unpark {
@@ -299,7 +309,8 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
     }
 }
 
-/// A task that waited for something and gave that up. It is still there if anybody would wake it.
+/// Polls `future` once, drops it and returns a weak reference to its waker. The reference stays
+/// alive only if the waker leaked.
 pub fn polled_once(future: impl Future) -> Weak<impl Wake> {
     struct Task;
     impl Wake for Task {
@@ -311,7 +322,8 @@ pub fn polled_once(future: impl Future) -> Weak<impl Wake> {
     Arc::downgrade(&task)
 }
 
-/// The programs of servers other than the one at hand. Says which are missing.
+/// Returns the paths of the additional server binaries in `.tools/bin`, and prints a `skipped:`
+/// line for each missing one.
 pub fn programs() -> Vec<PathBuf> {
     let tools = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(".tools/bin");
     let programs = ["valkey-server", "redis-server-5"].map(|name| tools.join(name));

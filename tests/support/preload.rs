@@ -1,5 +1,5 @@
-//! A library for `LD_PRELOAD`, compiled when it is needed: a wall clock that can be set while a process runs, and
-//! randomness that fails.
+//! An `LD_PRELOAD` library, compiled on demand, that shifts the wall clock of a running process and
+//! can make the OS random number source fail.
 #![allow(clippy::unwrap_used)] // test code, outside of test functions
 
 use std::{
@@ -12,13 +12,13 @@ use std::{
 
 use quorlock::testing::{Server, ServerBuilder};
 
-/// One clock, for all processes that are started with it.
+/// The compiled library and its clock offset, which all processes started with it share.
 pub struct Preload {
     dir: PathBuf,
 }
 
 impl Preload {
-    /// `None`, having said why, where it cannot be compiled.
+    /// Compiles the library. Prints a `skipped:` line and returns `None` if that is not possible.
     pub fn new() -> Option<Self> {
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let count = COUNT.fetch_add(1, Ordering::Relaxed);
@@ -26,7 +26,8 @@ impl Preload {
         let preload = Self { dir: std::env::temp_dir().join(name) };
         fs::create_dir(&preload.dir).unwrap();
         preload.set_clock(0);
-        // In one process of its own: what is to be executed must be open for writing nowhere else.
+        // A child process writes the files, because a file cannot be executed while any process has
+        // it open for writing.
         let mut shell = Command::new("sh");
         shell
             .args(["-c", BUILD, "sh"])
@@ -42,19 +43,19 @@ impl Preload {
         built.then_some(preload)
     }
 
-    /// Sets the wall clock so many seconds ahead of the true time, or behind it.
+    /// Sets the offset of the wall clock from real time, in seconds.
     pub fn set_clock(&self, secs: i64) {
-        // In place, and never shorter: others have mapped it.
+        // Overwrite without truncating, because other processes have the file mapped.
         let file = OpenOptions::new().create(true).truncate(false).write(true).open(self.clock());
         file.unwrap().write_all(&secs.to_ne_bytes()).unwrap();
     }
 
-    /// A server that goes by this clock.
+    /// Returns a builder for a server that uses this clock.
     pub fn server(&self) -> ServerBuilder {
         Server::builder().binary(self.dir.join("server"))
     }
 
-    /// Has a command go by this clock.
+    /// Makes `command` use this clock.
     pub fn apply<'a>(&self, command: &'a mut Command) -> &'a mut Command {
         command.env("LD_PRELOAD", self.dir.join("preload.so")).env("PRELOAD_CLOCK", self.clock())
     }

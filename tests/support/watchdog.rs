@@ -1,4 +1,4 @@
-//! Ends a run that hangs, and says in what: the seed or the input that does not end would be lost with it.
+//! Exits the process if a piece of work hangs, and prints the seed or input that caused the hang.
 
 use std::{
     cell::RefCell,
@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Does one piece of work. If it takes longer than `limit`, the process ends with the words for `what` it was.
+/// Runs `work`. If it takes longer than `limit`, prints `what` and exits the process.
 pub fn watch<T>(
     limit: Duration,
     what: impl Display + Send + 'static,
@@ -30,7 +30,7 @@ struct Piece {
 }
 
 thread_local! {
-    /// One watchdog for each thread, as most pieces take less time than it takes to start one.
+    /// One watchdog per thread, because starting one takes longer than most pieces of work.
     static WATCHED: RefCell<Arc<Watched>> = RefCell::new(Watched::start());
 }
 
@@ -38,7 +38,7 @@ thread_local! {
 struct Watched(Mutex<Option<Piece>>);
 
 impl Watched {
-    /// With a thread that looks now and then, for as long as the one that is watched lives.
+    /// Starts a thread that checks the deadline once a second until the watched thread exits.
     fn start() -> Arc<Self> {
         let watched = Arc::new(Self::default());
         let weak = Arc::downgrade(&watched);
@@ -60,7 +60,7 @@ impl Watched {
         let piece = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(Piece { what, .. }) = piece.as_ref().filter(|piece| piece.end < Instant::now())
         {
-            // Not by a macro: what those print is kept until the test is over, which this one never is.
+            // The test harness captures `eprintln!` until the test ends, which this one never does.
             let _ = writeln!(std::io::stderr(), "\ndoes not end: {what}");
             process::exit(101);
         }

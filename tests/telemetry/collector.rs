@@ -1,4 +1,4 @@
-//! A subscriber that keeps all that it is told, and panics where a test wants it to.
+//! A `tracing` subscriber that records every span and event, and panics on request.
 
 use std::{
     cell::RefCell,
@@ -19,10 +19,10 @@ use tracing::{
 pub(crate) struct Entry {
     pub(crate) name: &'static str,
     pub(crate) level: Level,
-    /// The place of the span that it is in.
+    /// The index of the parent span.
     pub(crate) parent: Option<usize>,
     pub(crate) fields: BTreeMap<&'static str, String>,
-    /// How many have a hold on the span. None once it has ended.
+    /// The number of handles to the span. Zero once it has closed.
     pub(crate) handles: usize,
 }
 
@@ -32,25 +32,25 @@ impl Entry {
     }
 }
 
-/// All that was told so far.
+/// Returns all recorded entries. The first call installs the subscriber.
 pub(crate) fn told() -> Vec<Entry> {
     static INSTALLED: Once = Once::new();
     INSTALLED.call_once(|| set_global_default(Collector).unwrap());
     entries().clone()
 }
 
-/// Those of a name that have this in a field, with their places.
+/// Returns the entries called `name` whose `field` equals `value`, with their indices.
 pub(crate) fn find(name: &str, field: &str, value: &str) -> Vec<(usize, Entry)> {
     let is_meant = |entry: &Entry| entry.name == name && entry.field(field) == value;
     told().into_iter().enumerate().filter(|(_, entry)| is_meant(entry)).collect()
 }
 
-/// What happened in a span.
+/// Returns the children of the span at index `place`.
 pub(crate) fn within(place: usize) -> Vec<Entry> {
     told().into_iter().filter(|entry| entry.parent == Some(place)).collect()
 }
 
-/// An event about a lock on this, or in a span about it, is one too many.
+/// The subscriber panics on any event for this resource, or inside a span for it.
 pub(crate) const UNBEARABLE: &str = "unbearable";
 
 struct Collector;

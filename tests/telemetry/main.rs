@@ -1,10 +1,12 @@
-//! What whoever watches is told: traces, and numbers. Each test knows its own by resources and nodes, as all tell one
-//! subscriber and one recorder.
+//! Traces and metrics.
+//!
+//! All tests share one global subscriber and one recorder, so each test finds its own entries by
+//! resource name or node address.
 #![allow(clippy::unwrap_used)] // helpers are test code too
 
 mod collector;
-mod measures;
 mod nodes;
+mod prometheus;
 #[path = "../support/mod.rs"]
 mod support;
 mod traces;

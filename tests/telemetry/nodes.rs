@@ -1,4 +1,4 @@
-//! What is told of nodes that go and come back.
+//! Events for nodes that disconnect and reconnect.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::{
     world::World,
 };
 
-/// How often a node was told to be away, and to be back.
+/// Returns the number of `away` events and of `back` events for a node.
 fn lines(address: &str, port: &str) -> (usize, usize) {
     let count = |name, level| {
         let mut events = find(name, "server.address", address);
@@ -26,7 +26,7 @@ fn lines(address: &str, port: &str) -> (usize, usize) {
     (count("quorlock.node.away", Level::WARN), count("quorlock.node.back", Level::INFO))
 }
 
-/// What a driver does at each turn. Says how many connections have changed.
+/// Reports connection changes as the driver does in each loop iteration, and returns their number.
 fn look(world: &mut World, nodes: &mut Nodes) -> usize {
     let mut changes = 0;
     while let Some(node) = world.engine.poll_change() {
@@ -36,7 +36,7 @@ fn look(world: &mut World, nodes: &mut Nodes) -> usize {
     changes
 }
 
-/// Time passes, with a look now and then.
+/// Advances simulated time in steps, and returns the number of connection changes.
 fn live(world: &mut World, nodes: &mut Nodes, time: Duration) -> usize {
     const STEP: Duration = ms(100);
     let steps = 0..time.as_millis() / STEP.as_millis();
@@ -49,12 +49,12 @@ fn live(world: &mut World, nodes: &mut Nodes, time: Duration) -> usize {
 }
 
 #[test]
-fn a_node_that_is_down_for_an_hour_is_two_lines() {
+fn hour_long_outage_logs_two_events() {
     told();
     let mut world = World::new(3);
     let mut nodes = Nodes::new(&world.engine.stats().nodes);
     live(&mut world, &mut nodes, ms(100));
-    // An idle connection that is ended, and made again at once, is nothing to tell.
+    // An idle connection that closes and reconnects immediately logs nothing.
     world.cut(1);
     assert_eq!(look(&mut world, &mut nodes), 1);
     live(&mut world, &mut nodes, secs(2));
@@ -72,7 +72,7 @@ fn a_node_that_is_down_for_an_hour_is_two_lines() {
 }
 
 #[test]
-fn a_server_that_is_killed_and_started_again_is_two_lines() {
+fn server_restart_logs_two_events() {
     told();
     let mut servers = Servers::start(3).unwrap();
     let locker: Locker = patient_shared(servers.tcp_urls());

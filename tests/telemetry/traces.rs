@@ -14,7 +14,7 @@ use crate::{
     },
 };
 
-/// The one span of this name about this resource, once it has ended.
+/// Waits for the span `name` of `resource` to close and returns it. Asserts that there is only one.
 fn ended(name: &str, resource: &str) -> (usize, Entry) {
     eventually("it has ended", || {
         find(name, "quorlock.resource", resource).iter().any(|(_, span)| span.handles == 0)
@@ -24,14 +24,14 @@ fn ended(name: &str, resource: &str) -> (usize, Entry) {
     spans.remove(0)
 }
 
-/// One that asks again and again.
+/// Returns a locker that polls every few milliseconds.
 fn impatient(servers: &Servers) -> Locker {
     let builder = unhurried().nodes(servers.tcp_urls()).tracking(false);
     builder.retry(RetryPolicy::jittered(ms(1), ms(2))).connect().unwrap()
 }
 
 #[test]
-fn a_lock_on_several_resources_is_called_by_the_first() {
+fn multi_resource_spans_name_the_first_resource() {
     told();
     let servers = Servers::start(3).unwrap();
     let (locker, local) =
@@ -52,9 +52,9 @@ fn a_lock_on_several_resources_is_called_by_the_first() {
     }
 }
 
-/// It may last for days, and begins anew in whichever thread sees the loss.
+/// A campaign may last for days, and restarts on whichever thread detects the loss.
 #[test]
-fn the_wait_of_a_candidate_is_a_part_of_nothing() {
+fn campaign_span_has_no_parent() {
     told();
     let servers = Servers::start(3).unwrap();
     let locker = patient_shared(servers.tcp_urls());
@@ -65,7 +65,7 @@ fn the_wait_of_a_candidate_is_a_part_of_nothing() {
 }
 
 #[test]
-fn a_wait_is_a_part_of_what_its_caller_does_with_every_attempt_in_it() {
+fn acquire_span_is_a_child_of_the_caller_and_contains_every_attempt() {
     told();
     let servers = Servers::start(3).unwrap();
     let (locker, other) = (impatient(&servers), patient_shared(servers.tcp_urls()));
@@ -89,7 +89,7 @@ fn a_wait_is_a_part_of_what_its_caller_does_with_every_attempt_in_it() {
     });
     let spans = find("quorlock.acquire", "quorlock.resource", "waited-for");
     let (place, span) = spans.iter().find(|(_, span)| span.parent == Some(around)).unwrap();
-    // Each is told of by who drove then, which need not be in their order.
+    // Each event is emitted by the thread that runs the event loop, so they may be out of order.
     let mut attempts = within(*place);
     attempts.sort_by_key(|attempt| attempt.field("quorlock.attempt").parse::<u32>().unwrap());
     assert_eq!(span.field("quorlock.attempts"), guard.attempt().number().to_string());
@@ -108,7 +108,7 @@ fn a_wait_is_a_part_of_what_its_caller_does_with_every_attempt_in_it() {
 }
 
 #[test]
-fn each_step_that_somebody_waits_for_is_a_span_that_says_why_it_failed() {
+fn each_operation_has_a_span_with_its_error_type() {
     told();
     let servers = Servers::start(3).unwrap();
     let locker = patient_shared(servers.tcp_urls());
@@ -125,7 +125,7 @@ fn each_step_that_somebody_waits_for_is_a_span_that_says_why_it_failed() {
     assert_eq!(release.field("otel.status_code"), "ERROR");
     assert_eq!(ended("quorlock.release", "steps-refused").1.field("error.type"), "");
 
-    // That somebody else has it is no failure.
+    // Contention does not set the error status.
     eventually("both are told", || {
         let spans = find("quorlock.acquire", "quorlock.resource", "steps");
         spans.iter().filter(|(_, span)| span.handles == 0).count() == 2
@@ -140,7 +140,7 @@ fn each_step_that_somebody_waits_for_is_a_span_that_says_why_it_failed() {
     eventually("it is told", || !find("quorlock.connect", "error.type", "no_quorum").is_empty());
 }
 
-/// What was told of the loss of a lock on this.
+/// Returns the reason of each loss event for `resource`.
 fn losses(resource: &str) -> Vec<String> {
     let losses = find("quorlock.lost", "quorlock.resource", resource);
     assert!(losses.iter().all(|(_, loss)| loss.level == Level::WARN));
@@ -148,7 +148,7 @@ fn losses(resource: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_lost_lock_is_one_warning_with_the_reason() {
+fn lost_lock_logs_one_warning_with_the_reason() {
     told();
     let servers = Servers::start(3).unwrap();
     let locker = patient_shared(servers.tcp_urls());
@@ -170,9 +170,9 @@ fn a_lost_lock_is_one_warning_with_the_reason() {
     assert_eq!(losses("lost-not"), [""; 0]);
 }
 
-/// Nobody looks after it meanwhile: it is told when somebody asks.
+/// A `LocalLocker` has no background thread, so it logs the loss on the next use of the guard.
 #[test]
-fn a_lock_of_one_thread_is_lost_once_too() {
+fn local_guard_logs_its_loss_once() {
     told();
     let servers = Servers::start(1).unwrap();
     let locker = LocalLocker::connect(servers.tcp_urls()).unwrap();
@@ -185,7 +185,7 @@ fn a_lock_of_one_thread_is_lost_once_too() {
     assert_eq!(losses("local-extended"), [""; 0]);
     extended.extend(secs(1)).unwrap_err();
     extended.extend(secs(1)).unwrap_err();
-    let _ = extended.release(); // The keys may be there for a moment yet.
+    let _ = extended.release(); // The keys may not have expired yet.
     drop(short("local-dropped"));
     locker.lock("local-released").ttl(secs(10)).acquire().unwrap().release().unwrap();
     assert_eq!(losses("local-extended"), ["expired"]);
@@ -194,12 +194,12 @@ fn a_lock_of_one_thread_is_lost_once_too() {
 }
 
 #[test]
-fn no_token_and_no_password_is_told() {
+fn traces_contain_no_tokens_or_passwords() {
     told();
     const PASSWORD: &str = "correct-horse";
     const WRONG: &str = "battery-staple";
     let server = Server::start().unwrap();
-    // One that knows no users takes a connection's rights away when it refuses other credentials there.
+    // A server without ACLs deauthenticates a connection after a failed `AUTH`.
     if lacks(&server, ACL) {
         return;
     }
@@ -226,7 +226,7 @@ fn no_token_and_no_password_is_told() {
 }
 
 #[test]
-fn a_resource_is_called_as_its_owner_likes_or_not_at_all() {
+fn resource_names_can_be_mapped_or_hidden() {
     told();
     let servers = Servers::start(1).unwrap();
     let locker = unhurried().nodes(servers.tcp_urls()).resource_in_traces(|resource| {
@@ -243,9 +243,9 @@ fn a_resource_is_called_as_its_owner_likes_or_not_at_all() {
     assert!(!names.into_iter().any(|name| name.contains("hidden-name") || name.contains("shown-")));
 }
 
-/// Whoever drives at that moment goes on, with every lock.
+/// The thread that runs the event loop must survive, along with every lock.
 #[test]
-fn a_subscriber_that_panics_ends_nobody() {
+fn subscriber_panic_does_not_affect_locks() {
     told();
     let servers = Servers::start(3).unwrap();
     let locker = impatient(&servers);

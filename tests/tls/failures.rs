@@ -1,4 +1,4 @@
-//! Each way in which an encrypted connection does not come about has a sentence of its own, which says what to do.
+//! Each kind of TLS connection failure has its own error message, which suggests a fix.
 
 use std::{io::Write, net::TcpListener, thread};
 
@@ -15,8 +15,8 @@ use crate::support::{
     ms, said, secs,
 };
 
-/// Why the one node could not be connected to. Where a person has to mend something, that is said at once; and whoever
-/// asks who has a lock is told the same.
+/// Asserts that connecting and `status` both fail with the message `expected`, and that `inspect`
+/// reports a TLS finding.
 #[track_caller]
 fn assert_refused(url: &str, tls: &Tls, expected: &str) {
     let builder = Builder::new().node(url).tls(tls.clone()).connect_timeout(secs(20));
@@ -36,7 +36,7 @@ fn start(server: ServerBuilder) -> (Server, String) {
 }
 
 #[test]
-fn certificates_that_do_not_hold() {
+fn invalid_server_certificates_are_explained() {
     let authority = Authority::new();
     let trusting = Tls::new().ca(authority.ca());
     let (_server, url) = start(authority.server(&authority.issue(&["127.0.0.1", "a.example"])));
@@ -60,7 +60,7 @@ fn certificates_that_do_not_hold() {
 }
 
 #[test]
-fn certificates_out_of_their_time() {
+fn expired_and_future_certificates_are_explained() {
     let authority = Authority::new();
     let of = |from, to| {
         let issued = authority.issue_with(&["127.0.0.1"], |params| {
@@ -86,7 +86,7 @@ fn certificates_out_of_their_time() {
 }
 
 #[test]
-fn certificates_of_ours_that_are_wanted() {
+fn missing_and_rejected_client_certificates_are_explained() {
     let (authority, other) = (Authority::new(), Authority::new());
     let trusting = Tls::new().ca(authority.ca());
     let issued = authority.issue(&["127.0.0.1"]);
@@ -111,7 +111,7 @@ fn certificates_of_ours_that_are_wanted() {
 }
 
 #[test]
-fn versions_that_do_not_meet() {
+fn protocol_version_mismatch_is_explained() {
     let authority = Authority::new();
     let issued = authority.issue(&["127.0.0.1"]);
     let (_server, url) = start(authority.server(&issued).config("tls-protocols", "TLSv1.2"));
@@ -121,8 +121,8 @@ fn versions_that_do_not_meet() {
     Builder::new().node(&url).tls(any).connect_timeout(secs(20)).connect_local().unwrap();
 }
 
-/// What the node is said to have done last, when connecting to it has failed for this reason; and whoever asks who has a
-/// lock is told the same.
+/// Retries connecting until the node fails with the message `expected`, and asserts that `status`
+/// reports the same.
 #[track_caller]
 fn eventually_said(url: &str, expected: &str) {
     let other = Server::start().unwrap();
@@ -141,7 +141,7 @@ fn eventually_said(url: &str, expected: &str) {
 }
 
 #[test]
-fn tls_where_there_is_none_and_none_where_there_is() {
+fn tls_and_plaintext_mismatches_are_explained() {
     let authority = Authority::new();
     let clear = Server::start().unwrap();
     let secured = |url: &str| url.replace("redis://", "rediss://");
@@ -159,7 +159,7 @@ fn tls_where_there_is_none_and_none_where_there_is() {
         &authority.trusted(&secured(&speaker.url())),
         "it answers the TLS greeting with something else: does this port speak TLS?",
     );
-    // The head of a record, and nothing of the rest.
+    // Send only a record header.
     let speaker = Speaker::start(b"\x16\x03\x03\x3f\xff", false).unwrap();
     eventually_said(
         &authority.trusted(&secured(&speaker.url())),
@@ -167,14 +167,14 @@ fn tls_where_there_is_none_and_none_where_there_is() {
     );
 }
 
-/// Nor does it keep the thread that asks for longer.
+/// The querying thread must also close its connection.
 #[test]
-fn a_peer_that_trickles_is_given_no_more_time_by_who_asks_for_the_status() {
+fn status_times_out_on_a_trickling_peer() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("rediss://{}", listener.local_addr().unwrap());
     let peer = thread::spawn(move || {
         let (mut client, _) = listener.accept().unwrap();
-        // The head of a record, and the rest of it in five minutes.
+        // Send a record header, then trickle the body over five minutes.
         client.write_all(b"\x16\x03\x03\x3f\xff").unwrap();
         while client.write_all(&[2]).is_ok() {
             thread::sleep(ms(20));
@@ -192,7 +192,7 @@ fn a_peer_that_trickles_is_given_no_more_time_by_who_asks_for_the_status() {
 }
 
 #[test]
-fn files_that_cannot_be_used_are_named_before_anything_is_connected() {
+fn unusable_files_are_reported_before_connecting() {
     let authority = Authority::new();
     let [one, two] = [(); 2].map(|()| authority.issue(&["client"]));
     let ca = authority.ca();

@@ -1,4 +1,4 @@
-//! What breaks connections, where these are encrypted: a proxy cuts and holds up records as it does commands.
+//! Transport faults on TLS connections: a proxy cuts and delays the records.
 
 use quorlock::{
     Builder, LocalLocker, NodeError, Vote,
@@ -41,11 +41,11 @@ impl Scene {
     }
 }
 
-/// `+OK` is five bytes, and a record has five before and seventeen behind it.
+/// The size of `+OK` as a TLS record: 5 bytes of data, a 5-byte header and a 17-byte trailer.
 const REPLY: usize = 27;
 
 #[test]
-fn a_reply_that_is_cut_anywhere_is_unknown_and_released_on_the_next_connection() {
+fn truncated_reply_is_unknown_and_released_on_the_next_connection() {
     let scene = Scene::start();
     let locker = scene.connect(unhurried());
     for read in 0..=REPLY {
@@ -74,7 +74,7 @@ fn a_reply_that_is_cut_anywhere_is_unknown_and_released_on_the_next_connection()
 }
 
 #[test]
-fn a_request_that_is_cut_anywhere_is_not_executed_and_counts_as_sent() {
+fn truncated_request_is_unknown_and_not_executed() {
     let scene = Scene::start();
     let locker = scene.connect(unhurried());
     for sent in [1, 4, 5, 6, 60, 100] {
@@ -98,9 +98,9 @@ fn a_request_that_is_cut_anywhere_is_not_executed_and_counts_as_sent() {
     }
 }
 
-/// Connecting goes on until it has come through, wherever the first try was cut.
+/// The connect succeeds regardless of where the first handshake was cut.
 #[test]
-fn a_handshake_that_is_cut_anywhere_is_made_again() {
+fn interrupted_handshake_is_retried() {
     let scene = Scene::start();
     for place in (0..2000).step_by(97) {
         for proxy in scene.proxies.iter() {
@@ -119,7 +119,7 @@ fn a_handshake_that_is_cut_anywhere_is_made_again() {
 }
 
 #[test]
-fn records_that_come_byte_by_byte_are_as_good_and_get_no_more_time() {
+fn trickled_records_are_read_and_do_not_extend_the_deadline() {
     let scene = Scene::start();
     let slow = |pause| {
         let flow = Flow { trickle: Some(pause), ..Flow::default() };
@@ -142,9 +142,9 @@ fn records_that_come_byte_by_byte_are_as_good_and_get_no_more_time() {
     assert!(locker.reply_counts().0 > 0, "it came late, and was nobody's");
 }
 
-/// Its machine takes connections, and it says nothing to our greeting: that holds up nobody else.
+/// The kernel accepts connections, but the server does not answer the TLS handshake.
 #[test]
-fn a_node_that_is_paused_costs_the_others_nothing() {
+fn paused_node_does_not_block_the_others() {
     let scene = Scene::start();
     let locker = scene.connect(Builder::new().node_timeout(secs(5)).connect_timeout(secs(1)));
     scene.servers[0].pause().unwrap();

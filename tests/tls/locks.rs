@@ -1,4 +1,4 @@
-//! What holds of a lock in clear text holds of one by TLS.
+//! Basic lock operations over TLS.
 
 use std::{
     fs,
@@ -33,14 +33,14 @@ fn a_lock_is_taken_extended_and_released() {
     assert_eq!(values(&servers, "r"), [None, None, None]);
 }
 
-/// With other settings than its own, and over either version.
+/// Uses a caller-built configuration with TLS 1.2 and with TLS 1.3.
 #[test]
-fn a_ready_configuration_is_taken_as_it_is() {
+fn custom_rustls_config_is_used() {
     let authority = Authority::new();
     let issued = authority.issue(&["locks.example"]);
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(authority.ca()).unwrap()).unwrap();
-    #[allow(deprecated)] // for what it has nothing against is no matter here
+    #[allow(deprecated)]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
         let config = ClientConfig::builder_with_provider(provider.clone());
@@ -59,9 +59,9 @@ fn a_ready_configuration_is_taken_as_it_is() {
     }
 }
 
-/// Megabytes in one direction and in the other: many records in a write, and in a read.
+/// Transfers megabytes, so that single reads and writes contain many records.
 #[test]
-fn much_at_a_time_is_many_records() {
+fn large_batches_span_many_records() {
     const LOCKS: usize = 5000;
     let authority = Authority::new();
     let servers = authority.servers(3);
@@ -79,15 +79,15 @@ fn much_at_a_time_is_many_records() {
     assert_eq!(locker.stats().unwrap().protocol_errors, 0);
 }
 
-/// A tunnel before servers that speak no TLS themselves.
+/// The tunnel terminates TLS for plaintext servers.
 #[test]
-fn a_tunnel_is_as_good_as_a_server() {
+fn locks_work_through_stunnel() {
     let authority = Authority::new();
     let Issued { cert, key } = authority.issue(&["127.0.0.1"]);
     let servers = Servers::start(3).unwrap();
     let mut config =
         format!("foreground = yes\npid =\ncert = {}\nkey = {}\n", cert.display(), key.display());
-    // All at once, so that they are three.
+    // Bind all ports at once, so that they are distinct.
     let free: Vec<_> = servers.iter().map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
     let ports: Vec<_> = free.iter().map(|free| free.local_addr().unwrap().port()).collect();
     drop(free);

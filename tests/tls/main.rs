@@ -1,4 +1,4 @@
-//! Locks over TLS: real servers, with certificates that are made here.
+//! Locks over TLS, on real servers with generated certificates.
 #![allow(clippy::as_conversions, clippy::unwrap_used)] // test code, outside of test functions
 
 mod failures;

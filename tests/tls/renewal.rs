@@ -1,4 +1,4 @@
-//! Certificates are renewed under a running process, and sessions are resumed.
+//! Certificate renewal in a running process, and session resumption.
 
 use std::{
     fs,
@@ -20,7 +20,7 @@ use crate::support::{
     secs, size, unhurried,
 };
 
-/// Files that a server and a locker are told of, and what is in them now.
+/// The certificate files of a server and a locker, which tests replace.
 struct Files {
     dir: Authority,
 }
@@ -30,14 +30,14 @@ impl Files {
         self.dir.ca().with_file_name(name)
     }
 
-    /// All at once, as a link to a directory changes.
+    /// Replaces the file `name` atomically.
     fn put(&self, name: &str, from: &Path) {
         let new = self.path("new");
         fs::copy(from, &new).unwrap();
         fs::rename(new, self.path(name)).unwrap();
     }
 
-    /// What the server shows, and whom it trusts.
+    /// Installs the CA certificate of `authority` and a new server certificate.
     fn put_all(&self, authority: &Authority) {
         let server = authority.issue(&["127.0.0.1"]);
         self.put("ca", &authority.ca());
@@ -60,9 +60,9 @@ fn stale(locker: &Locker) -> Option<String> {
     locker.stats().unwrap().nodes[0].stale_certificates.as_ref().map(ToString::to_string)
 }
 
-/// All is from another authority from one moment to the next.
+/// Every certificate switches to another authority at once.
 #[test]
-fn files_that_have_changed_are_read_at_the_next_connect() {
+fn changed_files_are_reloaded_on_reconnect() {
     let (files, old, new) = (Files { dir: Authority::new() }, Authority::new(), Authority::new());
     files.put_all(&old);
     files.put_client(&old.issue(&["client"]));
@@ -73,7 +73,7 @@ fn files_that_have_changed_are_read_at_the_next_connect() {
     let locker = unhurried().node(server.tcp_url()).tls(tls).connect().unwrap();
     assert_eq!(stale(&locker), None);
 
-    // The certificate has come, and its key has not: with neither the server wants nothing to do.
+    // The new certificate arrives before its key, and the server rejects the old pair.
     files.put_all(&new);
     let client = new.issue(&["client"]);
     files.put("client", &client.cert);
@@ -85,7 +85,7 @@ fn files_that_have_changed_are_read_at_the_next_connect() {
     eventually("it is connected", || is_ready(&locker));
     assert_eq!(stale(&locker), None);
 
-    // What cannot be read leaves in use what was.
+    // If a file cannot be read, the previous certificates stay in use.
     fs::rename(&ca, files.path("gone")).unwrap();
     hang_up(&server);
     let gone = format!("{}: No such file or directory (os error 2)", ca.display());
@@ -96,13 +96,13 @@ fn files_that_have_changed_are_read_at_the_next_connect() {
     eventually("all is well", || is_ready(&locker) && stale(&locker).is_none());
 }
 
-/// A file that blocks whoever reads it, as on a network mount that has died.
+/// Creates a FIFO, which blocks readers like a file on a dead network mount.
 fn make_pipe(path: &Path) {
     assert!(Command::new("mkfifo").arg(path).status().unwrap().success());
 }
 
 #[test]
-fn files_that_block_hold_up_nobody_and_leave_in_use_what_was() {
+fn blocking_files_fall_back_to_the_loaded_certificates() {
     let authority = Authority::new();
     let servers = authority.servers(3);
     let ca = authority.ca().with_file_name("pipe");
@@ -122,7 +122,7 @@ fn files_that_block_hold_up_nobody_and_leave_in_use_what_was() {
 }
 
 #[test]
-fn files_that_block_from_the_start_are_waited_for_as_long_as_nodes_are() {
+fn initial_file_read_is_limited_by_the_connect_timeout() {
     let authority = Authority::new();
     let ca = authority.ca().with_file_name("pipe");
     make_pipe(&ca);
@@ -136,9 +136,9 @@ fn files_that_block_from_the_start_are_waited_for_as_long_as_nodes_are() {
     }
 }
 
-/// The thread that has begun to read it is stuck, and was to read the certificates too.
+/// The thread that is stuck on the password file was also due to read the certificates.
 #[test]
-fn a_password_that_is_given_takes_the_place_of_a_file_that_blocks() {
+fn set_credentials_overrides_a_blocking_password_file() {
     let authority = Authority::new();
     let servers = authority.servers(1);
     on_all(&servers, &["ACL", "SETUSER", "locks", "on", ">secret", "~*", "+@all"]);
@@ -152,7 +152,8 @@ fn a_password_that_is_given_takes_the_place_of_a_file_that_blocks() {
     eventually("it is connected", || is_ready(&locker));
 }
 
-/// Files and passwords change and connections end all the while, one node at a time. `PAIRS=100000` goes on for longer.
+/// Files and passwords change continuously, and nodes disconnect one at a time. Set `PAIRS=100000`
+/// for a longer run.
 #[test]
 #[ignore = "long: `make test-all`"]
 fn long_locks_are_taken_while_certificates_and_passwords_are_renewed() {
@@ -190,7 +191,8 @@ fn long_locks_are_taken_while_certificates_and_passwords_are_renewed() {
         for i in 0..pairs {
             let guard = locker.lock("r").timeout(secs(60)).acquire().unwrap();
             if i % 10 == 0 {
-                // Two nodes may have hung up since, and then it is as long as it was.
+                // The extension may fail if two nodes have disconnected. The lock then keeps its
+                // validity.
                 let _ = guard.extend(secs(20));
             }
             assert!(guard.is_valid());
@@ -207,9 +209,9 @@ fn long_locks_are_taken_while_certificates_and_passwords_are_renewed() {
     assert_eq!((stats.lost, stats.protocol_errors), (0, 0));
 }
 
-/// A handshake that goes on where an earlier one ended brings no certificate.
+/// A resumed handshake is shorter because it carries no certificate.
 #[test]
-fn nodes_behind_one_name_resume_each_its_own_session() {
+fn nodes_with_one_server_name_resume_their_own_sessions() {
     let authority = Authority::new();
     let servers = authority.servers(3);
     let proxies = proxies(&servers);

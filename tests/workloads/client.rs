@@ -1,7 +1,8 @@
-//! A client that takes, holds, extends and releases locks as it likes, and writes down what it relies on.
+//! A client that randomly acquires, holds, extends and releases locks, and logs the intervals in
+//! which it relies on them.
 //!
-//! What it claims is never more than what it was told: the clock is read before the validity, and that it lets go is
-//! written before anything is sent.
+//! A logged claim never exceeds what the locker reported: the client reads the clock before the
+//! validity, and logs the end of a claim before it sends the release.
 
 use std::{thread, time::Duration};
 
@@ -19,18 +20,18 @@ use super::{
     support::random::Random,
 };
 
-/// For how long resources that are fought for are taken: so short that pauses and outages are longer.
+/// The TTL of contended locks. It is shorter than many pauses and outages.
 pub const TTL: Duration = ms(600);
 
-/// What all clients want.
+/// The resources that all clients compete for.
 pub const RESOURCES: [&str; 3] = ["a", "b", "c"];
 
-/// Of these each resource has so many.
+/// The number of permits of the semaphore.
 const PERMITS: u32 = 2;
 
-/// Plays the part to its end.
+/// Runs the client process through all phases.
 pub fn run(orders: &Orders) {
-    // Half of them have one kind of locker, half the other.
+    // Half of the clients use `LocalLocker` and half use `Locker`.
     let number: u64 = setting("NUMBER").parse().unwrap();
     if number % 2 == 0 {
         Client::<LocalLocker>::new(number, orders).run();
@@ -45,11 +46,11 @@ struct Client<'a, L> {
     log: Log,
     random: Random,
     locker: Option<L>,
-    /// How many resources of its own it has had.
+    /// The number of private resources used so far.
     own: u64,
 }
 
-/// What is asked for: some resources, and how many may have each of them at a time.
+/// The resources of a request, and the maximum number of concurrent holders of each.
 #[derive(Clone, Debug)]
 struct Wanted {
     resources: Vec<String>,
@@ -101,12 +102,12 @@ impl<'a, L: Locking> Client<'a, L> {
         self.orders.wait_for(Phase::End);
     }
 
-    /// There may be no quorum just now.
+    /// Retries connecting until there is a quorum or the phase `until` has passed.
     fn connect(&mut self, until: Phase) {
         let always = setting("GUARD") == "always";
         let guard = if always { RestartGuard::Always } else { RestartGuard::Off };
         let builder = Builder::new().nodes(setting("NODES").split(',')).restart_guard(guard);
-        // Some put their locks back on nodes that have forgotten them.
+        // A third of the clients repair their locks on nodes that lost them.
         let builder = builder.repair(self.number % 3 == 0);
         let builder = builder.retry(RetryPolicy::jittered(ms(5), ms(30)));
         let builder = if always { builder.ttl_max(TTL) } else { builder };
@@ -141,7 +142,8 @@ impl<'a, L: Locking> Client<'a, L> {
         }
     }
 
-    /// A lock that nobody else wants and that would stay for long: its keys tell whether a release is done.
+    /// Takes and releases an uncontended lock with a long TTL. A remaining key then reveals a lost
+    /// release.
     fn have_own(&mut self) {
         self.own += 1;
         let resource = format!("own-{}-{}", self.number, self.own);
@@ -150,7 +152,7 @@ impl<'a, L: Locking> Client<'a, L> {
         match L::acquire(self.locker().ask(&wanted).ttl(secs(300)).timeout(ms(50))) {
             Ok(guard) => {
                 self.claim(&wanted, &guard, 0);
-                // For as long as connections take to break, or for no time at all.
+                // Hold it either not at all or long enough for connections to break.
                 thread::sleep(ms(self.random.below(2) * self.random.below(60)));
                 self.some_end().end(self, guard);
             }
@@ -158,13 +160,13 @@ impl<'a, L: Locking> Client<'a, L> {
         }
     }
 
-    /// Relies on the lock for a while, in one way or another.
+    /// Holds the lock for a random time, possibly extends it, and chooses how to end it.
     fn hold(&mut self, wanted: &Wanted, guard: &L::Guard, kept_alive: bool) -> End {
         let until = self.claim(wanted, guard, 0);
         let for_ms = match self.random.below(10) {
             0..7 => self.random.below(10),
             7..9 => 50 + self.random.below(200),
-            // Often past its end, where nobody extends it.
+            // This often outlasts a lock that is not kept alive.
             _ => 300 + self.random.below(700),
         };
         let until = self.rely(wanted, guard, ms(for_ms), until);
@@ -180,7 +182,8 @@ impl<'a, L: Locking> Client<'a, L> {
         if self.random.below(2) == 0 { End::Released } else { End::Dropped }
     }
 
-    /// Looks at the lock every now and then. Returns until when it was claimed.
+    /// Checks the lock every few milliseconds for `time`. Returns the end of the claim, or 0 if the
+    /// lock was lost.
     fn rely(&self, wanted: &Wanted, guard: &L::Guard, time: Duration, claimed: u64) -> u64 {
         let (end, mut claimed) = (clock::now().after(time), claimed);
         while clock::now() < end {
@@ -210,7 +213,8 @@ impl<'a, L: Locking> Client<'a, L> {
         self.claim(wanted, guard, if shorter { 0 } else { claimed })
     }
 
-    /// Writes down what is claimed, if that is more than before.
+    /// Logs a claim if the validity now ends after `claimed`, and returns the end of the latest
+    /// claim.
     fn claim(&self, wanted: &Wanted, guard: &L::Guard, claimed: u64) -> u64 {
         let from = clock::now();
         let until = from.after(guard.validity()).as_nanos();
@@ -260,7 +264,7 @@ impl<'a, L: Locking> Client<'a, L> {
         self.log.line(&Line::Settled { unconfirmed }.to_string());
     }
 
-    /// Has everything that everybody wants.
+    /// Acquires every contended resource, to show that the system has recovered.
     fn prove(&mut self) {
         self.connect(Phase::Prove);
         for resource in RESOURCES {
@@ -290,23 +294,23 @@ impl End {
     }
 }
 
-/// Both kinds of locker.
+/// The common interface of `LocalLocker` and `Locker`.
 trait Locking: Sized {
     type Guard: Holding;
 
     fn connect(builder: Builder) -> Result<Self, ConnectError>;
     fn ask(&self, wanted: &Wanted) -> LockRequest<'static, Self>;
     fn acquire(request: LockRequest<'_, Self>) -> Result<Self::Guard, AcquireError>;
-    /// One that is kept alive, where there is somebody who can.
+    /// Acquires a lock with keep-alive, if the locker supports that.
     fn acquire_kept(request: LockRequest<'_, Self>) -> Result<Self::Guard, AcquireError>;
-    /// How many releases are not answered by every node.
+    /// Shuts down the locker and returns the number of unconfirmed releases.
     fn settle(self) -> usize;
 }
 
 trait Holding {
     fn validity(&self) -> Duration;
     fn extend(&self, ttl: Duration) -> Result<Duration, ExtendError>;
-    /// Whether that is confirmed.
+    /// Releases the lock and returns `true` if that was confirmed.
     fn release(self) -> bool;
     fn token(&self) -> &Token;
     fn fencing_token(&self) -> Option<FencingToken>;
@@ -387,9 +391,10 @@ locking! {
     }
 }
 
-/// In nanoseconds: what the same end may look like when it is computed at another time.
+/// The tolerance, in nanoseconds, within which two computed end times count as equal.
 const SAME: u64 = 1_000_000;
 
-/// After the faults, with all servers up. Both are far above what it takes, also on a machine that is busy.
+/// The timeout for releases after all faults are undone. Like `PROOF_TIMEOUT`, it is generous even
+/// for a busy machine.
 const SETTLE_TIMEOUT: Duration = secs(20);
 const PROOF_TIMEOUT: Duration = secs(20);

@@ -1,54 +1,56 @@
-//! What the clients wrote down, and what must hold of it.
+//! The log format of the clients, and the safety checks on their combined history.
 //!
-//! A client claims a resource from when it was told that it holds it until the validity that it was told of is over, or
-//! until it lets go: that it writes down before it does. Claims of more locks on one resource than may be had together must
-//! not overlap, and fencing tokens go up. All times are nanoseconds of one clock, which all processes of a machine share and which goes
-//! on while they are stopped.
+//! A client claims a resource from the grant until the validity ends or the client gives up the
+//! lock, which it logs beforehand. The number of overlapping claims on a resource must stay within
+//! its limit, and fencing tokens must increase.
+//!
+//! All times are nanoseconds on one clock, which every process on the machine shares and which
+//! keeps running while a process is stopped.
 
 use std::{
     collections::{BTreeMap, HashSet},
     time::Duration,
 };
 
-/// For how long a lock was relied on. An extension makes one more.
+/// An interval in which a client relied on a lock. Each extension adds another claim.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Claim {
     pub resource: String,
     pub token: String,
     pub from: u64,
-    /// Not itself in it.
+    /// The exclusive end of the interval.
     pub until: u64,
-    /// How many may have the resource with him, he among them.
+    /// The maximum number of concurrent holders, including this one.
     pub together: u32,
 }
 
-/// A fencing token that somebody was given.
+/// A fencing token that a client received.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Fenced {
     pub resource: String,
     pub number: u64,
-    /// Since when it was asked for, and when it was there.
+    /// The time at which the request started. `given` is the time at which it completed.
     pub asked: u64,
     pub given: u64,
 }
 
-/// What happened to one client, or to all of them.
+/// The events of one client or of all clients.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     pub claims: Vec<Claim>,
     pub fenced: Vec<Fenced>,
-    /// Tokens of locks that their holder let go of and went on to live.
+    /// The tokens of released locks, from clients that later settled.
     pub released: HashSet<String>,
-    /// Resources that nobody else wants, of clients who want nothing any more.
+    /// The private resources of clients that have settled.
     pub own: HashSet<String>,
-    /// Resources that were had again after the faults.
+    /// The number of resources that were acquired again after the faults.
     pub proved: usize,
-    /// What else the clients counted.
+    /// Other event counts, by name.
     pub counts: BTreeMap<String, u64>,
 }
 
 impl History {
-    /// Reads the lines that a client wrote; [`Line`] has them.
+    /// Parses a client's log, in which each line is a [`Line`].
     pub fn read(log: &str) -> Self {
         let mut history = Self::default();
         let (mut released, mut own) = (HashSet::new(), HashSet::new());
@@ -75,7 +77,7 @@ impl History {
         history
     }
 
-    /// A run in which nothing happened has shown nothing.
+    /// Returns `true` if the history has enough activity for a run of length `time`.
     pub fn has_enough(&self, time: Duration) -> bool {
         let secs = time.as_secs() as usize;
         let kinds: HashSet<_> = self.claims.iter().map(|claim| claim.together).collect();
@@ -97,24 +99,25 @@ impl History {
         }
     }
 
-    /// How many locks were held.
+    /// Returns the number of distinct locks that were held.
     pub fn locks(&self) -> usize {
         self.claims.iter().map(|claim| &claim.token).collect::<HashSet<_>>().len()
     }
 
-    /// How often one was held for longer than it was taken for.
+    /// Returns the number of claims that extended an earlier one.
     pub fn extensions(&self) -> usize {
         let first = |claim: &Claim| (claim.resource.clone(), claim.token.clone());
         self.claims.len() - self.claims.iter().map(first).collect::<HashSet<_>>().len()
     }
 }
 
-/// Locks on one resource that are relied on at one moment, where so many may not be: the last of them with each of the others.
+/// Returns the pairs of claims that exceed a resource's holder limit. Each pair has an active claim
+/// and the claim that exceeded the limit.
 pub fn overlaps(claims: &[Claim]) -> Vec<[&Claim; 2]> {
     let mut by_start: Vec<_> = claims.iter().filter(|claim| claim.from < claim.until).collect();
     by_start.sort_by_key(|claim| (&claim.resource, claim.from));
     let mut overlaps = Vec::new();
-    // Those that are not over yet.
+    // The claims that have not ended yet.
     let mut live: Vec<&Claim> = Vec::new();
     for claim in by_start {
         live.retain(|other| other.resource == claim.resource && claim.from < other.until);
@@ -128,8 +131,8 @@ pub fn overlaps(claims: &[Claim]) -> Vec<[&Claim; 2]> {
     overlaps
 }
 
-/// Fencing tokens of one resource, the second of which should be above the first and is not: it was asked for when the
-/// first was given, or it is the same.
+/// Returns the pairs of fencing tokens of one resource that are out of order: they are equal, or
+/// the second is lower although it was requested after the first was granted.
 pub fn disorders(fenced: &[Fenced]) -> Vec<[&Fenced; 2]> {
     let mut by_number: Vec<_> = fenced.iter().collect();
     by_number.sort_by_key(|fenced| (&fenced.resource, fenced.number));
@@ -163,20 +166,21 @@ pub fn disorders(fenced: &[Fenced]) -> Vec<[&Fenced; 2]> {
 pub enum Line {
     Claim(Claim),
     Fenced(Fenced),
-    /// From here on nothing is claimed by what was claimed before.
+    /// Ends all earlier claims of this token.
     LetGo {
         token: String,
         at: u64,
     },
-    /// To be taken, if it can be: its keys must go, whatever comes of that.
+    /// A private resource that is about to be requested. Its keys must be gone at the end, whatever
+    /// the result.
     Own {
         resource: String,
     },
-    /// Its keys must go.
+    /// A released token. Its keys must be gone at the end.
     Released {
         token: String,
     },
-    /// So many releases were not answered by every node.
+    /// The client has shut down its locker, with this number of unconfirmed releases.
     Settled {
         unconfirmed: usize,
     },
@@ -255,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn one_after_the_other_is_no_overlap() {
+    fn consecutive_claims_do_not_overlap() {
         let claims = [claim("r", "a", 0, 10), claim("r", "b", 10, 20), claim("r", "c", 20, 21)];
         assert!(pairs(&claims).is_empty());
         let backwards: Vec<_> = claims.into_iter().rev().collect();
@@ -263,18 +267,18 @@ mod tests {
     }
 
     #[test]
-    fn two_resources_do_not_overlap_nor_does_a_lock_with_its_own_extensions() {
+    fn other_resources_and_own_extensions_do_not_overlap() {
         let claims = [claim("r", "a", 0, 10), claim("s", "b", 0, 10), claim("r", "a", 5, 20)];
         assert!(pairs(&claims).is_empty());
     }
 
     #[test]
-    fn one_moment_in_common_is_an_overlap() {
+    fn one_shared_instant_is_an_overlap() {
         assert_eq!(pairs(&[claim("r", "b", 9, 20), claim("r", "a", 0, 10)]), ["ab"]);
     }
 
     #[test]
-    fn one_within_another_is_seen_and_so_is_one_after_that() {
+    fn every_nested_claim_is_detected() {
         let claims = [claim("r", "a", 0, 100), claim("r", "b", 10, 20), claim("r", "c", 50, 60)];
         assert_eq!(pairs(&claims), ["ab", "ac"]);
     }
@@ -286,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn those_who_may_have_it_together_overlap_where_one_more_comes() {
+    fn shared_claims_overlap_only_above_their_limit() {
         let readers = [shared("a", 0, 10, u32::MAX), shared("b", 5, 20, u32::MAX)];
         assert!(pairs(&readers).is_empty());
         assert_eq!(pairs(&[&readers[..], &[claim("r", "w", 12, 13)]].concat()), ["bw"]);
@@ -298,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_never_valid_is_no_claim() {
+    fn empty_claim_is_ignored() {
         assert!(pairs(&[claim("r", "a", 0, 10), claim("r", "b", 5, 5)]).is_empty());
     }
 
@@ -311,14 +315,14 @@ mod tests {
     }
 
     #[test]
-    fn tokens_that_go_up_are_in_order_and_so_are_any_that_were_asked_for_at_a_time() {
+    fn increasing_and_concurrent_tokens_are_in_order() {
         let in_turn = [fenced("r", 1, 0, 1), fenced("r", 3, 2, 3), fenced("s", 2, 4, 5)];
         assert!(numbers(&in_turn).is_empty());
         assert!(numbers(&[fenced("r", 2, 0, 10), fenced("r", 1, 5, 15)]).is_empty());
     }
 
     #[test]
-    fn tokens_that_go_down_are_seen_also_behind_others() {
+    fn decreasing_tokens_are_detected() {
         assert_eq!(numbers(&[fenced("r", 2, 0, 1), fenced("r", 1, 2, 3)]), [[2, 1]]);
         let behind = [fenced("r", 9, 0, 1), fenced("r", 1, 0, 2), fenced("r", 8, 3, 4)];
         assert_eq!(numbers(&behind), [[9, 8]]);
@@ -327,13 +331,13 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_comes_twice_is_seen_whenever_it_was_asked_for() {
+    fn duplicate_token_is_detected() {
         assert_eq!(numbers(&[fenced("r", 2, 0, 10), fenced("r", 2, 5, 15)]), [[2, 2]]);
         assert!(numbers(&[fenced("r", 2, 0, 10), fenced("s", 2, 5, 15)]).is_empty());
     }
 
     #[test]
-    fn letting_go_ends_what_was_claimed_and_not_what_is_claimed_later() {
+    fn letting_go_truncates_only_earlier_claims() {
         let lines = [
             Line::Claim(claim("r", "a", 0, 100)),
             Line::LetGo { token: "a".into(), at: 10 },
@@ -346,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn only_who_has_settled_has_released_for_sure() {
+    fn releases_count_only_after_the_client_settles() {
         let released = |rest: &str| {
             let history = History::read(&format!("own r\nreleased a\nreleased b\n{rest}"));
             (history.own.len(), history.released.len())

@@ -1,9 +1,10 @@
-//! Workloads in the manner of [Jepsen](https://jepsen.io): processes that use locks of real servers, a nemesis that
-//! strikes at servers, connections and processes, and checks of what the processes wrote down.
+//! Workloads in the style of [Jepsen](https://jepsen.io). Client processes use locks on real
+//! servers while a nemesis injects faults into servers, connections and processes. The tests then
+//! check the logs of the clients.
 //!
 //! `make soak SECONDS=…` runs them for longer.
 #![allow(clippy::as_conversions, clippy::unwrap_used)] // test code, outside of test functions
-#![allow(missing_debug_implementations, unreachable_pub)] // nobody else's
+#![allow(missing_debug_implementations, unreachable_pub)] // test code
 
 mod client;
 mod history;
@@ -31,7 +32,7 @@ const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// What the processes run: in them it is the only test.
+/// The entry point of the workload's child processes. It does nothing in a normal test run.
 #[test]
 fn process() {
     match process::part().as_deref() {
@@ -44,19 +45,19 @@ fn process() {
 
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_a_lock_has_one_holder_on_servers_that_keep_their_data() {
+fn long_lock_is_exclusive_on_persistent_servers() {
     contend(SHORT, Memory::Kept).assert_right();
 }
 
 #[test]
-fn a_lock_has_one_holder_on_servers_that_forget_and_are_held_back() {
+fn lock_is_exclusive_on_wiped_servers_with_quarantine() {
     contend(SHORT, Memory::Guarded).assert_right();
 }
 
-/// Else the two before would prove nothing.
+/// Shows that the checker can detect a violation.
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_two_holders_are_seen_on_servers_that_forget_and_vote_at_once() {
+fn long_checker_finds_two_holders_on_wiped_servers_without_quarantine() {
     let seen = (0..50).any(|_| {
         let outcome = contend(secs(3), Memory::Lost);
         !history::overlaps(&outcome.history.claims).is_empty()
@@ -66,7 +67,7 @@ fn long_two_holders_are_seen_on_servers_that_forget_and_vote_at_once() {
 
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_a_set_under_a_lock_alone_loses_elements() {
+fn long_set_without_fencing_loses_elements() {
     add_to_sets(SHORT, Protection::Lock).assert_right();
 }
 
@@ -77,18 +78,18 @@ fn long_a_set_with_fencing_tokens_loses_nothing() {
 }
 
 #[test]
-fn no_token_repeats_where_nodes_lose_the_last_they_counted() {
+fn no_token_repeats_after_aof_truncation() {
     tokens::lose_tails(300);
 }
 
-/// As long as it is told to: `make soak`.
+/// Runs for `SECONDS` seconds. `make soak` starts it.
 #[test]
-#[ignore = "takes as long as it is told to"]
+#[ignore = "runs for SECONDS: `make soak`"]
 fn soak() {
     let all = secs(std::env::var("SECONDS").expect("SECONDS, please").parse().unwrap());
     let begun = Instant::now();
     tokens::lose_tails(TOKENS.max(25 * all.as_secs()));
-    // Begun anew every now and then, so that neither logs nor sets grow without end.
+    // Run in rounds, so that logs and sets stay bounded.
     let rounds = |until_percent: u32, run: &dyn Fn(Duration)| loop {
         let left = (all * until_percent / 100).saturating_sub(begun.elapsed());
         run(left.clamp(SHORT, ROUND));
@@ -102,29 +103,30 @@ fn soak() {
     rounds(100, &|time| contend(time, Memory::Guarded).assert_right());
 }
 
-/// What a soak takes at the least, while the nodes lose what they counted.
+/// The minimum number of fencing tokens that a soak takes while nodes lose their counters.
 const TOKENS: u64 = 10_000;
 
-/// What becomes of the data of servers that are killed, and what the clients do about that.
+/// Whether killed servers keep their data, and whether clients use the restart guard.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Memory {
     Kept,
-    /// Lost, and servers that may have lost something have no vote for a while.
+    /// Data is lost, and clients quarantine restarted servers.
     Guarded,
     Lost,
 }
 
-/// What came of clients that fought for locks.
+/// The result of a contention workload.
 struct Outcome {
     memory: Memory,
     time: Duration,
     history: History,
-    /// Keys that should be gone.
+    /// The number of keys that should have been released.
     left: usize,
     nemesis: Nemesis,
 }
 
-/// Clients and the nemesis for so long, and then without it until all is settled.
+/// Runs clients under faults for at least `time`, then undoes the faults and lets the clients
+/// settle.
 fn contend(time: Duration, memory: Memory) -> Outcome {
     let seed = fresh_seed();
     let (data, guard, own) = match memory {
@@ -153,7 +155,8 @@ fn contend(time: Duration, memory: Memory) -> Outcome {
 }
 
 impl Nemesis {
-    /// Sends all clients on, until each has said something so often.
+    /// Advances all clients to the next phase, and waits until each has logged `word` `times`
+    /// times.
     fn next_phase(&mut self, word: &str, times: usize) {
         self.clients.iter_mut().for_each(Process::next_phase);
         self.wait_for(word, times);
@@ -184,11 +187,11 @@ impl Nemesis {
     }
 }
 
-/// How many keys there are that should be gone.
+/// Returns the number of keys that should have been released.
 fn left(servers: &Servers, history: &History) -> usize {
     let text = |answer| match answer {
         Answer::Text(text) => Some(text),
-        // Counters of fencing tokens are no strings, and have an error for a value.
+        // `GET` fails on fencing counters, which are hashes.
         _ => None,
     };
     let of_server = |server: &Server| {
@@ -232,24 +235,26 @@ impl Outcome {
     }
 }
 
-/// What keeps writers of a set apart.
+/// The mechanism that protects a set from concurrent writers.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Protection {
-    /// A lock, which is not enough for those who do not look.
+    /// Only a lock, which is insufficient for writers that outlive its validity.
     Lock,
-    /// A lock and a store that compares tokens, which is enough, whatever the servers forget.
+    /// A lock and a store that checks fencing tokens, which is sufficient even if servers lose
+    /// data.
     FencingTokens,
 }
 
 impl Protection {
-    /// A run in which nothing happened has shown nothing. Without tokens nobody is told to be late.
+    /// Returns `true` if the run had enough writes. Stale writes can be counted only with fencing
+    /// tokens.
     fn has_seen_enough(self, seen: Counts, time: Duration) -> bool {
         let late = self == Self::Lock || seen.stale_writes >= STALE_WRITES_PER_SEC * time.as_secs();
         late && seen.writes >= 10 * time.as_secs()
     }
 }
 
-/// What came of clients that added to sets.
+/// The result of a set workload.
 struct Sum {
     protection: Protection,
     time: Duration,
@@ -258,7 +263,7 @@ struct Sum {
     counts: Counts,
 }
 
-/// Clients that add to sets for so long, while the nemesis does what the protection should bear.
+/// Runs clients that add to sets for at least `time`, under faults that suit `protection`.
 fn add_to_sets(time: Duration, protection: Protection) -> Sum {
     let (seed, fenced) = (fresh_seed(), protection != Protection::Lock);
     let store = Store::start(set::SETS, fenced);
@@ -269,7 +274,7 @@ fn add_to_sets(time: Duration, protection: Protection) -> Sum {
             [("NODES", nodes), ("SEED", &seed), ("STORE", &address), ("FENCED", &fenced)];
         Process::start("set", number, &settings)
     };
-    // What is lost under a lock alone is lost though every server does its duty.
+    // Without fencing, client pauses alone lose elements, even with healthy servers.
     let faults = if fenced { FAULTS } else { &[Fault::PauseClient][..] };
     let mut nemesis = Nemesis::new(seed, WRITERS, Data::Wipe, faults, start);
     nemesis.wait_for("added", 1);
@@ -301,7 +306,7 @@ fn fresh_seed() -> u64 {
     seed
 }
 
-/// As often as they are to be.
+/// The faults to inject. Repeated entries occur more often.
 const FAULTS: &[Fault] = &[
     Fault::CutConnections,
     Fault::CutConnections,
@@ -319,14 +324,14 @@ const FAULTS: &[Fault] = &[
 const CLIENTS: usize = 5;
 const WRITERS: usize = 4;
 
-/// How many writers must come too late: more than a thousand in a soak of ten minutes.
+/// The required rate of stale writes. It gives more than a thousand in a ten-minute soak.
 const STALE_WRITES_PER_SEC: u64 = 10;
 
 /// The length of a workload outside a soak.
 const SHORT: Duration = secs(5);
 
-/// For a soak.
+/// The length of one round of a soak.
 const ROUND: Duration = secs(30);
 
-/// More than the clients themselves have.
+/// Longer than the clients' own timeouts.
 const PHASE_TIMEOUT: Duration = secs(120);

@@ -1,4 +1,4 @@
-//! Who strikes at servers, connections and clients at random, and sets all right again in the end.
+//! Injects random faults into servers, connections and clients, and undoes them at the end.
 
 use std::{
     collections::BTreeMap,
@@ -22,17 +22,17 @@ pub struct Nemesis {
     /// One in front of each server.
     pub proxies: Network,
     pub clients: Vec<Process>,
-    /// Those that were killed.
+    /// The clients that were killed.
     pub fallen: Vec<Process>,
     /// Starts a client, given its number and its nodes.
     start: Box<Start>,
     faults: &'static [Fault],
-    /// Those that are drawn next, each once, before it is filled again.
+    /// The faults not yet drawn in this cycle. It is refilled when empty.
     bag: Vec<Fault>,
-    /// What becomes of the data of servers that were killed.
+    /// Whether killed servers keep their data.
     data: Data,
     random: Random,
-    /// What is to be undone, and when.
+    /// The active faults and the time at which each is undone.
     hits: Vec<(Instant, Hit)>,
     pub tally: BTreeMap<Fault, u64>,
 }
@@ -44,7 +44,7 @@ pub enum Fault {
     CutConnections,
     DelayBytes,
     KillClient,
-    /// Three at a time.
+    /// Kills three servers at once.
     KillMajority,
     KillServer,
     PauseClient,
@@ -69,7 +69,7 @@ impl Nemesis {
         faults: &'static [Fault],
         start: impl Fn(usize, &str) -> Process + 'static,
     ) -> Self {
-        // What is written is there after a kill, whoever syncs it; and nothing waits for a sync.
+        // Written data survives a process kill without `fsync`, so skip it for speed.
         let builder = Server::builder().persistent(true).config("appendfsync", "no");
         let servers = Servers::start_each(SERVERS, builder).unwrap();
         let proxies = proxies(&servers);
@@ -95,7 +95,7 @@ impl Nemesis {
         (self.start)(number, &nodes.join(","))
     }
 
-    /// Strikes for so long, and leaves what it has struck as it is.
+    /// Injects faults for `time`. Faults that are active at the end stay active.
     pub fn rage(&mut self, time: Duration) {
         let end = Instant::now() + time;
         while Instant::now() < end {
@@ -109,7 +109,8 @@ impl Nemesis {
         }
     }
 
-    /// Strikes on until so much was done: a busy machine does less in the same time.
+    /// Injects faults until `enough` returns `true`, because a busy machine does less in a fixed
+    /// time.
     pub fn rage_until(&mut self, enough: impl Fn(&Self) -> bool) {
         let end = Instant::now() + PHASE_TIMEOUT;
         while !enough(self) {
@@ -122,7 +123,7 @@ impl Nemesis {
         self.tally.values().sum()
     }
 
-    /// All is well again, except for those that have fallen.
+    /// Undoes all active faults and replaces killed clients.
     pub fn heal(&mut self) {
         self.undo(|_, _| true);
     }
@@ -153,7 +154,8 @@ impl Nemesis {
         *self.tally.entry(fault).or_default() += struck as u64;
     }
 
-    /// Hits up to so many of all that are not hit in whatever way, for up to so many milliseconds.
+    /// Applies a fault to up to `count` of `all` targets that have no active fault, for up to about
+    /// `time_ms` milliseconds. Returns the number of targets.
     fn hit(&mut self, hit: fn(usize) -> Hit, all: usize, count: usize, time_ms: u64) -> usize {
         let count = if count == 2 { 1 + self.below(2) } else { count };
         let first = self.below(all);
@@ -190,7 +192,8 @@ impl Nemesis {
             match hit {
                 Hit::Delayed(i) => self.proxies[i].set_live(Plan::default()),
                 Hit::ClientGone(i) => {
-                    // Nobody has the number of another, or they would have the same resources.
+                    // Client numbers must be unique, because they determine the private resource
+                    // names.
                     let number = i + self.clients.len() * (1 + self.fallen.len());
                     let next = self.client(number);
                     self.fallen.push(std::mem::replace(&mut self.clients[i], next));
@@ -213,7 +216,7 @@ impl Nemesis {
 }
 
 impl Hit {
-    /// Whether both are of one server, one proxy or one client.
+    /// Returns `true` if both faults affect the same server, proxy or client.
     fn is_of_same(self, other: Self) -> bool {
         match (self, other) {
             (
@@ -229,5 +232,5 @@ impl Hit {
     }
 }
 
-/// How many servers there are.
+/// The number of servers.
 pub const SERVERS: usize = 5;

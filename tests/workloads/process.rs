@@ -1,7 +1,8 @@
-//! Processes of a workload: this very program, started again with a part to play.
+//! Workload processes, which rerun this test binary with a role.
 //!
-//! A process is told what to do next by single bytes on its standard input, whose end ends it; what it has to say it
-//! appends to a file, a line a write, so that one that is killed leaves whole lines. It does not outlive its parent.
+//! Each byte on stdin advances a process to its next phase, and EOF ends it. A process appends to
+//! its log with one write per line, so a killed process leaves only whole lines. It does not
+//! outlive its parent.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -17,35 +18,35 @@ use std::{
 use quorlock::internal::clock;
 use rustix::process::{Pid, Signal, kill_process};
 
-/// A process as its parent sees it. Dropping it kills it.
+/// The parent's handle to a child process. Dropping it kills the child.
 pub struct Process {
     child: Child,
     orders: Option<ChildStdin>,
     log: File,
-    /// Where the process itself finds its log. It removes the name.
+    /// The path of the log. The child unlinks it after opening it.
     path: PathBuf,
 }
 
-/// What a process is to do, one after the other.
+/// The phases of a process, in order.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Phase {
     Work,
-    /// Hold nothing any more, and have that confirmed.
+    /// Release all locks and wait for confirmation.
     Settle,
-    /// Show that all is well again.
+    /// Acquire every resource to show that the system has recovered.
     Prove,
     End,
 }
 
-/// The phase that a process is in, as it is told from outside.
+/// The current phase of this process, as set by its parent.
 #[derive(Clone)]
 pub struct Orders(Arc<AtomicU8>);
 
-/// Where a process writes what happened. Several threads may.
+/// The log of a process. Several threads may write to it.
 pub struct Log(File);
 
 impl Process {
-    /// `settings` are for [`setting`].
+    /// Starts a process in the role `part`. It reads `settings` with [`setting`].
     pub fn start(part: &str, number: usize, settings: &[(&str, &str)]) -> Self {
         let name = format!("quorlock-log-{}-{:016x}", std::process::id(), clock::now().as_nanos());
         let path = std::env::temp_dir().join(name);
@@ -67,19 +68,19 @@ impl Process {
         self.signal(Signal::CONT);
     }
 
-    /// It does nothing any more, not even release what it holds.
+    /// Kills the process, which releases none of its locks.
     pub fn kill(&mut self) {
         self.orders = None;
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 
-    /// Sends it to its next phase.
+    /// Advances the process to its next phase.
     pub fn next_phase(&mut self) {
         self.orders.as_mut().unwrap().write_all(b"\n").unwrap();
     }
 
-    /// Sends it to its end, and waits for that.
+    /// Closes the stdin of the process and waits for it to exit.
     pub fn end(&mut self) -> ExitStatus {
         self.orders = None;
         self.child.wait().unwrap()
@@ -89,7 +90,7 @@ impl Process {
         self.child.try_wait().unwrap().is_none()
     }
 
-    /// What it has written so far.
+    /// Returns the log so far.
     pub fn log(&self) -> String {
         let (mut file, mut text) = (&self.log, String::new());
         file.rewind().unwrap();
@@ -97,7 +98,7 @@ impl Process {
         text
     }
 
-    /// Nobody else has its pid before it was waited for.
+    /// Sends a signal. The PID cannot be reused before the child has been waited for.
     fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
@@ -110,12 +111,12 @@ impl Drop for Process {
     }
 }
 
-/// Which part this process has to play, if any.
+/// Returns the role of this process, if it is a workload child.
 pub fn part() -> Option<String> {
     std::env::var(PART).ok()
 }
 
-/// What this process was started with.
+/// Returns a setting that the parent passed to this process.
 pub fn setting(name: &str) -> String {
     std::env::var(of_setting(name)).expect(name)
 }
@@ -125,7 +126,7 @@ fn of_setting(name: &str) -> String {
 }
 
 impl Orders {
-    /// In the process itself, once.
+    /// Starts reading phase changes from stdin. Call it once, in the child.
     pub fn follow() -> Self {
         die_with_parent();
         let phase = Arc::new(AtomicU8::new(0));
@@ -155,14 +156,15 @@ impl Orders {
     }
 }
 
-/// A process that is stopped when its parent is killed would stay so for ever.
+/// Makes the kernel kill this process when its parent dies. A stopped process would otherwise
+/// remain forever.
 fn die_with_parent() {
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL)).unwrap();
 }
 
 impl Log {
-    /// In the process itself.
+    /// Opens the log. Call it in the child.
     pub fn open() -> Self {
         let path = setting("LOG");
         let log = OpenOptions::new().append(true).open(&path).unwrap();

@@ -1,5 +1,5 @@
-//! Clients that add to a set under a lock: read it, take their time, write it back. Some never look whether the lock
-//! is still theirs, and take longer than that.
+//! Clients that add to a set under a lock by reading it, sleeping and writing it back. They never
+//! check the validity, and sometimes sleep past it.
 
 use std::{collections::HashSet, thread, time::Duration};
 
@@ -12,14 +12,14 @@ use super::{
     support::random::Random,
 };
 
-/// Short, so that it is often outlived; for how long a node may take there must be time.
+/// Short enough that writers often outlive it, but longer than the node timeout.
 const TTL: Duration = ms(120);
 const NODE_TIMEOUT: Duration = ms(40);
 
-/// Each client has a thread for each set, with its own seed.
+/// The number of sets. Each client runs one thread per set.
 pub const SETS: usize = 12;
 
-/// Plays the part to its end.
+/// Runs the client process until its parent ends it.
 pub fn run(orders: &Orders) {
     let number: u64 = setting("NUMBER").parse().unwrap();
     let seed: u64 = setting("SEED").parse().unwrap();
@@ -72,7 +72,7 @@ fn connect(orders: &Orders) -> Option<Locker> {
 struct Writer<'a> {
     set: usize,
     fencing: Fencing,
-    /// The next element: nobody else adds it.
+    /// The last element that this writer generated. Writers use disjoint ranges.
     next: u64,
     locker: Locker,
     visitor: Visitor,
@@ -105,14 +105,14 @@ impl Writer<'_> {
         }
     }
 
-    /// Until others have had time to come.
+    /// Sleeps past the validity, so that other writers can take the lock.
     fn outlive(&mut self, validity: Duration) {
         let extra = self.random.below(100);
         thread::sleep(validity + ms(5 + extra));
     }
 }
 
-/// Elements that the store said it has, and how many of them it has not.
+/// Returns the number of acknowledged elements, and how many of them the store has lost.
 pub fn added_and_lost(clients: &[Process], store: &Store) -> (usize, usize) {
     let sets: Vec<HashSet<u64>> = (0..SETS).map(|set| store.elements(set)).collect();
     let (mut added, mut lost) = (0, 0);

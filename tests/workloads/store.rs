@@ -1,7 +1,8 @@
-//! What locks protect: sets of numbers, which are read as a whole and written as a whole, over TCP.
+//! The resource that the locks protect: a TCP store for sets of numbers, which are read and written
+//! as a whole.
 //!
-//! A store that looks at fencing tokens refuses whoever comes with a lower one than it has seen, readers too: a reader
-//! that was let in late would write what it has read long after.
+//! With fencing, the store rejects any token below the highest that it has seen. This includes
+//! reads, because a stale reader would later write back what it read.
 
 use std::{
     collections::HashSet,
@@ -40,7 +41,7 @@ pub struct Counts {
     pub stale_writes: u64,
 }
 
-/// One user's connection.
+/// A client connection to the store.
 pub struct Visitor {
     stream: BufReader<TcpStream>,
 }
@@ -64,7 +65,7 @@ impl Store {
         self.shared.set(set).elements.iter().copied().collect()
     }
 
-    /// Of all sets together.
+    /// Returns the counts summed over all sets.
     pub fn counts(&self) -> Counts {
         let mut sum = Counts::default();
         for set in 0..self.shared.sets.len() {
@@ -88,7 +89,7 @@ impl Drop for Store {
 }
 
 impl Shared {
-    /// Those who serve end with their visitors.
+    /// Accepts connections and serves each on a thread that ends when the client disconnects.
     fn accept(self: &Arc<Self>, listener: &TcpListener) {
         for visitor in listener.incoming() {
             if self.stop.load(Ordering::SeqCst) {
@@ -111,7 +112,7 @@ impl Shared {
         }
     }
 
-    /// `read SET TOKEN` or `write SET TOKEN ELEMENT…`.
+    /// Handles `read SET TOKEN` or `write SET TOKEN ELEMENT…` and returns the reply.
     fn answer(&self, line: &str) -> String {
         let (what, rest) = line.trim_end().split_once(' ').expect(line);
         let mut numbers = rest.split(' ').map(|number| number.parse::<u64>().expect(line));
@@ -146,14 +147,14 @@ impl Visitor {
         Self { stream: BufReader::new(stream) }
     }
 
-    /// `None` if the token is stale.
+    /// Returns the elements of the set, or `None` if the token is stale.
     pub fn read(&mut self, set: usize, token: u64) -> Option<Vec<u64>> {
         let answer = self.ask(&format!("read {set} {token}\n"));
         let elements = answer.strip_prefix("ok")?;
         Some(elements.split_ascii_whitespace().map(|element| element.parse().unwrap()).collect())
     }
 
-    /// Whether it was written: not if the token is stale.
+    /// Replaces the set. Returns `false` if the token is stale.
     pub fn write(&mut self, set: usize, token: u64, elements: &[u64]) -> bool {
         let elements: String = elements.iter().map(|element| format!(" {element}")).collect();
         self.ask(&format!("write {set} {token}{elements}\n")) == "ok\n"
@@ -173,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_fencing_the_last_writer_is_right() {
+    fn without_fencing_the_last_write_wins() {
         let store = Store::start(1, false);
         let mut visitor = Visitor::new(&store.address());
         assert_eq!(visitor.read(0, 9), Some(vec![]));
@@ -183,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn with_fencing_nobody_comes_after_a_higher_token() {
+    fn with_fencing_stale_tokens_are_rejected() {
         let store = Store::start(2, true);
         let mut visitor = Visitor::new(&store.address());
         assert_eq!(visitor.read(0, 7), Some(vec![]));

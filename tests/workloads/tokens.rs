@@ -1,8 +1,8 @@
-//! Nodes that lose the last that they counted: no fencing token may come twice.
+//! Checks that no fencing token repeats when nodes lose their latest counter updates.
 //!
-//! Of three nodes one is away while locks are taken. Then another loses the end of its append-only file, as in a power
-//! cut, and the third goes away: a quorum is now one node that has never heard of the last locks, and one that has
-//! forgotten them.
+//! One of three nodes is unreachable while locks are taken. A second node then loses the end of its
+//! append-only file, as in a power cut, and the third becomes unreachable. The quorum now consists
+//! of one node that never saw the latest locks and one that has forgotten them.
 
 use std::{
     fs::{self, OpenOptions},
@@ -20,7 +20,8 @@ use super::{
     support::{proxies, proxy::Proxy, random::Random},
 };
 
-/// Takes so many locks, while one node after another loses its tail. Panics at one that is not above the one before.
+/// Takes at least `acquisitions` fenced locks while the nodes lose their AOF tails in turn. Panics
+/// if a token does not increase.
 pub fn lose_tails(acquisitions: u64) {
     let mut scene = Scene::new();
     let (mut rounds, mut forgotten) = (0, 0);
@@ -50,7 +51,7 @@ impl Scene {
         let builder = Server::builder().persistent(true).config("appendfsync", "no");
         let servers = Servers::start_each(3, builder).unwrap();
         let proxies = proxies(&servers);
-        // Nodes that may have forgotten something vote at once.
+        // Disable the quarantine, so that nodes vote right after losing data.
         let builder = Builder::new().nodes(proxies.iter().map(Proxy::url));
         let builder = builder.restart_guard(RestartGuard::Off).node_timeout(ms(200));
         let locker = builder.connect_local().unwrap();
@@ -58,12 +59,12 @@ impl Scene {
         Self { servers, proxies, locker, random: Random(fresh_seed()), last, taken: 0 }
     }
 
-    /// Whether a node's count went back.
+    /// Runs one round, and returns `true` if a node's counter went back.
     fn round(&mut self, round: usize) -> bool {
         let [away, forgets, goes_on] = [0, 1, 2].map(|i| (round + i) % 3);
         self.part(away);
         (0..TAKEN).for_each(|_| self.take_and_release());
-        // A lock that is held when it is forgotten has a second holder soon.
+        // This lock gets a second holder once a node has forgotten it.
         let held = self.take(0, secs(30));
         let before = count(&self.servers[forgets]);
         self.lose_tail(forgets);
@@ -81,7 +82,7 @@ impl Scene {
 
     fn take_and_release(&mut self) {
         for resource in 0..RESOURCES.len() {
-            // A node that is slow to confirm it has it all the same.
+            // A slow node still runs the release.
             let _ = self.take(resource, TTL).release();
         }
     }
@@ -98,7 +99,7 @@ impl Scene {
         guard
     }
 
-    /// Out of reach, with nothing under way that it would run later.
+    /// Makes the node unreachable and discards commands in flight.
     fn part(&self, node: usize) {
         self.proxies[node].refuse();
         self.proxies[node].cut_all();
@@ -118,7 +119,7 @@ impl Scene {
     }
 }
 
-/// What a server has counted for the first resource.
+/// Returns the server's fencing counter for the first resource.
 fn count(server: &Server) -> u64 {
     match server.command(&["HGET", &format!("{}:fencing-counter", RESOURCES[0]), "count"]).unwrap()
     {
@@ -127,7 +128,7 @@ fn count(server: &Server) -> u64 {
     }
 }
 
-/// In one piece up to Redis 6, in several since: then the one that grows.
+/// Returns the path of the AOF. From Redis 7 on, that is the latest incremental file.
 fn append_only_file(server: &Server) -> PathBuf {
     let dir = server.socket_path().parent().unwrap().to_owned();
     let whole = dir.join("appendonly.aof");
@@ -138,11 +139,11 @@ fn append_only_file(server: &Server) -> PathBuf {
 
 const RESOURCES: [&str; 3] = ["a", "b", "c"];
 
-/// How often each resource is taken before a node forgets, and after.
+/// The number of acquires per resource before and after a node loses data.
 const TAKEN: usize = 20;
 
-/// Not long: where a release is forgotten and its lock is not, that is in the way until it ends by itself.
+/// Short, because a lock whose release was lost blocks the resource until it expires.
 const TTL: Duration = secs(1);
 
-/// In bytes: a few locks, of those that were just taken.
+/// The maximum number of bytes to cut from the AOF. It covers a few recent locks.
 const TAIL_MAX: u64 = 4000;

@@ -1,4 +1,4 @@
-//! Rows T1, T2, T14, T15 and T18: connections that do not come about.
+//! Rows T1, T2, T14, T15 and T18: failures to connect.
 
 use std::{fs, time::Instant};
 
@@ -25,7 +25,7 @@ use crate::support::{
 // T1: refused.
 
 #[test]
-fn t1_refused_is_said_at_once_and_the_others_go_on() {
+fn t1_refused_connection_fails_fast_and_other_nodes_vote() {
     let mut servers = Servers::start(3).unwrap();
     let locker = connected_by(Builder::new().node_timeout(secs(30)), &servers);
     let refused = Some(Errno::CONNREFUSED.raw_os_error());
@@ -48,7 +48,7 @@ fn t1_refused_is_said_at_once_and_the_others_go_on() {
 }
 
 #[test]
-fn t1_a_node_that_hangs_up_on_everybody_is_tried_less_and_less() {
+fn t1_reconnects_back_off_if_a_node_resets_every_connection() {
     let (_servers, proxies, locker) = behind_proxies(3, unhurried());
     proxies[0].set(Plan { accept: Accept::Reset, ..Plan::default() });
     proxies[0].cut_all();
@@ -58,7 +58,7 @@ fn t1_a_node_that_hangs_up_on_everybody_is_tried_less_and_less() {
         assert_eq!(said(&pair(&locker))[1..], ["granted", "granted"]);
         rounds += 1;
     }
-    // At once, and then after 25 to 50 ms, and twice as much each time.
+    // The first retry is immediate. The delay then starts at 25 to 50 ms and doubles.
     let tries = proxies[0].connections() - 1;
     assert!((2..=10).contains(&tries), "{tries} in {rounds} rounds");
     assert!([1, 2].map(|node: usize| proxies[node].connections()) == [1, 1]);
@@ -68,7 +68,7 @@ fn t1_a_node_that_hangs_up_on_everybody_is_tried_less_and_less() {
 
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_t2_a_connect_that_nobody_answers_is_one_connect_and_holds_up_nobody() {
+fn long_t2_unanswered_connect_is_not_duplicated_and_blocks_no_acquire() {
     let (full, servers) = (Full::start(), Servers::start(2).unwrap());
     let urls = [full.url(), servers[0].tcp_url(), servers[1].tcp_url()];
     let builder = unhurried().nodes(&urls).node_timeout(secs(30)).connect_timeout(secs(60));
@@ -81,7 +81,7 @@ fn long_t2_a_connect_that_nobody_answers_is_one_connect_and_holds_up_nobody() {
     }
     drop(locker);
 
-    // One that is given up is made again, and still there is one.
+    // A connect that times out is replaced, so there is still at most one.
     let locker = unhurried().nodes(&urls).connect_timeout(ms(500)).connect_local().unwrap();
     eventually("it is given up", || {
         assert!(full.knocking() <= 1);
@@ -91,7 +91,7 @@ fn long_t2_a_connect_that_nobody_answers_is_one_connect_and_holds_up_nobody() {
 }
 
 #[test]
-fn t2_a_majority_that_does_not_answer_is_named() {
+fn t2_connect_error_names_a_majority_that_timed_out() {
     let (full, servers) = ([Full::start(), Full::start()], Servers::start(1).unwrap());
     let builder = Builder::new().nodes([full[0].url(), servers[0].tcp_url(), full[1].url()]);
     let error = builder.connect_timeout(secs(2)).connect_local().unwrap_err();
@@ -102,25 +102,25 @@ fn t2_a_majority_that_does_not_answer_is_named() {
 // T14: no file descriptors.
 
 #[test]
-fn t14_without_descriptors_a_node_is_not_reached_and_the_others_go_on() {
+fn t14_descriptor_exhaustion_affects_only_the_reconnecting_node() {
     apart(
-        "transport::connecting::t14_without_descriptors_a_node_is_not_reached_and_the_others_go_on",
+        "transport::connecting::t14_descriptor_exhaustion_affects_only_the_reconnecting_node",
         || {
             let mut servers = Servers::start(3).unwrap();
             let locker = connected_by(unhurried().restart_guard(RestartGuard::Off), &servers);
             servers[0].restart(Data::Wipe).unwrap();
             let limits = getrlimit(Resource::Nofile);
-            // All numbers below are taken, and what is open stays open.
+            // Descriptors 0 to 2 are in use, so no new one can be opened. Open ones stay valid.
             let none = Rlimit { current: Some(3), maximum: limits.maximum };
             setrlimit(Resource::Nofile, none).unwrap();
             let full = Some(Errno::MFILE.raw_os_error());
-            // The first attempts may find the old connection's end.
+            // The first attempts may see the old connection close.
             eventually("it is to be connected to again", || {
                 system_error(&pair(&locker), 0) == full
             });
             for _ in 0..100 {
                 let attempt = pair(&locker);
-                // Where its next try is due just then, the others have answered before that has failed.
+                // If a reconnect is due just then, the other nodes reply before it fails.
                 let said_first = &said(&attempt)[0];
                 assert!(
                     said_first == "not waited for" || system_error(&attempt, 0) == full,
@@ -128,7 +128,7 @@ fn t14_without_descriptors_a_node_is_not_reached_and_the_others_go_on() {
                 );
                 assert_eq!(said(&attempt)[1..], ["granted", "granted"]);
             }
-            // Nothing is tried over and over while somebody waits.
+            // The locker must not busy-loop while a caller waits.
             let polls = locker.io_counts().polls;
             let holder = locker.lock("r").try_acquire().unwrap();
             locker.lock("r").timeout(secs(1)).acquire().unwrap_err();
@@ -142,8 +142,8 @@ fn t14_without_descriptors_a_node_is_not_reached_and_the_others_go_on() {
 }
 
 #[test]
-fn t14_a_locker_that_cannot_be_made_says_so() {
-    apart("transport::connecting::t14_a_locker_that_cannot_be_made_says_so", || {
+fn t14_connect_reports_descriptor_exhaustion() {
+    apart("transport::connecting::t14_connect_reports_descriptor_exhaustion", || {
         let servers = Servers::start(1).unwrap();
         let limits = getrlimit(Resource::Nofile);
         setrlimit(Resource::Nofile, Rlimit { current: Some(3), ..limits }).unwrap();
@@ -159,60 +159,54 @@ fn t14_a_locker_that_cannot_be_made_says_so() {
     });
 }
 
-// T15: no way there.
+// T15: no route or no local port.
 
 #[test]
-fn t15_nodes_that_no_route_leads_to_are_named_by_the_systems_error() {
-    in_namespace(
-        "transport::connecting::t15_nodes_that_no_route_leads_to_are_named_by_the_systems_error",
-        || {
-            let servers = Servers::start(3).unwrap();
-            ip("route add unreachable 10.30.0.1/32");
-            let mut urls = servers.tcp_urls();
-            urls.extend(["redis://10.20.0.1".into(), "redis://10.30.0.1".into()]);
-            let locker = unhurried().nodes(urls).connect_local().unwrap();
-            for _ in 0..20 {
-                // An attempt that coincides with a reconnect has no error for that node yet.
-                let mut attempt = pair(&locker);
-                eventually("both nodes are in backoff", || {
-                    attempt = pair(&locker);
-                    [3, 4].iter().all(|node| system_error(&attempt, *node).is_some())
-                });
-                assert_eq!(system_error(&attempt, 3), Some(Errno::NETUNREACH.raw_os_error()));
-                assert_eq!(system_error(&attempt, 4), Some(Errno::HOSTUNREACH.raw_os_error()));
-                assert_eq!(attempt.granted(), 3);
-            }
-        },
-    );
+fn t15_unroutable_nodes_report_the_os_error() {
+    in_namespace("transport::connecting::t15_unroutable_nodes_report_the_os_error", || {
+        let servers = Servers::start(3).unwrap();
+        ip("route add unreachable 10.30.0.1/32");
+        let mut urls = servers.tcp_urls();
+        urls.extend(["redis://10.20.0.1".into(), "redis://10.30.0.1".into()]);
+        let locker = unhurried().nodes(urls).connect_local().unwrap();
+        for _ in 0..20 {
+            // An attempt that coincides with a reconnect has no error for that node yet.
+            let mut attempt = pair(&locker);
+            eventually("both nodes are in backoff", || {
+                attempt = pair(&locker);
+                [3, 4].iter().all(|node| system_error(&attempt, *node).is_some())
+            });
+            assert_eq!(system_error(&attempt, 3), Some(Errno::NETUNREACH.raw_os_error()));
+            assert_eq!(system_error(&attempt, 4), Some(Errno::HOSTUNREACH.raw_os_error()));
+            assert_eq!(attempt.granted(), 3);
+        }
+    });
 }
 
 #[test]
-fn t15_ports_that_are_used_up_keep_new_connections_off_and_old_ones_on() {
-    in_namespace(
-        "transport::connecting::t15_ports_that_are_used_up_keep_new_connections_off_and_old_ones_on",
-        || {
-            let range = |range| fs::write("/proc/sys/net/ipv4/ip_local_port_range", range).unwrap();
-            let servers = Servers::start(3).unwrap();
-            range("60001 60001");
-            let first = connected_by(unhurried(), &servers);
-            let connect =
-                || unhurried().nodes(servers.tcp_urls()).connect_timeout(secs(2)).connect_local();
-            let ConnectError::NoQuorum(attempt) = connect().unwrap_err() else { panic!() };
-            for (_, vote) in attempt.votes() {
-                let Vote::Failed(NodeError::Io(error)) = vote else { panic!("{attempt}") };
-                assert_eq!(error.raw_os_error(), Some(Errno::ADDRNOTAVAIL.raw_os_error()));
-            }
-            pair(&first);
-            range("60001 60999");
-            pair(&connect().unwrap());
-        },
-    );
+fn t15_port_exhaustion_affects_only_new_connections() {
+    in_namespace("transport::connecting::t15_port_exhaustion_affects_only_new_connections", || {
+        let range = |range| fs::write("/proc/sys/net/ipv4/ip_local_port_range", range).unwrap();
+        let servers = Servers::start(3).unwrap();
+        range("60001 60001");
+        let first = connected_by(unhurried(), &servers);
+        let connect =
+            || unhurried().nodes(servers.tcp_urls()).connect_timeout(secs(2)).connect_local();
+        let ConnectError::NoQuorum(attempt) = connect().unwrap_err() else { panic!() };
+        for (_, vote) in attempt.votes() {
+            let Vote::Failed(NodeError::Io(error)) = vote else { panic!("{attempt}") };
+            assert_eq!(error.raw_os_error(), Some(Errno::ADDRNOTAVAIL.raw_os_error()));
+        }
+        pair(&first);
+        range("60001 60999");
+        pair(&connect().unwrap());
+    });
 }
 
 // T18: another protocol.
 
 #[test]
-fn t18_what_is_no_redis_server_is_said_to_be_none() {
+fn t18_other_protocols_are_reported() {
     let no_server = |byte| format!("not a Redis server: no reply starts with '{byte}'");
     for (words, expected) in [
         (&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..], no_server('H')),

@@ -1,4 +1,4 @@
-//! Rows T3 to T6, T8 and T19: bytes that come late, in pieces, or all at once.
+//! Rows T3 to T6, T8 and T19: delayed, fragmented and coalesced data.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::support::{
 // T3: connected, and silent.
 
 #[test]
-fn t3_a_peer_that_takes_the_connection_and_is_silent_does_not_hold_up_the_others() {
+fn t3_silent_peer_does_not_block_the_other_nodes() {
     let servers = Servers::start(3).unwrap();
     let proxy = Proxy::start(servers[0].tcp_url()).unwrap();
     proxy.set(Plan::silent());
@@ -47,7 +47,7 @@ fn t3_a_paused_node_is_not_waited_for_and_catches_up() {
     comes_to_rest(&locker, &servers);
     assert_eq!(calls(&servers[0], "set"), ROUNDS);
     assert_eq!(scripts(&servers[0]), 2 * ROUNDS);
-    // Its answers to each SET and each extension came when all was over, and were nobody's.
+    // Its replies to each SET and extension arrived after the release and were discarded.
     let after = locker.reply_counts();
     assert_eq!((after.0 - before.0, after.1), (2 * ROUNDS, 0));
 }
@@ -66,12 +66,12 @@ fn t4_a_slow_node_is_not_waited_for_and_its_late_grant_belongs_to_the_lock() {
     let token = guard.token().to_string();
     eventually("its key is there", || servers[0].get("r").unwrap().as_deref() == Some(&token));
 
-    // It is asked to extend with the others, and counts: one of those that were faster has lost the key.
+    // The slow node's extension must count, because one of the faster nodes has lost the key.
     servers[1].take_away("r").unwrap();
     guard.extend(secs(300)).unwrap();
     let left = pttl(&servers[0], "r");
     assert!((200_000..=300_000).contains(&left), "{left}");
-    guard.release().unwrap(); // Only with this node: one of the others has not got it.
+    guard.release().unwrap(); // Needs the slow node, because another one lost the key.
     comes_to_rest(&locker, &servers);
     let sent = asked(&proxies[0], "r");
     assert_eq!(sent.len(), 1, "one connection all along");
@@ -82,7 +82,7 @@ fn t4_a_slow_node_is_not_waited_for_and_its_late_grant_belongs_to_the_lock() {
 }
 
 #[test]
-fn t4_a_release_does_not_wait_for_a_slow_node_and_comes_behind_its_set() {
+fn t4_release_follows_the_set_on_a_slow_node_without_waiting() {
     let (servers, proxies, locker) = behind_proxies(3, unhurried());
     reset_calls(&servers);
     proxies[0].set_live(Plan::delay(secs(4)));
@@ -97,7 +97,7 @@ fn t4_a_release_does_not_wait_for_a_slow_node_and_comes_behind_its_set() {
 // T5: byte by byte.
 
 #[test]
-fn t5_replies_byte_by_byte_and_requests_byte_by_byte() {
+fn t5_locks_work_when_bytes_arrive_one_at_a_time() {
     let servers = Servers::start(3).unwrap();
     let slow = Flow { trickle: Some(Duration::from_micros(100)), ..Flow::default() };
     let proxies = proxies(&servers);
@@ -116,7 +116,7 @@ fn t5_replies_byte_by_byte_and_requests_byte_by_byte() {
 }
 
 #[test]
-fn t5_progress_byte_by_byte_does_not_move_a_deadline() {
+fn t5_partial_progress_does_not_extend_the_deadline() {
     let servers = Servers::start(1).unwrap();
     let proxy = Proxy::start(servers[0].tcp_url()).unwrap();
     let locker = LocalLocker::connect([proxy.url()]).unwrap();
@@ -130,9 +130,9 @@ fn t5_progress_byte_by_byte_does_not_move_a_deadline() {
 
 // T6: a stall within a reply.
 
-/// A reply that was given up in its middle is consumed when the rest comes, and the next one is nobody else's.
+/// The rest of an abandoned reply must be consumed and not matched to the next command.
 #[test]
-fn t6_the_rest_of_a_stalled_reply_is_not_the_next_ones() {
+fn t6_rest_of_a_stalled_reply_is_not_matched_to_the_next_command() {
     for held in ["first", "second"] {
         let servers = Servers::start(1).unwrap();
         let others = connected_by(unhurried(), &servers);
@@ -170,12 +170,12 @@ fn t6_the_rest_of_a_stalled_reply_is_not_the_next_ones() {
     }
 }
 
-// T8: a write that the system takes only in part.
+// T8: partial writes.
 
-/// A paused node's socket fills up in the middle of a command, attempts end meanwhile, and more are begun. When it
-/// takes bytes again the command goes on where it stopped.
+/// A paused node's socket fills up in the middle of a command while attempts continue. When the
+/// node resumes, the write continues where it stopped.
 #[test]
-fn t8_a_command_that_was_written_in_part_is_finished_before_the_next() {
+fn t8_partly_written_command_is_finished_before_the_next() {
     const ROUNDS: u64 = 100;
     let servers = Servers::start(3).unwrap();
     let builder = Builder::new().node_timeout(secs(30)).connect_timeout(secs(60));
@@ -200,12 +200,12 @@ fn t8_a_command_that_was_written_in_part_is_finished_before_the_next() {
     assert_eq!(locker.reply_counts().1, 0);
 }
 
-// T19: events.
+// T19: readiness events.
 
-/// A reply and the end of its connection come in one event, and the next connection is at once there: the reply
-/// counts, and the end is not the next one's.
+/// A reply and EOF arrive in one event, and the locker reconnects immediately. The reply must
+/// count, and the EOF must not affect the new connection.
 #[test]
-fn t19_a_reply_counts_that_comes_with_the_end_of_its_connection() {
+fn t19_reply_that_arrives_with_eof_counts() {
     let (servers, proxies, mut locker) = behind_proxies(3, unhurried());
     for round in 1..=10 {
         for proxy in proxies.iter() {
@@ -215,7 +215,8 @@ fn t19_a_reply_counts_that_comes_with_the_end_of_its_connection() {
         }
         let guard = locker.lock("r").try_acquire().unwrap();
         assert_eq!(guard.attempt().failed(), 0, "{}", guard.attempt());
-        // Its release may go out before the end is seen. Then the answer is lost, and another one says that there is no lock.
+        // The release may be sent before the EOF is seen. Its reply is then lost, and the retry
+        // finds no lock.
         drop(guard);
         locker = all_vote(locker, &servers);
         comes_to_rest(&locker, &servers);

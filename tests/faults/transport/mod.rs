@@ -1,9 +1,9 @@
-//! Rows T1 to T20: connecting, and moving bytes.
+//! Rows T1 to T20: connection and transport faults.
 
-mod breaks;
 mod connecting;
 mod delays;
-mod names;
+mod disconnects;
+mod dns;
 mod signals;
 
 use std::net::{TcpListener, TcpStream};
@@ -12,7 +12,7 @@ use quorlock::{Attempt, LocalLocker, NodeError, Vote, testing::Servers};
 
 use crate::support::{connections_to, eventually, ms, said, values};
 
-/// What a node that did not take part is said to have done, where it was an error of the system.
+/// Returns the OS error code if an I/O error kept the command from being sent to `node`.
 fn system_error(attempt: &Attempt, node: usize) -> Option<i32> {
     match attempt.votes().nth(node).unwrap().1 {
         Vote::NotSent(NodeError::Io(error)) => error.raw_os_error(),
@@ -20,7 +20,7 @@ fn system_error(attempt: &Attempt, node: usize) -> Option<i32> {
     }
 }
 
-/// One lock taken and given back. Gives what each node said.
+/// Acquires and releases a lock, and returns the attempt.
 fn pair(locker: &LocalLocker) -> Attempt {
     let guard = locker.lock("r").try_acquire().unwrap();
     let attempt = guard.attempt().clone();
@@ -28,7 +28,7 @@ fn pair(locker: &LocalLocker) -> Attempt {
     attempt
 }
 
-/// Each node's grant is waited for in one attempt or another.
+/// Repeats acquires until each of the three nodes has granted one.
 fn all_grant(locker: &LocalLocker) {
     let mut missing: Vec<usize> = (0..3).collect();
     eventually("every node votes again", || {
@@ -39,14 +39,14 @@ fn all_grant(locker: &LocalLocker) {
     });
 }
 
-/// Everything that was sent is answered, and no key is left.
+/// Waits until all releases are confirmed and no key remains.
 fn comes_to_rest(locker: &LocalLocker, servers: &Servers) {
     eventually("nothing is left", || {
         locker.flush(ms(50)) == 0 && values(servers, "r").iter().all(Option::is_none)
     });
 }
 
-/// A port whose queue is full: the system lets connects knock, and answers nothing.
+/// A listener with a full backlog, so that the kernel ignores new connects.
 struct Full {
     listener: TcpListener,
     _queue: Vec<TcpStream>,
@@ -77,7 +77,8 @@ impl Full {
         format!("redis://127.0.0.1:{}", self.port())
     }
 
-    /// How many connects are knocking. The system's table is not of one moment: those that are in it twice.
+    /// Returns the number of pending connects. Counts only those in two consecutive reads, because
+    /// the kernel's table is not an atomic snapshot.
     fn knocking(&self) -> usize {
         let [earlier, later] = [(); 2].map(|()| connections_to(self.port(), "02"));
         earlier.intersection(&later).count()

@@ -21,13 +21,13 @@ use crate::support::{
     eventually, ms, secs, unhurried, values,
 };
 
-/// A test's own process, stopped and signalled from outside.
+/// A child test process that receives signals.
 struct Signalled {
     child: Child,
 }
 
 impl Signalled {
-    /// Starts it, and waits until it says that it is ready.
+    /// Starts the child and waits until it prints `ready`.
     fn start(test: &str) -> Self {
         let mut again = again(test);
         let mut child = again.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
@@ -41,7 +41,7 @@ impl Signalled {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 
-    /// Tells it to end.
+    /// Closes the child's stdin and asserts that it exits successfully.
     fn end(mut self) {
         drop(self.child.stdin.take());
         let mut rest = String::new();
@@ -50,7 +50,7 @@ impl Signalled {
     }
 }
 
-/// In the child: says that it is ready, and does it over and over until it is told to end.
+/// Prints `ready`, then repeats `work` until stdin is closed. Runs in the child.
 fn until_told(mut work: impl FnMut()) {
     println!("ready");
     let told = Arc::new(AtomicBool::new(false));
@@ -64,13 +64,12 @@ fn until_told(mut work: impl FnMut()) {
     }
 }
 
-/// Each stop interrupts a wait (signal(7)), and each signal that has a handler does.
+/// Both stops and handled signals interrupt a blocking system call (see signal(7)).
 #[test]
-fn t20_a_storm_of_signals_interrupts_nothing() {
+fn t20_signal_storm_fails_no_operation() {
     const STORM: u64 = 300;
     if !is_child() {
-        let child =
-            Signalled::start("transport::signals::t20_a_storm_of_signals_interrupts_nothing");
+        let child = Signalled::start("transport::signals::t20_signal_storm_fails_no_operation");
         for _ in 0..STORM {
             child.signal(Signal::USR1);
             child.signal(Signal::STOP);
@@ -102,10 +101,10 @@ fn t20_a_storm_of_signals_interrupts_nothing() {
     assert_eq!(local.reply_counts().1 + shared.stats().unwrap().protocol_errors, 0);
 }
 
-/// A process that has not set it aside dies of SIGPIPE: a library must not raise it.
+/// SIGPIPE kills a process that does not ignore it, so a library must not raise it.
 #[test]
-fn t20_a_write_to_a_node_that_is_gone_raises_no_signal() {
-    apart("transport::signals::t20_a_write_to_a_node_that_is_gone_raises_no_signal", || {
+fn t20_write_to_a_dead_node_raises_no_sigpipe() {
+    apart("transport::signals::t20_write_to_a_dead_node_raises_no_sigpipe", || {
         let raised = Arc::new(AtomicBool::new(false));
         let mut servers = Servers::start(2).unwrap();
         let urls = [servers[0].tcp_url(), servers[1].unix_url()];
@@ -116,7 +115,7 @@ fn t20_a_write_to_a_node_that_is_gone_raises_no_signal() {
             servers[0].kill().unwrap();
             servers[1].kill().unwrap();
             let handler = signal_hook::flag::register(signal_hook::consts::SIGPIPE, raised.clone());
-            drop(guard); // Writes without looking first.
+            drop(guard); // Writes before the disconnect is seen.
             locker.lock("r").try_acquire().unwrap_err();
             signal_hook::low_level::unregister(handler.unwrap());
             for i in 0..2 {

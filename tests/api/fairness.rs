@@ -1,4 +1,4 @@
-//! Two lockers whose callers drop one lock and take it again at once, on real servers.
+//! Fairness between two lockers that release a lock and reacquire it immediately.
 
 use std::{
     sync::atomic::{AtomicUsize, Ordering::SeqCst},
@@ -12,12 +12,12 @@ use crate::support::{
     patient_shared, secs,
 };
 
-/// How many that is exactly is up to the machine; `tests/engine/waiting/turns.rs` holds it to numbers.
+/// The exact shares depend on the machine. The engine tests check precise numbers.
 #[test]
-fn neither_of_two_who_retake_a_lock_is_left_out() {
+fn two_lockers_that_reacquire_immediately_both_get_a_share() {
     const LOCKS: usize = 1000;
     let servers = Servers::start(5).unwrap();
-    // Who is not told that it is free cannot say that he waits in vain.
+    // Without notifications, a waiter cannot detect that it keeps losing the race.
     if lacks(&servers[0], TRACKING) {
         return;
     }

@@ -1,10 +1,10 @@
-//! How long a lock is held, and by whom: for a while at least, for a while at most, and not twice by one.
+//! `--at-least`, `--max-hold` and nested runs on the same resource.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::*;
 
-/// How long a lock lives on each server, in seconds.
+/// Returns the remaining TTL of the lock on each server, in seconds.
 fn lives(servers: &Servers) -> Vec<i64> {
     let left = |server: &Server| match server.command(&["PTTL", "tick"]).expect("an answer") {
         Answer::Integer(ms) => ms / 1000,
@@ -14,21 +14,21 @@ fn lives(servers: &Servers) -> Vec<i64> {
 }
 
 #[test]
-fn what_is_to_run_once_runs_once_on_machines_whose_clocks_differ() {
+fn at_least_blocks_a_later_run_of_the_same_job() {
     let servers = servers(3);
     let tick = ["--at-least", "10m", "-n", "tick", "echo", "ran"];
     let first = output(&mut run(&servers, &tick));
     assert_code(&first, 0);
     assert_eq!(stdout(&first), "ran\n");
-    // Longer than the ttl, and it was not waited for.
+    // The key outlives the TTL, and the command did not wait for it to expire.
     assert!(lives(&servers).iter().all(|secs| (300..=600).contains(secs)), "{:?}", lives(&servers));
     assert_code(&output(&mut run(&servers, &tick)), 1);
 }
 
 #[test]
-fn of_all_hosts_that_have_the_crontab_of_the_examples_one_does_the_job() {
+fn example_crontab_runs_the_job_on_one_host() {
     let crontab = include_str!("../../examples/crontab");
-    // Behind when to run it, in five fields, and as whom.
+    // Skip the five schedule fields and the user.
     let job = crontab.lines().last().and_then(|line| line.splitn(7, ' ').last()).expect("a job");
     let job = job.replace("quorlock", env!("CARGO_BIN_EXE_quorlock"));
     let servers = servers(3);
@@ -51,7 +51,7 @@ fn of_all_hosts_that_have_the_crontab_of_the_examples_one_does_the_job() {
 }
 
 #[test]
-fn a_lock_is_free_when_its_time_was_over_or_there_was_no_command() {
+fn at_least_releases_if_it_has_elapsed_or_the_command_did_not_start() {
     let servers = servers(3);
     for (args, code) in [
         (&["--at-least", "0.2", "r", "-c", "sleep 0.3; exit 4"][..], 4),
@@ -64,9 +64,9 @@ fn a_lock_is_free_when_its_time_was_over_or_there_was_no_command() {
 }
 
 #[test]
-fn a_command_that_has_had_its_lock_for_long_enough_is_ended() {
+fn max_hold_terminates_the_command() {
     let servers = servers(3);
-    // The shell itself may say that its `sleep` was ended too.
+    // The shell may report that its `sleep` was terminated.
     let line = "exec 2>/dev/null; trap 'echo told; exit 0' TERM; while :; do sleep 0.05; done";
     let ended = output(&mut run(&servers, &["--max-hold", "1", "r", "-c", line]));
     assert_code(&ended, 75);
@@ -78,9 +78,9 @@ fn a_command_that_has_had_its_lock_for_long_enough_is_ended() {
     assert_eq!(keys(&servers), 0);
 }
 
-/// Its lock ends by itself then, a ttl later.
+/// The lock then expires after one TTL.
 #[test]
-fn or_runs_on_without_it() {
+fn max_hold_with_on_lost_ignore_lets_the_command_finish() {
     let servers = servers(1);
     let scratch = Scratch::new("max-hold");
     let line = format!("{}; exit 5", scratch.until_end());
@@ -93,7 +93,7 @@ fn or_runs_on_without_it() {
 }
 
 #[test]
-fn the_command_knows_until_when_it_has_the_lock() {
+fn max_hold_exports_the_deadline() {
     let servers = servers(1);
     let now = || SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs();
     let told = |args: &[&str]| {
@@ -104,12 +104,12 @@ fn the_command_knows_until_when_it_has_the_lock() {
     let before = now();
     let deadline: u64 = told(&["--max-hold", "1h"]).parse().expect("a number");
     assert!((before + 3599..=now() + 3600).contains(&deadline), "{deadline}");
-    // Nor is it that of a lock around this one.
+    // The deadline of an enclosing lock is not inherited.
     assert_eq!(told(&[]), "none");
 }
 
 #[test]
-fn a_command_does_not_wait_for_the_lock_that_it_runs_under() {
+fn nested_run_does_not_wait_for_an_enclosing_lock() {
     let servers = servers(3);
     let quorlock = env!("CARGO_BIN_EXE_quorlock");
     let line = format!("{quorlock} run r -- echo never; echo $?");
@@ -120,13 +120,13 @@ fn a_command_does_not_wait_for_the_lock_that_it_runs_under() {
         "quorlock: cannot lock \"r\": this runs under that lock, and would wait for itself; \
          to wait in the background, pass --wait or unset QUORLOCK_TOKEN\n"
     );
-    // Nor for one further out.
+    // The enclosing lock may be several levels up.
     let line =
         format!("{quorlock} run s -- {quorlock} run t -- {quorlock} run -E 9 r -- echo never");
     let nested = output(&mut run(&servers, &["r", "-c", &line]));
     assert_code(&nested, 9);
     assert!(stderr(&nested).contains("this runs under that lock"), "{nested:?}");
-    // Another prefix makes another lock of it.
+    // A different prefix makes it a different lock.
     let line = format!("{quorlock} run --key-prefix other/ r -- echo nested");
     assert_eq!(stdout(&output(&mut run(&servers, &["r", "-c", &line]))), "nested\n");
 

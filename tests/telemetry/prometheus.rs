@@ -1,4 +1,4 @@
-//! Numbers of locks and nodes, as Prometheus is given them.
+//! Lock and node metrics, read through the Prometheus exporter.
 
 use std::{
     collections::BTreeSet,
@@ -17,13 +17,13 @@ use quorlock::{
 
 use crate::support::{block_on, eventually, is_ready, ms, secs, unhurried};
 
-/// All that is known by now.
+/// Renders the Prometheus page. The first call installs the recorder.
 fn page() -> String {
     static HANDLE: OnceLock<PrometheusHandle> = OnceLock::new();
     HANDLE.get_or_init(|| PrometheusBuilder::new().install_recorder().unwrap()).render()
 }
 
-/// What a series with these labels is at.
+/// Returns the value of the series with exactly these labels.
 fn value(name: &str, labels: &[&str]) -> Option<f64> {
     let page = page();
     let mut lines = page.lines().filter_map(|line| line.rsplit_once(' '));
@@ -35,13 +35,13 @@ fn value(name: &str, labels: &[&str]) -> Option<f64> {
     lines.find(is_meant).map(|(_, value)| value.parse().unwrap())
 }
 
-/// Whose locks are called so.
+/// Returns a builder that reports every resource as `label` in metrics.
 fn labelled(label: &'static str) -> Builder {
     unhurried().resource_in_metrics(move |_| Some(label.into()))
 }
 
 #[test]
-fn every_request_and_every_lock_is_counted() {
+fn requests_and_locks_are_counted() {
     page();
     let servers = Servers::start(3).unwrap();
     let locker = labelled("counted").nodes(servers.tcp_urls()).connect().unwrap();
@@ -78,9 +78,9 @@ fn every_request_and_every_lock_is_counted() {
     assert!(!page().contains("orders/42"), "the resource itself");
 }
 
-/// Also where nobody was told: what is asked of a locker that is closed comes to nothing by being dropped.
+/// This includes requests that a closed locker drops.
 #[test]
-fn no_request_is_settled_without_saying_how() {
+fn every_request_is_counted_with_an_outcome() {
     page();
     let servers = Servers::start(3).unwrap();
     let locker = labelled("settled").nodes(servers.tcp_urls()).connect().unwrap();
@@ -105,7 +105,7 @@ fn no_request_is_settled_without_saying_how() {
 }
 
 #[test]
-fn a_node_that_was_restarted_is_counted_and_held_back() {
+fn node_restart_and_quarantine_are_counted() {
     page();
     let mut servers = Servers::start(3).unwrap();
     let locker = labelled("restart").nodes(servers.tcp_urls()).ttl(secs(60)).connect().unwrap();
@@ -127,13 +127,13 @@ fn a_node_that_was_restarted_is_counted_and_held_back() {
         let series = format!("quorlock_node_{name}_total{{{node},reason=\"");
         assert!(page.contains(&series), "{series}: {page}");
     }
-    // Another locker of the process counts beside it, and no more once it is gone.
+    // A dropped locker no longer contributes to the gauge.
     drop(labelled("restart").nodes(["redis://127.0.0.1:1"]).connect().unwrap_err());
     assert_eq!(value("quorlock_node_down", &[r#"node="127.0.0.1:1""#]), Some(0.0));
     drop(locker);
 }
 
-/// Keeps what metrics there are, each as a row of the page begins.
+/// A recorder that collects each described metric as the start of its row in `docs/telemetry.md`.
 #[derive(Default)]
 struct Descriptions(Mutex<BTreeSet<String>>);
 
@@ -170,7 +170,7 @@ impl Recorder for Descriptions {
 }
 
 #[test]
-fn the_page_and_the_alerts_know_every_metric_and_no_other() {
+fn docs_and_alerts_match_the_registered_metrics() {
     let descriptions = Descriptions::default();
     with_local_recorder(&descriptions, || {
         Builder::new().node("redis://127.0.0.1:1").connect_local().unwrap_err();

@@ -1,4 +1,4 @@
-//! Rows T7 and T9 to T13: connections that break or lead nowhere, and what was on its way then.
+//! Rows T7 and T9 to T13: connections that break or lose data while commands are in flight.
 
 use std::time::{Duration, Instant};
 
@@ -24,7 +24,7 @@ use crate::support::{
 
 const TTL: Duration = Duration::from_secs(10);
 
-/// Three nodes behind proxies, a locker, and how long a `SET` for the resource is on the wire.
+/// Three proxied nodes, a locker, and the length in bytes of its `SET` command.
 struct Broken {
     servers: Servers,
     proxies: Network,
@@ -47,8 +47,10 @@ impl Broken {
         Self { servers, proxies, locker, set_bytes }
     }
 
-    /// Has the next attempt fail as two of its connections break: each goes by `plan` when so many bytes have
-    /// passed up and down, and new ones are silent. Gives the attempt's token.
+    /// Makes an attempt fail by breaking two connections, and returns its token.
+    ///
+    /// `plan` gets the byte counts sent and received so far. New connections to those two nodes are
+    /// silent.
     fn fail(&self, ttl: Duration, plan: impl Fn(usize, usize) -> Plan) -> String {
         let third = || asked(&self.proxies[2], "r")[0].clone();
         let before = third().len();
@@ -65,13 +67,14 @@ impl Broken {
         for error in [first, second] {
             assert!(matches!(error, NodeError::Closed | NodeError::Io(_)), "{attempt}");
         }
-        // Behind its SET.
+        // The release follows the SET.
         let released = || third().get(before + 1).filter(|(what, _)| *what == RELEASE).cloned();
         eventually("the others are released", || released().is_some());
         released().unwrap().1
     }
 
-    /// The network is well again: the release comes on the next connection, and first.
+    /// Restores the network and asserts that the release is the first command on each new
+    /// connection.
     fn mend(&self, token: &str) {
         for proxy in self.proxies.iter() {
             proxy.set(Plan::default());
@@ -90,14 +93,14 @@ impl Broken {
 }
 
 #[test]
-fn t7_a_reply_that_a_broken_connection_took_with_it_is_unknown_and_released_on_the_next() {
+fn t7_lost_reply_is_unknown_and_released_on_the_next_connection() {
     for cut in [Cut::Fin, Cut::Rst] {
         for read in [0, 3] {
             let scene = Broken::start();
             let token = scene.fail(TTL, |_, down| {
                 Plan::down(Flow { cut_after: Some((down + read, cut)), ..Flow::default() })
             });
-            // It was executed, whatever we have heard of it, and stays for as long as nobody can be reached.
+            // The SET was executed, and its key stays while the nodes are unreachable.
             for server in &scene.servers[..2] {
                 assert_eq!(server.get("r").unwrap().as_deref(), Some(&*token), "{cut:?}");
                 let left = pttl(server, "r");
@@ -110,7 +113,7 @@ fn t7_a_reply_that_a_broken_connection_took_with_it_is_unknown_and_released_on_t
 }
 
 #[test]
-fn t7_a_request_that_was_cut_is_unknown_and_released_all_the_same() {
+fn t7_truncated_request_is_unknown_and_still_released() {
     for cut in [Cut::Fin, Cut::Rst] {
         let scene = Broken::start();
         let token = scene.fail(TTL, |up, _| {
@@ -121,12 +124,12 @@ fn t7_a_request_that_was_cut_is_unknown_and_released_all_the_same() {
     }
 }
 
-/// "After a reset nothing happens" is wrong.
+/// A server can still execute a command after its connection is reset.
 #[test]
 fn t7_a_set_that_is_followed_by_a_reset_is_executed_and_released() {
     for cut in [Cut::Fin, Cut::Rst] {
         let scene = Broken::start();
-        // Its replies are held back, so that it breaks before they come.
+        // Hold back the replies, so that the connection breaks before they arrive.
         let token = scene.fail(TTL, |up, down| Plan {
             up: Flow { cut_after: Some((up + scene.set_bytes, cut)), ..Flow::default() },
             down: Flow { stall_after: Some(down), ..Flow::default() },
@@ -141,7 +144,7 @@ fn t7_a_set_that_is_followed_by_a_reset_is_executed_and_released() {
 }
 
 #[test]
-fn t7_what_cannot_be_released_is_gone_with_its_ttl() {
+fn t7_unreleased_key_expires_with_its_ttl() {
     let scene = Broken::start();
     let token = scene.fail(secs(3), |_, down| {
         Plan::down(Flow { cut_after: Some((down, Cut::Rst)), ..Flow::default() })
@@ -158,7 +161,7 @@ fn t7_what_cannot_be_released_is_gone_with_its_ttl() {
 
 // T9: a peer that has vanished.
 
-/// Three servers on hosts of their own, of a sort.
+/// Three servers on separate IP addresses that simulate hosts.
 struct Hosts {
     servers: Servers,
 }
@@ -179,7 +182,7 @@ impl Hosts {
         hosts.map(|(server, address)| format!("redis://{address}:{}", server.port()))
     }
 
-    /// Packets to it and from it are lost.
+    /// Drops all packets to and from the host.
     fn vanish(&self, host: usize) {
         ip(&format!("address delete {}/32 dev lo", Self::ADDRESSES[host]));
         black_hole(Self::ADDRESSES[host]);
@@ -193,39 +196,36 @@ impl Hosts {
 
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_t9_a_node_that_vanished_is_given_up_by_its_deadline_and_comes_back() {
-    in_namespace(
-        "transport::breaks::long_t9_a_node_that_vanished_is_given_up_by_its_deadline_and_comes_back",
-        || {
-            let hosts = Hosts::start();
-            let builder = Builder::new().nodes(hosts.urls()).node_timeout(secs(4));
-            let locker = all_vote(builder.connect_local().unwrap(), &hosts.servers);
-            hosts.vanish(0);
-            let attempt = pair(&locker);
-            assert_eq!(said(&attempt), ["not waited for", "granted", "granted"]);
-            assert!(attempt.elapsed() < secs(3), "{attempt}");
-            eventually("it is given up", || said(&pair(&locker))[0] == "not sent: timed out");
-            hosts.come_back(0);
-            comes_to_rest(&locker, &hosts.servers);
-            all_grant(&locker);
-            assert_eq!(locker.reply_counts().1, 0);
-        },
-    );
+fn long_t9_vanished_node_times_out_and_reconnects() {
+    in_namespace("transport::disconnects::long_t9_vanished_node_times_out_and_reconnects", || {
+        let hosts = Hosts::start();
+        let builder = Builder::new().nodes(hosts.urls()).node_timeout(secs(4));
+        let locker = all_vote(builder.connect_local().unwrap(), &hosts.servers);
+        hosts.vanish(0);
+        let attempt = pair(&locker);
+        assert_eq!(said(&attempt), ["not waited for", "granted", "granted"]);
+        assert!(attempt.elapsed() < secs(3), "{attempt}");
+        eventually("it is given up", || said(&pair(&locker))[0] == "not sent: timed out");
+        hosts.come_back(0);
+        comes_to_rest(&locker, &hosts.servers);
+        all_grant(&locker);
+        assert_eq!(locker.reply_counts().1, 0);
+    });
 }
 
-/// The hosts crash while nothing is said, and are back, knowing of no connection, when the next lock is wanted.
+/// The hosts crash while the connections are idle, and come back before the next acquire.
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_t9_connections_that_died_while_idle_cost_the_next_attempt_nothing() {
+fn long_t9_first_acquire_succeeds_after_idle_connections_die() {
     in_namespace(
-        "transport::breaks::long_t9_connections_that_died_while_idle_cost_the_next_attempt_nothing",
+        "transport::disconnects::long_t9_first_acquire_succeeds_after_idle_connections_die",
         || {
             let hosts = Hosts::start();
             let locker = unhurried().nodes(hosts.urls()).connect_local().unwrap();
             let locker = all_vote(locker, &hosts.servers);
             for (host, server) in hosts.servers.iter().enumerate() {
                 hosts.vanish(host);
-                // It hangs up, which nobody hears.
+                // The client does not see this disconnect.
                 server.command(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]).unwrap();
             }
             let started = Instant::now();
@@ -241,10 +241,10 @@ fn long_t9_connections_that_died_while_idle_cost_the_next_attempt_nothing() {
     );
 }
 
-// T10, T11: one way only.
+// T10, T11: loss in one direction.
 
 #[test]
-fn t10_requests_that_are_lost_are_as_good_as_silence() {
+fn t10_lost_requests_time_out() {
     let (servers, proxies, locker) = behind_proxies(3, Builder::new().node_timeout(secs(1)));
     reset_calls(&servers);
     let lost = Plan::up(Flow { swallow: true, ..Flow::default() });
@@ -254,7 +254,7 @@ fn t10_requests_that_are_lost_are_as_good_as_silence() {
     let attempt = no_quorum(locker.lock("r").try_acquire().unwrap_err());
     assert!(matches!(attempt.votes().nth(1).unwrap().1, Vote::Unknown(NodeError::Timeout)));
     assert_eq!([0, 1].map(|node: usize| calls(&servers[node], "set")), [0, 1]);
-    // On connections from now on. No network goes on in the middle of what it has lost.
+    // Restore only new connections, because a TCP stream cannot continue after lost bytes.
     for proxy in &proxies[..2] {
         proxy.set(Plan::default());
     }
@@ -264,7 +264,7 @@ fn t10_requests_that_are_lost_are_as_good_as_silence() {
 }
 
 #[test]
-fn t11_replies_that_are_lost_leave_nothing_as_the_releases_are_not() {
+fn t11_lost_replies_leave_no_keys() {
     let (servers, proxies, locker) =
         behind_proxies(3, Builder::new().node_timeout(secs(1)).connect_timeout(secs(4)));
     reset_calls(&servers);
@@ -279,7 +279,7 @@ fn t11_replies_that_are_lost_leave_nothing_as_the_releases_are_not() {
         let name = proxy.url().trim_start_matches("redis://").to_owned();
         assert!(text.contains(&format!("; {name}: {unknown}")), "{text}");
     }
-    // Both were executed long before we hear of it.
+    // The servers run the SET and the release although no reply arrives.
     for server in &servers[..2] {
         eventually("it is released", || deletes(server) == 1);
         assert_eq!((calls(server, "set"), releases(server)), (1, 1));
@@ -293,11 +293,12 @@ fn t11_replies_that_are_lost_leave_nothing_as_the_releases_are_not() {
     assert_eq!(locker.reply_counts().1, 0);
 }
 
-// T12: what runs after the client has given up, or is gone.
+// T12: commands that run after the client has given up or exited.
 
-/// Also where a node is given as long as a connection: the release goes out before that is given up.
+/// The release must be sent before the connection is closed, even if the node timeout equals the
+/// connect timeout.
 #[test]
-fn t12_a_set_that_runs_after_its_client_is_gone_is_released_behind_it() {
+fn t12_set_that_runs_after_the_client_left_is_released() {
     for node_timeout in [ms(500), secs(1)] {
         let servers = Servers::start(3).unwrap();
         let builder = Builder::new().node_timeout(node_timeout).connect_timeout(secs(1));
@@ -320,10 +321,10 @@ fn t12_a_set_that_runs_after_its_client_is_gone_is_released_behind_it() {
 
 // T13: a release that may overtake its SET.
 
-/// The network delivers what it was given long after the connection was given up: the SET, and the release behind
-/// it on the same connection. Meanwhile the release has also been there, too early, by another one.
+/// The network delivers the SET and its release long after the client closed the connection. A copy
+/// of the release has already arrived, too early, on a new connection.
 #[test]
-fn t13_a_set_that_comes_after_the_reconnect_is_released_behind_it() {
+fn t13_set_delivered_after_a_reconnect_is_released() {
     let builder = Builder::new().node_timeout(ms(500)).connect_timeout(secs(1));
     let (servers, proxies, locker) = behind_proxies(1, builder);
     reset_calls(&servers);
@@ -332,10 +333,10 @@ fn t13_a_set_that_comes_after_the_reconnect_is_released_behind_it() {
     let attempt = no_quorum(locker.lock("r").ttl(secs(3600)).try_acquire().unwrap_err());
     assert_eq!(said(&attempt), ["timed out after sending"]);
     eventually("the release is answered on another connection", || locker.flush(ms(50)) == 0);
-    // With one of each in the greeting.
+    // The release count includes the handshake probe.
     assert_eq!((calls(&servers[0], "set"), releases(&servers[0])), (0, 1 + 1));
     eventually("the first connection's commands arrive", || releases(&servers[0]) == 1 + 2);
-    // The one that came too early had nothing to delete, which not all servers tell apart.
+    // The early release deleted nothing, but native compare-and-delete commands count it anyway.
     let in_vain = u64::from(own_release(&servers[0]).is_some());
     assert_eq!((calls(&servers[0], "set"), deletes(&servers[0])), (1, 1 + 1 + in_vain));
     assert_eq!(servers[0].get("r").unwrap(), None, "an hour before its ttl");
@@ -345,10 +346,10 @@ fn t13_a_set_that_comes_after_the_reconnect_is_released_behind_it() {
     assert_eq!(sent[1], [(RELEASE, token)]);
 }
 
-/// The worst there is: the SET comes alone, after everything that could undo it. Nobody believes to hold the lock,
-/// nobody else gets it, and its ttl ends that.
+/// The worst case: the SET arrives after every release. No client holds the lock, and the key
+/// blocks others until it expires.
 #[test]
-fn t13_a_set_that_comes_alone_and_last_ends_with_its_ttl() {
+fn t13_set_delivered_after_every_release_expires_with_its_ttl() {
     let builder = Builder::new().node_timeout(ms(500)).connect_timeout(secs(1));
     let (servers, proxies, locker) = behind_proxies(1, builder);
     let set_bytes = {
@@ -369,7 +370,7 @@ fn t13_a_set_that_comes_alone_and_last_ends_with_its_ttl() {
     eventually("the SET arrives", || calls(&servers[0], "set") == 1);
     let left = pttl(&servers[0], "r");
     assert!((1..=3000).contains(&left), "{left}");
-    // With one in the greeting.
+    // The count includes the handshake probe.
     assert_eq!(releases(&servers[0]), 1 + 1, "nothing comes behind it");
     locker.lock("r").try_acquire().unwrap_err();
     drop(locker.lock("r").timeout(secs(10)).acquire().unwrap());

@@ -1,4 +1,4 @@
-//! Locks on several resources, locks that are shared, and permits.
+//! Multi-resource locks, reader-writer locks, semaphores and slots.
 
 use std::{
     thread,
@@ -27,10 +27,10 @@ fn assert_nothing_is_left(servers: &Servers, lockers: [&Locker; 2]) {
     }
     let is_left = |server: &Server| {
         let Answer::Array(keys) = server.command(&["KEYS", "*"]).unwrap() else { panic!() };
-        // What processes leave for each other ends by itself.
+        // Contention markers expire on their own.
         keys.iter().any(|key| !format!("{key:?}").contains(":somebody-waits"))
     };
-    // So does what somebody has asked others for while he waited, but in a moment.
+    // Reservations of former waiters also expire, after a short delay.
     let begun = Instant::now();
     while servers.iter().any(is_left) {
         assert!(begun.elapsed() < TTL / 2, "something is left");
@@ -39,7 +39,7 @@ fn assert_nothing_is_left(servers: &Servers, lockers: [&Locker; 2]) {
 }
 
 #[test]
-fn several_resources_are_had_all_or_none() {
+fn multi_resource_lock_is_all_or_nothing() {
     let (servers, one, other) = lockers(5);
     let both = one.lock_all(["b", "a", "b"]).try_acquire().unwrap();
     assert!(both.resources().eq([b"a", b"b"]));
@@ -56,7 +56,7 @@ fn several_resources_are_had_all_or_none() {
 }
 
 #[test]
-fn one_of_several_may_be_given_up_before() {
+fn release_one_frees_a_single_resource() {
     let (servers, one, other) = lockers(3);
     let mut all = one.lock_all(["a", "b", "c"]).try_acquire().unwrap();
     all.release_one("b").unwrap();
@@ -73,7 +73,7 @@ fn one_of_several_may_be_given_up_before() {
 }
 
 #[test]
-fn a_lock_on_several_is_lost_with_one_of_them() {
+fn multi_resource_lock_is_lost_with_any_of_its_keys() {
     let (servers, one, _) = lockers(3);
     let both = one.lock_all(["a", "b"]).try_acquire().unwrap();
     servers.iter().take(2).for_each(|server| drop(server.command(&["DEL", "b"]).unwrap()));
@@ -81,9 +81,9 @@ fn a_lock_on_several_is_lost_with_one_of_them() {
     assert!(!both.is_valid());
 }
 
-/// Each wants two of three, in every order, and nobody waits for who waits.
+/// Each worker locks two of three resources, in varying order.
 #[test]
-fn sets_that_overlap_do_not_wait_for_each_other() {
+fn overlapping_resource_sets_do_not_deadlock() {
     let (servers, one, other) = lockers(3);
     let workers: Vec<_> = [["a", "b"], ["b", "c"], ["c", "a"], ["b", "a"]]
         .into_iter()
@@ -102,7 +102,7 @@ fn sets_that_overlap_do_not_wait_for_each_other() {
 }
 
 #[test]
-fn several_have_one_fencing_token_above_what_each_had() {
+fn multi_resource_fencing_token_exceeds_every_earlier_token() {
     let (_servers, one, other) = lockers(3);
     let next = |locker: &Locker, set: &[&str]| {
         let request = locker.lock_all(set.iter().copied()).fencing(Fencing::Confirmed);
@@ -123,7 +123,7 @@ fn several_have_one_fencing_token_above_what_each_had() {
 }
 
 #[test]
-fn readers_are_together_and_a_writer_alone() {
+fn readers_share_and_writers_exclude() {
     let (servers, one, other) = lockers(5);
     let read = |locker: &Locker| locker.lock("r").shared().try_acquire();
     let readers = [read(&one).unwrap(), read(&other).unwrap(), read(&one).unwrap()];
@@ -136,9 +136,9 @@ fn readers_are_together_and_a_writer_alone() {
     assert_nothing_is_left(&servers, [&one, &other]);
 }
 
-/// They come one after another and are never all gone: without his wish he would wait for ever.
+/// The readers overlap continuously, so the writer needs its writer intent to get in.
 #[test]
-fn a_writer_is_let_in_by_readers_who_never_all_leave() {
+fn overlapping_readers_do_not_starve_a_writer() {
     let (servers, one, other) = lockers(3);
     let is_over = std::sync::atomic::AtomicBool::new(false);
     thread::scope(|scope| {
@@ -157,12 +157,12 @@ fn a_writer_is_let_in_by_readers_who_never_all_leave() {
         }
         is_over.store(true, std::sync::atomic::Ordering::Relaxed);
     });
-    thread::sleep(Duration::from_millis(500)); // for the last wish
+    thread::sleep(Duration::from_millis(500)); // Let the last writer intent expire.
     assert_nothing_is_left(&servers, [&one, &other]);
 }
 
 #[test]
-fn a_writer_goes_on_as_a_reader() {
+fn writer_downgrades_to_a_reader() {
     let (_servers, one, other) = lockers(3);
     let fenced = |locker: &Locker| locker.lock("r").fencing(Fencing::Confirmed);
     let mut writer = fenced(&one).keep_alive(KeepAlive::default()).try_acquire().unwrap();
@@ -176,9 +176,9 @@ fn a_writer_goes_on_as_a_reader() {
     reader.release().unwrap();
 }
 
-/// A counter that was thrown away, or is over, would come back without an end.
+/// Recreating a deleted or expired counter would leave a key without a TTL.
 #[test]
-fn a_writer_who_goes_on_as_a_reader_brings_no_counter_back() {
+fn downgrade_does_not_recreate_a_deleted_counter() {
     let (servers, one, other) = lockers(3);
     let mut writer = one.lock("r").fencing(Fencing::Confirmed).try_acquire().unwrap();
     on_all(&servers, &["DEL", "r:fencing-counter"]);
@@ -188,7 +188,7 @@ fn a_writer_who_goes_on_as_a_reader_brings_no_counter_back() {
 }
 
 #[test]
-fn so_many_have_a_permit_and_no_more() {
+fn semaphore_limits_the_number_of_holders() {
     let (servers, one, other) = lockers(5);
     let ask = |locker: &Locker| locker.semaphore("s", 3).try_acquire();
     let mut permits = vec![ask(&one).unwrap(), ask(&other).unwrap(), ask(&one).unwrap()];
@@ -201,9 +201,9 @@ fn so_many_have_a_permit_and_no_more() {
     assert_nothing_is_left(&servers, [&one, &other]);
 }
 
-/// Its token is enough. Who takes it over need not know how many permits there are.
+/// The token is sufficient. The adopter need not know the number of permits.
 #[test]
-fn each_goes_on_in_another_process() {
+fn permits_readers_and_multi_resource_locks_can_be_adopted() {
     let (servers, one, other) = lockers(3);
     let ask = || one.semaphore("s", 2).try_acquire().unwrap();
     let (permit, _second) = (ask(), ask());
@@ -223,9 +223,9 @@ fn each_goes_on_in_another_process() {
     assert_nothing_is_left(&servers, [&one, &other]);
 }
 
-/// All that one guard asks for is done in its order, also where others wait for the same.
+/// A guard's operations run in order, even if a local waiter wants the same resources.
 #[test]
-fn what_was_given_up_of_several_goes_to_nobody_with_the_rest() {
+fn handoff_after_release_one_locks_every_resource() {
     let (servers, one, other) = lockers(3);
     for _ in 0..5 {
         let mut both = one.lock_all(["a", "b"]).ttl(TTL).acquire().unwrap();
@@ -242,7 +242,7 @@ fn what_was_given_up_of_several_goes_to_nobody_with_the_rest() {
 }
 
 #[test]
-fn who_waits_for_several_is_told_though_one_was_given_up_before() {
+fn multi_resource_waiter_is_woken_after_a_partial_release() {
     let (_servers, one, _) = lockers(3);
     let request = one.lock_all(["a", "b"]).ttl(Duration::from_secs(2)).timeout(TTL * 6);
     let first = request.clone().acquire().unwrap();
@@ -263,7 +263,7 @@ fn who_waits_for_several_is_told_though_one_was_given_up_before() {
 }
 
 #[test]
-fn permits_go_round() {
+fn contended_permits_never_exceed_the_limit() {
     let (servers, one, other) = lockers(3);
     let held = std::sync::atomic::AtomicUsize::new(0);
     thread::scope(|scope| {
@@ -283,9 +283,9 @@ fn permits_go_round() {
     assert_nothing_is_left(&servers, [&one, &other]);
 }
 
-/// Who gives up at his deadline has asked nodes to keep the next place for him, and tells nobody.
+/// A waiter that times out leaves its reservation on the nodes.
 #[test]
-fn a_place_that_nobody_wants_any_more_is_free_soon() {
+fn abandoned_permit_reservation_expires_soon() {
     let servers = Servers::start(3).unwrap();
     let [one, other] = [(); 2].map(|()| Locker::connect(servers.tcp_urls()).unwrap());
     let semaphore = |locker: &Locker| locker.semaphore("s", 2).ttl(TTL * 6);
@@ -299,9 +299,9 @@ fn a_place_that_nobody_wants_any_more_is_free_soon() {
     assert!(begun.elapsed() < TTL);
 }
 
-/// A server's clock goes on while its script runs, so that a key may end later than whoever is in it.
+/// The server clock advances during a script, so a key can outlive all of its entries.
 #[test]
-fn a_key_goes_with_the_last_who_is_in_it() {
+fn key_is_deleted_with_its_last_holder() {
     let (servers, one, other) = lockers(1);
     let ask = |locker: &Locker| locker.semaphore("s", 2).ttl(TTL).try_acquire().unwrap();
     let (first, second) = (ask(&one), ask(&other));
@@ -315,7 +315,7 @@ fn a_key_goes_with_the_last_who_is_in_it() {
 }
 
 #[test]
-fn slots_are_locks_that_will_do_alike() {
+fn slots_are_interchangeable_numbered_locks() {
     let (servers, one, other) = lockers(3);
     let ask = |locker: &Locker| locker.slots("s", 3).fencing(Fencing::OneRoundTrip).try_acquire();
     let mut slots = vec![ask(&one).unwrap(), ask(&other).unwrap(), ask(&one).unwrap()];
@@ -342,7 +342,7 @@ fn slots_are_locks_that_will_do_alike() {
 }
 
 #[test]
-fn slots_go_round() {
+fn contended_slots_serve_every_waiter() {
     let (_servers, one, other) = lockers(3);
     thread::scope(|scope| {
         for locker in [&one, &other, &one, &other] {
@@ -358,7 +358,7 @@ fn slots_go_round() {
 }
 
 #[test]
-fn what_cannot_be_had_is_refused_before_anything_is_sent() {
+fn invalid_requests_are_rejected() {
     let (_servers, one, _) = lockers(1);
     let refused = |result: Result<LockGuard, AcquireError>| match result {
         Err(AcquireError::InvalidRequest(invalid)) => invalid,
@@ -383,7 +383,7 @@ fn what_cannot_be_had_is_refused_before_anything_is_sent() {
 }
 
 #[test]
-fn a_local_locker_has_them_too() {
+fn local_locker_supports_multi_resource_shared_and_semaphore_locks() {
     let servers = Servers::start(3).unwrap();
     let connect = || LocalLocker::connect(servers.tcp_urls()).unwrap();
     let (one, other) = (connect(), connect());
@@ -400,9 +400,9 @@ fn a_local_locker_has_them_too() {
     assert!(["a", "b", "s"].iter().all(|key| values(&servers, key) == [None, None, None]));
 }
 
-/// The first of its kind that a server sees, and many of them: its script is sent once, and nobody fails for what others have sent.
+/// The script is loaded once, and no concurrent request fails while it is being loaded.
 #[test]
-fn a_thousand_may_ask_at_once_for_what_no_server_has_seen() {
+fn concurrent_first_uses_of_a_script_need_no_eval() {
     let (servers, one, _) = lockers(3);
     reset_calls(&servers);
     let requests = (0..1000).map(|i| one.lock(format!("r{i}")).shared().try_acquire_async());

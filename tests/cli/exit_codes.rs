@@ -1,9 +1,9 @@
-//! What came of it: the exit codes, and who owns which output.
+//! Exit codes and diagnostics of `quorlock run`, and its use of stdout and stderr.
 
 use crate::*;
 
 #[test]
-fn the_commands_status_is_passed_on() {
+fn exit_code_of_the_command_is_passed_on() {
     let servers = servers(1);
     for (line, expected) in [("exit 0", 0), ("exit 3", 3), ("exit 255", 255)] {
         assert_code(&output(&mut run(&servers, &["r", "-c", line])), expected);
@@ -11,9 +11,9 @@ fn the_commands_status_is_passed_on() {
     }
 }
 
-/// Shells and supervisors tell a signal from a status, as they do for the command alone.
+/// Shells and supervisors distinguish a signal from an exit code.
 #[test]
-fn we_end_by_the_signal_that_ended_the_command() {
+fn fatal_signal_of_the_command_is_reraised() {
     let servers = servers(1);
     for signal in [Signal::KILL, Signal::TERM, Signal::INT, Signal::PIPE, Signal::SEGV] {
         let line = format!("kill -{} $$", signal.as_raw());
@@ -25,7 +25,7 @@ fn we_end_by_the_signal_that_ended_the_command() {
 }
 
 #[test]
-fn a_command_that_cannot_be_executed_has_its_own_codes() {
+fn unexecutable_command_exits_with_126_or_127() {
     let servers = servers(1);
     let missing = output(&mut run(&servers, &["r", "--", "no-such-command"]));
     assert_code(&missing, 127);
@@ -48,14 +48,14 @@ fn stdout_belongs_to_the_command() {
     let ours: Vec<_> = ours.collect();
     assert!(ours[0].starts_with("quorlock: locked in "), "{ours:?}");
     assert!(ours.iter().all(|line| line.starts_with("quorlock: ")), "{ours:?}");
-    // Without -v, a run in which all is well says nothing.
+    // Without -v, a successful run prints nothing.
     let quiet = crate::output(&mut run(&servers, &["r", "--", "true"]));
     assert!(quiet.stderr.is_empty(), "{quiet:?}");
 }
 
 #[test]
-fn who_is_to_be_quiet_tells_of_mistakes_alone() {
-    let servers = servers(2); // An even number is warned of.
+fn quiet_prints_only_usage_and_exec_errors() {
+    let servers = servers(2); // An even number causes a warning.
     let _holder = start(&mut run(&servers, &["r", "--", "sleep", "600"]));
     wait_until_held(&servers);
     for (args, code, said) in [
@@ -84,7 +84,7 @@ fn every_form_of_a_command_runs() {
 }
 
 #[test]
-fn a_lock_that_is_taken_is_a_conflict() {
+fn held_lock_exits_with_the_conflict_code() {
     let servers = servers(3);
     let holder = start(&mut run(&servers, &["r", "--", "sleep", "600"]));
     wait_until_held(&servers);
@@ -104,7 +104,7 @@ fn a_lock_that_is_taken_is_a_conflict() {
     let allowed = output(&mut run(&servers, &["-E", "0", "-n", "r", "--", "true"]));
     assert_code(&allowed, 0);
     assert_eq!(stderr(&allowed), "", "cron would mail it");
-    // Another resource is another lock, and so is another prefix.
+    // A different resource or prefix is a different lock.
     assert_code(&output(&mut run(&servers, &["-n", "other", "--", "true"])), 0);
     assert_code(&output(&mut run(&servers, &["-n", "--key-prefix", "p/", "r", "--", "true"])), 0);
     holder.signal(Signal::TERM);
@@ -113,13 +113,13 @@ fn a_lock_that_is_taken_is_a_conflict() {
 }
 
 #[test]
-fn a_wait_lasts_as_long_as_it_is_told() {
+fn wait_lasts_for_the_given_duration() {
     let servers = servers(3);
     let holder = start(&mut run(&servers, &["r", "--", "sleep", "600"]));
     wait_until_held(&servers);
     let started = Instant::now();
     assert_code(&output(&mut run(&servers, &["-w", "2", "r", "--", "true"])), 1);
-    // The last attempt ends with the wait, or a little earlier.
+    // The last attempt ends at the deadline or slightly before it.
     assert!(started.elapsed() > Duration::from_millis(1900), "{:?}", started.elapsed());
     assert_eq!(keys(&servers), 3, "it is held as before");
     drop(holder);
@@ -139,7 +139,7 @@ fn a_wait_ends_when_the_lock_is_free() {
 }
 
 #[test]
-fn a_node_that_is_slow_to_connect_to_has_the_time_it_is_given() {
+fn connect_timeout_allows_for_a_slow_node() {
     let servers = servers(1);
     servers[0].pause().unwrap();
     let given = start(&mut run(&servers, &["--connect-timeout", "60s", "-n", "r", "--", "true"]));
@@ -149,7 +149,7 @@ fn a_node_that_is_slow_to_connect_to_has_the_time_it_is_given() {
 }
 
 #[test]
-fn too_few_nodes_are_no_quorum() {
+fn missing_quorum_exits_with_69() {
     let mut servers = servers(3);
     servers[0].kill().unwrap();
     servers[1].kill().unwrap();
@@ -164,7 +164,7 @@ fn too_few_nodes_are_no_quorum() {
     }
 }
 
-/// Silence takes longer to notice than a refusal, and must not take longer than the wait.
+/// A silent node takes longer to detect than a refusal, but must not prolong the wait.
 #[test]
 fn a_wait_for_silent_nodes_is_bounded() {
     let servers = servers(3);
@@ -175,9 +175,9 @@ fn a_wait_for_silent_nodes_is_bounded() {
     assert!(stderr(&output).contains("timed out"), "{output:?}");
 }
 
-/// Also where a node's URL gives it longer than that.
+/// The node's URL sets a connect timeout that is longer than the wait.
 #[test]
-fn a_wait_is_not_as_long_as_a_node_may_take() {
+fn wait_limit_overrides_a_longer_connect_timeout() {
     let servers = servers(1);
     servers[0].pause().unwrap();
     let url = format!("{}?connect_timeout=60s", servers[0].tcp_url());
@@ -187,7 +187,7 @@ fn a_wait_is_not_as_long_as_a_node_may_take() {
 }
 
 #[test]
-fn an_outage_is_waited_out() {
+fn wait_outlasts_an_outage() {
     let mut servers = servers(3);
     servers[0].kill().unwrap();
     servers[1].kill().unwrap();
@@ -195,7 +195,7 @@ fn an_outage_is_waited_out() {
     let args = ["-w", "600", "r", "--", "echo", "done"];
     let waiter = start_telling(&mut run(&servers, &args), &scratch);
     scratch.wait_until_told("trying again");
-    // Only greetings load scripts, and this server is greeted by every try.
+    // Only handshakes load scripts, and every retry does a handshake with this server.
     let greeted = || calls(&servers[2], &["script", "script|load"]);
     let before = greeted();
     wait_until("more tries", || greeted() > before);
@@ -203,13 +203,13 @@ fn an_outage_is_waited_out() {
     let output = waiter.output();
     assert_code(&output, 0);
     assert_eq!(stdout(&output), "done\n");
-    // Said once, however often it was tried.
+    // The message appears once, regardless of the number of retries.
     assert_eq!(scratch.told().matches("trying again").count(), 1, "{}", scratch.told());
 }
 
-/// Each reason is said once, however often it was tried.
+/// The number of retries does not affect the number of messages.
 #[test]
-fn who_waits_for_nodes_that_refuse_is_told_why() {
+fn wait_prints_each_failure_reason_once() {
     let mut servers = servers(3);
     for server in servers.iter() {
         server.command(&["CONFIG", "SET", "maxmemory", "1"]).unwrap();
@@ -235,7 +235,7 @@ fn who_waits_for_nodes_that_refuse_is_told_why() {
 }
 
 #[test]
-fn who_waits_for_young_nodes_is_told_so() {
+fn wait_reports_quarantined_nodes_once() {
     let servers = servers(3);
     let scratch = Scratch::new("young");
     let args = ["--restart-guard", "always", "-t", "1h", "r", "--", "true"];
@@ -246,7 +246,7 @@ fn who_waits_for_young_nodes_is_told_so() {
     assert_eq!(scratch.told().matches("trying again").count(), 1, "{}", scratch.told());
 }
 
-/// No time heals a wrong password, so nobody waits for it.
+/// A wrong password is a permanent error, so waiting is pointless.
 #[test]
 fn refused_credentials_end_the_wait() {
     let servers = servers(3);
@@ -259,13 +259,13 @@ fn refused_credentials_end_the_wait() {
 }
 
 #[test]
-fn young_nodes_have_no_vote_where_restarts_are_guarded_against() {
+fn restart_guard_always_quarantines_new_nodes() {
     let servers = servers(3);
     let args = ["--restart-guard", "always", "-t", "1h", "--no-wait", "r", "--", "true"];
     let first = output(&mut run(&servers, &args));
     assert_code(&first, 69);
     assert!(stderr(&first).contains("restarted, asked for no new lock"), "{first:?}");
-    // Old enough once the longest ttl is over.
+    // The quarantine ends after the longest TTL.
     let args = ["--restart-guard", "always", "-t", "3s", "--wait", "600", "r", "--", "true"];
     assert_code(&output(&mut run(&servers, &args)), 0);
     let args = ["--ttl-max", "1s", "-t", "3s", "r", "--", "true"];
@@ -275,13 +275,13 @@ fn young_nodes_have_no_vote_where_restarts_are_guarded_against() {
 }
 
 #[test]
-fn nodes_that_may_not_be_asked_who_they_are_are_named_once() {
+fn node_that_denies_info_causes_one_warning() {
     let mut servers = servers(3);
     if features::lacks(&servers[1], features::ACL) {
         return;
     }
     servers[1].command(&["ACL", "SETUSER", "default", "-info"]).unwrap();
-    servers[0].kill().unwrap(); // Without it every other one is waited for.
+    servers[0].kill().unwrap(); // The quorum now needs both other nodes.
     let said = output(&mut run(&servers, &["r", "--", "true"]));
     assert_code(&said, 0);
     let name = servers[1].tcp_url().replace("redis://", "");
@@ -294,12 +294,12 @@ fn nodes_that_may_not_be_asked_who_they_are_are_named_once() {
 }
 
 #[test]
-fn nodes_that_throw_keys_away_are_named_once() {
+fn node_that_evicts_keys_causes_one_warning() {
     let mut servers = servers(3);
     for (name, value) in [("maxmemory-policy", "allkeys-lru"), ("maxmemory", "100mb")] {
         servers[2].command(&["CONFIG", "SET", name, value]).unwrap();
     }
-    servers[0].kill().unwrap(); // Without it every other one is waited for.
+    servers[0].kill().unwrap(); // The quorum now needs both other nodes.
     let said = output(&mut run(&servers, &["--restart-guard", "off", "r", "--", "true"]));
     assert_code(&said, 0);
     let name = servers[2].tcp_url().replace("redis://", "");
@@ -313,7 +313,7 @@ fn nodes_that_throw_keys_away_are_named_once() {
 }
 
 #[test]
-fn a_minority_that_fails_changes_nothing() {
+fn run_succeeds_with_a_failed_minority() {
     let mut servers = servers(3);
     servers[0].kill().unwrap();
     assert_code(&output(&mut run(&servers, &["-n", "r", "--", "true"])), 0);

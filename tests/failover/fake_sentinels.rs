@@ -1,4 +1,4 @@
-//! Sentinels that say what a test likes: they disagree, are silent, know nothing, or name the wrong server.
+//! Scripted sentinels that disagree, stay silent, do not know the service or name the wrong server.
 
 use std::{
     sync::{Arc, Mutex},
@@ -17,7 +17,7 @@ use crate::support::{
     info, secs,
 };
 
-/// What one of them does when it is asked.
+/// The response of a fake sentinel.
 #[derive(Clone, Copy, Debug)]
 enum Word {
     Names(u16),
@@ -32,7 +32,7 @@ struct Sentinels {
 }
 
 impl Sentinels {
-    /// The server answers what is not for sentinels.
+    /// Starts one fake sentinel per entry in `words`. Other commands are forwarded to `server`.
     fn start(server: &Server, words: &[Word]) -> Self {
         let words: Vec<_> = words.iter().map(|word| Arc::new(Mutex::new(*word))).collect();
         let start = |word: &Arc<Mutex<Word>>| {
@@ -79,7 +79,7 @@ fn locker(sentinels: &Sentinels) -> LocalLocker {
     builder(sentinels).connect_timeout(secs(3)).connect_local().unwrap()
 }
 
-/// Why the one node gave no vote.
+/// Tries to acquire a lock, and returns the attempt as text if there was no quorum.
 fn refusal(locker: &LocalLocker) -> Option<String> {
     match locker.lock("r").try_acquire() {
         Err(AcquireError::NoQuorum(attempt)) => Some(attempt.to_string()),
@@ -87,9 +87,9 @@ fn refusal(locker: &LocalLocker) -> Option<String> {
     }
 }
 
-/// Two masters that both take whatever they are sent: there is one vote, and it goes with the majority.
+/// Both servers accept writes, but the node has only one vote.
 #[test]
-fn whom_a_majority_names_is_the_master_and_nobody_else() {
+fn client_follows_the_master_named_by_a_majority() {
     let servers = Servers::start(2).unwrap();
     let [first, second] = [0, 1].map(|place| Word::Names(servers[place].port()));
     let sentinels = Sentinels::start(&servers[0], &[second, first, first]);
@@ -104,18 +104,18 @@ fn whom_a_majority_names_is_the_master_and_nobody_else() {
     let before = taken()[0];
     eventually("the second one votes", || refusal(&locker).is_none());
     assert_eq!(taken()[0], before, "there is one vote");
-    // It may not have what the first one has granted until it was left.
+    // The new master is quarantined, because it may lack locks that the old one granted.
     assert!(told.elapsed() > secs(6), "{:?}", told.elapsed());
 }
 
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_a_master_of_which_nobody_tells_is_left_after_a_while() {
+fn long_master_is_dropped_without_a_sentinel_majority() {
     let server = Server::start().unwrap();
     let named = Word::Names(server.port());
     let sentinels = Sentinels::start(&server, &[named; 3]);
     let locker = locker(&sentinels);
-    // One is not missed.
+    // One silent sentinel is tolerated.
     sentinels.say(&[Word::Silence, named, named]);
     let pause = Instant::now() + secs(7);
     while Instant::now() < pause {
@@ -135,14 +135,14 @@ fn long_a_master_of_which_nobody_tells_is_left_after_a_while() {
         why.contains("no majority of its sentinels names a master; 127.0.0.1:")
     });
     sentinels.say(&[Word::Silence, named, named]);
-    // It is the same run of the same server, and has forgotten nothing.
+    // The server has not restarted, so there is no quarantine.
     let heard = Instant::now();
     eventually("it votes again", || refusal(&locker).is_none());
     assert!(heard.elapsed() < secs(4), "{:?}", heard.elapsed());
 }
 
 #[test]
-fn a_replica_that_is_named_is_no_node_until_it_is_the_master() {
+fn named_replica_is_rejected_until_it_is_promoted() {
     let servers = Servers::start(2).unwrap();
     servers[1].command(&["REPLICAOF", "127.0.0.1", &servers[0].port().to_string()]).unwrap();
     let sentinels = Sentinels::start(&servers[0], &[Word::Names(servers[1].port())]);
@@ -158,7 +158,7 @@ fn a_replica_that_is_named_is_no_node_until_it_is_the_master() {
 }
 
 #[test]
-fn mistakes_are_named_at_once() {
+fn misconfiguration_is_reported_immediately() {
     let server = Server::start().unwrap();
     let why = |words: &[Word]| {
         let sentinels = Sentinels::start(&server, words);
@@ -176,7 +176,7 @@ fn mistakes_are_named_at_once() {
 }
 
 #[test]
-fn people_are_told_where_the_master_is() {
+fn inspect_and_status_report_the_master() {
     let servers = Servers::start_each(2, Server::builder().persistent(true)).unwrap();
     servers[1].command(&["REPLICAOF", "127.0.0.1", &servers[0].port().to_string()]).unwrap();
     eventually("it copies", || info(&servers[0], "replication").contains("state=online"));
@@ -201,9 +201,9 @@ fn people_are_told_where_the_master_is() {
     assert_eq!(found(builder(&sentinels)), (0, None, vec![FindingKind::Sentinels]));
 }
 
-/// What is noted of a run: by whom it was met first, for all who come after.
+/// The first client that sees a new server run records it in the marker for later clients.
 #[test]
-fn a_marker_is_kept_for_all_clients() {
+fn failover_marker_is_shared_by_all_clients() {
     let mut server = Server::builder().persistent(true).start().unwrap();
     let sentinels = Sentinels::start(&server, &[Word::Names(server.port())]);
     let away = |guard| {
@@ -212,19 +212,19 @@ fn a_marker_is_kept_for_all_clients() {
         error.is_some_and(|error| error.to_string().contains("restarted"))
     };
     let marker = || server.get("quorlock:run").unwrap();
-    // A node that is new has nothing to forget.
+    // A new node has no locks to lose.
     assert!(!away(RestartGuard::AfterChange));
     let first = marker().unwrap();
     assert!(first.ends_with(" first") && away(RestartGuard::Always), "{first}");
     server.take_away("quorlock:run").unwrap();
     assert!(!away(RestartGuard::AfterChange));
     assert!(marker().is_some_and(|again| again.ends_with(" first")));
-    // Another run, of which nobody here knows but by the marker of the one before.
+    // Only the old marker reveals this restart to a new client.
     server.restart(Data::Keep).unwrap();
     assert!(away(RestartGuard::AfterChange) && !away(RestartGuard::Off));
     let noted = server.get("quorlock:run").unwrap().unwrap();
     assert!(noted.ends_with(" again"), "{noted}");
-    // The same process, which was a replica meanwhile, however short.
+    // The same process becomes a replica briefly.
     for master in [["127.0.0.1", "1"], ["NO", "ONE"]] {
         server.command(&[&["REPLICAOF"], &master[..]].concat()).unwrap();
     }
@@ -232,7 +232,7 @@ fn a_marker_is_kept_for_all_clients() {
     let again = server.get("quorlock:run").unwrap().unwrap();
     assert_ne!(again.split(' ').nth(1), noted.split(' ').nth(1));
     let noted = again;
-    // A clock that was put back does not keep it away for longer than one that was not.
+    // A clock that was set back does not prolong the quarantine.
     let since = noted.split(' ').nth(2).unwrap();
     let later = noted.replace(since, "99999999999999");
     server.command(&["SET", "quorlock:run", &later]).unwrap();
@@ -243,10 +243,10 @@ fn a_marker_is_kept_for_all_clients() {
 }
 
 #[test]
-fn nobody_asks_sentinels_once_the_locker_is_gone() {
+fn dropping_the_locker_closes_sentinel_connections() {
     let server = Server::start().unwrap();
     let sentinels = Sentinels::start(&server, &[Word::Names(server.port()); 3]);
-    // Each has one of its own behind it, and the last one is our question.
+    // Each fake sentinel connection has one upstream connection, and this query adds one more.
     let connections = || {
         let clients = info(&server, "clients");
         let count = clients.lines().find_map(|line| line.strip_prefix("connected_clients:"));
@@ -259,7 +259,7 @@ fn nobody_asks_sentinels_once_the_locker_is_gone() {
 }
 
 #[test]
-fn who_may_not_keep_the_marker_has_no_node() {
+fn connect_fails_without_permission_for_the_failover_marker() {
     let server = Server::start().unwrap();
     let sentinels = Sentinels::start(&server, &[Word::Names(server.port())]);
     if lacks(&server, ACL) {

@@ -1,4 +1,4 @@
-//! A lock that was granted and not copied, and the server that takes the master's place.
+//! A failover that loses a lock because it was not yet replicated.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ fn locker(pair: &Pair, guard: RestartGuard) -> LocalLocker {
     builder.connect_timeout(secs(10)).node_timeout(secs(1)).connect_local().unwrap()
 }
 
-/// What somebody is told who comes after the failover.
+/// Loses a held lock in a failover, and returns the result of a new client's acquire.
 fn after_a_failover(guard: RestartGuard) -> Result<(), AcquireError> {
     let pair = &mut Pair::start_some(1)[0];
     let ours = locker(pair, guard);
@@ -31,12 +31,12 @@ fn after_a_failover(guard: RestartGuard) -> Result<(), AcquireError> {
 }
 
 #[test]
-fn without_the_guard_it_makes_a_second_holder() {
+fn failover_allows_a_second_holder_without_the_restart_guard() {
     after_a_failover(RestartGuard::Off).unwrap();
 }
 
 #[test]
-fn with_the_guard_there_is_none_also_for_who_has_never_seen_the_one_before() {
+fn restart_guard_quarantines_the_new_master_for_new_clients() {
     let AcquireError::NoQuorum(attempt) = after_a_failover(RestartGuard::AfterChange).unwrap_err()
     else {
         panic!("no node votes");

@@ -1,6 +1,7 @@
-//! What is asked for wrongly, and all that is said of it: the value, the node if it is one's, and what is right.
+//! Error messages for invalid URLs, settings and requests. A message gives the value, the affected
+//! node if any, and the fix.
 //!
-//! Each is found before anything is sent. No server needs to be there.
+//! These errors occur before any command is sent, so the tests need no server.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use quorlock::{
 use crate::support::{ms, secs};
 
 #[test]
-fn each_url_is_answered_with_how_to_write_it() {
+fn invalid_url_errors_explain_the_fix() {
     let long = format!("redis://{}", "x".repeat(300));
     let clipped = format!("redis://{}…", "x".repeat(92));
     for (url, shown, said) in [
@@ -83,7 +84,7 @@ fn each_url_is_answered_with_how_to_write_it() {
 }
 
 #[test]
-fn each_setting_is_answered_with_what_it_may_be() {
+fn invalid_setting_errors_state_the_allowed_values() {
     let one = || Builder::new().node("redis://a");
     let node = |url: &str| url.parse::<NodeConfig>().expect(url);
     let many = (0..16).map(|i| format!("redis://10.0.0.{i}"));
@@ -131,7 +132,7 @@ fn each_setting_is_answered_with_what_it_may_be() {
 }
 
 #[test]
-fn each_group_is_answered_by_its_name() {
+fn invalid_group_errors_name_the_group() {
     let groups = || ShardedLocker::builder().group("a", ["redis://a"]).group("b", ["redis://b"]);
     let long = "x".repeat(300);
     let clipped =
@@ -167,7 +168,7 @@ fn each_group_is_answered_by_its_name() {
 }
 
 #[test]
-fn each_request_is_answered_with_what_it_may_be() {
+fn invalid_request_errors_state_the_allowed_values() {
     const RESERVED: &str = "the resource ends in \":fencing-counter\", \":somebody-waits\" or \"quorlock:run\", as keys beside locks do";
     type Ask = fn(LockRequest<'_, Locker>) -> LockRequest<'_, Locker>;
     let nodes = ["redis://127.0.0.1:1", "redis://127.0.0.1:2"];

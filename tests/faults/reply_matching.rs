@@ -1,4 +1,4 @@
-//! Rows R1, R7, R9 and R10: which command a reply answers, and until when it counts.
+//! Rows R1, R7, R9 and R10: matching replies to commands, and replies that arrive too late.
 
 use std::sync::{
     Arc,
@@ -21,11 +21,12 @@ use crate::support::{
     releases, reset_calls, said, secs, size, unhurried, values,
 };
 
-// R1: the reply of another command.
+// R1: a reply to another command.
 
-/// A reply is lost in between, and those behind it move up by one: what comes next does not fit, and is nobody's.
+/// A lost reply shifts all later replies by one. The next reply does not fit its command and must
+/// be rejected.
 #[test]
-fn r1_replies_that_moved_up_by_one_are_noticed_and_never_a_grant() {
+fn r1_lost_reply_is_detected_and_never_causes_a_grant() {
     let is_set: fn(&Command) -> bool = |command| command[0] == b"SET";
     for (lost, is_it) in [("a SET", is_set), ("a release", is_release)] {
         let server = Server::start().unwrap();
@@ -33,7 +34,7 @@ fn r1_replies_that_moved_up_by_one_are_noticed_and_never_a_grant() {
         let loses = losing.clone();
         let fake = Fake::start(server.tcp_url(), move |command| {
             let is_lost = is_it(command) && loses.swap(false, Ordering::SeqCst);
-            // As if it had been executed: nobody has the key.
+            // Drop the command, so that it gets no reply and changes no key.
             if is_lost { Act::Ignore } else { Act::Forward }
         });
         let fake = fake.unwrap();
@@ -41,11 +42,11 @@ fn r1_replies_that_moved_up_by_one_are_noticed_and_never_a_grant() {
         let locker = builder.connect_timeout(secs(60)).connect_local().unwrap();
         losing.store(true, Ordering::SeqCst);
         match locker.lock("r").try_acquire() {
-            // The release is answered, where the answer to the SET is expected.
+            // The reply to the release arrives in place of the reply to the SET.
             Err(error) => assert_eq!(said(&no_quorum(error)), ["timed out after sending"]),
             Ok(guard) => drop(guard.release().unwrap_err()),
         }
-        // The other lock is held: any OK here would be another one's.
+        // The other lock is held, so any OK here would belong to another command.
         let holder = connected_alone(&server).lock("other").try_acquire().unwrap();
         let error = locker.lock("other").try_acquire().unwrap_err();
         assert!(error.is_contended() || error.attempt().unwrap().failed() == 1, "{error}");
@@ -63,12 +64,12 @@ fn connected_alone(server: &Server) -> LocalLocker {
     unhurried().node(server.tcp_url()).connect_local().unwrap()
 }
 
-/// One that comes by itself is nobody's, and what is asked for next is asked on another connection.
+/// After an unsolicited reply, the next command uses a new connection.
 #[test]
-fn r1_a_grant_that_nobody_asked_for_is_not_the_next_ones() {
+fn r1_unsolicited_ok_is_not_matched_to_the_next_command() {
     let (servers, proxies, locker) = behind_proxies(1, unhurried());
     let holder = connected_by(unhurried(), &servers).lock("r").try_acquire().unwrap();
-    // Behind the answer to something harmless, in one packet with it.
+    // Inject the reply in the same packet as the reply to a harmless command.
     let place = proxies[0].replied() + b"+OK\r\n".len();
     let inject = Some((place, b"+OK\r\n".to_vec()));
     proxies[0].set_live(Plan::down(Flow { inject, ..Flow::default() }));
@@ -87,7 +88,7 @@ fn r1_a_grant_that_nobody_asked_for_is_not_the_next_ones() {
 }
 
 #[test]
-fn r1_bytes_from_elsewhere_in_a_reply_end_the_connection() {
+fn r1_injected_bytes_cause_a_protocol_error() {
     for garbage in [&b"+OK\r\n"[..], b":1\r\n", b"\x16\x03\x01", b"HTTP/1.1 400 Bad Request\r\n"] {
         let servers = Servers::start(1).unwrap();
         let proxy = Proxy::start(servers[0].tcp_url()).unwrap();
@@ -99,7 +100,7 @@ fn r1_bytes_from_elsewhere_in_a_reply_end_the_connection() {
         proxy.set(Plan::default());
         let result = locker.lock("r").try_acquire();
         if let Ok(guard) = result {
-            // Nothing tells a forged OK from a real one: what follows it does.
+            // A forged OK looks real. Only the following reply exposes it.
             assert_eq!(garbage, b"+OK\r\n");
             assert!(guard.extend(secs(5)).is_err(), "the server's own reply does not fit");
         }
@@ -109,10 +110,10 @@ fn r1_bytes_from_elsewhere_in_a_reply_end_the_connection() {
     }
 }
 
-/// Grants of fenced locks say whose they are. A reply is lost, and the next one, of the same shape, stands in its
-/// place: what would else be another lock's grant ends the connection.
+/// A fenced grant includes its token. If a reply is lost and the next grant takes its place, the
+/// mismatch closes the connection.
 #[test]
-fn r1_a_grant_that_names_another_token_is_nobodys() {
+fn r1_fenced_grant_for_another_token_is_rejected() {
     let servers = Servers::start(3).unwrap();
     let losing = Arc::new(AtomicBool::new(false));
     let loses = losing.clone();
@@ -147,9 +148,9 @@ fn r1_a_grant_that_names_another_token_is_nobodys() {
     assert_eq!(locker.reply_counts().1, 1);
 }
 
-/// Late is not wrong: every reply comes a command too late, and each finds its own.
+/// Every reply arrives late and must still be matched to its own command.
 #[test]
-fn r1_replies_that_are_late_are_counted_as_abandoned_and_as_nothing_else() {
+fn r1_late_replies_count_only_as_abandoned() {
     const ROUNDS: u64 = 20;
     let builder = Builder::new().node_timeout(ms(20)).connect_timeout(secs(60));
     let (servers, proxies, locker) = behind_proxies(3, builder);
@@ -168,9 +169,10 @@ fn r1_replies_that_are_late_are_counted_as_abandoned_and_as_nothing_else() {
 
 // R7: scripts that a server has forgotten.
 
-/// The token and the deadline stay; each script goes in full once, and the server knows it then.
+/// The fallback keeps the token and the deadline. Each script is sent in full once, and the server
+/// then caches it.
 #[test]
-fn r7_noscript_is_answered_with_the_script_once() {
+fn r7_noscript_falls_back_to_eval_once() {
     let servers = Servers::start(1).unwrap();
     let fake = Fake::with_scripts(servers[0].tcp_url(), |_| Act::Forward).unwrap();
     let proxy = Proxy::start(fake.url()).unwrap();
@@ -191,9 +193,9 @@ fn r7_noscript_is_answered_with_the_script_once() {
     assert_eq!(locker.reply_counts().1, before.1);
 }
 
-/// As where a proxy leads each command to another server.
+/// Simulates a proxy that routes each command to a different server.
 #[test]
-fn r7_noscript_for_ever_is_no_vote_and_is_not_asked_again() {
+fn r7_persistent_noscript_fails_without_retrying() {
     let servers = Servers::start(1).unwrap();
     let fake = Fake::with_scripts(servers[0].tcp_url(), |command| match &*command[0] {
         b"EVALSHA" | b"EVAL" => Act::Reply(NO_SCRIPT.into()),
@@ -214,10 +216,10 @@ fn r7_noscript_for_ever_is_no_vote_and_is_not_asked_again() {
     assert_eq!(locker.reply_counts(), (0, 0));
 }
 
-// R9: a success that comes too late.
+// R9: a success that arrives too late.
 
 #[test]
-fn r9_a_grant_after_the_nodes_deadline_is_not_counted_and_released() {
+fn r9_grant_after_the_node_timeout_is_ignored_and_released() {
     let builder = Builder::new().node_timeout(ms(50)).connect_timeout(secs(60));
     let (servers, proxies, locker) = behind_proxies(3, builder);
     let before = locker.reply_counts().0;
@@ -234,7 +236,7 @@ fn r9_a_grant_after_the_nodes_deadline_is_not_counted_and_released() {
     assert_eq!(locker.reply_counts(), (before + 3, 0), "one late grant of each");
 }
 
-/// The quorum is there in the nodes' time, and not in the caller's.
+/// The quorum arrives within the node timeout but after the caller's deadline.
 #[test]
 fn r9_a_quorum_after_the_callers_deadline_is_released() {
     let builder = unhurried();
@@ -249,12 +251,12 @@ fn r9_a_quorum_after_the_callers_deadline_is_released() {
     assert_eq!(values(&servers, "r"), [None, None, None]);
 }
 
-// R10: one success, asked for twice.
+// R10: duplicate commands.
 
-/// The reply to a SET is lost with its connection. It is not sent again: the next attempt has another token, and comes
-/// behind the release of the first, which would else stand in its way.
+/// The reply to a SET is lost with its connection. The next attempt uses a new token and follows
+/// the release of the first, whose key would otherwise block it.
 #[test]
-fn r10_a_set_is_never_sent_again_and_does_not_stand_in_the_way_of_the_next() {
+fn r10_set_is_never_resent_and_does_not_block_the_next_attempt() {
     let (servers, proxies, locker) = behind_proxies(1, unhurried());
     let before = locker.reply_counts();
     reset_calls(&servers);
@@ -282,15 +284,15 @@ fn r10_a_set_is_never_sent_again_and_does_not_stand_in_the_way_of_the_next() {
     assert_eq!(locker.reply_counts(), before);
 }
 
-/// A lock outlives its connections: what follows goes over new ones, and is sent once.
+/// Later commands use new connections and are sent once.
 #[test]
-fn r10_a_lock_outlives_connections_that_its_servers_have_cut() {
+fn r10_lock_survives_connections_killed_by_the_servers() {
     let (servers, proxies, locker) = behind_proxies(3, unhurried());
     let guard = locker.lock("r").try_acquire().unwrap();
     all_have(&servers, "r");
     let cut = || {
         eventually("the system knows that all are cut", || {
-            // Also those that were only about to be made.
+            // Repeat the kill to catch connections that were still being established.
             for server in servers.iter() {
                 server.command(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]).unwrap();
             }
@@ -303,7 +305,8 @@ fn r10_a_lock_outlives_connections_that_its_servers_have_cut() {
     guard.release().unwrap();
     assert_eq!(locker.flush(secs(5)), 0);
     assert_eq!(values(&servers, "r"), [None, None, None]);
-    // An extension needs a quorum's connections, and is not sent over those that come later than that.
+    // An extension needs only a quorum of connections, and is not sent on those that reconnect
+    // later.
     let mut extended = 0;
     for proxy in proxies.iter() {
         let connections: Vec<Vec<_>> = asked(proxy, "r")

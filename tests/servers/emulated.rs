@@ -1,4 +1,6 @@
-//! Servers that cannot be had here, each played by a real one that answers as theirs do by their sources and documents.
+//! Redis-compatible servers that are not available for testing.
+//!
+//! A fake server emulates each one with replies taken from its source code or documentation.
 //! `docs/servers.md` has a row for each.
 
 use quorlock::testing::{Server, Servers};
@@ -13,11 +15,12 @@ use crate::support::{
 };
 
 struct Described {
-    /// As the page has it.
+    /// The name in `docs/servers.md`.
     name: &'static str,
-    /// How the commands begin that it answers otherwise, and with what: an error, an array, or what `INFO` says.
+    /// Command prefixes and their replies: an error, an array or the text of an `INFO` section.
     answers: &'static [(&'static str, &'static str)],
-    /// Whether it says which process it is, throws keys away, and tells when a lock is free; or why it has no vote.
+    /// The expected `identified`, `evicts` and `tells` flags, or the reason why the node has no
+    /// vote.
     expected: Result<[bool; 3], &'static str>,
 }
 
@@ -110,7 +113,7 @@ const DESCRIBED: [Described; 12] = [
     },
 ];
 
-/// All slots, and who has them.
+/// A `CLUSTER SLOTS` reply in which one master owns every slot.
 const ONE_MASTER: &str = "*1\r\n*3\r\n:0\r\n:16383\r\n*2\r\n$9\r\n127.0.0.1\r\n:6379\r\n";
 
 impl Described {
@@ -132,7 +135,7 @@ impl Described {
 }
 
 #[test]
-fn a_server_does_as_well_as_it_is_described() {
+fn emulated_servers_behave_as_documented() {
     let page = include_str!("../../docs/servers.md");
     let servers = Servers::start(3).unwrap();
     for described in &DESCRIBED {
@@ -141,7 +144,7 @@ fn a_server_does_as_well_as_it_is_described() {
         let played: Vec<_> = servers.iter().map(|server| described.play(server)).collect();
         let connected = unhurried().nodes(played.iter().map(Fake::url)).connect();
         let traits = match described.expected {
-            // What the real one cannot do it cannot play.
+            // The emulation supports tracking only if the real server does.
             Ok([identified, evicts, tells]) => {
                 [identified, evicts, tells && can(&servers[0], TRACKING)]
             }

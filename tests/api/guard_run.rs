@@ -1,4 +1,4 @@
-//! Work that a guard does while its lock is held.
+//! `LockGuard::run` and `run_blocking`, which run work while the lock is held.
 
 use std::future::pending;
 
@@ -8,7 +8,7 @@ use tokio::runtime::Builder;
 use crate::support::{ms, patient_shared, secs};
 
 #[test]
-fn what_is_done_in_time_is_handed_over_and_the_lock_released() {
+fn run_returns_the_result_and_releases_the_lock() {
     let servers = Servers::start(3).unwrap();
     let locker = patient_shared(servers.tcp_urls());
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
@@ -20,7 +20,7 @@ fn what_is_done_in_time_is_handed_over_and_the_lock_released() {
 }
 
 #[test]
-fn work_ends_where_its_lock_is_lost() {
+fn run_fails_if_the_lock_is_lost() {
     let servers = Servers::start(3).unwrap();
     let locker = patient_shared(servers.tcp_urls());
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();

@@ -1,10 +1,12 @@
-//! What is typed wrong, and all that is said of it: what was typed, the node if it is one's, and what to type instead.
+//! Error messages for invalid arguments, variables and configuration files. A message gives the
+//! input, the affected node if any, and the fix.
 //!
-//! Each ends with 64 before anything is started. No server needs to be there.
+//! Each error exits with code 64 before anything starts, so the tests need no server.
 
 use crate::*;
 
-/// What stands in the environment, what is typed, and the answer. LONG is a text of 300 letters, and CUT what is shown of it.
+/// Each case is an environment variable, the arguments and the expected message. `LONG` stands for
+/// 300 letters and `CUT` for their truncated form.
 const MISTAKES: [(&str, &str, &str); 57] = [
     // Nodes.
     (
@@ -68,7 +70,7 @@ const MISTAKES: [(&str, &str, &str); 57] = [
         "run r true",
         "QUORLOCK_NODES_FILE, /no/such: No such file or directory (os error 2)",
     ),
-    // Times.
+    // Durations.
     (
         "",
         "run -N redis://a -t soon r true",
@@ -271,7 +273,7 @@ Usage: quorlock run [OPTIONS] [--] <RESOURCE> [--] <COMMAND> [ARG]...
 const HELP: &str = "\n\nFor more information, try '--help'.";
 
 #[test]
-fn each_is_answered_with_what_to_type_instead() {
+fn argument_and_variable_errors_explain_the_fix() {
     let long = "x".repeat(300);
     for (environment, typed, said) in MISTAKES {
         let args = typed.replace("LONG", &long);
@@ -281,7 +283,7 @@ fn each_is_answered_with_what_to_type_instead() {
         command.envs(environment.replace("LONG", &long).split_once('='));
         let output = output(&mut command);
         assert_code(&output, 64);
-        // A hundred letters are shown, with what stands before it.
+        // The message shows 100 characters, including any prefix.
         let before = ["redis://", "/no/such/"]
             .into_iter()
             .find(|before| said.contains(&format!("{before}CUT")));
@@ -292,9 +294,9 @@ fn each_is_answered_with_what_to_type_instead() {
     }
 }
 
-/// In a file, with its place.
+/// An error gives the path and, if it applies, the line.
 #[test]
-fn so_is_each_in_a_file() {
+fn config_file_errors_give_the_location() {
     for (text, args, said) in [
         (
             "[group.a]\nnodes = []\ntttl = '1s'\n",

@@ -1,4 +1,4 @@
-//! A sentinel and a master that speak TLS, each with a password of its own.
+//! A sentinel and a master with TLS and separate passwords.
 
 use quorlock::{
     Builder,
@@ -17,7 +17,7 @@ use crate::{
 const NAME_MASTER: &str = "+sentinel|get-master-addr-by-name";
 
 #[test]
-fn sentinels_and_master_are_trusted_and_logged_in_to() {
+fn sentinel_and_master_use_tls_and_separate_credentials() {
     if lacks(&Server::start().unwrap(), ACL) {
         return;
     }

@@ -1,4 +1,4 @@
-//! Much of everything. Rows L6 to L9 of `docs/faults.md`; the requests that are refused are in `tests/api/local.rs`.
+//! Rows L6 to L9: many locks and many waiters. `tests/api/local.rs` covers invalid requests.
 
 use std::{
     sync::{
@@ -47,7 +47,7 @@ fn l6_ten_thousand_locks_are_held_over_one_connection_to_each_node() {
         let Answer::Text(list) = server.command(&["CLIENT", "LIST"]).unwrap() else { panic!() };
         assert_eq!(list.matches(" name=quorlock").count(), 1);
     }
-    // Each is its own: one by one they are refused to others, and let go.
+    // The locks are independent: each is refused to others and released separately.
     assert!(locker.lock("r77").try_acquire().unwrap_err().is_contended());
     let half = guards.len() / 2;
     let mut guards = guards;
@@ -59,9 +59,9 @@ fn l6_ten_thousand_locks_are_held_over_one_connection_to_each_node() {
     assert!(servers.iter().all(|server| size(server) == 0));
 }
 
-/// Of eight processes, as it were: lockers of their own.
+/// Eight lockers stand in for eight processes.
 #[test]
-fn l7_a_thousand_waiters_hold_it_one_after_another_and_all_do() {
+fn l7_thousand_waiters_each_hold_the_lock_in_turn() {
     const LOCKERS: usize = 8;
     const WAITERS: usize = 125;
     let servers = Servers::start(3).unwrap();
@@ -95,15 +95,15 @@ fn l7_a_thousand_waiters_hold_it_one_after_another_and_all_do() {
     assert_eq!(served.load(Ordering::SeqCst), LOCKERS * WAITERS);
     let attempts: u64 = lockers.iter().map(|locker| locker.stats().unwrap().attempts).sum();
     println!("{attempts} attempts for {} locks", LOCKERS * WAITERS);
-    // Each lock that changes hands between lockers is tried for by all of them, at the most, and some time after.
+    // At worst, every locker competes each time the lock moves between lockers.
     assert!(attempts < u64::try_from(LOCKERS * WAITERS * 4).unwrap(), "{attempts} attempts");
     lockers.into_iter().for_each(|locker| locker.close(secs(10)).unwrap());
     assert_eq!(values(&servers, "r"), [None, None, None]);
 }
 
-/// Each of three clients is near to one node and far from the others, and all begin together.
+/// Each of three clients is close to one node and far from the others, and all start together.
 #[test]
-fn l8_clients_that_split_the_votes_leave_nothing_and_are_through_soon() {
+fn l8_split_votes_leave_no_keys_and_resolve_quickly() {
     let servers = Servers::start(3).unwrap();
     let proxies: Vec<_> = (0..3).map(|_| proxies(&servers)).collect();
     for (client, proxies) in proxies.iter().enumerate() {
@@ -131,7 +131,7 @@ fn l8_clients_that_split_the_votes_leave_nothing_and_are_through_soon() {
             clients.into_iter().map(|client| client.join().unwrap()).collect::<Vec<_>>()
         })
     };
-    // One vote for each, for as long as it takes that they do begin together.
+    // Retry until the clients start closely enough together to get one vote each.
     eventually("the votes are split", || {
         let tried = together(&|locker| locker.lock("r").try_acquire().map(|_| 1));
         eventually("nothing is left", || values(&servers, "r") == [None, None, None]);
@@ -155,7 +155,7 @@ fn l8_clients_that_split_the_votes_leave_nothing_and_are_through_soon() {
 }
 
 #[test]
-fn l9_locks_that_are_never_released_end_with_their_ttl() {
+fn l9_leaked_locks_expire_with_their_ttl() {
     const LOCKS: usize = 1000;
     let servers = Servers::start(3).unwrap();
     let builder = Builder::new().nodes(servers.tcp_urls()).node_timeout(secs(1));

@@ -1,4 +1,4 @@
-//! What people are told of a cluster: who has a lock, which locks there are, and what is wrong with it.
+//! `status`, `watch` and `inspect` on a cluster.
 
 use quorlock::{Builder, FindingKind as Kind, KeyState, LocalLocker, NodeStatus, testing::Server};
 
@@ -13,7 +13,7 @@ fn is_held(node: &NodeStatus) -> bool {
 }
 
 #[test]
-fn a_lock_is_looked_for_at_the_master_that_has_it() {
+fn status_queries_the_master_that_owns_the_slot() {
     let mut cluster = Cluster::start(3, &[]);
     let locker: LocalLocker = unhurried().node(cluster.url()).connect_local().unwrap();
     let names: Vec<_> = (0..3).map(|master| cluster.name_at(master)).collect();
@@ -43,9 +43,9 @@ fn a_lock_is_looked_for_at_the_master_that_has_it() {
     drop(guards);
 }
 
-/// A key that is on its way is not where its master's slots are.
+/// A migrated key is on a master that does not own its slot yet.
 #[test]
-fn locks_that_move_while_they_are_looked_for_may_be_missing_and_that_is_said() {
+fn status_all_reports_an_incomplete_scan_during_a_migration() {
     let cluster = Cluster::start(3, &[]);
     let locker: LocalLocker = unhurried().node(cluster.url()).connect_local().unwrap();
     let names: Vec<_> = (0..2).map(|master| cluster.name_at(master)).collect();
@@ -64,7 +64,7 @@ fn locks_that_move_while_they_are_looked_for_may_be_missing_and_that_is_said() {
 }
 
 #[test]
-fn who_watches_a_lock_follows_it_to_another_master() {
+fn watch_follows_a_lock_to_another_master() {
     let cluster = Cluster::start(3, &[]);
     let locker: LocalLocker = unhurried().node(cluster.url()).connect_local().unwrap();
     let name = cluster.name_at(0);
@@ -87,7 +87,7 @@ fn who_watches_a_lock_follows_it_to_another_master() {
 }
 
 #[test]
-fn a_cluster_is_as_well_as_its_worst_master() {
+fn inspect_reports_the_least_healthy_master() {
     let mut cluster = Cluster::start(3, &[]);
     let report = |url: &str| Builder::new().node(url).connect_timeout(secs(1)).inspect().unwrap();
     let well = report(&cluster.url());
@@ -112,7 +112,7 @@ fn a_cluster_is_as_well_as_its_worst_master() {
 }
 
 #[test]
-fn what_is_no_cluster_is_said_to_be_none() {
+fn cluster_url_for_a_standalone_server_is_rejected() {
     let server = Server::start().unwrap();
     let url = format!("redis+cluster://{}", place(&server));
     let report = Builder::new().node(&url).inspect().unwrap();

@@ -1,4 +1,4 @@
-//! Servers and proxies that refuse a part of the greeting, or hang up at it: who is out, and who is used all the same.
+//! Servers and proxies that reject, ignore or disconnect at a handshake command.
 
 use std::{
     sync::{
@@ -20,7 +20,7 @@ use crate::support::{
     no_quorum, secs, unhurried,
 };
 
-/// Has the server answer all but what `instead` does.
+/// Starts a fake in front of `server` that handles commands with `instead`.
 fn before(server: &Server, instead: impl FnMut(&Command) -> Act + Send + 'static) -> Fake {
     Fake::start(server.tcp_url(), instead).unwrap()
 }
@@ -30,9 +30,9 @@ fn words(command: &Command) -> String {
     words.join(" ")
 }
 
-/// Redis 6.0 let nobody say `HELLO` whom the default user could not, with the best of credentials.
+/// Redis 6.0 rejects `HELLO` if the default user may not run it, even with valid credentials.
 #[test]
-fn a_closed_default_user_keeps_nobody_out_who_can_log_in() {
+fn login_works_if_the_default_user_is_denied_hello() {
     let server = Server::start().unwrap();
     if lacks(&server, ACL) {
         return;
@@ -48,7 +48,7 @@ fn a_closed_default_user_keeps_nobody_out_who_can_log_in() {
         _ => Act::Forward,
     }
     });
-    // The proxy's own connections begin with the default user.
+    // The fake's upstream connections start as the default user.
     let url = |password: &str| fake.url().replace("redis://", &format!("redis://q:{password}@"));
     let builder = unhurried().key_prefix("locks/").connect_timeout(secs(5));
     let locker = builder.clone().node(url("pw")).connect().unwrap();
@@ -59,7 +59,7 @@ fn a_closed_default_user_keeps_nobody_out_who_can_log_in() {
 }
 
 #[test]
-fn a_database_that_is_not_selected_for_now_is_tried_again() {
+fn busy_reply_to_select_is_retried() {
     let server = Server::start().unwrap();
     let mut busy = 2;
     let fake = before(&server, move |command| match &*command[0] {
@@ -73,7 +73,7 @@ fn a_database_that_is_not_selected_for_now_is_tried_again() {
     builder.connect().unwrap().lock("r").try_acquire().unwrap().release().unwrap();
 }
 
-/// A proxy that hangs up at commands that it does not know.
+/// Starts a proxy that disconnects at any command that starts with an entry of `refused`.
 fn proxy_without(server: &Server, refused: &'static [&'static str]) -> Fake {
     before(server, move |command| {
         let command = words(command);
@@ -85,7 +85,7 @@ fn proxy_without(server: &Server, refused: &'static [&'static str]) -> Fake {
 }
 
 #[test]
-fn a_proxy_that_hangs_up_at_a_courtesy_is_greeted_without() {
+fn optional_command_is_skipped_after_a_proxy_disconnects() {
     let server = Server::start().unwrap();
     for refused in [
         &["CLIENT"][..],
@@ -113,9 +113,9 @@ fn a_proxy_that_hangs_up_at_a_courtesy_is_greeted_without() {
     }
 }
 
-/// Where the locks are matters, and whether they can be released.
+/// Selecting the database and running scripts are required.
 #[test]
-fn a_proxy_that_hangs_up_at_what_is_needed_is_named_with_the_step() {
+fn disconnect_at_a_required_command_names_the_command() {
     let server = Server::start().unwrap();
     for refused in [&["SELECT"][..], &["EVAL"], &["EVALSHA"]] {
         let proxy = proxy_without(&server, refused);
@@ -126,14 +126,14 @@ fn a_proxy_that_hangs_up_at_what_is_needed_is_named_with_the_step() {
     }
 }
 
-/// One that has once said who it is has to: else its next restart would go unnoticed.
+/// Otherwise the node's next restart would go undetected.
 #[test]
-fn a_node_that_has_said_who_it_is_has_no_vote_until_it_says_so_again() {
+fn identified_node_has_no_vote_until_it_answers_info_again() {
     let server = Server::start().unwrap();
     let (refuses, cuts) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
     let (refusing, count) = (refuses.clone(), cuts.clone());
     let fake = before(&server, move |command| {
-        // The connection breaks at the first lock, and all others at `INFO`.
+        // The first connection breaks at `SET`, and later ones at `INFO`.
         let breaks = matches!(&*command[0], b"INFO" | b"SET") && refusing.load(Ordering::SeqCst);
         count.fetch_add(usize::from(breaks), Ordering::SeqCst);
         if breaks { Act::Close } else { Act::Forward }
@@ -151,9 +151,9 @@ fn a_node_that_has_said_who_it_is_has_no_vote_until_it_says_so_again() {
     assert!(node().identified);
 }
 
-/// How an OpenSSL server takes it, and how Redis does.
+/// An OpenSSL server sends an alert, while Redis just disconnects.
 #[test]
-fn a_port_that_wants_tls_is_said_to() {
+fn plaintext_connection_to_a_tls_port_suggests_tls() {
     for (words, hangs_up) in [(&b"\x15\x03\x01\x00\x02\x02\x46"[..], true), (b"", true)] {
         let speaker = Speaker::start(words, hangs_up).unwrap();
         let builder = unhurried().node(speaker.url()).connect_timeout(secs(1));
@@ -166,7 +166,7 @@ fn a_port_that_wants_tls_is_said_to() {
 }
 
 #[test]
-fn a_courtesy_that_is_never_answered_keeps_no_node_out() {
+fn unanswered_optional_command_does_not_exclude_the_node() {
     let server = Server::start().unwrap();
     for silent in
         ["CLIENT GETREDIR", "CLIENT TRACKING", "CLIENT SETINFO LIB-VER", "SCRIPT LOAD", "HGET"]

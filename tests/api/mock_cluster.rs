@@ -1,4 +1,4 @@
-//! `quorlock::testing::Cluster`: nodes without servers, and what becomes of locks there.
+//! `quorlock::testing::Cluster`: in-process nodes with scripted outcomes.
 
 use std::{thread, time::Duration};
 
@@ -9,7 +9,7 @@ use quorlock::{
 
 use crate::support::{eventually, ms, secs};
 
-/// A cluster with an outcome, and a locker on it that was connected before.
+/// Connects a locker to a new cluster, then sets the cluster's outcome.
 fn with(outcome: Outcome) -> (Cluster, Locker) {
     let cluster = Cluster::new(3);
     let locker = Locker::connect(cluster.urls()).unwrap();
@@ -19,7 +19,7 @@ fn with(outcome: Outcome) -> (Cluster, Locker) {
 
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_ten_thousand_locks_are_taken_and_none_is_waited_for() {
+fn long_ten_thousand_acquires_never_sleep() {
     let cluster = Cluster::new(3);
     let locker = LocalLocker::connect(cluster.urls()).unwrap();
     let before = locker.io_counts();
@@ -30,7 +30,7 @@ fn long_ten_thousand_locks_are_taken_and_none_is_waited_for() {
 }
 
 #[test]
-fn who_has_a_label_extends_and_releases_too() {
+fn labelled_lock_is_extended_and_released() {
     let cluster = Cluster::new(3);
     let locker = Locker::builder().nodes(cluster.urls()).label("web@1").connect().unwrap();
     let guard = locker.lock("r").try_acquire().unwrap();
@@ -39,7 +39,7 @@ fn who_has_a_label_extends_and_releases_too() {
 }
 
 #[test]
-fn locks_exclude_each_other_and_who_waits_is_told() {
+fn exclusive_outcome_excludes_and_wakes_waiters() {
     let (cluster, ann) = with(Outcome::Exclusive);
     let bob = Locker::connect(cluster.urls()).unwrap();
     let first = ann.lock("r").ttl(secs(600)).fencing(Fencing::Confirmed).try_acquire().unwrap();
@@ -62,7 +62,7 @@ fn locks_exclude_each_other_and_who_waits_is_told() {
 }
 
 #[test]
-fn what_others_have_is_free_when_the_test_wants_it() {
+fn contended_outcome_blocks_waiters_until_it_changes() {
     let (cluster, locker) = with(Outcome::Contended);
     assert!(matches!(locker.lock("r").try_acquire(), Err(AcquireError::Contended(_))));
     let waiter = locker.clone();
@@ -75,7 +75,7 @@ fn what_others_have_is_free_when_the_test_wants_it() {
 }
 
 #[test]
-fn a_minority_changes_nothing() {
+fn failing_minority_does_not_block_an_acquire() {
     let (cluster, locker) = with(Outcome::Exclusive);
     for outcome in [Outcome::Contended, Outcome::NoQuorum] {
         cluster[0].set(outcome);
@@ -86,7 +86,7 @@ fn a_minority_changes_nothing() {
 }
 
 #[test]
-fn all_are_granted_and_stay_so() {
+fn granted_outcome_grants_every_request() {
     let (_cluster, locker) = with(Outcome::Granted);
     let guards = [(); 3].map(|()| locker.lock("r").try_acquire().unwrap());
     for guard in guards {
@@ -96,7 +96,7 @@ fn all_are_granted_and_stay_so() {
 }
 
 #[test]
-fn a_lock_is_lost_after_so_long_and_not_before() {
+fn lost_after_outcome_loses_the_lock_only_after_its_delay() {
     let (_cluster, locker) = with(Outcome::LostAfter(secs(600)));
     let keep_alive = |ttl| locker.lock("r").ttl(ttl).keep_alive(KeepAlive::default());
     let guard = keep_alive(ms(300)).try_acquire().unwrap();
@@ -109,7 +109,7 @@ fn a_lock_is_lost_after_so_long_and_not_before() {
 }
 
 #[test]
-fn nodes_that_refuse_give_no_quorum_and_take_locks_back() {
+fn no_quorum_outcome_fails_extensions_and_allows_releases() {
     let (cluster, locker) = with(Outcome::Exclusive);
     let guard = locker.lock("r").try_acquire().unwrap();
     cluster.set(Outcome::NoQuorum);
@@ -119,7 +119,7 @@ fn nodes_that_refuse_give_no_quorum_and_take_locks_back() {
 }
 
 #[test]
-fn it_is_there_for_as_long_as_it_lives() {
+fn dropped_cluster_serves_only_existing_connections() {
     let (cluster, locker) = with(Outcome::Exclusive);
     let urls = cluster.urls();
     drop(cluster);

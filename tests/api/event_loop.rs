@@ -1,4 +1,5 @@
-//! Blocking callers turn the loop for everybody, and the locker's own thread stands by. Nobody else is to notice.
+//! Blocking callers run the event loop in place of the background thread. Futures, keep-alive and
+//! lost signals must work regardless of which thread runs it.
 
 use std::{
     fs,
@@ -15,7 +16,7 @@ use quorlock::{Acquire, AcquireError, KeepAlive, LockGuard, Locker, LostReason, 
 
 use crate::support::{block_on, child::apart, eventually, ms, patient_shared, secs};
 
-/// Has a thread take and release locks meanwhile, as fast as it can.
+/// Runs `work` while another thread acquires and releases a lock in a tight loop.
 fn beside_a_caller(locker: &Locker, work: impl FnOnce()) {
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
@@ -30,7 +31,7 @@ fn beside_a_caller(locker: &Locker, work: impl FnOnce()) {
 }
 
 #[test]
-fn a_loss_is_told_in_time() {
+fn expiry_is_signalled_promptly() {
     let servers = Servers::start(3).unwrap();
     let locker = patient_shared(servers.tcp_urls());
     let lateness = || {
@@ -60,7 +61,7 @@ fn futures_are_served_while_callers_drive() {
 }
 
 #[test]
-fn a_lock_is_kept_alive_while_a_caller_waits_for_another() {
+fn keep_alive_continues_while_a_caller_waits_for_another_lock() {
     let servers = Servers::start(3).unwrap();
     let locker = patient_shared(servers.tcp_urls());
     let _other = patient_shared(servers.tcp_urls()).lock("taken").ttl(secs(60)).try_acquire();
@@ -71,7 +72,7 @@ fn a_lock_is_kept_alive_while_a_caller_waits_for_another() {
     assert!(guard.is_valid());
 }
 
-/// Gives a lock back and asks for another as soon as it is woken.
+/// A waker that releases one lock and requests another.
 struct CallsBack {
     locker: Locker,
     guard: Mutex<Option<LockGuard>>,
@@ -86,7 +87,7 @@ impl Wake for CallsBack {
 }
 
 #[test]
-fn a_waker_may_call_back() {
+fn waker_can_call_into_the_locker() {
     let servers = Servers::start(3).unwrap();
     let locker = patient_shared(servers.tcp_urls());
     for _ in 0..50 {
@@ -105,7 +106,7 @@ fn a_waker_may_call_back() {
     }
 }
 
-/// How often the lockers' threads have slept.
+/// Returns the number of voluntary context switches of all background threads.
 pub(crate) fn sleeps() -> u64 {
     let mut sleeps = 0;
     for task in fs::read_dir("/proc/self/task").unwrap() {
@@ -119,8 +120,8 @@ pub(crate) fn sleeps() -> u64 {
 }
 
 #[test]
-fn nobody_is_woken_when_there_is_nothing_to_do() {
-    apart("driving::nobody_is_woken_when_there_is_nothing_to_do", || {
+fn background_thread_sleeps_while_idle() {
+    apart("event_loop::background_thread_sleeps_while_idle", || {
         let servers = Servers::start(3).unwrap();
         let locker = patient_shared(servers.tcp_urls());
         for _ in 0..100 {

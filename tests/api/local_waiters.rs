@@ -1,5 +1,7 @@
-//! Who waits in the same process for some of what another has. One locker has a connection for all, and nodes tell nobody what he
-//! has done himself.
+//! Waiters whose resources overlap with a lock that the same `Locker` holds.
+//!
+//! All callers of a locker share one connection per node, and a node sends no notification for a
+//! change made on that connection. The locker must therefore wake these waiters itself.
 
 use std::{
     thread,
@@ -13,7 +15,7 @@ use crate::support::{block_on, on_all, patient_shared};
 const TTL: Duration = Duration::from_secs(30);
 const SHORT: Duration = Duration::from_millis(500);
 
-/// Longer than it takes to be told, and shorter than until nodes are asked again.
+/// Longer than a notification takes, and shorter than the recheck interval.
 const SOON: Duration = Duration::from_millis(2500);
 
 fn locker() -> (Servers, Locker) {
@@ -22,7 +24,7 @@ fn locker() -> (Servers, Locker) {
     (servers, locker)
 }
 
-/// Has somebody wait for these while `work` is done, and says how long he does after that.
+/// Starts a waiter for `wanted`, runs `work`, and returns how much longer the waiter takes.
 fn waited(locker: &Locker, wanted: &[&str], work: impl FnOnce()) -> Duration {
     let waits = locker.lock_all(wanted).timeout(TTL * 2).acquire_async();
     thread::sleep(Duration::from_millis(100));
@@ -33,7 +35,7 @@ fn waited(locker: &Locker, wanted: &[&str], work: impl FnOnce()) -> Duration {
 }
 
 #[test]
-fn he_is_told_that_a_lock_ends_earlier() {
+fn waiter_is_woken_when_a_lock_is_shortened() {
     let (_servers, locker) = locker();
     let shared = || locker.lock("a").shared().ttl(TTL).try_acquire().unwrap();
     let all = |resources: &[&str]| locker.lock_all(resources).ttl(TTL).try_acquire().unwrap();
@@ -57,7 +59,7 @@ fn he_is_told_that_a_lock_ends_earlier() {
 }
 
 #[test]
-fn he_is_told_of_a_release_though_one_of_the_others_was_gone() {
+fn waiter_is_woken_by_a_multi_resource_release_with_one_key_missing() {
     let (servers, locker) = locker();
     let both = locker.lock_all(["a", "b"]).ttl(TTL).try_acquire().unwrap();
     let release = || {
@@ -68,7 +70,7 @@ fn he_is_told_of_a_release_though_one_of_the_others_was_gone() {
 }
 
 #[test]
-fn any_of_several_is_not_waited_for_behind_who_wants_them_all() {
+fn slot_request_does_not_queue_behind_a_multi_resource_waiter() {
     let (servers, locker) = locker();
     let other = patient_shared(servers.tcp_urls());
     let held = other.lock("s:0").ttl(TTL).try_acquire().unwrap();
@@ -80,9 +82,9 @@ fn any_of_several_is_not_waited_for_behind_who_wants_them_all() {
     drop(block_on(all).unwrap());
 }
 
-/// His own process has changed the key since the nodes were to tell it.
+/// The waiter's own locker changes the key after the waiter has subscribed to it.
 #[test]
-fn he_hears_of_a_permit_though_his_process_has_another() {
+fn permit_waiter_is_woken_while_its_locker_holds_another_permit() {
     let (servers, locker) = locker();
     let [other, third] = [(); 2].map(|()| patient_shared(servers.tcp_urls()));
     let semaphore = |locker: &Locker| locker.semaphore("p", 2).ttl(TTL).timeout(TTL * 2);
@@ -101,9 +103,9 @@ fn he_hears_of_a_permit_though_his_process_has_another() {
     drop(ours);
 }
 
-/// One node has missed the lock, and one that has it is silent.
+/// One node lacks the key and another that has it is silent, so the lock may still be held.
 #[test]
-fn a_lock_that_may_be_held_is_not_said_to_be_lost() {
+fn inconclusive_adoption_fails_with_no_quorum() {
     let (servers, locker) = locker();
     let mut nodes = servers.iter();
     let (missed, silent) = (nodes.next().unwrap(), nodes.next().unwrap());

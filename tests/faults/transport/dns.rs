@@ -1,4 +1,4 @@
-//! Row T16: names, and the addresses that they lead to.
+//! Row T16: host name resolution.
 
 use std::{
     fs,
@@ -27,16 +27,16 @@ fn t16_a_name_that_does_not_resolve_is_one_failed_node() {
     locker.lock("r").try_acquire().unwrap().release().unwrap();
 }
 
-/// Which hosts `node.test` is, in this namespace.
+/// Maps `node.test` to these addresses in the current namespace.
 fn node_test(addresses: &[&str]) {
     let lines: String = addresses.iter().map(|of| format!("{of} node.test\n")).collect();
     overlay("/etc/hosts", &format!("127.0.0.1 localhost\n{lines}"));
 }
 
 #[test]
-fn t16_a_name_has_several_addresses_and_one_vote_and_is_looked_up_again() {
+fn t16_name_with_several_addresses_has_one_vote_and_is_resolved_again() {
     in_namespace(
-        "transport::names::t16_a_name_has_several_addresses_and_one_vote_and_is_looked_up_again",
+        "transport::dns::t16_name_with_several_addresses_has_one_vote_and_is_resolved_again",
         || {
             for address in ["10.9.1.1", "10.9.1.2", "10.9.1.3"] {
                 ip(&format!("address add {address}/32 dev lo"));
@@ -60,7 +60,7 @@ fn t16_a_name_has_several_addresses_and_one_vote_and_is_looked_up_again() {
                     matches!(attempt.votes().next().unwrap().1, Vote::Granted)
                 });
             };
-            // One refuses; one is silent; whichever comes first.
+            // Try a refusing and a silent address, each in both orders.
             for other in ["10.9.1.1", "10.9.1.9"] {
                 black_hole("10.9.1.9");
                 for order in [[other, "10.9.1.2"], ["10.9.1.2", other]] {
@@ -70,7 +70,7 @@ fn t16_a_name_has_several_addresses_and_one_vote_and_is_looked_up_again() {
                     assert_eq!(locker.flush(secs(5)), 0);
                 }
             }
-            // The name moves.
+            // The name moves to another address.
             node_test(&["10.9.1.2"]);
             let locker = connect();
             all_vote(&locker, "it is there");
@@ -83,7 +83,7 @@ fn t16_a_name_has_several_addresses_and_one_vote_and_is_looked_up_again() {
     );
 }
 
-/// How many names are being looked up.
+/// Returns the number of running resolver threads.
 fn lookups() -> usize {
     let names = fs::read_dir("/proc/self/task").unwrap();
     let names = names.filter_map(|task| fs::read_to_string(task.ok()?.path().join("comm")).ok());
@@ -91,8 +91,8 @@ fn lookups() -> usize {
 }
 
 #[test]
-fn t16_a_slow_lookup_is_one_and_holds_up_nobody() {
-    in_namespace("transport::names::t16_a_slow_lookup_is_one_and_holds_up_nobody", || {
+fn t16_slow_lookup_is_shared_and_blocks_no_acquire() {
+    in_namespace("transport::dns::t16_slow_lookup_is_shared_and_blocks_no_acquire", || {
         black_hole("10.9.9.9");
         overlay("/etc/resolv.conf", "nameserver 10.9.9.9\noptions timeout:3 attempts:1\n");
         let servers = Servers::start(2).unwrap();
@@ -113,7 +113,8 @@ fn t16_a_slow_lookup_is_one_and_holds_up_nobody() {
     });
 }
 
-/// Answers that each name is this machine, after a while. Gives the names that it was asked for.
+/// Starts a DNS server that resolves every name to 127.0.0.1 after `delay`. Returns the list of
+/// queried names.
 fn name_server(delay: Duration) -> Arc<Mutex<Vec<String>>> {
     const HEADER: usize = 12;
     let socket = Arc::new(UdpSocket::bind("127.0.0.1:53").unwrap());
@@ -142,11 +143,11 @@ fn name_server(delay: Duration) -> Arc<Mutex<Vec<String>>> {
     asked
 }
 
-/// Nobody who asks waits for it, and yet it is of use, also to another locker. A name with a dot at its end is asked
-/// for as it is, and not first with what this network adds to names.
+/// The reply arrives after the connect timeout and is used by a later locker. The trailing dot
+/// keeps the search domain from being appended.
 #[test]
-fn t16_an_answer_that_comes_late_ends_in_a_connection() {
-    in_namespace("transport::names::t16_an_answer_that_comes_late_ends_in_a_connection", || {
+fn t16_late_dns_reply_is_still_used() {
+    in_namespace("transport::dns::t16_late_dns_reply_is_still_used", || {
         let asked = name_server(secs(3));
         let resolver = "nameserver 127.0.0.1\nsearch added.test\noptions timeout:30 attempts:1\n";
         overlay("/etc/resolv.conf", resolver);
@@ -159,41 +160,37 @@ fn t16_an_answer_that_comes_late_ends_in_a_connection() {
 }
 
 #[test]
-fn t16_an_address_that_is_silent_or_refuses_is_not_waited_for() {
-    in_namespace(
-        "transport::names::t16_an_address_that_is_silent_or_refuses_is_not_waited_for",
-        || {
-            for address in ["10.9.1.1", "10.9.1.2", "10.9.1.3"] {
-                ip(&format!("address add {address}/32 dev lo"));
+fn t16_silent_or_refusing_address_is_skipped() {
+    in_namespace("transport::dns::t16_silent_or_refusing_address_is_skipped", || {
+        for address in ["10.9.1.1", "10.9.1.2", "10.9.1.3"] {
+            ip(&format!("address add {address}/32 dev lo"));
+        }
+        let server = Server::builder().config("bind", "10.9.1.2").config("protected-mode", "no");
+        let server = server.start().unwrap();
+        let port = server.port();
+        let _full = Full::at(&format!("10.9.1.3:{port}"));
+        let builder = unhurried().node(format!("redis://node.test:{port}"));
+        for other in ["10.9.1.1", "10.9.1.3"] {
+            for order in [[other, "10.9.1.2"], ["10.9.1.2", other]] {
+                node_test(&order);
+                // A single connect must find the working address.
+                let locker = builder.clone().connect_timeout(secs(4)).connect_local();
+                locker.unwrap_or_else(|error| panic!("{order:?}: {error}"));
             }
-            let server =
-                Server::builder().config("bind", "10.9.1.2").config("protected-mode", "no");
-            let server = server.start().unwrap();
-            let port = server.port();
-            let _full = Full::at(&format!("10.9.1.3:{port}"));
-            let builder = unhurried().node(format!("redis://node.test:{port}"));
-            for other in ["10.9.1.1", "10.9.1.3"] {
-                for order in [[other, "10.9.1.2"], ["10.9.1.2", other]] {
-                    node_test(&order);
-                    // Within one connect.
-                    let locker = builder.clone().connect_timeout(secs(4)).connect_local();
-                    locker.unwrap_or_else(|error| panic!("{order:?}: {error}"));
+        }
+        node_test(&["10.9.1.1", "::1"]);
+        let refused = |address: &str| format!("{address}:{port}: Connection refused");
+        eventually("each says for itself why not", || {
+            match builder.clone().connect_timeout(ms(500)).connect_local() {
+                Err(ConnectError::NoQuorum(attempt)) => {
+                    let said = &said(&attempt)[0];
+                    ["10.9.1.1", "[::1]"].iter().all(|address| said.contains(&refused(address)))
                 }
+                _ => false,
             }
-            node_test(&["10.9.1.1", "::1"]);
-            let refused = |address: &str| format!("{address}:{port}: Connection refused");
-            eventually("each says for itself why not", || {
-                match builder.clone().connect_timeout(ms(500)).connect_local() {
-                    Err(ConnectError::NoQuorum(attempt)) => {
-                        let said = &said(&attempt)[0];
-                        ["10.9.1.1", "[::1]"].iter().all(|address| said.contains(&refused(address)))
-                    }
-                    _ => false,
-                }
-            });
-            let status = builder.status("r").unwrap();
-            let KeyState::Unknown(error) = status[0].state() else { panic!("{status:?}") };
-            assert!(error.to_string().contains(&refused("10.9.1.1")), "{error}");
-        },
-    );
+        });
+        let status = builder.status("r").unwrap();
+        let KeyState::Unknown(error) = status[0].state() else { panic!("{status:?}") };
+        assert!(error.to_string().contains(&refused("10.9.1.1")), "{error}");
+    });
 }

@@ -1,10 +1,10 @@
-//! What `--json` of a subcommand says, held to the example in its help.
+//! Helpers that compare the `--json` output of a subcommand with the example in its help.
 
 use serde_json::Value;
 
 use crate::{output, quorlock, stdout};
 
-/// Whether what is there has the shape of the example. What is not known is null.
+/// Returns `true` if `it` has the same JSON shape as `example`. Null matches anything.
 pub(crate) fn is_like(it: &Value, example: &Value) -> bool {
     match (it, example) {
         (Value::Object(it), Value::Object(example)) => {
@@ -16,7 +16,7 @@ pub(crate) fn is_like(it: &Value, example: &Value) -> bool {
     }
 }
 
-/// What the help of this subcommand shows.
+/// Returns the JSON example in the help of `subcommand`.
 pub(crate) fn example(subcommand: &str) -> Value {
     let help = output(&mut quorlock(&[subcommand, "--help"]));
     let (_, example) = stdout(&help).split_once("\n  {\n").expect("an example");

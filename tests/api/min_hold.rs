@@ -1,4 +1,4 @@
-//! Locks that others are kept from for a while after they were given up.
+//! The minimum hold time (`at_least`), which keeps the key of a lock after its release.
 
 use quorlock::{InvalidRequest, LockGuard, testing::Servers};
 
@@ -6,13 +6,13 @@ use crate::support::{
     connected, connected_by, eventually, ms, patient_shared, pttl, secs, unhurried, values,
 };
 
-/// Whether the lock's keys live for longer than its ttl, and for no longer than a minute.
+/// Returns `true` if every key has more than the 10 s TTL and at most a minute left.
 fn stays(servers: &Servers) -> bool {
     servers.iter().all(|server| (10_001..=60_000).contains(&pttl(server, "r")))
 }
 
 #[test]
-fn each_lockers_guard_can_leave_its_lock_behind() {
+fn both_guard_types_keep_the_key_for_the_minimum_hold() {
     let servers = Servers::start(3).unwrap();
     let (local, shared) = (connected(&servers), patient_shared(servers.tcp_urls()));
     for is_dropped in [true, false] {
@@ -40,9 +40,9 @@ fn each_lockers_guard_can_leave_its_lock_behind() {
     }
 }
 
-/// The next in line here is no exception, and need not be told by the nodes.
+/// The next local waiter must also wait for the hold to end, and gets no notification.
 #[test]
-fn who_waits_has_it_when_it_is_over() {
+fn minimum_hold_prevents_a_local_handoff() {
     let servers = Servers::start(3).unwrap();
     let locker = patient_shared(servers.tcp_urls());
     let hold = |guard: &mut LockGuard| guard.at_least(secs(2)).unwrap();
@@ -60,7 +60,7 @@ fn who_waits_has_it_when_it_is_over() {
 }
 
 #[test]
-fn it_can_be_taken_back() {
+fn zero_minimum_hold_cancels_an_earlier_one() {
     let servers = Servers::start(3).unwrap();
     let locker = connected(&servers);
     let mut guard = locker.lock("r").try_acquire().unwrap();
@@ -72,7 +72,7 @@ fn it_can_be_taken_back() {
 }
 
 #[test]
-fn no_lock_stays_for_longer_than_locks_may_live() {
+fn minimum_hold_is_limited_by_the_maximum_ttl() {
     let servers = Servers::start(1).unwrap();
     let day = secs(24 * 3600);
     for (builder, max) in [(unhurried(), day), (unhurried().ttl_max(secs(60)), secs(60))] {

@@ -1,4 +1,4 @@
-//! The start of a `Locker`: before its nodes, beside them, and as a future; and the futures of its end.
+//! Lazy and async startup of a `Locker`, and async shutdown.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ fn lazily(builder: Builder, servers: &Servers) -> Locker {
 }
 
 #[test]
-fn a_service_that_starts_before_its_nodes_comes_to_life_with_them() {
+fn lazy_locker_becomes_ready_when_its_nodes_start() {
     let mut servers = Servers::start(3).unwrap();
     (0..3).for_each(|i| servers[i].kill().unwrap());
     let locker = lazily(Builder::new().restart_guard(RestartGuard::Off), &servers);
@@ -27,7 +27,7 @@ fn a_service_that_starts_before_its_nodes_comes_to_life_with_them() {
     assert!(said(error.attempt().unwrap()).iter().all(refused), "{error}");
     let ConnectError::NoQuorum(attempt) = locker.ready(ms(200)).unwrap_err() else { panic!() };
     assert!(said(&attempt).iter().all(refused), "{attempt}");
-    // By then the pauses between connects are as long as they get.
+    // By then the reconnect backoff has reached its maximum.
     std::thread::sleep(ms(1500));
     let waiter = locker.lock("r").timeout(secs(60)).acquire_async();
     let ready = locker.ready_async(secs(60));
@@ -40,7 +40,7 @@ fn a_service_that_starts_before_its_nodes_comes_to_life_with_them() {
 }
 
 #[test]
-fn an_acquire_right_after_a_lazy_connect_needs_no_second_try() {
+fn first_acquire_after_a_lazy_connect_succeeds() {
     let servers = Servers::start(3).unwrap();
     for _ in 0..20 {
         let locker = lazily(unhurried(), &servers);
@@ -49,7 +49,7 @@ fn an_acquire_right_after_a_lazy_connect_needs_no_second_try() {
 }
 
 #[test]
-fn an_acquire_before_the_nodes_answer_says_what_kept_each() {
+fn acquire_while_connecting_reports_the_state_of_each_node() {
     let servers = Servers::start(1).unwrap();
     let proxy = Proxy::start(servers[0].tcp_url()).unwrap();
     proxy.set(Plan::silent());
@@ -63,7 +63,7 @@ fn an_acquire_before_the_nodes_answer_says_what_kept_each() {
 }
 
 #[test]
-fn everything_that_blocks_has_a_future_beside_it() {
+fn connect_flush_and_close_have_async_variants() {
     let servers = Servers::start(3).unwrap();
     let locker = block_on(unhurried().nodes(servers.tcp_urls()).connect_async()).unwrap();
     let lock = || locker.lock("r").ttl(secs(60)).try_acquire().unwrap();
@@ -83,7 +83,7 @@ fn everything_that_blocks_has_a_future_beside_it() {
 }
 
 #[test]
-fn who_waits_for_nodes_is_told_when_the_locker_is_closed() {
+fn close_fails_callers_that_wait_for_nodes() {
     let locker = Builder::new().node("unix:/no/such/socket").connect_lazily().unwrap();
     let (ready, waiter) =
         (locker.ready_async(secs(600)), locker.lock("r").timeout(secs(600)).acquire_async());
@@ -93,7 +93,7 @@ fn who_waits_for_nodes_is_told_when_the_locker_is_closed() {
 }
 
 #[test]
-fn groups_start_and_end_in_the_same_ways() {
+fn sharded_locker_supports_lazy_and_async_startup_and_shutdown() {
     let (first, mut second) = (Servers::start(1).unwrap(), Servers::start(1).unwrap());
     let builder = ShardedLocker::builder()
         .settings(unhurried().connect_timeout(secs(1)).restart_guard(RestartGuard::Off))

@@ -1,4 +1,4 @@
-//! A cluster that speaks TLS, and lets in whom it knows.
+//! A cluster with TLS and ACL users.
 
 use quorlock::{Builder, testing::Server};
 
@@ -10,8 +10,8 @@ use crate::support::{
 };
 
 #[test]
-fn each_server_is_trusted_and_logged_in_to_for_itself() {
-    // Where there are users there is TLS.
+fn every_master_uses_tls_and_authentication() {
+    // ACLs and TLS both arrived in Redis 6.
     if lacks(&Server::start().unwrap(), ACL) {
         return;
     }

@@ -1,4 +1,4 @@
-//! Slots that move to another master while locks are in them.
+//! Slots that migrate to another master while they contain locks.
 
 use std::{
     collections::BTreeMap,
@@ -18,14 +18,14 @@ fn slot(name: &str) -> u16 {
 }
 
 #[test]
-fn a_lock_is_taken_kept_and_released_wherever_its_slot_is_on_the_way() {
+fn locks_work_at_every_stage_of_a_migration() {
     let cluster = Cluster::start(3, &[]);
     let locker = unhurried().node(cluster.url()).connect().unwrap();
     let name = cluster.name_at(0);
     let (slot, lock) = (slot(&name), || locker.lock(&name).ttl(secs(60)));
     let held = lock().try_acquire().unwrap();
     let from = cluster.begin_to_move(slot, 1);
-    // The key is where it was.
+    // The key is still on the source.
     assert!(lock().try_acquire().unwrap_err().is_contended());
     held.extend(secs(60)).unwrap();
     cluster.move_keys(slot, from, 1);
@@ -33,7 +33,7 @@ fn a_lock_is_taken_kept_and_released_wherever_its_slot_is_on_the_way() {
     held.extend(secs(60)).unwrap();
     assert!(cluster.servers[1].command(&["DBSIZE"]).is_ok());
     held.release().unwrap();
-    // Nothing of the slot is left where it comes from.
+    // The source has no keys left in this slot.
     let held = lock().try_acquire().unwrap();
     assert!(lock().try_acquire().unwrap_err().is_contended());
     cluster.end_move(&[slot], from, 1);
@@ -45,7 +45,7 @@ fn a_lock_is_taken_kept_and_released_wherever_its_slot_is_on_the_way() {
 }
 
 #[test]
-fn who_waits_hears_of_a_lock_whose_slot_has_moved() {
+fn waiter_is_woken_after_its_slot_migrates() {
     let cluster = Cluster::start(3, &[]);
     let lockers = [(); 2].map(|()| unhurried().node(cluster.url()).connect().unwrap());
     let name = cluster.name_at(2);
@@ -60,10 +60,10 @@ fn who_waits_hears_of_a_lock_whose_slot_has_moved() {
     });
 }
 
-/// Workers add one to counters that nothing else protects, each under its own lock.
+/// Workers increment counters that are protected only by the distributed locks.
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_a_thousand_slots_that_move_under_load_lose_and_double_nothing() {
+fn long_migrating_a_thousand_slots_under_load_keeps_locks_exclusive() {
     let cluster = Cluster::start(3, &[]);
     let names: Vec<_> = (0..SLOTS_MOVED / 2).map(|slot| name_in(slot * 2)).collect();
     let (is_over, done) = (AtomicBool::new(false), AtomicU64::new(0));
@@ -119,7 +119,7 @@ fn long_a_thousand_slots_that_move_under_load_lose_and_double_nothing() {
 const SLOTS_MOVED: u16 = 1000;
 const WORKERS: usize = 8;
 
-/// A name that belongs there.
+/// Returns a resource name that hashes to the slot `wanted`.
 fn name_in(wanted: u16) -> String {
     (0..).map(|number| format!("r{number}")).find(|name| slot(name) == wanted).unwrap()
 }

@@ -1,4 +1,4 @@
-//! Masters that fail, and servers that are not where they were.
+//! Cluster masters that fail, are replaced or leave the cluster.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering::SeqCst},
@@ -14,7 +14,7 @@ use quorlock::{
 
 use crate::support::{cluster::Cluster, eventually, ms, no_quorum, said, secs, unhurried};
 
-/// Waits until this replica has taken its master's place.
+/// Waits until `replica` has become a master and the cluster is healthy.
 fn promoted(cluster: &Cluster, replica: usize) {
     eventually("it is master now", || {
         let role = cluster.servers[replica].command(&["ROLE"]).unwrap();
@@ -23,9 +23,9 @@ fn promoted(cluster: &Cluster, replica: usize) {
     cluster.await_ok();
 }
 
-/// It has its replica's copy of the keys, or not of the last ones: nobody knows.
+/// The promoted replica may lack the most recent keys.
 #[test]
-fn a_shard_that_has_failed_over_has_no_vote_until_old_locks_are_over() {
+fn failed_over_shard_is_quarantined_until_old_locks_expire() {
     let mut cluster = Cluster::start(3, &[0]);
     let locker = unhurried().node(cluster.url()).ttl(secs(8)).connect().unwrap();
     let [ill, well] = [0, 1].map(|master| cluster.name_at(master));
@@ -34,7 +34,7 @@ fn a_shard_that_has_failed_over_has_no_vote_until_old_locks_are_over() {
     let taken_at = Instant::now();
     cluster.servers[0].kill().unwrap();
     promoted(&cluster, 3);
-    // The others know all that they have granted.
+    // The other masters have lost nothing.
     eventually("the others vote", || locker.lock(&well).try_acquire().is_ok());
     kept.extend(secs(8)).unwrap();
     eventually("the new master is met", || {
@@ -49,7 +49,8 @@ fn a_shard_that_has_failed_over_has_no_vote_until_old_locks_are_over() {
     next.release().unwrap();
 }
 
-/// The master before may have let it end, and have given it to somebody who had not left that one yet.
+/// The old master may have expired the lock and granted it to a client that was still connected to
+/// it.
 #[test]
 fn new_master_extends_only_a_lock_that_outlasts_the_old_master() {
     let mut cluster = Cluster::start(3, &[0]);
@@ -72,14 +73,14 @@ fn new_master_extends_only_a_lock_that_outlasts_the_old_master() {
         matches!(&error, ExtendError::NoQuorum { attempt, .. } if is_doubted(attempt)),
         "{error}"
     );
-    // Who comes later is told by the marker.
+    // A new client learns of the failover from the marker.
     let attempt = no_quorum(connect().lock(&name).try_acquire().unwrap_err());
     let (_, vote) = attempt.votes().next().unwrap();
     assert!(matches!(vote, Vote::NotSent(NodeError::Restarted { .. })), "{vote:?}");
 }
 
 #[test]
-fn a_master_that_is_away_costs_the_others_nothing() {
+fn dead_master_does_not_affect_other_shards() {
     let mut cluster = Cluster::start(3, &[]);
     for server in &cluster.servers {
         server.command(&["CONFIG", "SET", "cluster-require-full-coverage", "no"]).unwrap();
@@ -99,16 +100,16 @@ fn a_master_that_is_away_costs_the_others_nothing() {
         });
         locker.lock(&well).try_acquire().unwrap().release().unwrap();
     }
-    // Who comes now finds the others.
+    // A new client still reaches the other masters.
     let other = unhurried().node(cluster.url_by(&[0, 1])).connect().unwrap();
     other.lock(&well).try_acquire().unwrap().release().unwrap();
     assert!(other.lock(&ill).try_acquire().is_err());
     assert!(kept.is_valid());
 }
 
-/// It was stopped for so long that its replica has taken its place, and takes writes for a moment when it goes on.
+/// The master is paused until its replica takes over, and briefly accepts writes when it resumes.
 #[test]
-fn a_master_that_comes_back_is_left_for_the_one_that_has_replaced_it() {
+fn client_switches_from_a_resumed_master_to_its_replacement() {
     let cluster = Cluster::start(3, &[0]);
     let locker = unhurried().connect_timeout(secs(1)).node(cluster.url()).ttl(secs(2));
     let locker = locker.connect().unwrap();
@@ -128,7 +129,7 @@ fn a_master_that_comes_back_is_left_for_the_one_that_has_replaced_it() {
 }
 
 #[test]
-fn who_is_sent_on_to_a_dead_server_is_told_so() {
+fn redirection_to_a_dead_server_names_it() {
     let mut cluster = Cluster::start(3, &[]);
     for server in &cluster.servers {
         server.command(&["CONFIG", "SET", "cluster-require-full-coverage", "no"]).unwrap();
@@ -146,13 +147,13 @@ fn who_is_sent_on_to_a_dead_server_is_told_so() {
         });
         locker.lock(&other).try_acquire().unwrap().release().unwrap();
     }
-    // Given up: the slot stays where it is.
+    // Abort the migration.
     cluster.servers[0].command(&["CLUSTER", "SETSLOT", &slot.to_string(), "STABLE"]).unwrap();
     locker.lock(&name).try_acquire().unwrap().release().unwrap();
 }
 
 #[test]
-fn a_master_that_has_left_the_cluster_is_missed_by_nobody() {
+fn removing_a_master_does_not_affect_locks() {
     // The master that leaves has few slots, because each one takes several commands to migrate.
     let slots = [0..8000, 8000..16_300, 16_300..16_384].map(Vec::from_iter).into();
     let mut cluster = Cluster::with_slots(&Server::builder(), slots, &[]);
@@ -168,7 +169,7 @@ fn a_master_that_has_left_the_cluster_is_missed_by_nobody() {
     });
     cluster.await_ok();
     cluster.servers[2].kill().unwrap();
-    // The first may have been written to whom nobody knew to be gone.
+    // The first extension may go to the dead server.
     eventually("it is extended", || held.extend(secs(60)).is_ok());
     held.release().unwrap();
     for _ in 0..10 {
@@ -179,10 +180,10 @@ fn a_master_that_has_left_the_cluster_is_missed_by_nobody() {
     other.lock(&name).try_acquire().unwrap().release().unwrap();
 }
 
-/// One of three nodes is a cluster, whose master fails while locks are taken as fast as they can be.
+/// One of three nodes is a cluster whose master fails while locks are acquired in a tight loop.
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_a_failover_within_one_of_three_nodes_fails_nobody() {
+fn long_failover_in_one_of_three_nodes_fails_no_request() {
     let (mut cluster, servers) = (Cluster::start(3, &[0]), Servers::start(2).unwrap());
     let urls = [vec![cluster.url()], servers.tcp_urls()].concat();
     let builder = || unhurried().nodes(&urls).ttl(secs(3)).node_timeout(ms(500));

@@ -1,4 +1,5 @@
-//! One of three services fails over, in whatever way, while locks are taken, kept, waited for and released.
+//! One of three Sentinel services fails over while callers acquire, extend, wait for and release
+//! locks.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering},
@@ -15,7 +16,8 @@ use crate::{
 
 const TTL: Duration = ms(1000);
 
-/// As it has been noted how old the new master is, it stays away for the ttl, and as long as old clients may take to leave.
+/// The upper bound of the quarantine: the TTL plus the time that clients may keep using the old
+/// master.
 const AWAY: Duration = ms(6200);
 
 fn locker(pairs: &[Pair]) -> Locker {
@@ -29,7 +31,8 @@ fn first(locker: &Locker) -> NodeStats {
     locker.stats().unwrap().nodes.remove(0)
 }
 
-/// Does something to the first of three services. All that callers do goes on, and in the end its other server votes.
+/// Applies `how` to the first of three services. Asserts that locks keep working and that the new
+/// master eventually votes.
 fn fails_over(how: fn(&mut Pair)) {
     let mut pairs = Pair::start_some(3);
     let (ours, theirs) = (locker(&pairs), locker(&pairs));
@@ -46,7 +49,7 @@ fn fails_over(how: fn(&mut Pair)) {
             }
             taken
         });
-        // From one locker to the other, by the nodes' word.
+        // Two lockers pass a lock back and forth through the nodes.
         let passed = [&ours, &theirs].map(|locker| {
             let is_over = &is_over;
             scope.spawn(move || {
@@ -55,7 +58,7 @@ fn fails_over(how: fn(&mut Pair)) {
                     let guard = locker.lock("passed").timeout(secs(20)).acquire().unwrap();
                     thread::sleep(ms(1));
                     drop(guard);
-                    // Where nodes do not tell who waits asks now and then, and is to find it free.
+                    // Give a waiter that has to poll a chance to find the lock free.
                     thread::sleep(ms(20));
                     passed += 1;
                 }
@@ -104,11 +107,11 @@ fn fails_over(how: fn(&mut Pair)) {
 
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_by_command() {
+fn long_locks_survive_a_manual_failover() {
     fails_over(|pair| {
         pair.switch();
         eventually("it is another", || pair.is_switched());
-        // The master before takes all that it is sent for another ten seconds. Nobody sends it anything.
+        // The old master accepts writes for another ten seconds, but clients must stop using it.
         let taken = |pair: &Pair| calls(&pair.servers[0], "set");
         eventually("it is left", || {
             let before = taken(pair);
@@ -119,13 +122,13 @@ fn long_by_command() {
 }
 
 #[test]
-fn by_a_kill() {
+fn locks_survive_a_killed_master() {
     fails_over(|pair| pair.servers[0].kill().unwrap());
 }
 
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_by_a_stop_that_ends() {
+fn long_locks_survive_a_master_that_pauses_and_resumes() {
     fails_over(|pair| {
         pair.servers[0].pause().unwrap();
         eventually("it is another", || pair.is_switched());

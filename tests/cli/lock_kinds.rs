@@ -1,13 +1,13 @@
-//! Locks on several resources, locks that are shared, and permits, as the command has them.
+//! Multi-resource locks, shared locks and semaphores on the command line.
 
 use serde_json::Value;
 
 use crate::{
-    documented::{example, is_like, lines},
+    json_examples::{example, is_like, lines},
     *,
 };
 
-/// `quorlock` with these arguments, on these servers, which have all the time that a busy machine may take.
+/// Returns a `quorlock` command for these servers, with timeouts that suit a busy machine.
 fn on(servers: &Servers, args: &[&str]) -> Command {
     let mut command = quorlock(args);
     command.env("QUORLOCK_NODES", servers.tcp_urls().join(","));
@@ -15,7 +15,7 @@ fn on(servers: &Servers, args: &[&str]) -> Command {
     command
 }
 
-/// One who has the lock until the test is over.
+/// Starts a holder that keeps the lock until the test ends.
 #[track_caller]
 fn holder(servers: &Servers, scratch: &Scratch, label: &str, args: &[&str]) -> Running {
     let line = format!("echo has it >{}; exec sleep 600", scratch.text(label));
@@ -47,7 +47,7 @@ fn several_resources_are_locked_together_or_not_at_all() {
 }
 
 #[test]
-fn readers_are_shown_each_with_his_time() {
+fn status_lists_each_reader_with_its_expiry() {
     let (servers, scratch) = (servers(3), Scratch::new("readers"));
     let _ann = holder(&servers, &scratch, "ann", &["--shared", "r"]);
     let _bob = holder(&servers, &scratch, "bob", &["-s", "r"]);
@@ -64,9 +64,9 @@ fn readers_are_shown_each_with_his_time() {
     assert_code(&alone, 1);
 }
 
-/// As he has left word, which is there for as long as he tries again and again.
+/// A waiting writer has an entry in the holder list for as long as it retries.
 #[test]
-fn who_waits_is_shown_beside_them() {
+fn status_lists_a_waiting_writer() {
     let servers = servers(3);
     let [ann, carl] = ["0a", "0c"].map(|digits| digits.repeat(20));
     let list = format!("shared:1\nr 600000 1 {ann} ann\nw 600400 2 {carl} carl\n");
@@ -86,7 +86,7 @@ fn who_waits_is_shown_beside_them() {
 }
 
 #[test]
-fn so_many_have_a_permit() {
+fn permits_limit_the_number_of_holders() {
     let (servers, scratch) = (servers(3), Scratch::new("permits"));
     let ask =
         |more: &[&str]| output(&mut run(&servers, &[&["--permits", "2", "-n"], more].concat()));
@@ -103,9 +103,9 @@ fn so_many_have_a_permit() {
     assert!(holders.map(|it| &it["label"]).eq(["ann", "bob"]), "{shown:#}");
 }
 
-/// Their token is enough, whatever they are.
+/// The handle is sufficient for every kind of lock.
 #[test]
-fn steps_know_each_kind_by_its_handle() {
+fn extend_and_release_accept_handles_of_every_kind() {
     let servers = servers(3);
     let step = |args: &[&str]| output(&mut on(&servers, args));
     let acquire = |args: &[&str]| {
@@ -124,7 +124,7 @@ fn steps_know_each_kind_by_its_handle() {
         let late = step(&["extend", &handle]);
         assert_code(&late, 75);
         assert!(stderr(&late).contains("free on 3 of 3 nodes"), "{late:?}");
-        // Who lacks the handle has the token from the status.
+        // Without the handle, the token from `status` also works.
         let handle = acquire(args);
         assert_code(&step(&["release", "--token", &handle[..40], "r"]), 0);
         assert_code(&step(&["acquire", "-n", "r"]), 0);
@@ -140,7 +140,7 @@ fn steps_know_each_kind_by_its_handle() {
 }
 
 #[test]
-fn who_runs_under_a_lock_does_not_wait_behind_who_waits_for_it() {
+fn nested_shared_run_does_not_wait_for_the_enclosing_lock() {
     let servers = servers(3);
     let line = format!("{} run -s b -- echo never", env!("CARGO_BIN_EXE_quorlock"));
     let nested = output(&mut run(&servers, &["-s", "b", "-c", &line]));
@@ -150,9 +150,9 @@ fn who_runs_under_a_lock_does_not_wait_behind_who_waits_for_it() {
     assert_code(&nested, 1);
 }
 
-/// As another program may have written it, or half of it.
+/// Another program may have written the list, possibly only in part.
 #[test]
-fn a_list_is_shown_as_what_it_is() {
+fn status_tolerates_malformed_holder_lists() {
     let servers = servers(3);
     let token = "0a".repeat(20);
     let far = "9".repeat(30);
