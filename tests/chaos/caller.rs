@@ -1,4 +1,4 @@
-//! A caller among many that share a locker: it holds what it is told of each node against what the server itself says.
+//! One of many callers that share a locker. It checks each vote against the state of the server.
 
 use std::{
     mem,
@@ -15,23 +15,23 @@ use quorlock::{
     testing::{Server, Servers},
 };
 
-use super::seen::Seen;
+use super::counters::Seen;
 use crate::support::{block_on, ms, pttl, random::Random, secs};
 
 pub(crate) const NODES: usize = 3;
 const QUORUM: usize = 2;
-/// What a caller has under way at a time.
+/// The number of concurrent requests per caller.
 const BATCH: usize = 8;
-/// What all callers want.
+/// The resources that all callers compete for.
 const SHARED: [&str; 4] = ["a", "b", "c", "d"];
-/// No lock is over before it was looked at, but those that are meant to be.
+/// Long enough that a lock cannot expire before it is checked.
 const TTL: Duration = secs(60);
 const TTL_SHORT: Duration = ms(40);
 
-/// What all callers share.
+/// State shared by all callers.
 pub(crate) struct Run {
     pub(crate) servers: Servers,
-    /// Whether somebody holds what is shared.
+    /// Whether each resource in `SHARED` is currently held.
     held: [AtomicBool; SHARED.len()],
     pub(crate) over: AtomicBool,
     /// The sum over all callers, which they update after each batch.
@@ -57,7 +57,7 @@ impl Run {
     }
 }
 
-/// Ends the run for all with the scope that it is in, also by a panic.
+/// Ends the run for all threads when dropped, including during a panic.
 pub(crate) struct Over<'a>(pub(crate) &'a AtomicBool);
 
 impl Drop for Over<'_> {
@@ -66,13 +66,14 @@ impl Drop for Over<'_> {
     }
 }
 
-/// What a caller asks for.
+/// The parameters of one acquire.
 struct Request {
     resource: String,
-    /// Its place among what is shared. A resource that is not has one caller, once: no node may refuse it.
+    /// The index in `SHARED`. `None` for a resource that is used only once, which no node may
+    /// refuse.
     shared: Option<usize>,
     ttl: Duration,
-    /// Whether it waits for its turn, and for how long.
+    /// How long to wait for the lock. `None` makes a single attempt.
     timeout: Option<Duration>,
 }
 
@@ -85,7 +86,7 @@ impl Request {
         }
     }
 
-    /// What a node says to a command is one of those things that it can say.
+    /// Asserts that every vote is possible for this request.
     fn check_votes(&self, attempt: &Attempt) {
         for (_, vote) in attempt.votes() {
             match vote {
@@ -99,11 +100,11 @@ impl Request {
     }
 }
 
-/// One of many that share a locker.
+/// One of the threads that share a locker.
 pub(crate) struct Caller<'a> {
     run: &'a Run,
     locker: Locker,
-    /// Whether a lock may go to another caller, with its keys as they are.
+    /// Whether the locker hands locks to local waiters without deleting the keys.
     hands_over: bool,
     random: Random,
     name: u64,
@@ -132,7 +133,7 @@ impl<'a> Caller<'a> {
         }
     }
 
-    /// Starts some requests at once, drops some of them at a moment of their own, and sees what comes of the others.
+    /// Starts a batch of requests, cancels some at random times and checks the results of the rest.
     fn batch(&mut self) {
         let requests: Vec<_> = (0..BATCH).map(|_| self.request()).collect();
         let mut acquires: Vec<_> =
@@ -152,7 +153,6 @@ impl<'a> Caller<'a> {
 
     fn request(&mut self) -> Request {
         self.requests += 1;
-        self.seen.requests += 1;
         let kind = self.random.below(16);
         let shared = (kind < 6).then(|| self.random.below(SHARED.len() as u64) as usize);
         let own = || format!("{}-{}", self.name, self.requests);
@@ -191,7 +191,7 @@ impl<'a> Caller<'a> {
         for _ in 0..self.random.below(3) {
             let longer = ttl + TTL;
             if self.random.below(4) == 0 {
-                // It is done all the same, at some time.
+                // The extension still runs eventually.
                 drop(guard.extend_async(longer));
             } else {
                 self.extend(request, &guard, ttl, longer);
@@ -216,7 +216,7 @@ impl<'a> Caller<'a> {
         server.get(&request.resource).unwrap().as_deref() == Some(token)
     }
 
-    /// Every node that has granted the lock by now has its token.
+    /// Asserts that every node that has granted the lock stores its token.
     fn check_granted(&mut self, request: &Request, guard: &LockGuard) {
         let Some((claim, _)) = guard.votes() else {
             return assert!(!guard.is_valid(), "nothing is known of it: {guard:?}");
@@ -233,7 +233,8 @@ impl<'a> Caller<'a> {
         self.seen.granted += 1;
     }
 
-    /// A lock that is left to run out: as long as it is valid it is there, and then it is not.
+    /// Lets a lock expire, and asserts that its keys exist while it is valid and are gone
+    /// afterwards.
     fn outlive(&mut self, request: &Request, guard: LockGuard) {
         let granted = Instant::now();
         self.check_granted(request, &guard);
@@ -246,7 +247,7 @@ impl<'a> Caller<'a> {
         drop(guard);
     }
 
-    /// Every node that is said to have extended it has a key that lives longer than before.
+    /// Extends the lock, and asserts that the TTL increased on every node that confirmed.
     fn extend(&mut self, request: &Request, guard: &LockGuard, before: Duration, ttl: Duration) {
         let attempt = match block_on(guard.extend_async(ttl)) {
             Ok(_) => {
@@ -282,7 +283,7 @@ impl<'a> Caller<'a> {
         }
     }
 
-    /// No node that is said to have released it has its token.
+    /// Releases the lock, and asserts that the token is gone from every node that confirmed.
     fn release(&mut self, request: &Request, guard: LockGuard) {
         let token = guard.token().to_string();
         let (claim, _) = guard.votes().unwrap();

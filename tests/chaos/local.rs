@@ -1,6 +1,8 @@
-//! Acquires through proxies that delay, stall and cut at random, with timeouts hitting many of
-//! them. Three things must hold whatever happens: a lock has one holder; a node's grant means that the node
-//! has that very token; and no key is left where the connection survived.
+//! `LocalLocker` behind proxies that randomly delay, stall and cut connections, so that many
+//! acquires time out.
+//!
+//! The tests check three invariants: a lock has one holder; a node that granted a lock stores its
+//! token; and no key remains whose connection survived.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
@@ -26,7 +28,7 @@ const RESOURCES: [&str; 3] = ["a", "b", "c"];
 const TTL: Duration = Duration::from_secs(60);
 const LIMIT: Duration = Duration::from_secs(600);
 
-/// What happened, summed over the clients: proof that something did.
+/// Outcome counts, summed over all clients.
 #[derive(Default, Debug)]
 struct Seen {
     granted: AtomicU64,
@@ -49,32 +51,49 @@ impl Seen {
     }
 }
 
+/// How a run treats its number of rounds.
+#[derive(Clone, Copy, PartialEq)]
+enum Rounds {
+    /// Continue until every outcome has occurred often enough. This tolerates a busy machine.
+    AtLeast,
+    /// Stop after the given number, and fail if an outcome was too rare.
+    Exactly,
+}
+
 fn count(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::SeqCst);
 }
 
 #[test]
-fn nothing_is_mis_credited_and_nothing_is_left() {
-    hold(300, Servers::start(5).unwrap(), &Builder::new());
+fn random_faults_cause_no_false_grants_or_leaked_keys() {
+    hold(300, Rounds::AtLeast, Servers::start(5).unwrap(), &Builder::new());
 }
 
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_nothing_is_mis_credited_and_nothing_is_left() {
-    hold(10_200, Servers::start(5).unwrap(), &Builder::new());
+fn long_random_faults_cause_no_false_grants_or_leaked_keys() {
+    hold(10_200, Rounds::AtLeast, Servers::start(5).unwrap(), &Builder::new());
 }
 
-/// The proxies cut records where they cut commands before.
+/// The share of each outcome depends on the machine's load, so this test must run alone.
+#[test]
+#[ignore = "long: `make test-all`"]
+fn long_alone_fixed_number_of_rounds_reaches_every_outcome_share() {
+    hold(10_200, Rounds::Exactly, Servers::start(5).unwrap(), &Builder::new());
+}
+
+/// The proxies cut TLS records instead of commands.
 #[cfg(feature = "tls-ring")]
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_nothing_is_mis_credited_by_tls() {
+fn long_random_faults_over_tls_cause_no_false_grants_or_leaked_keys() {
     let authority = Authority::new();
     let builder = Builder::new().tls(quorlock::Tls::new().ca(authority.ca()));
-    hold(3_000, authority.servers(5), &builder);
+    hold(3_000, Rounds::AtLeast, authority.servers(5), &builder);
 }
 
-fn hold(acquires: u64, servers: Servers, builder: &Builder) {
+/// Runs `acquires` rounds, divided among the clients, and checks the invariants.
+fn hold(acquires: u64, mode: Rounds, servers: Servers, builder: &Builder) {
     let seed = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or_else(|| {
         SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs()
     });
@@ -90,7 +109,9 @@ fn hold(acquires: u64, servers: Servers, builder: &Builder) {
                 let mut random = Random(seed ^ client);
                 let (mut rounds, mut abandoned_before) = (0, 0);
                 // How often each outcome occurs depends on the machine's load.
-                while rounds < acquires / CLIENTS || !seen.is_enough(acquires, proxies) {
+                while rounds < acquires / CLIENTS
+                    || (mode == Rounds::AtLeast && !seen.is_enough(acquires, proxies))
+                {
                     assert!(begun.elapsed() < LIMIT, "too few of some outcome: {seen:?}");
                     round(&locker, servers, &mut random, seen, held);
                     rounds += 1;
@@ -109,6 +130,7 @@ fn hold(acquires: u64, servers: Servers, builder: &Builder) {
     let left =
         servers.iter().zip(&proxies).map(|(server, proxy)| left(server, proxy)).sum::<usize>();
     println!("{left} keys left of connections that ended");
+    assert!(seen.is_enough(acquires, &proxies), "too few of some outcome: {seen:?}, {ended} ended");
 }
 
 fn rough_proxy(server: &Server, seed: u64) -> Proxy {
@@ -167,7 +189,7 @@ fn round(
     }
 }
 
-/// Every node that is said to have granted the lock has its token, asked past the proxies.
+/// Asserts that every node that granted the lock stores its token. Bypasses the proxies.
 fn check(guard: &LocalGuard, servers: &Servers, resource: &str) {
     for (server, (_, vote)) in servers.iter().zip(guard.attempt().votes()) {
         if matches!(vote, Vote::Granted) {
@@ -177,7 +199,8 @@ fn check(guard: &LocalGuard, servers: &Servers, resource: &str) {
     }
 }
 
-/// Keys that are still there must be of connections that broke, and must be going to expire.
+/// Returns the number of remaining keys. Asserts that each has a TTL and was not sent on a
+/// connection that survived.
 fn left(server: &Server, proxy: &Proxy) -> usize {
     let tokens = RESOURCES.iter().filter_map(|resource| {
         let token = server.get(resource).unwrap()?;

@@ -1,4 +1,4 @@
-//! The fault proxy does what the tests that use it believe.
+//! Tests of the fault proxy itself.
 
 use std::{
     io::{ErrorKind, Read, Write},
@@ -37,7 +37,7 @@ impl Rig {
     }
 }
 
-/// Everything until the end, or until nothing comes any more; and how it ended.
+/// Reads until EOF, an error or a timeout. Returns the bytes and how the read ended.
 fn read_all(stream: &mut TcpStream) -> (Vec<u8>, Result<(), ErrorKind>) {
     let mut all = Vec::new();
     let end = stream.read_to_end(&mut all).map(drop).map_err(|error| error.kind());
@@ -49,7 +49,7 @@ fn silent() -> (Vec<u8>, Result<(), ErrorKind>) {
 }
 
 #[test]
-fn without_a_plan_it_changes_nothing() {
+fn default_plan_forwards_unchanged() {
     let rig = Rig::with(Plan::default());
     let mut stream = rig.connect();
     stream.write_all(&PING.repeat(100)).unwrap();
@@ -58,7 +58,7 @@ fn without_a_plan_it_changes_nothing() {
 }
 
 #[test]
-fn delays_do_not_add_up() {
+fn delays_do_not_accumulate() {
     let delay = ms(500);
     let rig = Rig::with(Plan::delay(delay));
     let mut stream = rig.connect();
@@ -74,7 +74,7 @@ fn delays_do_not_add_up() {
 }
 
 #[test]
-fn it_trickles() {
+fn trickle_splits_a_reply() {
     let trickle = Some(ms(2));
     let rig = Rig::with(Plan::down(Flow { trickle, ..Flow::default() }));
     let mut stream = rig.connect();
@@ -92,7 +92,7 @@ fn it_trickles() {
 }
 
 #[test]
-fn it_stalls_and_goes_on() {
+fn stall_holds_bytes_until_the_plan_changes() {
     let rig = Rig::with(Plan::down(Flow { stall_after: Some(3), ..Flow::default() }));
     let mut stream = rig.connect();
     stream.write_all(PING).unwrap();
@@ -102,7 +102,7 @@ fn it_stalls_and_goes_on() {
 }
 
 #[test]
-fn it_cuts_replies_and_requests() {
+fn cut_truncates_replies_and_requests() {
     for (cut, end) in [(Cut::Fin, Ok(())), (Cut::Rst, Err(ErrorKind::ConnectionReset))] {
         let rig = Rig::with(Plan::down(Flow { cut_after: Some((4, cut)), ..Flow::default() }));
         let mut stream = rig.connect();
@@ -122,7 +122,7 @@ fn it_cuts_replies_and_requests() {
 }
 
 #[test]
-fn it_swallows_one_direction() {
+fn swallow_discards_one_direction() {
     let swallow = || Flow { swallow: true, ..Flow::default() };
     for (plan, sent) in [(Plan::up(swallow()), &b""[..]), (Plan::down(swallow()), PING)] {
         let rig = Rig::with(plan);
@@ -134,7 +134,7 @@ fn it_swallows_one_direction() {
 }
 
 #[test]
-fn it_injects() {
+fn inject_inserts_bytes() {
     let rig = Rig::with(Plan::down(Flow { inject: Some((1, b"x".into())), ..Flow::default() }));
     let mut stream = rig.connect();
     stream.write_all(PING).unwrap();
@@ -142,7 +142,7 @@ fn it_injects() {
 }
 
 #[test]
-fn it_accepts_and_is_silent_or_resets() {
+fn accepted_connections_can_be_silent_or_reset() {
     let rig = Rig::with(Plan::silent());
     let mut stream = rig.connect();
     stream.write_all(PING).unwrap();
@@ -154,7 +154,7 @@ fn it_accepts_and_is_silent_or_resets() {
 }
 
 #[test]
-fn it_refuses_and_admits_on_one_port() {
+fn refuse_and_admit_keep_the_same_port() {
     let rig = Rig::with(Plan::default());
     let address = rig.proxy.url().trim_start_matches("redis://").to_owned();
     rig.proxy.refuse();
@@ -169,7 +169,7 @@ fn it_refuses_and_admits_on_one_port() {
 }
 
 #[test]
-fn it_cuts_what_there_is_by_hand_and_by_script() {
+fn cut_all_closes_connections_and_script_plans_new_ones() {
     let rig = Rig::with(Plan::default());
     let mut first = rig.connect();
     first.write_all(PING).unwrap();
@@ -194,8 +194,9 @@ fn it_cuts_what_there_is_by_hand_and_by_script() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn its_threads_end_with_it() {
-    // They have this one's name. Other tests have threads of their own.
+fn threads_end_with_the_proxy() {
+    // The proxy's threads inherit this thread's name, which separates them from those of other
+    // tests.
     let name = || std::fs::read_to_string("/proc/thread-self/comm").unwrap();
     let name_of = |task: std::io::Result<std::fs::DirEntry>| {
         std::fs::read_to_string(task.ok()?.path().join("comm")).ok()

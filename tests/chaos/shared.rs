@@ -1,8 +1,10 @@
-//! Timeouts and cancels by the thousand, on real servers and among callers that share their connections: each leaves
-//! replies on the way that could be taken for another command's. That none is shows in what the servers hold. Where a
-//! node is said to have granted, extended or released a lock, the lock's key says the same, asked past the proxies.
+//! Thousands of timeouts and cancellations among callers that share a `Locker`.
 //!
-//! No connection is lost here, so that every reply comes, late or not; the test that cuts them is in `local.rs`.
+//! Each one leaves a reply in flight that could be matched to the wrong command. To detect that,
+//! callers read the key directly from every node that is reported to have granted, extended or
+//! released a lock.
+//!
+//! No connection is cut here, so every reply arrives eventually. `local.rs` covers cut connections.
 
 use std::{
     thread,
@@ -16,7 +18,7 @@ use quorlock::{
 
 use super::{
     caller::{Caller, NODES, Over, Run},
-    seen::counted,
+    counters::counted,
 };
 #[cfg(feature = "tls-ring")]
 use crate::support::authority::Authority;
@@ -28,27 +30,27 @@ use crate::support::{
     watchdog::watch,
 };
 
-/// Each locker has its own connections, and its own patience with a node; and one hands locks over among its callers.
+/// The node timeout and handoff limit of each locker.
 const LOCKERS: [(Duration, u32); 2] = [(ms(1), 0), (ms(5), 7)];
 const CALLERS: u64 = 8;
-/// Longer than anything here takes, and far from what a node is given before it counts as dead.
+/// The time limit of a run.
 const LIMIT: Duration = secs(900);
 
 #[test]
-fn late_replies_are_credited_to_nobody_else() {
+fn late_replies_are_never_matched_to_another_command() {
     hold(200, || Servers::start(NODES).unwrap(), &Builder::new());
 }
 
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_late_replies_are_credited_to_nobody_else() {
+fn long_late_replies_are_never_matched_to_another_command() {
     hold(2000, || Servers::start(NODES).unwrap(), &Builder::new());
 }
 
 #[cfg(feature = "tls-ring")]
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_late_replies_by_tls_are_credited_to_nobody_else() {
+fn long_late_replies_over_tls_are_never_matched_to_another_command() {
     let authority = Authority::new();
     let builder = Builder::new().tls(quorlock::Tls::new().ca(authority.ca()));
     hold(500, || authority.servers(NODES), &builder);
@@ -62,7 +64,7 @@ fn soak() {
     hold(timeouts, || Servers::start(NODES).unwrap(), &Builder::new());
 }
 
-/// Goes on until so many commands have timed out or were cancelled, and looks at what the servers hold all the while.
+/// Runs the callers until at least `injected` commands have timed out or been cancelled.
 fn hold(injected: u64, servers: impl Fn() -> Servers + Send, builder: &Builder) {
     let seed = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or_else(|| {
         SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs()
@@ -116,7 +118,7 @@ fn hold_with(seed: u64, injected: u64, servers: Servers, builder: &Builder) {
     assert!(counted.late_replies > injected / 2, "{counted}");
 }
 
-/// All keys but the word of those who waited in vain, which ends by itself.
+/// Returns all keys except contention markers, which expire on their own.
 fn locks(server: &Server) -> Vec<String> {
     let Answer::Array(keys) = server.command(&["KEYS", "*"]).unwrap() else {
         panic!("keys are an array");
@@ -128,10 +130,10 @@ fn locks(server: &Server) -> Vec<String> {
     keys.filter(|key| !key.ends_with(":somebody-waits")).collect()
 }
 
-/// With all nodes, and before there is trouble.
+/// Connects a locker and waits for every node.
 fn connect(builder: &Builder, proxies: &[Proxy], node_timeout: Duration) -> Locker {
     let builder = builder.clone().nodes(proxies.iter().map(Proxy::url)).node_timeout(node_timeout);
-    // A node that is slow is not to be taken for dead.
+    // A slow node must not be treated as dead.
     let builder = builder.connect_timeout(secs(60)).retry(RetryPolicy::jittered(ms(1), ms(5)));
     let locker = builder.connect().unwrap();
     eventually("all are connected", || is_ready(&locker));
@@ -139,7 +141,7 @@ fn connect(builder: &Builder, proxies: &[Proxy], node_timeout: Duration) -> Lock
 }
 
 impl Run {
-    /// Nodes that are slow in either direction, that answer byte by byte, or that stop for a while; and at last none.
+    /// Randomly delays, trickles and pauses nodes until the run ends, then restores them.
     fn make_trouble(&self, proxies: &[Proxy], mut random: Random) {
         let _over = Over(&self.over);
         while !self.is_over() {

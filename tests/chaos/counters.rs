@@ -1,19 +1,18 @@
-//! What callers have seen and lockers have counted: proof that something has happened.
+//! Counters that show whether a run exercised every outcome often enough.
 
 use std::fmt;
 
 use quorlock::{Locker, Stats};
 
-/// What the callers saw: proof that there was something to see.
+/// Outcome counts of the callers.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Seen {
-    pub(crate) requests: u64,
     pub(crate) granted: u64,
     pub(crate) refused: u64,
     pub(crate) outlived: u64,
-    /// Extensions and releases that a node had not answered when they were given up.
+    /// Extensions and releases that timed out on a node.
     pub(crate) changes_late: u64,
-    /// Votes that were held against the server's own word.
+    /// Grants that were verified against the server.
     pub(crate) grants_read: u64,
     pub(crate) extensions_read: u64,
     pub(crate) releases_read: u64,
@@ -22,7 +21,6 @@ pub(crate) struct Seen {
 impl Seen {
     pub(crate) fn and(self, other: Self) -> Self {
         Self {
-            requests: self.requests + other.requests,
             granted: self.granted + other.granted,
             refused: self.refused + other.refused,
             outlived: self.outlived + other.outlived,
@@ -40,7 +38,7 @@ impl Seen {
     }
 }
 
-/// What the lockers counted, together.
+/// The sum of the lockers' statistics.
 pub(crate) struct Counted {
     pub(crate) attempts: u64,
     pub(crate) acquired: u64,
@@ -71,7 +69,7 @@ impl Counted {
         self.timed_out + self.cancelled
     }
 
-    /// Of each kind, and of locks that there were in spite of it.
+    /// Returns `true` once there were enough timeouts, cancellations and successful acquires.
     pub(crate) fn is_enough(&self, injected: u64) -> bool {
         let Self { acquired, timed_out, cancelled, .. } = *self;
         self.injected() >= injected
