@@ -1,10 +1,11 @@
-//! What belongs to an identity and is kept apart from its slab, by the identity's slot.
+//! A side table that stores extra data for the entries of a slab.
 
+/// A vector that is indexed by slab slot and grows on demand.
 #[derive(Debug, Default)]
 pub(crate) struct BySlot<T>(Vec<T>);
 
 impl<T: Default> BySlot<T> {
-    /// What is there, or the default of it.
+    /// Returns the value for `slot`. Missing slots are first filled with default values.
     pub(crate) fn at(&mut self, slot: u32) -> &mut T {
         let slot = usize::try_from(slot).unwrap_or(usize::MAX);
         if slot >= self.0.len() {

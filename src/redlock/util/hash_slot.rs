@@ -1,18 +1,25 @@
-//! Where a key belongs in a cluster: one of 16384 slots, by the CRC16 of what stands in its first braces, and else of all
-//! of it (redis.io, "Redis cluster specification").
+//! Hash slots of Redis Cluster.
+//!
+//! A key belongs to one of 16384 slots, chosen by the CRC16 of its hash tag, or of the whole key if
+//! it has no tag. See "Redis cluster specification" on redis.io.
 
 use std::ops::RangeInclusive;
 
 use smallvec::SmallVec;
 
+/// Number of hash slots in a cluster.
 pub const SLOTS: u16 = 1 << 14;
 
+/// Returns the hash slot of `key`.
 pub fn slot_of(key: &[u8]) -> u16 {
     crc16(tag(key).unwrap_or(key)) % SLOTS
 }
 
-/// The name of a key that stands beside this one, in its slot. There is none for a name with a closing brace that ends no
-/// tag: whatever was put around it would end there.
+/// Returns a key name that is derived from `key`, ends in `suffix` and has the same hash slot.
+///
+/// A key without a hash tag is wrapped in braces. Returns `None` if such a key contains `}`,
+/// because that brace would end the new tag too early.
+// @rename sibling_key
 pub fn beside(key: &[u8], suffix: &[u8]) -> Option<SmallVec<[u8; 128]>> {
     let is_plain = !key.contains(&b'}');
     let (open, close): (&[u8], &[u8]) = match tag(key) {
@@ -23,31 +30,38 @@ pub fn beside(key: &[u8], suffix: &[u8]) -> Option<SmallVec<[u8; 128]>> {
     Some([open, key, close, suffix].into_iter().flatten().copied().collect())
 }
 
-/// The name of a key that is called so as far as that goes, and is in one of these slots: with the first number in braces behind
-/// it for which that is so. A master that gets and gives some slots most likely keeps that one, and all clients find the same.
+/// Returns a key of the form `name{N}` that hashes to one of `slots`, or `None` if none is found.
+///
+/// `N` is the lowest number that works, so all clients choose the same key, and the choice rarely
+/// changes when a master gains or loses a few slots. A `name` that already contains `{` is returned
+/// unchanged if it hashes to one of `slots`.
+// @rename key_in_slots
 pub fn name_in(slots: &[RangeInclusive<u16>], name: &[u8]) -> Option<Box<[u8]>> {
-    name_from(0, slots, name)
+    find_key(0, slots, name)
 }
 
-/// Like [`name_in`], but tries other numbers, so that the key most likely gets another slot.
+/// Returns a key like [`key_in_slots`] does, but tries other numbers, so that the key most likely
+/// hashes to a different slot.
+// @rename alternate_key_in_slots
 pub fn alternate_name_in(slots: &[RangeInclusive<u16>], name: &[u8]) -> Option<Box<[u8]>> {
-    name_from(TRIES_MAX, slots, name)
+    find_key(TRIES_MAX, slots, name)
 }
 
-fn name_from(first: u32, slots: &[RangeInclusive<u16>], name: &[u8]) -> Option<Box<[u8]>> {
-    let is_there = |key: &[u8]| is_in(slots, key);
+fn find_key(first: u32, slots: &[RangeInclusive<u16>], name: &[u8]) -> Option<Box<[u8]>> {
+    let is_in_slots = |key: &[u8]| is_in(slots, key);
     if slots.is_empty() {
         return None;
     }
     if name.contains(&b'{') {
-        // What is in those counts, if anything does.
-        return is_there(name).then(|| name.into());
+        // The name may already have a hash tag. An appended tag would then be ignored.
+        return is_in_slots(name).then(|| name.into());
     }
     let mut numbers = (first..first + TRIES_MAX).map(|number| number.to_string());
-    let number = numbers.find(|number| is_there(number.as_bytes()))?;
+    let number = numbers.find(|number| is_in_slots(number.as_bytes()))?;
     Some([name, b"{", number.as_bytes(), b"}"].concat().into())
 }
 
+/// Returns `true` if `key` hashes to one of `slots`.
 pub fn is_in(slots: &[RangeInclusive<u16>], key: &[u8]) -> bool {
     let slot = slot_of(key);
     slots.iter().any(|slots| slots.contains(&slot))
@@ -63,10 +77,11 @@ pub fn without(slots: &[RangeInclusive<u16>], slot: u16) -> Vec<RangeInclusive<u
     parts.map(|part| part.start..=part.end - 1).collect()
 }
 
-/// Enough for a master with one slot alone, but for one in a thousand such.
+/// Number of hash tags to try when searching for a key in given slots. Even for a master with a
+/// single slot, the search fails only about once in a thousand.
 const TRIES_MAX: u32 = 7 * 16384;
 
-/// What stands in the first braces, if anything does.
+/// Returns the hash tag of `key`: the bytes between the first `{` and the next `}`, if not empty.
 fn tag(key: &[u8]) -> Option<&[u8]> {
     let open = key.iter().position(|byte| *byte == b'{')?;
     let inner = &key[open + 1..];
@@ -74,7 +89,7 @@ fn tag(key: &[u8]) -> Option<&[u8]> {
     Some(&inner[..len]).filter(|tag| !tag.is_empty())
 }
 
-/// CRC-16/XMODEM.
+/// Computes the CRC-16/XMODEM checksum.
 fn crc16(bytes: &[u8]) -> u16 {
     bytes.iter().fold(0, |crc, byte| crc << 8 ^ TABLE[usize::from((crc >> 8) ^ u16::from(*byte))])
 }
@@ -101,9 +116,10 @@ const fn table() -> [u16; 256] {
 mod tests {
     use super::*;
 
-    /// As `CLUSTER KEYSLOT` of Redis 7.0 has them, but for the first, which is the specification's.
+    /// The checksum is the example in the cluster specification. The slots come from
+    /// `CLUSTER KEYSLOT` on Redis 7.0.
     #[test]
-    fn slots_are_the_servers() {
+    fn slots_match_cluster_keyslot() {
         assert_eq!(crc16(b"123456789"), 0x31C3);
         for (key, slot) in [
             ("foo", 12182),
@@ -122,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_found_for_any_slot() {
+    fn key_is_found_for_any_slot() {
         for slot in [0, 5000, 16383] {
             let key = name_in(&[slot..=slot], b"locks/nobody").unwrap();
             assert!(key.starts_with(b"locks/nobody{") && slot_of(&key) == slot);
@@ -134,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_beside_another_is_in_its_slot() {
+    fn sibling_key_shares_the_slot() {
         for (key, expected) in [
             ("orders/42", Some("{orders/42}:c")),
             ("a{b", Some("{a{b}:c")),
@@ -142,9 +158,9 @@ mod tests {
             ("a}b", None),
             ("{}a", None),
         ] {
-            let beside = beside(key.as_bytes(), b":c");
-            assert_eq!(beside.as_deref(), expected.map(str::as_bytes), "{key}");
-            assert!(beside.is_none_or(|beside| slot_of(&beside) == slot_of(key.as_bytes())));
+            let sibling = beside(key.as_bytes(), b":c");
+            assert_eq!(sibling.as_deref(), expected.map(str::as_bytes), "{key}");
+            assert!(sibling.is_none_or(|sibling| slot_of(&sibling) == slot_of(key.as_bytes())));
         }
     }
 }

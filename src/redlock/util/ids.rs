@@ -1,19 +1,21 @@
-//! Identities that are never mistaken for one another.
+//! Typed, generational IDs for the values in a slab.
 
 use std::{fmt, marker::PhantomData};
 
-/// Names one use of a slot, by whatever `Tag` says: who holds an identity need not know what it stands for.
+/// A slab index plus a generation, which distinguishes successive values in the same slot.
+///
+/// `Tag` keeps the IDs of different slabs apart, without a dependency on the stored type.
 pub struct Id<Tag> {
     index: u32,
     generation: u32,
     tag: PhantomData<fn() -> Tag>,
 }
 
-/// Of a lease: one token's life on the nodes.
+/// Type tag for the ID of a lease, which tracks one lock token on the nodes.
 #[derive(Debug)]
 pub enum LeaseTag {}
 
-/// Of a request that is under way.
+/// Type tag for the ID of a pending lock request.
 #[derive(Debug)]
 pub enum RequestTag {}
 
@@ -25,7 +27,7 @@ impl<Tag> Id<Tag> {
         Self { index, generation, tag: PhantomData }
     }
 
-    /// Where the slot stands: unique among the values now in the slab.
+    /// Returns the slot index, which is unique among the values currently in the slab.
     pub fn slot(self) -> u32 {
         self.index
     }
@@ -35,7 +37,7 @@ impl<Tag> Id<Tag> {
     }
 }
 
-// Derives would ask the same of `Tag`.
+// These traits are implemented by hand because deriving them would add bounds on `Tag`.
 impl<Tag> Clone for Id<Tag> {
     fn clone(&self) -> Self {
         *self
@@ -62,6 +64,6 @@ impl<Tag> fmt::Debug for Id<Tag> {
 
 #[cfg(test)]
 thread_local! {
-    /// How often identities were compared: what a search costs.
+    /// Number of ID comparisons on this thread. Tests use it to measure the cost of a search.
     pub static COMPARISONS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }

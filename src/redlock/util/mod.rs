@@ -1,4 +1,5 @@
-//! What the rest is made of.
+//! Data structures and helpers for the protocol core: slabs, timers, node sets, hashes and random
+//! numbers.
 
 pub(crate) mod by_slot;
 pub mod hash_slot;

@@ -1,14 +1,17 @@
-//! Several names in one buffer, each behind its length: a lock on several resources has its keys where another has its one.
+//! A list of length-prefixed names in one byte buffer.
+//!
+//! A multi-resource lock uses this encoding to store its keys in the field in which other locks
+//! store their single key.
 
-/// Appends a name, which may be in parts.
+/// Appends one name, the concatenation of `parts`, to the list `names`.
 pub fn push(names: &mut Vec<u8>, parts: &[&[u8]]) {
     let len = parts.iter().map(|part| part.len()).sum::<usize>();
-    let len = u32::try_from(len).expect("names are short");
+    let len = u32::try_from(len).expect("name length fits in a u32");
     names.extend_from_slice(&len.to_be_bytes());
     parts.iter().for_each(|part| names.extend_from_slice(part));
 }
 
-/// The names, in the order in which they were pushed.
+/// Iterates over the names in an encoded list, in the order in which they were pushed.
 pub fn each(mut names: &[u8]) -> impl Iterator<Item = &[u8]> + Clone {
     std::iter::from_fn(move || {
         let (len, rest) = names.split_first_chunk()?;
@@ -23,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_any_bytes() {
+    fn names_may_contain_any_bytes() {
         let mut names = Vec::new();
         for name in [&b"a"[..], b"", b"\0\0\0\x01b"] {
             push(&mut names, &[b"p/", name]);

@@ -1,16 +1,19 @@
-//! Nodes by number, and sets of them.
+//! Node IDs and sets of nodes.
 
-/// A node, by its place in the configuration; or behind all of them, a server that a node is made of.
+/// The index of a node in the configuration.
+///
+/// Indices after the last configured node identify the individual servers that a node consists of,
+/// such as the masters of a cluster.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct NodeId(u16);
 
 impl NodeId {
-    /// All nodes of a configuration of `count`.
+    /// Returns the IDs of the first `count` nodes.
     pub fn all(count: u8) -> impl ExactSizeIterator<Item = Self> + Clone {
         (0..count.into()).map(Self)
     }
 
-    /// Whoever has this place.
+    /// Returns the ID for `index`, or `None` if the index is too large.
     pub fn at(index: usize) -> Option<Self> {
         u16::try_from(index).ok().map(Self)
     }
@@ -20,7 +23,7 @@ impl NodeId {
     }
 }
 
-/// A set of nodes, a bit for each: there are at most 15.
+/// A bit set of configured nodes, of which there are at most 15.
 #[derive(Clone, Copy, Default, Eq, Hash, PartialEq)]
 pub struct NodeSet(u16);
 
@@ -37,7 +40,7 @@ impl NodeSet {
         self.0 & (1 << node.0) != 0
     }
 
-    /// The nodes of this set that are not in the other.
+    /// Returns the nodes of this set that are not in `other`.
     pub fn without(self, other: Self) -> Self {
         Self(self.0 & !other.0)
     }
@@ -55,6 +58,7 @@ impl NodeSet {
         self.0.count_ones()
     }
 
+    /// Removes and returns the node with the lowest index.
     pub fn pop(&mut self) -> Option<NodeId> {
         if self.is_empty() {
             return None;

@@ -1,4 +1,4 @@
-//! Whatever is drawn by lot: tokens and delays.
+//! Random lock tokens and retry delays.
 
 use std::{fmt, time::Duration};
 
@@ -9,7 +9,7 @@ use rand_chacha::{
 
 use crate::types::token::Token;
 
-/// Draws tokens, and the random delays too, from one ChaCha20 stream.
+/// A ChaCha20 generator for lock tokens and random delays.
 pub struct TokenSource {
     rng: ChaCha20Rng,
 }
@@ -19,21 +19,23 @@ impl TokenSource {
         Self { rng: ChaCha20Rng::from_seed(seed) }
     }
 
+    /// Generates a new lock token.
     pub fn token(&mut self) -> Token {
         let mut random = [0; Token::BYTES];
         self.rng.fill_bytes(&mut random);
         Token::from_random(random)
     }
 
-    /// Any number.
+    /// Returns a random 32-bit number.
     pub fn number(&mut self) -> usize {
         usize::try_from(self.rng.next_u32()).unwrap_or(0)
     }
 
-    /// A delay drawn evenly from `min..=max`.
+    /// Returns a delay that is uniformly distributed in `min..=max`.
     pub fn delay(&mut self, min: Duration, max: Duration) -> Duration {
         let span = u64::try_from(max.saturating_sub(min).as_nanos()).unwrap_or(u64::MAX);
-        // The high half of a 128-bit product is even enough for a delay, and needs no loop.
+        // The high half of a 128-bit product is uniform enough for a delay and avoids rejection
+        // sampling.
         let drawn = (u128::from(self.rng.next_u64()) * (u128::from(span) + 1)) >> 64;
         min + Duration::from_nanos(u64::try_from(drawn).unwrap_or(span))
     }
@@ -50,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_forty_hex_digits_and_debug_hides_most() {
+    fn token_is_forty_hex_digits_and_debug_truncates_it() {
         let token = TokenSource::new([7; 32]).token();
         assert_eq!(token.as_str().len(), 40);
         assert!(token.as_str().bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f')));
@@ -67,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn delays_reach_both_bounds_and_no_further() {
+    fn delays_cover_exactly_the_inclusive_range() {
         let mut source = TokenSource::new([1; 32]);
         let (min, max) = (Duration::from_nanos(5), Duration::from_nanos(8));
         let drawn: std::collections::BTreeSet<_> =

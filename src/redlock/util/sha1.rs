@@ -1,9 +1,10 @@
-//! SHA-1 (FIPS 180-4) at compile time, for naming scripts as the servers do. Not for anything secret.
+//! Compile-time SHA-1 (FIPS 180-4), used to compute script digests for `EVALSHA`. Not suitable for
+//! security purposes.
 
-/// The digest of `message` as 40 lower-case hex digits.
+/// Returns the SHA-1 digest of `message` as 40 lower-case hex digits.
 pub const fn hex_digest(message: &[u8]) -> [u8; 40] {
     let mut state = [0x6745_2301, 0xEFCD_AB89, 0x98BA_DCFE, 0x1032_5476, 0xC3D2_E1F0];
-    // The message, a 1 bit, zeros, and the length in bits as the last eight bytes of a block.
+    // The padded input is the message, a 1 bit, zeros, and eight bytes with the length in bits.
     let blocks = (message.len() + 8) / 64 + 1;
     let mut block = 0;
     while block < blocks {
@@ -14,7 +15,7 @@ pub const fn hex_digest(message: &[u8]) -> [u8; 40] {
 }
 
 const fn padded_block(message: &[u8], block: usize, blocks: usize) -> [u8; 64] {
-    #[allow(clippy::as_conversions)] // widening; `From` is not const
+    #[allow(clippy::as_conversions)] // The cast widens, and `From` is not const.
     let bits = (message.len() as u64 * 8).to_be_bytes();
     let mut bytes = [0; 64];
     let mut i = 0;
@@ -85,7 +86,7 @@ const fn hex(state: [u32; 5]) -> [u8; 40] {
     let mut i = 0;
     while i < 40 {
         let nibble = (state[i / 8] >> (28 - 4 * (i % 8))) & 15;
-        #[allow(clippy::as_conversions)] // below 16
+        #[allow(clippy::as_conversions)] // The value is below 16.
         let nibble = nibble as usize;
         digits[i] = b"0123456789abcdef"[nibble];
         i += 1;
@@ -97,8 +98,8 @@ const fn hex(state: [u32; 5]) -> [u8; 40] {
 mod tests {
     use super::hex_digest;
 
-    /// The examples of FIPS 180 and RFC 3174, and the lengths at which the padding changes its shape (these
-    /// from coreutils' sha1sum).
+    /// Checks the examples in FIPS 180 and RFC 3174, and the message lengths at which the padding
+    /// changes. The digests for those lengths come from `sha1sum` in coreutils.
     #[test]
     fn known_digests() {
         for (message, digest) in [

@@ -1,12 +1,14 @@
-//! Slots with identities.
+//! A slab with generational IDs.
 //!
-//! A freed slot is used again, with the buffers its value had grown, but under a new generation: an
-//! identity that is kept too long (by a reply that comes late, say) finds nothing.
+//! A freed slot keeps its value, so that the next user can reuse the value's buffers. The slot's
+//! generation changes, so a stale ID, such as one attached to a late reply, no longer finds a
+//! value.
 
 use std::{fmt, marker::PhantomData};
 
 use super::ids::Id;
 
+/// A pool of reusable values that are addressed by [`Id`].
 pub struct Slab<T, Tag = T> {
     slots: Vec<Slot<T>>,
     free: Vec<u32>,
@@ -15,8 +17,8 @@ pub struct Slab<T, Tag = T> {
 
 struct Slot<T> {
     generation: u32,
-    /// That of the value's first identity.
-    first: u32,
+    /// Generation at which the current value was claimed, before any [`Slab::renew`].
+    first_generation: u32,
     used: bool,
     value: T,
 }
@@ -26,18 +28,25 @@ impl<T: Default, Tag> Slab<T, Tag> {
         Self { slots: Vec::new(), free: Vec::new(), tag: PhantomData }
     }
 
-    /// A slot, with whatever its last user left in it.
+    /// Allocates a slot and returns its ID and value. A reused slot still contains its previous
+    /// value, which the caller must reset.
     pub fn claim(&mut self) -> (Id<Tag>, &mut T) {
         let index = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(Slot { generation: 0, first: 0, used: false, value: T::default() });
+            self.slots.push(Slot {
+                generation: 0,
+                first_generation: 0,
+                used: false,
+                value: T::default(),
+            });
             u32::try_from(self.slots.len() - 1).expect("fewer than 2^32 locks at a time")
         });
         let slot = &mut self.slots[index_of(index)];
         slot.used = true;
-        slot.first = slot.generation;
+        slot.first_generation = slot.generation;
         (Id::new(index, slot.generation), &mut slot.value)
     }
 
+    /// Frees the slot of `id` without dropping its value. Does nothing if `id` is stale.
     pub fn free(&mut self, id: Id<Tag>) {
         if self.get(id).is_some() {
             let slot = &mut self.slots[index_of(id.slot())];
@@ -47,7 +56,8 @@ impl<T: Default, Tag> Slab<T, Tag> {
         }
     }
 
-    /// Gives a value that is in use a new identity. The one that it had finds nothing from now on.
+    /// Gives a value a new ID and makes the old one stale. Returns `id` unchanged if it is already
+    /// stale.
     pub fn renew(&mut self, id: Id<Tag>) -> Id<Tag> {
         if self.get(id).is_none() {
             return id;
@@ -57,10 +67,10 @@ impl<T: Default, Tag> Slab<T, Tag> {
         Id::new(id.slot(), slot.generation)
     }
 
-    /// The identity that a value has now, by any that it has had.
+    /// Returns the current ID of a value, given any ID that the value has had since it was claimed.
     pub fn latest(&self, id: Id<Tag>) -> Option<Id<Tag>> {
         let slot = self.slots.get(index_of(id.slot())).filter(|slot| slot.used)?;
-        let age = |generation: u32| generation.wrapping_sub(slot.first);
+        let age = |generation: u32| generation.wrapping_sub(slot.first_generation);
         (age(id.generation()) <= age(slot.generation)).then(|| Id::new(id.slot(), slot.generation))
     }
 
@@ -74,23 +84,19 @@ impl<T: Default, Tag> Slab<T, Tag> {
         (slot.used && slot.generation == id.generation()).then_some(&mut slot.value)
     }
 
-    /// Who uses the slot now.
+    /// Returns the ID of the value in slot `index`, or `None` if the slot is free.
     pub fn id_at(&self, index: u32) -> Option<Id<Tag>> {
         let slot = self.slots.get(index_of(index)).filter(|slot| slot.used)?;
         Some(Id::new(index, slot.generation))
     }
 
-    /// The identities in use.
+    /// Iterates over the IDs of all occupied slots.
     pub fn ids(&self) -> impl Iterator<Item = Id<Tag>> {
         let used = (0..).zip(&self.slots).filter(|(_, slot)| slot.used);
         used.map(|(index, slot)| Id::new(index, slot.generation))
     }
 
-    /// The values in use.
-    pub fn iter(&self) -> impl Iterator<Item = &T> {
-        self.slots.iter().filter(|slot| slot.used).map(|slot| &slot.value)
-    }
-
+    /// Iterates mutably over the values in all occupied slots.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
         self.slots.iter_mut().filter(|slot| slot.used).map(|slot| &mut slot.value)
     }
@@ -117,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_identity_dies_with_its_use_of_the_slot() {
+    fn id_is_stale_after_its_slot_is_freed() {
         let mut slab: Slab<Vec<u8>> = Slab::new();
         let (first, value) = slab.claim();
         value.extend(b"buffer");
@@ -128,12 +134,12 @@ mod tests {
         assert_eq!(second.slot(), first.slot());
         assert_ne!(second, first);
         slab.free(first);
-        assert!(slab.get(second).is_some(), "freeing twice frees nobody else");
-        assert_eq!(slab.iter().count(), 1);
+        assert!(slab.get(second).is_some(), "a stale ID must not free the new value");
+        assert_eq!(slab.ids().count(), 1);
     }
 
     #[test]
-    fn a_value_is_found_by_its_latest_identity_alone() {
+    fn renew_invalidates_the_old_id() {
         let mut slab: Slab<u8> = Slab::new();
         let (before, _) = slab.claim();
         slab.free(before);
@@ -141,7 +147,7 @@ mod tests {
         *value = 7;
         let second = slab.renew(first);
         assert_eq!((slab.get(first), slab.get(second)), (None, Some(&7)));
-        assert_eq!(slab.renew(first), first, "it is not its own any more");
+        assert_eq!(slab.renew(first), first, "a stale ID cannot be renewed");
         for (id, latest) in [(before, None), (first, Some(second)), (second, Some(second))] {
             assert_eq!(slab.latest(id), latest);
         }

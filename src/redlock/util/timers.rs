@@ -1,14 +1,17 @@
-//! Deadlines by slot, the earliest first. A binary heap that knows where each slot stands in it, so that a
-//! deadline that is met is taken out and wakes nobody.
+//! A timer queue with at most one deadline per slab slot.
 //!
-//! Who was due is not due again at the same time, whatever is set meanwhile: a turn that sees to all that is due comes
-//! to an end.
+//! The queue is a binary heap that tracks the position of each slot. A cancelled deadline can
+//! therefore be removed at once and causes no spurious wakeup.
+//!
+//! A slot whose timer has fired at some instant cannot fire again at that instant, even if its
+//! deadline is set to the past. This guarantees that a loop over all due timers terminates.
 
 use std::time::Duration;
 
 use super::by_slot::BySlot;
 use crate::types::time::Time;
 
+/// A min-heap of deadlines, keyed by slab slot.
 #[derive(Debug, Default)]
 pub struct Timers {
     heap: Vec<(Time, u32)>,
@@ -17,22 +20,23 @@ pub struct Timers {
 
 #[derive(Clone, Copy, Debug)]
 struct Slot {
-    /// Where its deadline stands in `heap`.
-    place: Option<usize>,
-    /// Nothing is due before: just after the last time that it was.
+    /// Index of this slot's deadline in the heap, if it has one.
+    position: Option<usize>,
+    /// Lower bound for this slot's deadlines: just after the time at which its timer last fired.
     not_before: Time,
 }
 
 impl Timers {
-    /// Sets the slot's one deadline, in place of the one it had.
+    /// Sets or replaces the deadline of `slot`. The deadline is postponed if necessary, so that it
+    /// is later than the time at which the slot's timer last fired.
     pub fn set(&mut self, slot: u32, at: Time) {
-        let Slot { place, not_before } = *self.slots.at(slot);
+        let Slot { position, not_before } = *self.slots.at(slot);
         let at = at.max(not_before);
-        match place {
-            Some(place) if self.heap[place].0 == at => {}
-            Some(place) => {
-                self.heap[place].0 = at;
-                self.sift(place);
+        match position {
+            Some(position) if self.heap[position].0 == at => {}
+            Some(position) => {
+                self.heap[position].0 = at;
+                self.sift(position);
             }
             None => {
                 self.heap.push((at, slot));
@@ -41,81 +45,85 @@ impl Timers {
         }
     }
 
+    /// Cancels the deadline of `slot`, if it has one.
     pub fn clear(&mut self, slot: u32) {
-        let Some(place) = self.slots.at(slot).place.take() else {
+        let Some(position) = self.slots.at(slot).position.take() else {
             return;
         };
-        self.heap.swap_remove(place);
-        if place < self.heap.len() {
-            self.sift(place);
+        self.heap.swap_remove(position);
+        if position < self.heap.len() {
+            self.sift(position);
         }
     }
 
-    /// As [`clear`](Self::clear), for a slot that is to be somebody else's: he was never due.
+    /// Cancels the deadline of `slot` and forgets when it last fired, so that the slot can be
+    /// reused.
+    // @rename reset
     pub fn forget(&mut self, slot: u32) {
         self.clear(slot);
         *self.slots.at(slot) = Slot::default();
     }
 
+    /// Returns the earliest deadline.
     pub fn next(&self) -> Option<Time> {
         self.heap.first().map(|&(at, _)| at)
     }
 
-    /// Takes out one slot whose deadline has come.
+    /// Removes the earliest deadline if it is due at `now`, and returns its slot.
     pub fn pop_due(&mut self, now: Time) -> Option<u32> {
         let slot = self.next().filter(|at| *at <= now).and_then(|_| self.pop())?;
-        self.slots.at(slot).not_before = now.after(INSTANT);
+        self.slots.at(slot).not_before = now.after(TICK);
         Some(slot)
     }
 
-    /// Takes out the slot with the earliest deadline.
+    /// Removes the earliest deadline, even if it is not due, and returns its slot.
     pub fn pop(&mut self) -> Option<u32> {
         let slot = self.first()?;
         self.clear(slot);
         Some(slot)
     }
 
-    /// The slot with the earliest deadline.
+    /// Returns the slot with the earliest deadline.
     pub fn first(&self) -> Option<u32> {
         self.heap.first().map(|&(_, slot)| slot)
     }
 
-    /// Finds the place of the one deadline that may be out of order.
-    fn sift(&mut self, mut place: usize) {
-        let moved = self.heap[place];
-        while let Some(parent) = place.checked_sub(1).map(|place| place / 2) {
+    /// Restores the heap order by moving the entry at `position` up or down.
+    fn sift(&mut self, mut position: usize) {
+        let moved = self.heap[position];
+        while let Some(parent) = position.checked_sub(1).map(|position| position / 2) {
             if self.heap[parent].0 <= moved.0 {
                 break;
             }
-            self.put(place, self.heap[parent]);
-            place = parent;
+            self.put(position, self.heap[parent]);
+            position = parent;
         }
         loop {
-            let children = 2 * place + 1..self.heap.len().min(2 * place + 3);
+            let children = 2 * position + 1..self.heap.len().min(2 * position + 3);
             let least = children.min_by_key(|&child| self.heap[child].0);
             let Some(least) = least.filter(|&least| self.heap[least].0 < moved.0) else {
                 break;
             };
-            self.put(place, self.heap[least]);
-            place = least;
+            self.put(position, self.heap[least]);
+            position = least;
         }
-        self.put(place, moved);
+        self.put(position, moved);
     }
 
-    fn put(&mut self, place: usize, deadline: (Time, u32)) {
-        self.heap[place] = deadline;
-        self.slots.at(deadline.1).place = Some(place);
+    fn put(&mut self, position: usize, deadline: (Time, u32)) {
+        self.heap[position] = deadline;
+        self.slots.at(deadline.1).position = Some(position);
     }
 }
 
 impl Default for Slot {
     fn default() -> Self {
-        Self { place: None, not_before: Time::from_nanos(0) }
+        Self { position: None, not_before: Time::from_nanos(0) }
     }
 }
 
-/// The least by which two times differ.
-const INSTANT: Duration = Duration::from_nanos(1);
+/// The resolution of [`Time`].
+const TICK: Duration = Duration::from_nanos(1);
 
 #[cfg(test)]
 mod tests {
@@ -126,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_was_due_is_not_due_again_at_the_same_time() {
+    fn timer_does_not_fire_twice_at_the_same_instant() {
         let at = Time::from_nanos;
         let mut timers = Timers::default();
         timers.set(0, at(5));
@@ -139,11 +147,12 @@ mod tests {
         assert_eq!(timers.next(), Some(at(8)));
         timers.forget(0);
         timers.set(0, at(6));
-        assert_eq!(timers.next(), Some(at(6)), "somebody else's");
+        assert_eq!(timers.next(), Some(at(6)), "a reset slot has no lower bound");
     }
 
     proptest! {
-        /// Against the obvious model: a map from slot to deadline, and one to the first that it may have.
+        /// Compares the heap with a model of two maps: each slot's deadline, and the earliest
+        /// deadline that each slot may have.
         #[test]
         fn agrees_with_a_map(steps in prop::collection::vec((0u32..12, 0u64..50, 0u8..5), 0..200)) {
             let mut timers = Timers::default();
@@ -170,7 +179,7 @@ mod tests {
                         match timers.pop_due(time) {
                             Some(popped) => {
                                 let at = model.remove(&popped).unwrap();
-                                first.insert(popped, time.after(INSTANT));
+                                first.insert(popped, time.after(TICK));
                                 prop_assert!(at <= time);
                                 prop_assert_eq!(Some(at), earliest);
                             }
