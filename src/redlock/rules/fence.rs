@@ -1,16 +1,25 @@
-//! Which fencing token an attempt may take. The only place that makes one.
+//! The rules by which an attempt chooses its fencing token. No other module issues one.
 //!
-//! Every node counts the locks that it grants for a key. Rule R: an attempt may take a number only if, on each node of
-//! a quorum, there was an instant at which the key held the attempt's token *and* the counter stood at exactly that
-//! number. Two quorums share a node, and no node counts twice to one number, so no two attempts take the same; and one
-//! that began after the other was through takes a higher one.
+//! Each node keeps a counter per key and increases it whenever it grants the lock.
 //!
-//! A [confirmed](Fencing::Confirmed) token is taken after a second round, which goes only to nodes whose grants were
-//! read before. So the attempt held all of these at the instant between the rounds, and tokens are in the order of
-//! these instants. Without it a slow attempt may take a low token after a fast one took a high one, and really hold
-//! its quorum.
+//! **Rule R:** an attempt may take the number `t` only if, on each node of a quorum, there was an
+//! instant at which the key held the attempt's lock token *and* the counter was exactly `t`.
 //!
-//! All of this is independent of time, and fails if a counter ever goes back: hence the clock in `acquire.lua`.
+//! The rule gives two guarantees:
+//!
+//! - Tokens are unique. Any two quorums share a node, and that node's counter never has the same
+//!   value for two different grants.
+//! - An attempt that starts after another has taken its token gets a higher one, because the shared
+//!   node grants it later.
+//!
+//! A [confirmed](Fencing::Confirmed) token needs a second round, which is sent only to nodes whose
+//! grants the client has already read. A node that confirms held the lock both before and after the
+//! second round was sent, so the attempt held a whole quorum at that one instant. Tokens are
+//! ordered by these instants. Without the second round, a slow attempt can take a low token after a
+//! fast attempt has taken a higher one, even though the slow attempt really holds a quorum.
+//!
+//! None of this depends on timing, but it all fails if a counter ever decreases. For that reason
+//! `lua/parts/count.lua` raises a counter to the server's clock if increments may have been lost.
 //! `tests/fencing_model` searches every order of events for a counterexample.
 
 use smallvec::SmallVec;
@@ -21,18 +30,21 @@ use crate::{
     types::fencing::{Fencing, FencingToken},
 };
 
+/// The state from which one attempt derives its fencing token.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Fence {
     mode: Fencing,
-    /// What each node counted with its grant; zero for a node that has granted nothing.
+    /// The counter value that each node returned with its grant, or zero if it has not granted.
     counts: SmallVec<[u64; 7]>,
-    /// The number to be confirmed; zero before the second round.
+    /// The token proposed in the second round, or zero before that round.
     proposed: u64,
-    /// Who may confirm it.
+    /// The nodes that had granted the lock before the second round. Only they can confirm the
+    /// token.
     members: NodeSet,
 }
 
 impl Fence {
+    /// Resets the state for a new attempt on `nodes` nodes.
     pub fn begin(&mut self, mode: Fencing, nodes: usize) {
         self.mode = mode;
         self.counts.clear();
@@ -43,6 +55,7 @@ impl Fence {
         self.members = NodeSet::default();
     }
 
+    /// Returns `true` if the attempt needs a fencing token.
     pub fn is_on(&self) -> bool {
         self.mode != Fencing::Off
     }
@@ -51,15 +64,19 @@ impl Fence {
         self.mode
     }
 
-    /// The node granted the lock, with its counter at `count`, from 1.
+    /// Records that `node` granted the lock with its counter at `count`, which is at least 1.
+    // @rename record_grant
     pub fn counted(&mut self, node: NodeId, count: u64) {
         if let Some(slot) = self.counts.get_mut(node.index()) {
             *slot = count;
         }
     }
 
-    /// The token, if it can be had without a second round, and the nodes that stand for it. `granted` are the nodes
-    /// whose grants count.
+    /// Returns the fencing token and the nodes that returned it, if no second round is needed.
+    ///
+    /// This requires [`Fencing::OneRoundTrip`], and a quorum within `granted` that agrees on the
+    /// highest counter value. `granted` contains the nodes whose grants are valid.
+    // @rename one_round_token
     pub fn at_once(&self, granted: NodeSet, quorum: Quorum) -> Option<(FencingToken, NodeSet)> {
         if self.mode != Fencing::OneRoundTrip {
             return None;
@@ -69,31 +86,38 @@ impl Fence {
         quorum.is_met_by(agreeing).then_some((FencingToken::new(highest), agreeing))
     }
 
-    /// Begins a second round, or another one after that was lost: proposes the highest count to those that have
-    /// `granted` the lock by now. Never less than before: counters were raised to that.
+    /// Starts or retries the second round, which proposes the highest counter value among the nodes
+    /// that have `granted` the lock so far.
+    ///
+    /// A retry never proposes less than the previous round, which may have raised counters already.
     pub fn propose(&mut self, granted: NodeSet) {
         self.members = granted;
         self.proposed = self.highest(granted).unwrap_or(0).max(self.proposed);
     }
 
-    /// What the second round proposes.
+    /// Returns the token proposed in the second round.
     pub fn proposed(&self) -> u64 {
         self.proposed
     }
 
-    /// Who is asked to confirm it.
+    /// Returns the nodes to which the second round is sent.
     pub fn members(&self) -> NodeSet {
         self.members
     }
 
-    /// Whether a node that still holds the lock, with its counter at `count`, confirms the proposal. For one who is `alone` it is
-    /// that very number: a higher one was counted for somebody else. Those who read together raise it for each other.
-    pub fn is_confirmed_by(&self, node: NodeId, count: u64, alone: bool) -> bool {
-        let is_confirmed = if alone { count == self.proposed } else { count >= self.proposed };
+    /// Returns `true` if `node`, which still holds the lock and has its counter at `count`,
+    /// confirms the proposed token.
+    ///
+    /// For an exclusive lock, `count` must equal the proposal, because a higher value was counted
+    /// for another attempt. For a shared lock a higher value is accepted, because concurrent
+    /// readers increase the same counter.
+    pub fn is_confirmed_by(&self, node: NodeId, count: u64, is_exclusive: bool) -> bool {
+        let is_confirmed =
+            if is_exclusive { count == self.proposed } else { count >= self.proposed };
         self.members.contains(node) && is_confirmed
     }
 
-    /// The token, once a second round's quorum has confirmed it.
+    /// Returns the proposed token if the nodes that confirmed it, `by`, form a quorum.
     pub fn confirmed(&self, by: NodeSet, quorum: Quorum) -> Option<FencingToken> {
         quorum.is_met_by(by).then_some(FencingToken::new(self.proposed))
     }
@@ -107,26 +131,35 @@ impl Fence {
     }
 }
 
-/// The numbers that an attempt has taken together: nodes have counted by as many. Each holder that the lock has in this process
-/// is given the next, so that a store tells them apart.
+/// A range of consecutive fencing tokens that one attempt has reserved.
 ///
-/// Rule R is kept for the last of them; whoever was counted before or after has none of those in between.
+/// Each holder that receives the lock by a local handoff takes the next token, so that the
+/// protected resource can distinguish the holders.
+///
+/// Rule R (see the module documentation) holds for the last token of the range. Each grant
+/// increases the node's counter by the length of the range, so no earlier or later attempt can take
+/// any of the other tokens.
 #[derive(Clone, Copy, Debug, Default)]
+// @rename TokenBlock
 pub struct Block {
     next: u64,
     last: u64,
 }
 
 impl Block {
-    /// The most numbers that one attempt reserves. A node that lost its counter resumes from its
-    /// clock in microseconds, so a counter must grow by less than one per microsecond. No node is
-    /// asked to grant and release one resource every 8 µs.
+    /// The maximum number of tokens that one attempt reserves.
+    ///
+    /// A node that lost its counter resumes from its clock in microseconds, so a counter must grow
+    /// by less than one per microsecond. This holds because no node is asked to grant and release
+    /// one resource every 8 µs.
     pub const LEN_MAX: u32 = 8;
 
+    /// Creates a block of `count` tokens that ends with `last`.
     pub fn up_to(last: FencingToken, count: u32) -> Self {
         Self { next: last.get() + 1 - u64::from(count), last: last.get() }
     }
 
+    /// Returns the highest token in the block.
     pub fn last(self) -> u64 {
         self.last
     }
@@ -135,6 +168,7 @@ impl Block {
         self.next > self.last
     }
 
+    /// Returns the next unused token, or `None` if the block is used up.
     pub fn take(&mut self) -> Option<FencingToken> {
         let next = (!self.is_used_up()).then(|| FencingToken::new(self.next));
         self.next += 1;
@@ -160,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn one_round_trip_is_enough_where_a_quorum_agrees_on_the_highest_count() {
+    fn one_round_suffices_if_a_quorum_agrees_on_the_highest_count() {
         let quorum = Quorum::of(3);
         for (counts, token) in [
             ([7, 7, 0], Some(7)),
@@ -177,32 +211,32 @@ mod tests {
     }
 
     #[test]
-    fn no_count_is_beyond_what_lua_counts_to() {
+    fn counter_limit_matches_the_lua_script() {
         let limit = format!("number + by > {} then", FencingToken::COUNT_MAX);
         assert!(Script::Acquire.source().contains(&limit), "{limit}");
     }
 
     #[test]
-    fn nodes_that_have_counted_nothing_give_no_token() {
+    fn no_token_without_counter_values() {
         let (fence, nodes, _) = fence(Fencing::OneRoundTrip, [0, 0, 0]);
         assert_eq!(fence.at_once(nodes.into_iter().collect(), Quorum::of(3)), None);
     }
 
     #[test]
-    fn a_confirmed_token_is_never_had_at_once() {
+    fn confirmed_mode_always_needs_a_second_round() {
         let (fence, _, granted) = fence(Fencing::Confirmed, [7, 7, 7]);
         assert_eq!(fence.at_once(granted, Quorum::of(3)), None);
         assert!(fence.is_on() && !Fence::default().is_on());
     }
 
     #[test]
-    fn only_the_very_number_confirms_and_only_from_who_was_counted_before() {
+    fn confirmation_needs_the_exact_count_from_an_earlier_grant() {
         let (mut fence, nodes, granted) = fence(Fencing::Confirmed, [4, 7, 0]);
         fence.propose(granted);
         assert_eq!((fence.proposed(), fence.members()), (7, granted));
         assert!(fence.is_confirmed_by(nodes[0], 7, true));
-        assert!(!fence.is_confirmed_by(nodes[0], 8, true), "somebody else was counted");
-        assert!(fence.is_confirmed_by(nodes[0], 8, false), "who reads too");
+        assert!(!fence.is_confirmed_by(nodes[0], 8, true), "counted for another attempt");
+        assert!(fence.is_confirmed_by(nodes[0], 8, false), "counted for another reader");
         assert!(!fence.is_confirmed_by(nodes[0], 6, false));
         assert!(!fence.is_confirmed_by(nodes[2], 7, true), "granted too late");
         assert_eq!(fence.confirmed(granted, Quorum::of(3)), Some(FencingToken::new(7)));
@@ -210,18 +244,18 @@ mod tests {
     }
 
     #[test]
-    fn a_block_ends_with_the_number_that_was_taken() {
+    fn block_ends_with_the_agreed_token() {
         let mut block = Block::up_to(FencingToken::new(9), 3);
         let taken: Vec<_> = std::iter::from_fn(|| block.take()).map(FencingToken::get).collect();
         assert_eq!((taken, block.last()), (vec![7, 8, 9], 9));
     }
 
     #[test]
-    fn another_round_proposes_no_less_than_the_one_before() {
+    fn retry_never_lowers_the_proposal() {
         let (mut fence, nodes, granted) = fence(Fencing::Confirmed, [4, 7, 0]);
         fence.propose(granted);
         fence.counted(nodes[2], 3);
         fence.propose([nodes[0], nodes[2]].into_iter().collect());
-        assert_eq!(fence.proposed(), 7, "node 0 counts to that already");
+        assert_eq!(fence.proposed(), 7, "node 0 may already be at 7");
     }
 }

@@ -1,92 +1,107 @@
-//! How long a lock stays in one process, from holder to holder, while others may wait for it elsewhere.
+//! The limit on consecutive handoffs of a lock between holders in one process.
 //!
-//! Nobody tells a process of those. So after a few hand-overs it gives the lock back, and leaves it to them for a moment.
-//! That costs more than many a holder takes: where nobody else takes the lock in that moment, the next series may be twice
-//! as long, up to a bound in time.
+//! A process cannot see the waiters in other processes. After a few handoffs it therefore yields:
+//! it releases the lock on the nodes and pauses briefly, so that those waiters can acquire it. The
+//! pause is longer than many critical sections, so each time no other process takes the lock, the
+//! next streak may be twice as long, up to a time limit.
 
 use std::time::Duration;
 
 use crate::types::{time::Time, ttl::Ttl};
 
-/// What a lock has behind it in this process.
+/// The recent history of a lock that passes from holder to holder within this process.
 #[derive(Clone, Copy, Debug)]
+// @rename HandoffStreak
 pub struct Series {
-    /// When the attempt began that took it from the nodes.
+    /// Start of the attempt that acquired the lock from the nodes and began this streak.
     began: Time,
-    hand_overs: u32,
-    /// How often in a row it was left to others and nobody took it.
-    left: u32,
+    /// Number of handoffs in this streak.
+    handoffs: u32,
+    /// Number of consecutive times that this process yielded the lock and no other process took it.
+    unused_yields: u32,
 }
 
 impl Series {
-    /// Nothing yet.
-    pub const NONE: Self = Self { began: Time::from_nanos(0), hand_overs: 0, left: 0 };
+    /// An empty history, with no handoffs and no yields.
+    pub const NONE: Self = Self { began: Time::from_nanos(0), handoffs: 0, unused_yields: 0 };
 
-    /// An attempt begins.
+    /// Records that an attempt starts at `now`. This starts the streak's clock, unless the streak
+    /// already has handoffs.
     pub fn begin(self, now: Time) -> Self {
-        if self.hand_overs == 0 { Self { began: now, ..self } } else { self }
+        if self.handoffs == 0 { Self { began: now, ..self } } else { self }
     }
 
-    /// Whether the lock may have one more holder here before it is the others' turn: after `most` hand-overs it is, and
-    /// after one ttl in any case.
-    pub fn goes_on(self, now: Time, ttl: Ttl, most: u32) -> bool {
+    /// Returns `true` if the lock may pass to one more holder in this process before it is yielded.
+    ///
+    /// A streak allows `limit` handoffs. The limit doubles with each yield that no other process
+    /// used, but the extra handoffs must occur within `EXTENDED_STREAK_MAX` of the streak's
+    /// start. Every streak ends after one `ttl`.
+    // @rename may_continue
+    pub fn goes_on(self, now: Time, ttl: Ttl, limit: u32) -> bool {
         let length = now.since(self.began);
-        let more = most.saturating_mul(1 << self.left.min(u32::BITS - 1));
-        let is_short = self.hand_overs < most || self.hand_overs < more && length < LEFT_MAX;
-        is_short && length <= ttl.duration()
+        let extended_limit = limit.saturating_mul(1 << self.unused_yields.min(u32::BITS - 1));
+        let is_within_limit =
+            self.handoffs < limit || self.handoffs < extended_limit && length < EXTENDED_STREAK_MAX;
+        is_within_limit && length <= ttl.duration()
     }
 
-    /// Whether the lock was taken from others, who have had their turn, and had no holder here since but this one.
+    /// Returns `true` if the current holder is the first in this process since other processes had
+    /// the lock, so that there has been no handoff and no unused yield.
     pub fn is_first(self) -> bool {
-        (self.hand_overs, self.left) == (0, 0)
+        (self.handoffs, self.unused_yields) == (0, 0)
     }
 
-    /// With one more holder.
+    /// Returns the streak after one more handoff.
     pub fn next(self) -> Self {
-        Self { hand_overs: self.hand_overs.saturating_add(1), ..self }
+        Self { handoffs: self.handoffs.saturating_add(1), ..self }
     }
 
-    /// The lock is left to others. If one of them takes it, whoever comes next here begins with [`NONE`](Self::NONE).
+    /// Returns the state after yielding the lock, assuming that no other process takes it. If one
+    /// does, the caller must start again from [`NONE`](Self::NONE).
+    // @rename after_yield
     pub fn leave(self) -> Self {
-        Self { left: self.left.saturating_add(1), ..Self::NONE }
+        Self { unused_yields: self.unused_yields.saturating_add(1), ..Self::NONE }
     }
 }
 
-/// Ten times what it takes to leave a lock to others, and as long as they may pause between two attempts anyway.
-const LEFT_MAX: Duration = Duration::from_millis(50);
+/// Time limit for a streak that exceeds the configured number of handoffs.
+///
+/// This is ten times the pause of a yield, and no longer than other waiters may back off between
+/// two attempts anyway.
+const EXTENDED_STREAK_MAX: Duration = Duration::from_millis(50);
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::types::drift::Drift;
 
-    /// How many holders have the lock in a row, if each has it for so long.
-    fn holders(series: Series, each: Duration) -> usize {
+    /// Returns the number of consecutive holders in a streak if each keeps the lock for `each`.
+    fn holders(streak: Series, each: Duration) -> usize {
         let ttl = Ttl::parse(Duration::from_secs(10), Drift::default()).unwrap();
         let mut now = Time::from_nanos(7);
-        let first = series.begin(now);
-        let next = |series: &Series| {
+        let first = streak.begin(now);
+        let next = |streak: &Series| {
             now = now.after(each);
-            series.goes_on(now, ttl, 7).then(|| series.next())
+            streak.goes_on(now, ttl, 7).then(|| streak.next())
         };
         std::iter::successors(Some(first), next).count()
     }
 
     #[test]
-    fn others_have_their_turn_after_a_few_holders_or_one_ttl() {
+    fn streak_ends_after_the_handoff_limit_or_one_ttl() {
         for (millis, count) in [(0, 8), (1_000, 8), (3_000, 4), (11_000, 1)] {
             assert_eq!(holders(Series::NONE, Duration::from_millis(millis)), count, "{millis} ms");
         }
     }
 
     #[test]
-    fn and_later_where_nobody_took_it() {
-        let left = |times| (0..times).fold(Series::NONE, |series, _| series.leave());
+    fn streak_grows_after_unused_yields() {
+        let after_yields = |times| (0..times).fold(Series::NONE, |streak, _| streak.leave());
         for (times, millis, count) in
             [(1, 0, 15), (2, 0, 29), (40, 1, 50), (40, 10, 8), (40, 3_000, 4)]
         {
             let each = Duration::from_millis(millis);
-            assert_eq!(holders(left(times), each), count, "{times} times, {millis} ms");
+            assert_eq!(holders(after_yields(times), each), count, "{times} times, {millis} ms");
         }
     }
 }

@@ -1,64 +1,83 @@
-//! When a lock that is kept alive is next to be extended, and for how long.
+//! Scheduling of the automatic extensions and repairs that keep a lock alive.
 
 use std::time::Duration;
 
 use crate::types::{drift::Drift, time::Time, ttl::Ttl};
 
-/// Who looks after a lock that is held.
+/// The party that monitors a held lock.
 #[derive(Clone, Copy, Debug, Default)]
+// @rename Supervision
 pub enum Care {
-    /// Its holder alone, by its own clock.
+    /// The holder checks the lock's validity against its own clock. The engine does not monitor it.
     #[default]
     Holder,
-    /// The engine says when it is lost, and keeps it alive if that is wished.
+    /// The engine reports when the lock is lost, and extends it automatically if `keep_alive` is
+    /// set.
     Engine { keep_alive: Option<Steps> },
 }
 
-/// In which steps a lock is kept alive: a caller's `KeepAlive`, checked.
+/// The validated form of a caller's `KeepAlive` settings.
 #[derive(Clone, Copy, Debug)]
+// @rename KeepAliveParams
 pub struct Steps {
-    /// What each extension sets, until the holder asks for another.
+    /// The TTL that each automatic extension sets, until the holder extends with a different one.
     pub ttl: Ttl,
-    /// From one extension to the next.
+    /// Time from the start of one extension to the start of the next.
+    // @rename interval
     pub every: Duration,
-    /// How long the lock may be held in all.
+    /// Upper limit on the total time for which the lock is held.
+    // @rename max_hold
     pub at_most: Option<Duration>,
 }
 
-/// When the steps of one lock are due.
+/// The timing of the automatic extensions of one lock.
 #[derive(Clone, Copy, Debug)]
 pub struct Schedule {
-    first: Steps,
-    /// What the holder last asked for, and the steps that fit it.
+    /// The parameters with which the lock was acquired.
+    initial: Steps,
+    /// The TTL that the holder requested most recently.
     ttl: Ttl,
-    every: Duration,
-    /// Nothing is extended beyond this.
+    /// Time between extensions, scaled to the current TTL.
+    interval: Duration,
+    /// End of the maximum hold time. No automatic extension reaches beyond it.
     end: Option<Time>,
-    /// None once the end is reached.
+    /// Time of the next extension, or `None` if there will be no more.
     next: Option<Time>,
-    /// `true` if the next extension was moved forward to let a node join.
+    /// Whether the next extension was moved forward so that a node that acquired the lock late can
+    /// start to count towards the quorum.
     is_early: bool,
 }
 
 impl Schedule {
-    /// `at` is when the attempt began that took the lock.
-    pub fn new(steps: Steps, at: Time) -> Self {
-        let end = steps.at_most.map(|hold| at.after(hold));
-        let Steps { ttl, every, .. } = steps;
-        Self { first: steps, ttl, every, end, next: Some(at.after(every)), is_early: false }
+    /// Creates the schedule for a lock whose successful attempt started at `at`.
+    pub fn new(params: Steps, at: Time) -> Self {
+        let end = params.at_most.map(|hold| at.after(hold));
+        let Steps { ttl, every, .. } = params;
+        Self {
+            initial: params,
+            ttl,
+            interval: every,
+            end,
+            next: Some(at.after(every)),
+            is_early: false,
+        }
     }
 
+    /// Returns the time of the next extension, or `None` if there will be no more.
     pub fn next(&self) -> Option<Time> {
         self.next
     }
 
-    /// How long an extension waits for its answers. Nobody waits for it, and another one would come behind it on the
-    /// same connections, so that it is not given up where nodes are slow.
+    /// Returns how long an automatic extension waits for replies.
+    ///
+    /// The timeout is generous so that slow nodes do not fail the extension. No caller is waiting
+    /// for it, and a retry would only queue after it on the same connections.
     pub fn node_timeout(&self) -> Duration {
-        self.every / 2
+        self.interval / 2
     }
 
-    /// What to extend by now, if there is any time left before the end.
+    /// Returns the TTL for an extension at `now`, shortened so that it ends within the maximum hold
+    /// time. Returns `None` if too little time is left.
     pub fn ttl(&self, now: Time) -> Option<Ttl> {
         match self.end {
             None => Some(self.ttl),
@@ -78,35 +97,42 @@ impl Schedule {
         self.is_early
     }
 
-    /// Returns `true` if the extension that now begins was [advanced](Self::advance).
+    /// Returns `true` if the extension that is starting was [advanced](Self::advance), and clears
+    /// that flag.
     pub fn take_early(&mut self) -> bool {
         std::mem::take(&mut self.is_early)
     }
 
+    /// Cancels all further extensions.
+    // @rename stop
     pub fn end(&mut self) {
         self.next = None;
     }
 
-    /// The holder has set another ttl. The steps keep their share of the validity.
+    /// Adopts the TTL of a manual extension. The interval is scaled so that it remains the same
+    /// fraction of the validity.
+    // @rename set_ttl
     pub fn follow(&mut self, ttl: Ttl, drift: Drift) {
-        let Steps { ttl: first, every, .. } = self.first;
-        let [every, now, then] =
-            [every, ttl.validity(drift), first.validity(drift)].map(|time| time.as_nanos());
-        let nanos = every * now / then.max(1);
+        let Steps { ttl: initial, every, .. } = self.initial;
+        let [interval, validity, initial_validity] =
+            [every, ttl.validity(drift), initial.validity(drift)].map(|time| time.as_nanos());
+        let nanos = interval * validity / initial_validity.max(1);
         self.ttl = ttl;
-        self.every = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
+        self.interval = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
     }
 
-    /// The extension that began at `at` is through. One that was cut short was the last.
+    /// Schedules the next extension after the one that started at `at` has succeeded. If that one
+    /// reached the maximum hold time, it was the last.
     pub fn extended(&mut self, at: Time) {
         let more = self.end.is_none_or(|end| at.after(self.ttl.duration()) < end);
-        self.next = more.then(|| at.after(self.every));
+        self.next = more.then(|| at.after(self.interval));
     }
 
-    /// It is not; there are several tries in the validity that is left.
+    /// Schedules a retry after a failed extension, soon enough that several retries fit into the
+    /// remaining validity, `left`.
     pub fn failed(&mut self, now: Time, left: Duration) {
-        let pause = (self.every / RETRIES).min(left / 2).max(PAUSE_MIN);
-        self.next = Some(now.after(pause));
+        let delay = (self.interval / RETRIES).min(left / 2).max(RETRY_DELAY_MIN);
+        self.next = Some(now.after(delay));
     }
 }
 
@@ -126,7 +152,7 @@ impl RepairTimer {
     /// Returns `true` if a try is due, and counts it. The first is due at once. Later ones wait for
     /// one `round_trip`, then two, four and so on.
     pub fn fire(&mut self, now: Time, round_trip: Duration) -> bool {
-        let delay = round_trip.max(PAUSE_MIN).saturating_mul((1 << self.tries) / 2);
+        let delay = round_trip.max(RETRY_DELAY_MIN).saturating_mul((1 << self.tries) / 2);
         let is_due = *self.due.get_or_insert_with(|| now.after(delay)) <= now;
         if is_due {
             *self = Self { due: None, tries: (self.tries + 1).min(u32::BITS - 1) };
@@ -140,11 +166,14 @@ impl RepairTimer {
     }
 }
 
-/// With a third of the ttl between extensions this leaves some fifteen tries, and more towards the end; but three where
-/// nodes are silent.
+/// Number of retries of a failed extension per keep-alive interval.
+///
+/// With an interval of a third of the TTL, this allows about 15 tries before the lock expires, plus
+/// some faster ones near the end. If each try times out, only about three fit.
 const RETRIES: u32 = 8;
 
-const PAUSE_MIN: Duration = Duration::from_millis(2);
+/// The shortest delay before an extension or a repair is retried.
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(2);
 
 #[cfg(test)]
 mod tests {
@@ -165,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn it_goes_on_from_when_the_last_one_began() {
+    fn next_extension_is_timed_from_the_start_of_the_last() {
         let mut schedule = schedule(None);
         assert_eq!((schedule.next(), schedule.node_timeout()), (Some(at(3)), secs(3) / 2));
         schedule.extended(at(3));
@@ -177,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn it_goes_on_with_what_was_last_asked_for() {
+    fn schedule_follows_the_latest_ttl() {
         let drift = Drift::new(0, Duration::ZERO);
         let mut schedule = schedule(None);
         for ttl in [60, 1, 9] {
@@ -190,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_extension_ends_with_the_cap() {
+    fn last_extension_ends_at_the_maximum_hold_time() {
         let mut schedule = schedule(Some(secs(20)));
         let millis = |ttl: Option<Ttl>| ttl.map(Ttl::millis);
         assert_eq!(millis(schedule.ttl(at(3))), Some(9_000));

@@ -1,70 +1,90 @@
-//! Who is the master of a node that fails over: whom a majority of its sentinels name, and until when that may be relied on.
+//! Agreement on the master of a Sentinel node: the server that a majority of the sentinels names,
+//! and how long a client may rely on that.
 //!
-//! One that is cut off from its sentinels goes on for as long as it likes, beside another that has taken its place. So a word
-//! counts for a short while only. Two clients that rely on two masters have each heard a majority; one sentinel is in both, and
-//! has never gone back. So the first master was named before the second one was met, and is left a short while after: which is
-//! for how long the second one stays away, beside the longest ttl (`rules/restart.rs`).
+//! A master that is cut off from its sentinels can keep accepting writes indefinitely, alongside
+//! the server that replaced it. A sentinel's report is therefore trusted only for a short window
+//! after it was requested. That bounds the time for which both masters are in use:
+//!
+//! 1. Suppose that one client relies on the old master and another on the new one. Each has reports
+//!    from a majority of the sentinels.
+//! 2. The two majorities share a sentinel, and a sentinel never reverts to an older configuration.
+//! 3. That sentinel therefore named the old master before the second client found the new one.
+//! 4. The first client thus stops using the old master at most one window after that moment.
+//!
+//! The new master is quarantined for this window plus the longest TTL (see `rules/restart.rs`).
 
 use std::time::Duration;
 
 use crate::types::time::Time;
 
-/// What each sentinel has said last, if it has said anything.
+/// The latest report from each sentinel about the master's address. An entry is `None` until that
+/// sentinel has replied.
 #[derive(Debug)]
-pub struct Words<Address>(Vec<Option<Word<Address>>>);
+// @rename MasterReports
+pub struct Words<Address>(Vec<Option<Report<Address>>>);
 
+/// One sentinel's reply to a query for the master's address.
 #[derive(Debug)]
-struct Word<Address> {
-    /// `None` is that it knows of no such master.
+struct Report<Address> {
+    /// The master's address, or `None` if the sentinel does not know the service.
     master: Option<Address>,
-    asked_at: Time,
+    /// Time at which the query was sent.
+    requested_at: Time,
     /// Time for which the sentinel had named this master without interruption. Zero if unknown.
     tenure: Duration,
 }
 
 impl<Address: PartialEq> Words<Address> {
+    /// Creates an empty set of reports for the given number of sentinels.
+    // @rename new
     pub fn of(sentinels: usize) -> Self {
         Self((0..sentinels).map(|_| None).collect())
     }
 
-    /// One of them says who the master was at some time since it was asked.
+    /// Records that `sentinel` named `master` at some time after `requested_at`, replacing its
+    /// previous report.
+    // @rename record
     pub fn heard(
         &mut self,
         sentinel: usize,
         master: Option<Address>,
-        asked_at: Time,
+        requested_at: Time,
         tenure: Duration,
     ) {
-        self.0[sentinel] = Some(Word { master, asked_at, tenure });
+        self.0[sentinel] = Some(Report { master, requested_at, tenure });
     }
 
-    /// The master that a majority of all of them names, and until when it is, if nobody says more.
+    /// Returns the master that a majority of all sentinels names, and the time at which that
+    /// majority expires unless newer reports arrive.
+    ///
+    /// Each report is valid for `trusted_for` after it was requested.
     pub fn master(&self, trusted_for: Duration) -> Option<(&Address, Time)> {
         let majority = self.0.len() / 2 + 1;
-        let words = || self.0.iter().flatten();
-        words().filter_map(|word| word.master.as_ref()).find_map(|master| {
-            let naming = words().filter(|word| word.master.as_ref() == Some(master));
-            let mut asked: Vec<_> = naming.map(|word| word.asked_at).collect();
-            asked.sort_unstable_by(|one, other| other.cmp(one));
-            Some((master, asked.get(majority - 1)?.after(trusted_for)))
+        let reports = || self.0.iter().flatten();
+        reports().filter_map(|report| report.master.as_ref()).find_map(|master| {
+            let naming = reports().filter(|report| report.master.as_ref() == Some(master));
+            let mut request_times: Vec<_> = naming.map(|report| report.requested_at).collect();
+            request_times.sort_unstable_by(|one, other| other.cmp(one));
+            Some((master, request_times.get(majority - 1)?.after(trusted_for)))
         })
     }
 
-    /// Returns how long a majority has named `master`, counting only reports that are still trusted.
+    /// Returns how long a majority has named `master`, counting only still-trusted reports.
     ///
     /// No client can have seen a majority for another master in that time, so it counts towards
     /// the quarantine even if no client was connected.
     pub fn tenure(&self, master: &Address, now: Time, trusted_for: Duration) -> Duration {
-        let trusted = self.0.iter().flatten().filter(|word| now < word.asked_at.after(trusted_for));
-        let naming = trusted.filter(|word| word.master.as_ref() == Some(master));
-        let mut tenures: Vec<_> = naming.map(|word| word.tenure).collect();
+        let trusted =
+            self.0.iter().flatten().filter(|report| now < report.requested_at.after(trusted_for));
+        let naming = trusted.filter(|report| report.master.as_ref() == Some(master));
+        let mut tenures: Vec<_> = naming.map(|report| report.tenure).collect();
         tenures.sort_unstable_by(|one, other| other.cmp(one));
         tenures.get(self.0.len() / 2).copied().unwrap_or_default()
     }
 
-    /// Whether a majority knows of no such master.
+    /// Returns `true` if a majority of the sentinels does not know the service.
     pub fn is_unknown(&self) -> bool {
-        let unknown = self.0.iter().flatten().filter(|word| word.master.is_none());
+        let unknown = self.0.iter().flatten().filter(|report| report.master.is_none());
         unknown.count() > self.0.len() / 2
     }
 }
@@ -81,20 +101,21 @@ mod tests {
         Time::from_nanos(0).after(secs(at))
     }
 
-    /// What comes of it when sentinels have named these masters at these times.
-    fn named<'a>(words: &[Option<(&'a str, u64)>]) -> Option<(&'a str, Time)> {
-        let mut heard = Words::of(words.len());
-        for (sentinel, word) in words.iter().enumerate() {
-            if let Some((name, asked_at)) = word {
-                heard.heard(sentinel, Some(*name), at(*asked_at), secs(0));
+    /// Returns the agreed master and its expiry, given the name and request time in each sentinel's
+    /// report.
+    fn named<'a>(reports: &[Option<(&'a str, u64)>]) -> Option<(&'a str, Time)> {
+        let mut state = Words::of(reports.len());
+        for (sentinel, report) in reports.iter().enumerate() {
+            if let Some((name, requested_at)) = report {
+                state.heard(sentinel, Some(*name), at(*requested_at), secs(0));
             }
         }
-        let found = heard.master(secs(5));
+        let found = state.master(secs(5));
         found.map(|(master, until)| (*master, until))
     }
 
     #[test]
-    fn a_majority_of_all_names_it_for_as_long_as_its_words_count() {
+    fn master_is_valid_while_a_majority_of_reports_is_trusted() {
         let a = |until| Some(("a", at(until)));
         assert_eq!(named(&[Some(("a", 3)), Some(("a", 7)), Some(("a", 5))]), a(10));
         assert_eq!(named(&[Some(("b", 9)), Some(("a", 7)), Some(("a", 5))]), a(10));
@@ -108,22 +129,22 @@ mod tests {
 
     #[test]
     fn tenure_needs_recent_reports_from_a_majority() {
-        let mut words = Words::of(3);
-        words.heard(0, Some("a"), at(1), secs(90));
-        words.heard(1, Some("b"), at(3), secs(80));
-        assert_eq!(words.tenure(&"a", at(3), secs(5)), secs(0));
-        words.heard(2, Some("a"), at(3), secs(20));
-        assert_eq!(words.tenure(&"a", at(3), secs(5)), secs(20));
-        assert_eq!(words.tenure(&"a", at(6), secs(5)), secs(0));
+        let mut reports = Words::of(3);
+        reports.heard(0, Some("a"), at(1), secs(90));
+        reports.heard(1, Some("b"), at(3), secs(80));
+        assert_eq!(reports.tenure(&"a", at(3), secs(5)), secs(0));
+        reports.heard(2, Some("a"), at(3), secs(20));
+        assert_eq!(reports.tenure(&"a", at(3), secs(5)), secs(20));
+        assert_eq!(reports.tenure(&"a", at(6), secs(5)), secs(0));
     }
 
     #[test]
-    fn one_that_a_majority_does_not_know_is_unknown() {
-        let mut words = Words::of(3);
-        words.heard(0, None, at(1), secs(0));
-        words.heard(1, Some("a"), at(1), secs(0));
-        assert!(!words.is_unknown());
-        words.heard(1, None, at(2), secs(0));
-        assert!(words.is_unknown() && words.master(secs(5)).is_none());
+    fn service_is_unknown_if_a_majority_does_not_know_it() {
+        let mut reports = Words::of(3);
+        reports.heard(0, None, at(1), secs(0));
+        reports.heard(1, Some("a"), at(1), secs(0));
+        assert!(!reports.is_unknown());
+        reports.heard(1, None, at(2), secs(0));
+        assert!(reports.is_unknown() && reports.master(secs(5)).is_none());
     }
 }

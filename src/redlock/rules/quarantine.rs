@@ -1,4 +1,4 @@
-//! For how long a node is not relied on that may have forgotten locks.
+//! The length of the quarantine for a node that may have lost locks in a restart or failover.
 
 use std::time::Duration;
 
@@ -12,20 +12,26 @@ use crate::{
     },
 };
 
-/// How long locks may live that it has forgotten.
+/// The parameters that bound how long a client can rely on a lock that a node has lost.
 #[derive(Clone, Copy, Debug)]
+// @rename QuarantinePolicy
 pub struct Forgotten {
-    /// Whoever has them, as far as is known now.
+    /// The longest TTL that any client is currently known to use.
+    // @rename longest_ttl
     pub longest: Ttl,
+    /// The longest TTLs that this client has set on locks that it already held.
+    // @rename extended_ttls
     pub prolonged: Prolonged,
     pub drift: Drift,
-    /// For how long clients may use a node's master at most when another server has taken its place.
+    /// The longest time for which clients may keep using a master after a failover has replaced it.
+    // @rename stale_master_window
     pub left_within: Duration,
+    /// Whether more than one node is configured.
     pub has_other_nodes: bool,
 }
 
 impl Default for Forgotten {
-    /// Where nobody has said anything of it.
+    /// Returns the policy to use until the actual TTLs and settings are known.
     fn default() -> Self {
         let (longest, drift) = (Ttl::NONE, Drift::default());
         Self {
@@ -39,50 +45,65 @@ impl Default for Forgotten {
 }
 
 impl Forgotten {
-    /// For how long yet it is asked for no new lock.
+    /// Returns how much longer the node must not be sent new acquires, or `None` if it is not
+    /// quarantined.
+    // @rename quarantine_remaining
     pub fn stays_away(&self, now: Time, restarts: &Restarts) -> Option<Duration> {
-        self.until_over(now, restarts, true)
+        self.remaining(now, restarts, true)
     }
 
-    /// Why it does not count that it still holds a lock: the master before may have let it end, and have given it to
-    /// somebody who has not left it yet. That one may rely on it, and on another node, for as long as any lock lives; but
-    /// where there is no other node, our lock was over by then.
+    /// Returns an error if a recent failover means that the node's vote to extend or confirm an
+    /// existing lock must not count.
+    ///
+    /// The new master may have a stale copy of this client's key. The key may have expired on the
+    /// old master, which may then have granted the lock to another client that had not switched
+    /// yet. That client can rely on the grant, together with the vote of another node, for as long
+    /// as any lock lives. The new master's vote is therefore rejected for the whole quarantine.
+    ///
+    /// If there is no other node, this client's lock had already ended when the old master granted
+    /// it again. The vote is then rejected only while clients may still use the old master.
+    // @rename failover_error
     pub fn doubted(&self, now: Time, restarts: &Restarts) -> Option<NodeError> {
         if !restarts.fails_over() {
             return None;
         }
-        let stays_away = self.until_over(now, restarts, self.has_other_nodes)?;
+        let stays_away = self.remaining(now, restarts, self.has_other_nodes)?;
         Some(NodeError::Restarted { stays_away })
     }
 
-    fn until_over(&self, now: Time, restarts: &Restarts, outlasts_locks: bool) -> Option<Duration> {
+    /// Returns the time until no client can use the previous master or, if `includes_ttl` is set,
+    /// until every lock that the previous server granted has expired as well.
+    fn remaining(&self, now: Time, restarts: &Restarts, includes_ttl: bool) -> Option<Duration> {
         if !restarts.is_held_back() {
             return None;
         }
-        // What the master before has granted by the time that everybody has left it lives as long as any lock.
-        let left_within = if restarts.fails_over() { self.left_within } else { Duration::ZERO };
+        // After a failover, the old master can grant locks until the last client has switched.
+        // Their TTL starts only then.
+        let window = if restarts.fails_over() { self.left_within } else { Duration::ZERO };
         let may_be_lost = |(since, _): &&(Time, Ttl)| {
-            restarts.stays_away(now, now.since(*since) + left_within + TICK).is_some()
+            restarts.stays_away(now, now.since(*since) + window + TICK).is_some()
         };
-        let prolonged = self.prolonged.0.iter().filter(may_be_lost).map(|(_, ttl)| *ttl);
-        let longest =
-            if outlasts_locks { prolonged.fold(self.longest, Ttl::max) } else { Ttl::NONE };
-        let longest = Ttl::covering(longest.duration() + left_within);
+        let extended = self.prolonged.0.iter().filter(may_be_lost).map(|(_, ttl)| *ttl);
+        let longest = if includes_ttl { extended.fold(self.longest, Ttl::max) } else { Ttl::NONE };
+        let longest = Ttl::covering(longest.duration() + window);
         restarts.stays_away(now, surely_over(longest, self.drift))
     }
 }
 
-/// Makes a restart at the very instant of an extension count as after it.
+/// One clock tick, added so that a restart at the same instant as an extension counts as later.
 const TICK: Duration = Duration::from_nanos(1);
 
-/// The longest TTLs that extensions and minimum holds have set, each with its first use.
+/// The longest TTLs that extensions and minimum holds have set, each with the time of its first
+/// use.
 ///
-/// They prolong only the quarantine for later restarts, because an earlier one cannot have lost them.
+/// A TTL lengthens the quarantine only for restarts after that time, because an earlier restart
+/// cannot have lost a key with that TTL.
 #[derive(Clone, Copy, Debug)]
+// @rename ExtendedTtls
 pub struct Prolonged([(Time, Ttl); 4]);
 
 impl Prolonged {
-    /// Records that a held lock is given `ttl` now.
+    /// Records that the TTL of a held lock is set to `ttl` at `now`.
     pub fn record(&mut self, now: Time, ttl: Ttl) {
         let [first, second, third, longest] = self.0;
         if ttl > longest.1 {

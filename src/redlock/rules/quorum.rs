@@ -1,14 +1,16 @@
-//! Counting votes. Pure arithmetic: who voted is the attempt's business.
+//! Quorum arithmetic. This module only counts votes; the lease tracks which node cast each one.
 
 use crate::redlock::util::nodes::NodeSet;
 
-/// `N / 2 + 1` of the configured N, reachable or not: two quorums always share a node.
+/// The majority rule: `N / 2 + 1` of the N configured nodes, whether or not they are reachable.
+///
+/// Any two quorums share at least one node.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Quorum {
     nodes: u8,
 }
 
-/// The votes so far. Invariant: `granted + refused + failed <= nodes`.
+/// Counts of the votes received so far. Their sum never exceeds the number of nodes.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Tally {
     pub granted: u8,
@@ -16,39 +18,47 @@ pub struct Tally {
     pub failed: u8,
 }
 
+/// The outcome of an operation according to the votes received so far.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Verdict {
-    /// A quorum granted it.
+    /// A quorum granted the operation.
     Won,
-    /// No quorum can grant it any more, and a quorum of nodes works: somebody else has it.
+    /// Too few nodes can still grant the operation, although enough nodes for a quorum have not
+    /// failed. For an acquire, this means that another client holds or is acquiring the lock.
     Contended,
-    /// No quorum can grant it any more, as too few nodes work.
+    /// So many nodes have failed that the others cannot form a quorum.
     NoQuorum,
-    /// The votes still out decide.
+    /// The outcome depends on votes that have not arrived yet.
     Open,
 }
 
 impl Quorum {
+    /// Creates the majority rule for `nodes` configured nodes. Panics if `nodes` is zero.
     pub fn of(nodes: u8) -> Self {
-        assert!(nodes > 0, "a quorum of no nodes");
+        assert!(nodes > 0, "a quorum needs at least one node");
         Self { nodes }
     }
 
+    /// Returns the number of votes that form a quorum.
     pub fn needed(self) -> u8 {
         self.nodes / 2 + 1
     }
 
+    /// Returns `true` if `nodes` form a quorum.
     pub fn is_met_by(self, nodes: NodeSet) -> bool {
         nodes.len() >= u32::from(self.needed())
     }
 
-    /// How many nodes may fail or refuse.
+    /// Returns how many nodes can fail or refuse without preventing a quorum.
     pub fn spare(self) -> usize {
         usize::from(self.nodes - self.needed())
     }
 
-    /// Settles as early as possible, either way. The loss is named as RedLock.net does it: with enough nodes
-    /// that did not fail it was contention, else it was the nodes.
+    /// Returns the outcome for `tally`, which is decided as soon as a quorum is reached or
+    /// impossible.
+    ///
+    /// As in RedLock.net, a loss counts as contention unless the failed nodes alone prevent a
+    /// quorum.
     pub fn verdict(self, tally: Tally) -> Verdict {
         let spare = self.nodes - self.needed();
         debug_assert!(tally.granted + tally.refused + tally.failed <= self.nodes);
@@ -63,13 +73,16 @@ impl Quorum {
         }
     }
 
-    /// The same of a release. It stays open for as long as it may yet turn out that a quorum did not have the lock: who
-    /// releases it has worked without it then, and is to know, whichever node answers first.
+    /// Returns the outcome of a release for `tally`.
+    ///
+    /// Unlike [`verdict`](Self::verdict), an unsuccessful release stays open while the missing
+    /// votes could still show that a quorum did not hold the lock. In that case the caller has
+    /// worked without the lock, and must learn of it regardless of the order of the replies.
     pub fn verdict_on_release(self, tally: Tally) -> Verdict {
-        let most_refused = self.nodes - tally.granted - tally.failed;
+        let max_refusals = self.nodes - tally.granted - tally.failed;
         match self.verdict(tally) {
             Verdict::Contended | Verdict::NoQuorum
-                if tally.refused < self.needed() && most_refused >= self.needed() =>
+                if tally.refused < self.needed() && max_refusals >= self.needed() =>
             {
                 Verdict::Open
             }
@@ -90,7 +103,7 @@ mod tests {
         Failed,
     }
 
-    /// The rule in its longest form: look at every way the open votes can still fall.
+    /// Computes the verdict by brute force, from every possible number of further grants.
     fn by_exhaustion(nodes: u8, votes: &[Ballot]) -> Verdict {
         let count = |is: fn(&Ballot) -> bool| {
             u8::try_from(votes.iter().filter(|ballot| is(ballot)).count()).unwrap()
@@ -110,8 +123,7 @@ mod tests {
         }
     }
 
-    /// Every outcome of N = 1..=5 nodes, in every order (a sequence of ballots is an order of arrival), with
-    /// the verdict after each vote.
+    /// Checks the verdict after each vote, for every sequence of votes from one to five nodes.
     #[test]
     fn every_outcome_in_every_order() {
         fn walk(nodes: u8, votes: &mut Vec<Ballot>, tally: Tally, seen: &mut u32) {
@@ -148,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn as_many_may_fail_as_a_quorum_leaves() {
+    fn quorum_tolerates_exactly_the_spare_nodes() {
         for (nodes, spare) in [(1, 0), (2, 0), (3, 1), (4, 1), (5, 2), (15, 7)] {
             let quorum = Quorum::of(nodes);
             let is_met = |but| quorum.is_met_by(NodeId::all(nodes).skip(but).collect());
@@ -158,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn an_even_number_needs_more_than_half() {
+    fn even_node_count_needs_more_than_half() {
         assert_eq!(Quorum::of(1).needed(), 1);
         assert_eq!(Quorum::of(2).needed(), 2);
         assert_eq!(Quorum::of(4).needed(), 3);

@@ -1,15 +1,22 @@
-//! Nodes that may have forgotten what they granted: those that were restarted a short while ago.
+//! Detection of restarts and failovers, after which a node may have lost the locks that it granted.
 //!
-//! The page of the algorithm asks that a node which crashed stay away until every lock that was live then has expired
-//! ("delayed restart"). Servers do not do that, so we do it for them: a node whose process is younger than the
-//! longest ttl is asked for no new lock. What it holds is extended and released all the same.
+//! Redlock requires a crashed node to stay unavailable until every lock that existed at the crash
+//! has expired ("delayed restart"). Servers do not do this themselves, so the client quarantines
+//! them: it requests no new lock from a node whose process is younger than the longest TTL. Locks
+//! that the node still holds are extended and released as usual.
 //!
-//! A node's age is by our own clock, from what it said of its uptime when it first answered. It speaks of whole
-//! seconds of its wall clock, so one of them is not believed; and nothing is, where it claims to be older than the
-//! time since another process answered in its place. A server without a `run_id` is known by its age alone.
+//! The age of a process is the uptime that it reported in its first handshake, plus the time since
+//! then on the client's clock. The reported uptime is not fully trusted:
 //!
-//! A node that fails over from one server to another has forgotten what was not copied, however old the process is that
-//! answers then: there the age is what its clients have noted of it (`wire/failover/marker.rs`).
+//! - It is measured in whole seconds of the server's wall clock, so one second is subtracted.
+//! - If it implies that the process was already running when its predecessor last replied, the age
+//!   is taken to be zero.
+//!
+//! A new process is recognised by its `run_id`, or by its uptime alone if it reports no `run_id`.
+//!
+//! After a failover, the new master lacks the locks that were not replicated, however long its
+//! process has been running. The age of such a master comes from the failover marker that clients
+//! store on it (see `wire/failover/marker.rs`).
 
 use std::time::Duration;
 
@@ -19,26 +26,36 @@ use crate::{
     types::time::Time,
 };
 
-/// One node's restarts, as far as they can be seen.
+/// The restarts and failovers observed on one node, and the age of its current server.
 #[derive(Debug)]
 pub struct Restarts {
     guard: RestartGuard,
-    /// Whether the node fails over from one server to another.
+    /// Whether the node's master can be replaced by a failover, as with Sentinel or a cluster.
     fails_over: bool,
-    /// Whether a process has said who it is, or for how long it has been up.
-    met: bool,
+    /// Whether any handshake has reported a run ID, an uptime or a failover marker.
+    is_identified: bool,
+    /// The `run_id` of the current process, or the run name in its failover marker.
     run_id: Option<Box<str>>,
-    /// When that process last answered.
-    heard: Time,
-    /// How often another process answered than before.
-    seen: u64,
-    /// How old the process was at the least, and when.
+    /// Time of the node's latest reply.
+    last_reply_at: Time,
+    /// Number of restarts and failovers observed.
+    count: u64,
+    /// A lower bound on the server's age, and the time at which it had that age. `None` if the
+    /// server is exempt from quarantine.
     age: Option<(Duration, Time)>,
 }
 
 impl Restarts {
     pub fn new(guard: RestartGuard, now: Time) -> Self {
-        Self { guard, fails_over: false, met: false, run_id: None, heard: now, seen: 0, age: None }
+        Self {
+            guard,
+            fails_over: false,
+            is_identified: false,
+            run_id: None,
+            last_reply_at: now,
+            count: 0,
+            age: None,
+        }
     }
 
     /// Creates the state of a master that took over `age` before `now`.
@@ -46,95 +63,113 @@ impl Restarts {
         Self { fails_over: true, age: Some((age, now)), ..Self::new(guard, now) }
     }
 
+    /// Returns `true` if the node's master can be replaced by a failover.
     pub fn fails_over(&self) -> bool {
         self.fails_over
     }
 
-    /// How often another process answered than before.
+    /// Returns the number of restarts and failovers observed on this node.
+    // @rename restart_count
     pub fn seen(&self) -> u64 {
-        self.seen
+        self.count
     }
 
+    /// Records that the node replied at `now`.
+    // @rename record_reply
     pub fn heard(&mut self, now: Time) {
-        self.heard = now;
+        self.last_reply_at = now;
     }
 
-    /// A new connection's first words. Says whether another process answers than before, for sure.
+    /// Records the identity that the server reported in the handshake of a new connection.
+    ///
+    /// Returns `true` only if the server has certainly restarted or been replaced. A server that
+    /// may have restarted is still subject to quarantine, but the result is `false`, because it may
+    /// be the old process and may still run commands from the previous connection.
+    // @rename record_handshake
     pub fn connected(&mut self, now: Time, identity: &Identity) -> bool {
         if let Some(marker) = &identity.marker {
-            return self.led_by(now, marker);
+            return self.record_marker(now, marker);
         }
         if !identity.is_told() {
-            return false; // It may not say, and is believed.
+            // Restarts of this server cannot be detected, so it is trusted.
+            return false;
         }
         let uptime = Duration::from_secs(identity.uptime_secs.unwrap_or(0));
-        let mut age = uptime.saturating_sub(PRECISION);
-        let silence = now.since(self.heard);
+        let mut age = uptime.saturating_sub(UPTIME_PRECISION);
+        let silence = now.since(self.last_reply_at);
         let changed = match (&self.run_id, &identity.run_id) {
             (Some(known), Some(run_id)) => known != run_id,
-            // Without a name it may be another one if it may not have been up when the one before was last heard.
-            _ => self.met && age < silence,
+            // Without a run ID on both sides, assume a restart if the process may have started
+            // after the node's latest reply.
+            _ => self.is_identified && age < silence,
         };
-        if self.met && !changed {
+        if self.is_identified && !changed {
             if self.run_id.is_none() {
                 self.run_id.clone_from(&identity.run_id);
             }
             self.heard(now);
             return false;
         }
-        self.met = true;
+        self.is_identified = true;
         if changed {
-            self.seen += 1;
+            self.count += 1;
+            // The new process cannot have been running when the old one last replied, so its uptime
+            // is wrong.
             if age > silence {
                 age = Duration::ZERO;
             }
         }
-        let forgetful = match self.guard {
+        let needs_quarantine = match self.guard {
             RestartGuard::Off => false,
-            RestartGuard::AfterChange => self.seen > 0,
+            RestartGuard::AfterChange => self.count > 0,
             RestartGuard::Always => true,
             RestartGuard::TrustPersisted => !identity.persisted,
         };
-        self.age = forgetful.then_some((age, now));
-        let is_named = self.run_id.is_some() && identity.run_id.is_some();
+        self.age = needs_quarantine.then_some((age, now));
+        let has_both_run_ids = self.run_id.is_some() && identity.run_id.is_some();
         self.run_id.clone_from(&identity.run_id);
         self.heard(now);
-        changed && (is_named || uptime + PRECISION < silence)
+        changed && (has_both_run_ids || uptime + UPTIME_PRECISION < silence)
     }
 
-    /// The same of a node that fails over.
-    fn led_by(&mut self, now: Time, marker: &Marker) -> bool {
+    /// Records the failover marker from a handshake. Returns `true` if the master has restarted or
+    /// been replaced.
+    fn record_marker(&mut self, now: Time, marker: &Marker) -> bool {
         self.heard(now);
-        self.met = true;
-        let was_led = std::mem::replace(&mut self.fails_over, true);
+        self.is_identified = true;
+        let had_marker = std::mem::replace(&mut self.fails_over, true);
         let known = self.run_id.replace(marker.run.clone());
-        let is_same = |known: &str| match was_led {
+        let is_same = |known: &str| match had_marker {
             true => *known == *marker.run,
             false => marker.is_of(known),
         };
         let changed = known.as_deref().is_some_and(|known| !is_same(known));
-        if was_led && known.is_some() && !changed {
+        if had_marker && known.is_some() && !changed {
             return false;
         }
         // A renamed run is not counted as a restart, but its marker still decides the quarantine.
         let restarted = changed && !known.is_some_and(|known| marker.is_renamed_from(&known));
-        self.seen += u64::from(restarted);
-        let forgetful = match self.guard {
+        self.count += u64::from(restarted);
+        let needs_quarantine = match self.guard {
             RestartGuard::Off => false,
             RestartGuard::AfterChange => marker.is_heir || changed,
-            // No file has what was not copied.
+            // An append-only file cannot restore writes that were never replicated.
             RestartGuard::Always | RestartGuard::TrustPersisted => true,
         };
-        self.age = forgetful.then_some((marker.age, now));
+        self.age = needs_quarantine.then_some((marker.age, now));
         restarted
     }
 
-    /// Whether it was ever to stay away for some time.
+    /// Returns `true` if the current server is subject to quarantine, even if that has already
+    /// ended.
+    // @rename is_subject_to_quarantine
     pub fn is_held_back(&self) -> bool {
         self.age.is_some()
     }
 
-    /// How long it is still to stay away, where a lock may live for `longest`.
+    /// Returns the remaining quarantine, given that a lost lock can live for up to `longest`.
+    /// Returns `None` if the node is not quarantined.
+    // @rename quarantine_remaining
     pub fn stays_away(&self, now: Time, longest: Duration) -> Option<Duration> {
         let (age, then) = self.age?;
         let left = longest.checked_sub(age)?.checked_sub(now.since(then))?;
@@ -142,12 +177,16 @@ impl Restarts {
     }
 }
 
-/// For how long a client may use a master at most when its sentinels name another one. So long it may still be given locks, of
-/// which the next one knows nothing.
+/// The longest time for which a client may keep using a master after its sentinels or its cluster
+/// have named another one.
+///
+/// During this time the old master can still grant locks that the new master does not know about.
+// @rename STALE_MASTER_WINDOW
 pub const LEFT_WITHIN: Duration = Duration::from_secs(5);
 
-/// Of uptimes: whole seconds of a clock, less whole seconds of a clock.
-const PRECISION: Duration = Duration::from_secs(1);
+/// Amount subtracted from a reported uptime, which is the difference of two whole-second timestamps
+/// and can be up to one second too high.
+const UPTIME_PRECISION: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
@@ -165,16 +204,16 @@ mod tests {
         Identity { run_id: Some(run_id.into()), uptime_secs: Some(uptime), ..Identity::default() }
     }
 
-    fn watched(guard: RestartGuard) -> Restarts {
+    fn tracker(guard: RestartGuard) -> Restarts {
         Restarts::new(guard, at(0))
     }
 
     #[test]
-    fn a_fresh_cluster_starts_at_once_unless_told_otherwise() {
-        let mut node = watched(RestartGuard::AfterChange);
+    fn new_node_is_quarantined_only_if_configured() {
+        let mut node = tracker(RestartGuard::AfterChange);
         node.connected(at(0), &identity("a", 0));
         assert_eq!((node.seen(), node.stays_away(at(0), secs(10))), (0, None));
-        let mut node = watched(RestartGuard::Always);
+        let mut node = tracker(RestartGuard::Always);
         node.connected(at(0), &identity("a", 0));
         assert_eq!(node.stays_away(at(0), secs(10)), Some(secs(10)));
         assert_eq!(node.stays_away(at(9), secs(10)), Some(secs(1)));
@@ -182,90 +221,92 @@ mod tests {
     }
 
     #[test]
-    fn another_process_stays_away_until_every_lock_of_the_one_before_is_over() {
-        let mut node = watched(RestartGuard::AfterChange);
+    fn restarted_node_is_quarantined_until_old_locks_expire() {
+        let mut node = tracker(RestartGuard::AfterChange);
         node.connected(at(0), &identity("a", 1000));
         node.heard(at(50));
         node.connected(at(60), &identity("b", 4));
         assert_eq!(node.seen(), 1);
-        // Four seconds may be three.
+        // A reported uptime of four seconds guarantees only three.
         assert_eq!(node.stays_away(at(60), secs(10)), Some(secs(7)));
         assert_eq!(node.stays_away(at(67), secs(10)), None);
-        // Another connection to the same process makes it no younger and no older.
+        // Reconnecting to the same process does not change its age.
         node.connected(at(61), &identity("b", 900));
         assert_eq!(node.seen(), 1);
         assert_eq!(node.stays_away(at(61), secs(10)), Some(secs(6)));
-        // A longer ttl than was known of before counts from then on.
+        // If the longest TTL grows, the quarantine grows with it.
         assert_eq!(node.stays_away(at(67), secs(20)), Some(secs(10)));
     }
 
-    /// It speaks of whole seconds: what may be another process is kept away, and what is not surely one may still run
-    /// what it was sent before.
+    /// Uptimes are whole seconds, so a restart can be possible but not certain. The node is then
+    /// quarantined, but the restart is not reported, because the old process may still run commands
+    /// that it received earlier.
     #[test]
-    fn a_young_process_without_a_name_is_not_surely_another() {
+    fn uncertain_restart_is_quarantined_but_not_reported() {
         let unnamed = |uptime| Identity { run_id: None, ..identity("", uptime) };
         let millis = |millis| Time::from_nanos(0).after(Duration::from_millis(millis));
-        let mut node = watched(RestartGuard::AfterChange);
+        let mut node = tracker(RestartGuard::AfterChange);
         node.connected(millis(1000), &unnamed(1));
         assert!(!node.connected(millis(2100), &unnamed(2)));
         assert!(node.stays_away(millis(2100), secs(10)).is_some());
-        assert!(!node.connected(millis(6100), &unnamed(3)), "it may have begun with the silence");
-        assert!(node.connected(millis(12_000), &unnamed(3)), "it is younger than the silence");
-        // A name tells nothing where the one before had none.
-        let mut node = watched(RestartGuard::AfterChange);
+        assert!(!node.connected(millis(6100), &unnamed(3)), "may have started by the latest reply");
+        assert!(node.connected(millis(12_000), &unnamed(3)), "started after the latest reply");
+        // A run ID proves no restart if the previous handshake reported none.
+        let mut node = tracker(RestartGuard::AfterChange);
         node.connected(millis(1000), &unnamed(1));
         assert!(!node.connected(millis(2100), &identity("b", 2)));
     }
 
     #[test]
-    fn an_uptime_that_cannot_be_true_is_not_believed() {
-        let mut node = watched(RestartGuard::AfterChange);
+    fn impossible_uptime_counts_as_zero() {
+        let mut node = tracker(RestartGuard::AfterChange);
         node.connected(at(0), &identity("a", 1000));
         node.heard(at(50));
-        // The one before it has answered ten seconds ago.
+        // The previous process replied ten seconds ago, so an uptime of 30 seconds is impossible.
         node.connected(at(60), &identity("b", 30));
         assert_eq!(node.stays_away(at(60), secs(10)), Some(secs(10)));
-        // This one may have begun right after that.
+        // This process may have started right after the previous reply, so its uptime is plausible.
         node.connected(at(70), &identity("c", 11));
         assert_eq!(node.stays_away(at(70), secs(15)), Some(secs(5)));
     }
 
     #[test]
-    fn without_a_name_a_process_is_known_by_its_age() {
-        let said = |uptime| Identity { uptime_secs: Some(uptime), ..Identity::default() };
-        let mut node = watched(RestartGuard::AfterChange);
-        assert!(!node.connected(at(0), &said(1000)));
+    fn restart_is_detected_by_uptime_without_a_run_id() {
+        let with_uptime = |uptime| Identity { uptime_secs: Some(uptime), ..Identity::default() };
+        let mut node = tracker(RestartGuard::AfterChange);
+        assert!(!node.connected(at(0), &with_uptime(1000)));
         node.heard(at(50));
-        assert!(!node.connected(at(60), &said(1060)));
+        assert!(!node.connected(at(60), &with_uptime(1060)));
         node.heard(at(70));
-        // It would have been up when the other was last heard.
-        assert!(!node.connected(at(80), &said(11)));
-        assert!(node.connected(at(90), &said(5)));
+        // This process was already running at the latest reply, so it is the same one.
+        assert!(!node.connected(at(80), &with_uptime(11)));
+        assert!(node.connected(at(90), &with_uptime(5)));
         assert_eq!((node.seen(), node.stays_away(at(90), secs(10))), (1, Some(secs(6))));
         assert_eq!(node.stays_away(at(96), secs(10)), None);
     }
 
     #[test]
-    fn who_does_not_say_is_believed() {
-        let mut node = watched(RestartGuard::Always);
+    fn server_without_identity_is_not_quarantined() {
+        let mut node = tracker(RestartGuard::Always);
         node.connected(at(0), &Identity::default());
         assert_eq!(node.stays_away(at(0), secs(10)), None);
     }
 
     fn marker(run: &str, age: u64, is_heir: bool) -> Identity {
         let marker = Marker { run: run.into(), age: secs(age), is_heir };
-        // A promoted replica has been up for long.
+        // A promoted replica has a long uptime.
         Identity { marker: Some(marker), ..identity("a", 1000) }
     }
 
     #[test]
-    fn a_promoted_server_is_as_old_as_its_clients_have_noted() {
-        let mut node = watched(RestartGuard::AfterChange);
+    fn promoted_server_takes_its_age_from_the_marker() {
+        let mut node = tracker(RestartGuard::AfterChange);
         assert!(!node.connected(at(0), &marker("a", 500, false)));
         assert_eq!(node.stays_away(at(0), secs(10)), None);
         assert!(node.connected(at(10), &marker("b", 3, true)));
         assert_eq!((node.seen(), node.stays_away(at(10), secs(10))), (1, Some(secs(7))));
-        // Another connection to the same run changes nothing, and the first server may come back.
+        // Reconnecting to the same run changes nothing. A failback to the first server starts a new
+        // quarantine.
         assert!(!node.connected(at(12), &marker("b", 5, true)));
         assert_eq!(node.stays_away(at(12), secs(10)), Some(secs(5)));
         assert!(node.connected(at(20), &marker("a2", 0, true)));
@@ -273,42 +314,45 @@ mod tests {
     }
 
     #[test]
-    fn who_was_met_before_it_was_a_master_is_the_same() {
-        let (process, heir) = ("a".repeat(40), "a".repeat(20) + &"b".repeat(20));
-        for (is_heir, away) in [(false, None), (true, Some(secs(7)))] {
-            let mut node = watched(RestartGuard::AfterChange);
+    fn first_marker_of_a_known_process_is_not_a_restart() {
+        let (process, run) = ("a".repeat(40), "a".repeat(20) + &"b".repeat(20));
+        for (is_heir, quarantine) in [(false, None), (true, Some(secs(7)))] {
+            let mut node = tracker(RestartGuard::AfterChange);
             node.connected(at(0), &identity(&process, 1000));
-            assert!(!node.connected(at(1), &marker(&heir, 3, is_heir)));
-            assert_eq!((node.seen(), node.stays_away(at(1), secs(10))), (0, away));
+            assert!(!node.connected(at(1), &marker(&run, 3, is_heir)));
+            assert_eq!((node.seen(), node.stays_away(at(1), secs(10))), (0, quarantine));
             assert!(node.connected(at(2), &marker(&"c".repeat(40), 0, is_heir)));
         }
     }
 
     #[test]
-    fn who_comes_after_a_failover_learns_of_it_from_the_marker() {
-        let away = |guard, is_heir| {
-            let mut node = watched(guard);
+    fn new_client_learns_of_a_failover_from_the_marker() {
+        let quarantine = |guard, is_heir| {
+            let mut node = tracker(guard);
             node.connected(at(0), &marker("b", 4, is_heir));
             node.stays_away(at(0), secs(10)).map(|left| left.as_secs())
         };
-        assert_eq!([false, true].map(|it| away(RestartGuard::Off, it)), [None; 2]);
-        assert_eq!([false, true].map(|it| away(RestartGuard::AfterChange, it)), [None, Some(6)]);
+        assert_eq!([false, true].map(|it| quarantine(RestartGuard::Off, it)), [None; 2]);
+        assert_eq!(
+            [false, true].map(|it| quarantine(RestartGuard::AfterChange, it)),
+            [None, Some(6)]
+        );
         for guard in [RestartGuard::Always, RestartGuard::TrustPersisted] {
-            assert_eq!([false, true].map(|it| away(guard, it)), [Some(6); 2]);
+            assert_eq!([false, true].map(|it| quarantine(guard, it)), [Some(6); 2]);
         }
     }
 
     #[test]
-    fn off_is_off() {
-        let mut node = watched(RestartGuard::Off);
+    fn disabled_guard_counts_restarts_without_quarantine() {
+        let mut node = tracker(RestartGuard::Off);
         node.connected(at(0), &identity("a", 0));
         node.connected(at(1), &identity("b", 0));
         assert_eq!((node.seen(), node.stays_away(at(1), secs(10))), (1, None));
     }
 
     #[test]
-    fn a_node_that_keeps_its_keys_is_trusted_where_that_is_asked_for() {
-        let mut node = watched(RestartGuard::TrustPersisted);
+    fn trust_persisted_exempts_nodes_with_an_append_only_file() {
+        let mut node = tracker(RestartGuard::TrustPersisted);
         node.connected(at(0), &Identity { persisted: true, ..identity("a", 0) });
         assert_eq!(node.stays_away(at(0), secs(10)), None);
         node.connected(at(1), &identity("b", 0));
