@@ -1,22 +1,31 @@
-//! Commands that compare a key's value before they act on it. Where a server has them it runs no script for a release, which
-//! takes it half as long.
+//! Native compare-and-delete commands, which release a lock in about half the server time that the
+//! release script takes.
 //!
-//! Whether it has one is found by trying, once a connection: versions say little of managed servers and proxies.
+//! Support is detected by trying the commands once per connection, because version numbers are
+//! unreliable for managed servers and proxies.
 //!
-//! There is one for extensions too, `SET … IFEQ`, which is not used. It is refused where memory is full, as `PEXPIRE` is not. And while
-//! it is used Redis 8.8.0 loses keys: three or four of 4000 that nobody had deleted, as the number of keys shrank.
+//! The equivalent for extensions, `SET … IFEQ`, is deliberately not used. Unlike `PEXPIRE`, it is
+//! refused when the server's memory is full. Redis 8.8.0 also loses keys while it is in use: in a
+//! test, three or four of 4000 keys vanished without being deleted while the number of keys shrank.
 
 use super::{command::By, kind::Kind, verb::Verb};
 
-/// What a server can do without a script.
+/// A server's support for releasing a lock without a script.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+// @rename CompareDeleteSupport
 pub struct Comparing {
-    /// By `DELIFEQ` (Valkey 9) or `DELEX` (Redis 8.4).
+    /// The compare-and-delete command that the server has, if any: `DELIFEQ` (Valkey 9) or `DELEX`
+    /// (Redis 8.4).
+    // @rename delete_command
     pub deletes: Option<By>,
 }
 
 impl Comparing {
-    /// How a command is best said to it. They know nothing of lists, nor of several keys.
+    /// Returns the fastest way to run `verb` for a lock of this `kind` on the server.
+    ///
+    /// Only the release of an exclusive lock can use a native command, because those commands
+    /// handle neither holder lists nor multiple keys.
+    // @rename method_for
     pub fn way(self, kind: Kind, verb: Verb) -> By {
         match (kind, verb) {
             (Kind::Exclusive, Verb::Release) => self.deletes.unwrap_or(By::Digest),

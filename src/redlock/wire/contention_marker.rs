@@ -1,7 +1,8 @@
-//! The word that is left beside a lock by who waits for it in vain.
+//! The contention marker, a key by which a waiter signals that it keeps losing the race for a lock.
 //!
-//! It has a key of its own on each node that has refused the lock. Whoever takes that lock again and again looks for it, and
-//! takes it away, so that each is heard once.
+//! The waiter sets the marker on each node that refused it. A process that reacquires the lock
+//! repeatedly checks for the marker and deletes it in the same command, so each marker is seen only
+//! once.
 
 use std::time::Duration;
 
@@ -14,16 +15,21 @@ use super::resp::{
 };
 use crate::error::ProtocolError;
 
-/// What the word's key has behind its lock's. No lock's own key ends in this.
+/// Suffix that turns a lock's key into the key of its contention marker. Resource names must not
+/// end in it.
+// @rename CONTENTION_SUFFIX
 pub const WORD_SUFFIX: &[u8] = b":somebody-waits";
 
-/// Appends the command that leaves it.
+/// Appends the command that sets the contention marker for the lock `key`.
+// @rename encode_set
 pub fn leave(out: &mut impl BufMut, key: &[u8]) {
-    let millis = Decimal::new(u64::try_from(WORD_TTL.as_millis()).unwrap_or(u64::MAX));
-    command(out, &[b"SET", &beside(key), b"1", b"NX", b"PX", millis.as_bytes()]);
+    let millis = Decimal::new(u64::try_from(MARKER_TTL.as_millis()).unwrap_or(u64::MAX));
+    command(out, &[b"SET", &marker_key(key), b"1", b"NX", b"PX", millis.as_bytes()]);
 }
 
-/// Whether nobody else had left any.
+/// Parses the reply to [`encode_set`]. Returns `true` if the command created the marker, and
+/// `false` if the marker already existed or the server returned an error.
+// @rename parse_set
 pub fn left(reply: Reply<'_>) -> Result<bool, ProtocolError> {
     match reply.kind() {
         Kind::Simple(b"OK") => Ok(true),
@@ -32,12 +38,14 @@ pub fn left(reply: Reply<'_>) -> Result<bool, ProtocolError> {
     }
 }
 
-/// Appends the command that looks for it and takes it away.
+/// Appends the command that checks for and deletes the contention marker for the lock `key`.
+// @rename encode_take
 pub fn take(out: &mut impl BufMut, key: &[u8]) {
-    command(out, &[b"DEL", &beside(key)]);
+    command(out, &[b"DEL", &marker_key(key)]);
 }
 
-/// Whether there was any.
+/// Parses the reply to [`encode_take`]. Returns `true` if a contention marker existed.
+// @rename parse_take
 pub fn taken(reply: Reply<'_>) -> Result<bool, ProtocolError> {
     match reply.kind() {
         Kind::Integer(count @ (0 | 1)) => Ok(count == 1),
@@ -46,11 +54,12 @@ pub fn taken(reply: Reply<'_>) -> Result<bool, ProtocolError> {
     }
 }
 
-fn beside(key: &[u8]) -> SmallVec<[u8; 128]> {
-    let mut word = SmallVec::from_slice(key);
-    word.extend_from_slice(WORD_SUFFIX);
-    word
+fn marker_key(key: &[u8]) -> SmallVec<[u8; 128]> {
+    let mut marker = SmallVec::from_slice(key);
+    marker.extend_from_slice(WORD_SUFFIX);
+    marker
 }
 
-/// Longer than most hold a lock that they take again and again: it is to be found when that is released.
-const WORD_TTL: Duration = Duration::from_secs(10);
+/// Lifetime of a contention marker. The marker must still exist when the lock is released, so this
+/// exceeds the usual hold time of a lock that is reacquired repeatedly.
+const MARKER_TTL: Duration = Duration::from_secs(10);

@@ -1,9 +1,12 @@
-//! Waiting for a key without polling: how long it has to live, and a word from the server when it changes.
+//! Commands for waiting on a key without polling: TTL checks and invalidation notifications.
 //!
-//! Server-assisted client side caching (redis.io, "Client-side caching"): the server remembers the keys that were
-//! read, and pushes an invalidation once when one is deleted, found to have expired, extended or overwritten, whoever
-//! did it. (It does not at `SWAPDB`.) A notification only ever shortens a wait that is bounded anyhow: one that is
-//! lost costs time and nothing else.
+//! Notifications use server-assisted client-side caching (see "Client-side caching" on redis.io).
+//! The server tracks the keys that a connection has read. It pushes one invalidation when such a
+//! key is deleted, extended or overwritten by any client, or is found to have expired. `SWAPDB`
+//! causes no invalidation.
+//!
+//! A notification only shortens a wait that is bounded anyway, so a lost one delays the waiter but
+//! does no other harm.
 
 use std::time::Duration;
 
@@ -15,32 +18,41 @@ use super::resp::{
 };
 use crate::error::ProtocolError;
 
-/// What a node says of a key's life.
+/// A key's remaining lifetime on one node, as reported by `PTTL`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
+// @rename RemainingTtl
 pub enum Remaining {
-    /// It ends after this, if nobody ends it before.
+    /// The key expires after this time, unless it is changed first.
+    // @rename ExpiresIn
     Ends(Duration),
-    /// It has no end.
+    /// The key exists and has no expiry.
+    // @rename NoExpiry
     Endless,
-    /// There is no key.
+    /// The key does not exist.
     Gone,
-    /// The node does not say.
+    /// The node returned an error instead of a TTL.
     Unknown,
 }
 
-/// Has the server tell of all that is read from then on, but not of our own changes: those we know of.
+/// The command that enables notifications for all keys that the connection reads afterwards.
+/// `NOLOOP` omits the connection's own changes, which the client already knows about.
 pub const TRACK_READS: &[&[u8]] = &[b"CLIENT", b"TRACKING", b"ON", b"NOLOOP"];
 
+/// Appends a `PTTL` command for `key`.
+// @rename encode_pttl
 pub fn ask_remaining(out: &mut impl BufMut, key: &[u8]) {
     command(out, &[b"PTTL", key]);
 }
 
-/// Asks how the value of a key begins, to see whether it is of those who read. Somebody may have put a megabyte there.
+/// Appends a command that checks whether readers hold `key`. It reads only the first seven bytes,
+/// because the value could be arbitrarily large.
+// @rename encode_reader_probe
 pub fn ask_who(out: &mut impl BufMut, key: &[u8]) {
     command(out, &[b"GETRANGE", key, b"0", b"6"]);
 }
 
-/// Whether it is.
+/// Parses the reply to [`encode_reader_probe`]. Returns `true` if the key holds a shared lock.
+// @rename parse_reader_probe
 pub fn is_shared(reply: Reply<'_>) -> Result<bool, ProtocolError> {
     match reply.kind() {
         Kind::Bulk(value) => Ok(value == b"shared:"),
@@ -49,7 +61,9 @@ pub fn is_shared(reply: Reply<'_>) -> Result<bool, ProtocolError> {
     }
 }
 
-/// What the server says to what it is to remember: whether it will tell.
+/// Parses the reply to `CLIENT TRACKING` or `CLIENT CACHING`. Returns `true` if the server accepted
+/// the command.
+// @rename parse_tracking
 pub fn tells(reply: Reply<'_>) -> Result<bool, ProtocolError> {
     match reply.kind() {
         Kind::Simple(b"OK") => Ok(true),
@@ -58,6 +72,8 @@ pub fn tells(reply: Reply<'_>) -> Result<bool, ProtocolError> {
     }
 }
 
+/// Parses the reply to `PTTL`.
+// @rename parse_pttl
 pub fn remaining(reply: Reply<'_>) -> Result<Remaining, ProtocolError> {
     match reply.kind() {
         Kind::Integer(-2) => Ok(Remaining::Gone),
@@ -71,8 +87,11 @@ pub fn remaining(reply: Reply<'_>) -> Result<Remaining, ProtocolError> {
     }
 }
 
-/// The key that a push says has changed; `Some(None)` if all have (`FLUSHALL`), `None` if it says something
-/// else.
+/// Parses a push message as an invalidation.
+///
+/// Returns `Some(Some(key))` if one key has changed, `Some(None)` if any key may have changed (as
+/// after `FLUSHALL`), and `None` if the push is not an invalidation.
+// @rename parse_invalidation
 pub fn invalidated(push: Reply<'_>) -> Option<Option<Box<[u8]>>> {
     let mut children = push.children();
     let (kind, keys) = (children.next()?.kind(), children.next()?);
@@ -82,7 +101,8 @@ pub fn invalidated(push: Reply<'_>) -> Option<Option<Box<[u8]>>> {
     let mut keys = keys.children();
     match (keys.next().map(|key| key.kind()), keys.next()) {
         (Some(Kind::Bulk(key)), None) => Some(Some(key.into())),
-        // All keys, or several: no server sends several but in another mode.
+        // The push covers all keys or lists several. Servers list several only in a tracking mode
+        // that this client does not use.
         _ => Some(None),
     }
 }

@@ -1,68 +1,81 @@
-//! What a server's error means: for the vote, for a release that it answers, for the connection and for those who wait.
-//! Nobody else looks at a server's words.
+//! Classification of error replies, and their effect on votes, releases, connections and waiters.
 //!
-//! Only the first word is relied on where an error has one of its own: the rest differs between versions and vendors.
-//! An error is never a refusal: a node that answers with one says nothing of who holds the lock.
+//! If an error starts with a specific code such as `READONLY`, the code determines its class,
+//! because the rest of the text differs between versions and vendors. An error never counts as a
+//! refusal of the lock, because it reveals nothing about the lock's holder.
 
 use std::sync::Arc;
 
 use crate::error::NodeError;
 
-/// What a server's error says of the server.
+/// The class of an error reply from a server.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum ServerError {
-    /// The keys of a command are in several slots of a cluster.
+    /// The command's keys are in different hash slots of a cluster.
+    // @rename CrossSlot
     Apart,
-    /// It is one of a cluster whose slots are on the move, or whose masters are.
+    /// The server's cluster is temporarily unable to serve the slot, as during a migration or a
+    /// failover.
+    // @rename ClusterUnavailable
     Cluster,
-    /// What stands where a fencing counter should be is none that can go up.
+    /// The key of the fencing counter holds a value that cannot be incremented.
+    // @rename BadCounter
     Counter,
-    /// The user lacks the right to a command, or scripts do.
+    /// The user may not run the command, or a script may not call it.
     Denied,
-    /// It takes no more clients.
+    /// The server has reached its limit on client connections.
+    // @rename TooManyClients
     Full,
-    /// The user lacks the right to a key, and may have it to others.
+    /// The user may not access this key, but may have access to others.
     KeyDenied,
-    /// It will do it another time: it runs a slow script, loads its data, misses its replicas, or is out of disk or
-    /// memory.
+    /// The server is temporarily unable to run the command. It is running a slow script, loading
+    /// its data, short of replicas, or out of disk space or memory.
+    // @rename Unavailable
     Later,
-    /// Another server of its cluster has the key.
+    /// Another server of the cluster is responsible for the key.
     Moved,
-    /// It takes no script by its digest, though perhaps in full.
+    /// The server rejects `EVALSHA`, but may accept `EVAL`.
+    // @rename EvalshaRejected
     NoDigest,
-    /// It does not have the script, or not any more: it was restarted, or told `SCRIPT FLUSH`.
+    /// The script is not in the server's cache, for example after a restart or `SCRIPT FLUSH`.
     NoScript,
-    /// It takes no script in full. The greeting loads them, where that is allowed.
+    /// The server rejects `EVAL`. A new handshake loads the scripts for `EVALSHA`, if that is
+    /// allowed.
+    // @rename EvalRejected
     NoSource,
-    /// The key holds something that no lock's key does.
+    /// The key has a Redis type that no lock uses (`WRONGTYPE`).
     NotALock,
-    /// We are not logged in, or not any more.
+    /// The connection is not authenticated, or no longer is.
     NotLoggedIn,
-    /// It takes clients from its own machine only.
+    /// The server is in protected mode and accepts only local clients.
     Protected,
-    /// It is no master, or not any more. The keys were copied to where its name leads next, or it has them itself.
+    /// The server is a replica, possibly a demoted master. The lock keys are either still on it or
+    /// on the master that its hostname resolves to next.
     Replica,
-    /// Of this command alone, as far as is known.
+    /// An unrecognised error, which is assumed to affect only this command.
     Unknown,
     WrongPassword,
 }
 
 impl ServerError {
-    /// Reads a server's words: as they came, or as a [`NodeError`] keeps them.
+    /// Classifies the text of an error reply, either raw or as stored in a [`NodeError`].
+    // @rename classify
     pub fn of(text: &[u8]) -> Self {
-        let known = known(text).map(|(_, error)| error);
+        let known = lookup_code(text).map(|(_, error)| error);
         let phrase = text.strip_prefix(b"ERR ").unwrap_or(text);
-        let is = |(start, _): &&(&str, Self)| phrase.starts_with(start.as_bytes());
-        let known = known.or_else(|| PHRASES.iter().find(is).map(|(_, error)| *error));
+        let is_match = |(start, _): &&(&str, Self)| phrase.starts_with(start.as_bytes());
+        let known = known.or_else(|| PHRASES.iter().find(is_match).map(|(_, error)| *error));
         match known {
-            Some(Self::Denied) if is_of_keys(text) => Self::KeyDenied,
+            Some(Self::Denied) if is_about_keys(text) => Self::KeyDenied,
             Some(Self::Denied) | None if refuses(text, "EVALSHA") => Self::NoDigest,
             Some(Self::Denied) | None if refuses(text, "EVAL") => Self::NoSource,
             known => known.unwrap_or(Self::Unknown),
         }
     }
 
-    /// What a server said, of what was kept of it.
+    /// Classifies the message in `error`. Returns `None` for variants that never carry a server's
+    /// error text.
+    // @rename from_node_error
     pub fn told(error: &NodeError) -> Option<Self> {
         match error {
             NodeError::Auth(text) | NodeError::Config(text) | NodeError::Server(text) => {
@@ -72,7 +85,8 @@ impl ServerError {
         }
     }
 
-    /// What the node's vote carries. Whether that is permanent decides whether it is waited for.
+    /// Returns the error to record in the node's vote for the error reply `text`. The variant
+    /// determines whether the error is permanent, and thus whether a waiter keeps retrying.
     pub fn to_node_error(self, text: &[u8]) -> NodeError {
         match self {
             _ if text.starts_with(b"NOPERM") => NodeError::Auth(words(text)),
@@ -82,7 +96,9 @@ impl ServerError {
         }
     }
 
-    /// Whether a release that was answered so is owed until the node, or whoever takes its place, does it.
+    /// Returns `true` if a release that failed with this error stays pending, to be retried until
+    /// the node or its replacement runs it.
+    // @rename defers_release
     pub fn puts_off(self) -> bool {
         matches!(
             self,
@@ -96,36 +112,40 @@ impl ServerError {
         )
     }
 
-    /// Whether the server is no longer what it was when we connected: a master of ours that has our scripts, with us
-    /// logged in. Another connection, to wherever the name leads by then, may be better.
+    /// Returns `true` if the error shows that the handshake's results no longer hold: the server is
+    /// not the key's master, lacks the scripts, or has logged the connection out.
+    ///
+    /// Reconnecting may help, because it resolves the hostname again and repeats the handshake.
     pub fn is_stale(self) -> bool {
         matches!(self, Self::Moved | Self::NoSource | Self::NotLoggedIn | Self::Replica)
     }
 
-    /// Whether it may be over by the next try, with nobody doing anything about it.
+    /// Returns `true` if the error may clear up by the next try without any intervention.
+    // @rename is_transient
     pub fn passes(self) -> bool {
         matches!(self, Self::Cluster | Self::Full | Self::Later | Self::Moved | Self::Replica)
     }
 }
 
-/// The first word of an error, if it is one that is known.
+/// Returns the code at the start of an error reply, such as `NOPERM`, if it is a known one.
+// @rename error_code
 pub fn first_word(text: &[u8]) -> Option<&'static str> {
-    known(text).map(|(word, _)| word)
+    lookup_code(text).map(|(code, _)| code)
 }
 
-fn known(text: &[u8]) -> Option<(&'static str, ServerError)> {
+fn lookup_code(text: &[u8]) -> Option<(&'static str, ServerError)> {
     let first = text.split(|byte| *byte == b' ').next().unwrap_or_default();
-    WORDS.iter().find(|(word, _)| word.as_bytes() == first).copied()
+    CODES.iter().find(|(code, _)| code.as_bytes() == first).copied()
 }
 
-/// Errors with a first word of their own.
-const WORDS: [(&str, ServerError); 20] = [
+/// The errors that are recognised by the code with which they start.
+const CODES: [(&str, ServerError); 20] = [
     ("ASK", ServerError::Moved),
     ("BUSY", ServerError::Later),
     ("CLUSTERDOWN", ServerError::Cluster),
     ("CROSSSLOT", ServerError::Apart),
     ("DENIED", ServerError::Protected),
-    ("FENCING", ServerError::Counter), // Our own scripts say so.
+    ("FENCING", ServerError::Counter), // Returned by quorlock's scripts.
     ("LOADING", ServerError::Later),
     ("MASTERDOWN", ServerError::Replica),
     ("MISCONF", ServerError::Later),
@@ -142,23 +162,28 @@ const WORDS: [(&str, ServerError); 20] = [
     ("WRONGTYPE", ServerError::NotALock),
 ];
 
-/// How others begin, behind an `ERR` if there is one.
+/// The errors without a specific code, which are recognised by the start of their text after an
+/// optional `ERR`.
 const PHRASES: [(&str, ServerError); 8] = [
-    // To a command within a script: Redis 8 and Valkey, and Redis 6 and 7.
+    // The ACL denies a command inside a script: first Redis 8 and Valkey, then Redis 6 and 7.
     ("ACL failure in script", ServerError::Denied),
     ("The user executing the script can", ServerError::Denied),
-    // The same where it is renamed, or no script may use it: Redis, and Valkey.
+    // A command inside a script is renamed or not allowed in scripts, on Redis and on Valkey.
     ("Unknown Redis command called", ServerError::Denied),
     ("Unknown command called", ServerError::Denied),
     ("This Redis command is not allowed", ServerError::Denied),
     ("This Valkey command is not allowed", ServerError::Denied),
-    // The same where a replica serves no stale data: Redis 7, which has MASTERDOWN for all other commands.
+    // A script runs on a replica that serves no stale data. Redis 7 uses `MASTERDOWN` only outside
+    // scripts.
     ("Can not execute the command on a stale replica", ServerError::Replica),
     ("max number of clients", ServerError::Full),
 ];
 
-/// Whether it is about this command, which is renamed, unknown to a proxy, or not allowed to the user: all of them
-/// quote its name, in either case.
+/// Returns `true` if the error `text` rejects `command` itself, because the command is renamed,
+/// unknown to a proxy, or denied to the user.
+///
+/// All such errors quote the command's name, in upper or lower case.
+// @rename rejects_command
 pub fn refuses(text: &[u8], command: &str) -> bool {
     let command = command.as_bytes();
     let quoted = |window: &[u8]| {
@@ -168,59 +193,70 @@ pub fn refuses(text: &[u8], command: &str) -> bool {
             && b"'`\\".contains(&close[0])
             && name.eq_ignore_ascii_case(command)
     };
-    // Behind that there are arguments.
-    let start = &text[..text.len().min(NAMED_WITHIN)];
+    // Search only the start of the text, because the rest may quote the command's arguments.
+    let start = &text[..text.len().min(COMMAND_SEARCH_LEN)];
     start.windows(command.len() + 2).any(quoted)
 }
 
-/// Whether a right that is missing is to keys: "can't access at least one of the keys", "no permissions to access a key".
-/// (The name of a user has no spaces.)
-fn is_of_keys(text: &[u8]) -> bool {
+/// Returns `true` if a permission error is about keys, as in "can't access at least one of the
+/// keys" or "no permissions to access a key".
+///
+/// A user name in the text cannot cause a false match, because user names contain no spaces.
+fn is_about_keys(text: &[u8]) -> bool {
     [&b" to access "[..], b" can't access "]
         .iter()
-        .any(|words| text.windows(words.len()).any(|window| window == *words))
+        .any(|phrase| text.windows(phrase.len()).any(|window| window == *phrase))
 }
 
-/// What a command within a script was refused with. Up to version 6 Redis wraps it: `ERR Error running script (call to
-/// f_…): @user_script:4: WRONGTYPE …`, or `… @user_script:6: @user_script: 6: -MISCONF …`. Later ones say behind it where
-/// it was: `WRONGTYPE … script: 71c8…, on @user_script:5.`
+/// Extracts the error of a command that failed inside a script. Returns other errors unchanged.
+///
+/// Up to version 6, Redis adds a prefix: `ERR Error running script (call to f_…): @user_script:4:
+/// WRONGTYPE …` or `… @user_script:6: @user_script: 6: -MISCONF
+/// …`. Later versions append the location: `WRONGTYPE … script: 71c8…, on @user_script:5.`
+// @rename strip_script_wrapper
 pub fn unwrapped(text: &[u8]) -> &[u8] {
     const START: &[u8] = b"ERR Error running script ";
-    const PLACE: &[u8] = b"@user_script:";
+    const LOCATION: &[u8] = b"@user_script:";
     const END: &[u8] = b" script: ";
     let end = text.windows(END.len()).rposition(|window| window == END);
-    if let Some(end) = end.filter(|end| text[*end..].windows(PLACE.len()).any(|at| at == PLACE)) {
+    if let Some(end) =
+        end.filter(|end| text[*end..].windows(LOCATION.len()).any(|at| at == LOCATION))
+    {
         return &text[..end];
     }
-    let place = text.windows(PLACE.len()).rposition(|window| window == PLACE);
-    let Some(place) = place.filter(|_| text.starts_with(START)) else {
+    let location = text.windows(LOCATION.len()).rposition(|window| window == LOCATION);
+    let Some(location) = location.filter(|_| text.starts_with(START)) else {
         return text;
     };
-    let line = &text[place + PLACE.len()..];
+    let line = &text[location + LOCATION.len()..];
     let end = line.windows(2).position(|window| window == b": ");
     let error = end.map_or(text, |end| &line[end + 2..]);
     error.strip_prefix(b"-").unwrap_or(error)
 }
 
-/// A server's words, fit to be kept and printed: escaped, and cut to 200 bytes.
+/// Makes server text safe to store and print, by truncating it to 200 bytes and escaping it.
+// @rename sanitize
 pub fn words(text: &[u8]) -> Arc<str> {
     const LEN_MAX: usize = 200;
     let cut = &text[..text.len().min(LEN_MAX)];
     let ellipsis = if cut.len() < text.len() { "…" } else { "" };
-    // Quotes are escaped for the sake of Rust's literals, and these are words for people.
+    // `escape_ascii` also escapes quotes, which only makes a message harder to read.
     let shown = cut.escape_ascii().to_string().replace("\\'", "'").replace("\\\"", "\"");
     format!("{shown}{ellipsis}").into()
 }
 
-/// The name of a user may come before the command's, which no longer one would leave room for in an error.
-const NAMED_WITHIN: usize = 150;
+/// Number of bytes at the start of an error that are searched for a quoted command name. This
+/// leaves room for a user name, which may come first.
+const COMMAND_SEARCH_LEN: usize = 150;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// What Redis 5.0, 6.2, 7.0 and 8.2 and Valkey 8.1 and 9.1 say, and proxies. With each: whether the vote's error is
-    /// permanent, whether a release is owed, and whether the connection is made anew.
+    /// Error replies from Redis 5.0, 6.2, 7.0 and 8.2, Valkey 8.1 and 9.1, and proxies.
+    ///
+    /// The three flags are: the vote's error is permanent, a release stays pending, and the
+    /// connection is replaced.
     const KNOWN: [(ServerError, [bool; 3], &[&str]); 19] = [
         (
             ServerError::Later,
@@ -357,17 +393,18 @@ mod tests {
             for text in texts {
                 let text = unwrapped(text.as_bytes());
                 let error = known.to_node_error(text);
-                let follows = [error.is_permanent(), known.puts_off(), known.is_stale()];
+                let effects = [error.is_permanent(), known.puts_off(), known.is_stale()];
                 let shown = text.escape_ascii();
-                assert_eq!((ServerError::of(text), follows), (known, expected), "{shown}");
+                assert_eq!((ServerError::of(text), effects), (known, expected), "{shown}");
                 assert_eq!(
                     ServerError::told(&error),
                     Some(known),
-                    "by what is kept of it: {shown}"
+                    "classified from the stored error: {shown}"
                 );
             }
         }
-        let passing: Vec<_> = KNOWN.iter().map(|known| known.0).filter(|it| it.passes()).collect();
+        let transient: Vec<_> =
+            KNOWN.iter().map(|known| known.0).filter(|it| it.passes()).collect();
         let expected = [
             ServerError::Later,
             ServerError::Replica,
@@ -375,27 +412,27 @@ mod tests {
             ServerError::Moved,
             ServerError::Full,
         ];
-        assert_eq!(passing, expected);
+        assert_eq!(transient, expected);
     }
 
     #[test]
-    fn every_word_and_phrase_has_an_example() {
+    fn every_code_and_phrase_has_an_example() {
         let examples: Vec<_> = KNOWN.iter().flat_map(|known| known.2).collect();
-        for (start, _) in WORDS.iter().chain(&PHRASES) {
+        for (start, _) in CODES.iter().chain(&PHRASES) {
             let is_shown = examples.iter().any(|text| text.contains(start));
             assert!(is_shown, "{start} is in no example of `KNOWN`");
         }
     }
 
     #[test]
-    fn words_are_known_as_a_whole_and_kept_to_a_length() {
+    fn codes_match_whole_words_and_text_is_sanitized() {
         assert_eq!(&*words(b"ERR 'a' \"b\"\r"), r#"ERR 'a' "b"\r"#);
         assert_eq!([&b"BUSY x"[..], b"BUSYKEY x"].map(first_word), [Some("BUSY"), None]);
         assert_eq!([200, 201].map(|len| words(&vec![b'x'; len]).ends_with('…')), [false, true]);
     }
 
     #[test]
-    fn an_error_from_within_a_script_is_taken_out_of_its_wrapping() {
+    fn script_wrapper_is_stripped_from_errors() {
         let start = "ERR Error running script (call to f_41c9): @user_script:6: ";
         for (rest, expected) in [
             ("WRONGTYPE Operation", "WRONGTYPE Operation"),
@@ -406,8 +443,8 @@ mod tests {
             let text = format!("{start}{rest}");
             assert_eq!(unwrapped(text.as_bytes()), expected.as_bytes(), "{text}");
         }
-        for place in ["71c8, on @user_script:5.", "on @user_script:5."] {
-            let text = format!("READONLY No script: 1 script: {place}");
+        for location in ["71c8, on @user_script:5.", "on @user_script:5."] {
+            let text = format!("READONLY No script: 1 script: {location}");
             assert_eq!(unwrapped(text.as_bytes()), b"READONLY No script: 1", "{text}");
         }
         for text in

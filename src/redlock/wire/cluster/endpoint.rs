@@ -1,13 +1,14 @@
-//! Where a server of a cluster is, as the cluster says it, and to whom it sends us with a command that is not its own.
+//! Addresses of cluster servers, and the redirections (`MOVED`, `ASK`, `TRYAGAIN`) that servers
+//! return.
 
 use std::fmt;
 
 use crate::error::NodeError;
 
-/// A host and a port, as they were said. Nobody has looked whether it is one.
+/// The host and port of a cluster server. The host has not been validated or resolved.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Endpoint {
-    /// A name or an address, without brackets.
+    /// A hostname or an IP address. An IPv6 address has no brackets.
     pub host: Box<str>,
     pub port: u16,
 }
@@ -17,19 +18,26 @@ impl Endpoint {
         Self { host: host.into(), port }
     }
 
-    /// What `by` says. A server that does not know under which name it is reached says none, and means its own.
-    pub(super) fn told(host: Option<&[u8]>, port: u16, by: &Self) -> Option<Self> {
+    /// Creates an endpoint from the host and port in a reply from `source`. Returns `None` if the
+    /// port is zero or the host is not UTF-8.
+    ///
+    /// A missing or empty host means the host of `source`. Servers send that if they do not know
+    /// the name under which clients reach them.
+    pub(super) fn from_reply(host: Option<&[u8]>, port: u16, source: &Self) -> Option<Self> {
         let host = match host {
-            None | Some(b"") => &*by.host,
+            None | Some(b"") => &*source.host,
             Some(host) => std::str::from_utf8(host).ok()?,
         };
         (port > 0).then(|| Self::new(host, port))
     }
 
-    /// Replaces an unknown host in a redirection from `by`, if the port identifies the server.
+    /// Replaces the unknown host `?` in a redirection from `source` with the host of the master
+    /// that has the same port, or with the host of `source` if no master has that port.
+    ///
+    /// Fails if the port is ambiguous, because several masters have it or `source` itself does.
     pub(crate) fn resolve<'a>(
         &mut self,
-        by: &Self,
+        source: &Self,
         masters: impl Iterator<Item = &'a Self>,
     ) -> Result<(), NodeError> {
         if self.host.as_bytes() != UNKNOWN_HOST {
@@ -38,10 +46,10 @@ impl Endpoint {
         let port = self.port;
         let mut candidates = masters.filter(|master| master.port == port);
         self.host = match (candidates.next(), candidates.next()) {
-            (master, None) if port != by.port => master.unwrap_or(by).host.clone(),
+            (master, None) if port != source.port => master.unwrap_or(source).host.clone(),
             _ => {
                 let text = format!(
-                    "{by} redirects to a server without a hostname: set cluster-announce-hostname, \
+                    "{source} redirects to a server without a hostname: set cluster-announce-hostname, \
                      or cluster-preferred-endpoint-type ip"
                 );
                 return Err(NodeError::Server(text.into()));
@@ -61,32 +69,34 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// Why a server of a cluster has not done what it was asked.
+/// An error reply by which a cluster server tells the client to retry a command, usually elsewhere.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Redirection {
-    /// The slot is moving, and the key is not there any more: that server takes this one command, behind `ASKING`.
+    /// The slot is migrating and the key is not on this server. The given server accepts this one
+    /// command after `ASKING`.
     Ask(Endpoint),
-    /// The slot is that server's.
+    /// The slot belongs to the given server.
     Moved(Endpoint),
-    /// Some of the command's keys have moved, and others not yet.
+    /// The slot is migrating, and only some of the command's keys have moved.
     TryAgain,
 }
 
 impl Redirection {
-    /// Reads an error of `by`, if it is one of these.
-    pub(crate) fn read(text: &[u8], by: &Endpoint) -> Option<Self> {
-        let mut words = text.split(|byte| *byte == b' ');
-        let kind = match words.next()? {
+    /// Parses an error reply from `source`. Returns `None` if it is not a valid redirection.
+    // @rename parse
+    pub(crate) fn read(text: &[u8], source: &Endpoint) -> Option<Self> {
+        let mut fields = text.split(|byte| *byte == b' ');
+        let kind = match fields.next()? {
             b"ASK" => Self::Ask,
             b"MOVED" => Self::Moved,
             b"TRYAGAIN" => return Some(Self::TryAgain),
             _ => return None,
         };
-        // Behind the slot. IPv6 addresses have no brackets there.
-        let place = words.nth(1)?;
-        let colon = place.iter().rposition(|byte| *byte == b':')?;
-        let port = std::str::from_utf8(&place[colon + 1..]).ok()?.parse().ok()?;
-        Endpoint::told(Some(&place[..colon]), port, by).map(kind)
+        // The address follows the slot number. An IPv6 address has no brackets here.
+        let address = fields.nth(1)?;
+        let colon = address.iter().rposition(|byte| *byte == b':')?;
+        let port = std::str::from_utf8(&address[colon + 1..]).ok()?.parse().ok()?;
+        Endpoint::from_reply(Some(&address[..colon]), port, source).map(kind)
     }
 }
 
@@ -95,8 +105,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn redirections_are_read() {
-        let by = Endpoint::new("10.0.0.1", 7001);
+    fn parses_redirections() {
+        let source = Endpoint::new("10.0.0.1", 7001);
         let to = |host: &str| Endpoint::new(host, 7002);
         for (text, expected) in [
             ("MOVED 3999 10.0.0.2:7002", Some(Redirection::Moved(to("10.0.0.2")))),
@@ -116,7 +126,7 @@ mod tests {
             ("CLUSTERDOWN The cluster is down", None),
             ("", None),
         ] {
-            assert_eq!(Redirection::read(text.as_bytes(), &by), expected, "{text}");
+            assert_eq!(Redirection::read(text.as_bytes(), &source), expected, "{text}");
         }
     }
 

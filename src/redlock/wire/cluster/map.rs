@@ -1,4 +1,4 @@
-//! Which master has which slots: what `CLUSTER SLOTS` says.
+//! Parsing of the slot map, the reply to `CLUSTER SLOTS` that assigns hash slots to masters.
 
 use std::ops::RangeInclusive;
 
@@ -14,33 +14,38 @@ use crate::{
     },
 };
 
-/// The question. Every version answers it, and with the ports that the asker's kind of connection takes.
+/// The command that requests the slot map. Every server version supports it, and returns the ports
+/// that match the connection's type (TLS or plain).
+// @rename SLOTS_COMMAND
 pub(crate) const QUESTION: &[&[u8]] = &[b"CLUSTER", b"SLOTS"];
 
 /// Decoder limits for a map with one range per slot, each with several replicas.
 pub(crate) const LIMITS: Limits =
     Limits { depth: 32, elements: 1 << 20, bulk: 1 << 20, line: 1 << 16, buffered: 32 << 20 };
 
-/// A master, and what it has.
+/// A cluster master and the hash slots that it owns.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Shard {
     pub(crate) master: Endpoint,
-    /// Invariant: not empty, sorted, and within the slots that there are.
+    /// Sorted ranges of valid slot numbers. Never empty.
     pub(crate) slots: Vec<RangeInclusive<u16>>,
 }
 
-/// Reads the answer of `by`. Masters without slots are not in it.
-pub(crate) fn shards(reply: Reply<'_>, by: &Endpoint) -> Result<Vec<Shard>, NodeError> {
+/// Parses the reply to `CLUSTER SLOTS` from the server `source`. Masters without slots are not
+/// listed.
+// @rename parse_shards
+pub(crate) fn shards(reply: Reply<'_>, source: &Endpoint) -> Result<Vec<Shard>, NodeError> {
     match reply.kind() {
         Kind::Array(_) => {}
-        Kind::Error(text) | Kind::BulkError(text) => return Err(refusal(text)),
+        Kind::Error(text) | Kind::BulkError(text) => return Err(to_error(text)),
         _ => return Err(ProtocolError::UnexpectedReply.into()),
     }
     let mut ips = reply.children().flat_map(|range| range.children().skip(2)).map(ip);
     let is_one_host = ips.next().is_none_or(|first| ips.all(|ip| ip == first));
     let mut shards: Vec<Shard> = Vec::new();
     for range in reply.children() {
-        let (slots, master) = read(range, by, is_one_host).ok_or(ProtocolError::UnexpectedReply)?;
+        let (slots, master) =
+            parse_range(range, source, is_one_host).ok_or(ProtocolError::UnexpectedReply)?;
         match shards.iter_mut().find(|shard| shard.master == master) {
             Some(shard) => shard.slots.push(slots),
             None => shards.push(Shard { master, slots: vec![slots] }),
@@ -52,10 +57,10 @@ pub(crate) fn shards(reply: Reply<'_>, by: &Endpoint) -> Result<Vec<Shard>, Node
     Ok(shards)
 }
 
-/// `[from, to, [host, port, ...], replicas...]`
-fn read(
+/// Parses one entry of the slot map, `[from, to, [host, port, ...], replicas...]`.
+fn parse_range(
     range: Reply<'_>,
-    by: &Endpoint,
+    source: &Endpoint,
     is_one_host: bool,
 ) -> Option<(RangeInclusive<u16>, Endpoint)> {
     let number = |reply: Reply<'_>| match reply.kind() {
@@ -67,13 +72,14 @@ fn read(
     let server = parts.next()?;
     let mut master = server.children();
     let host = match master.next()?.kind() {
-        // On a single host, the address that reached `by` also works behind NAT and for TLS.
+        // If all servers share one host, use the host that reached `source`, which also works
+        // through NAT and for TLS.
         Kind::Bulk(UNKNOWN_HOST) => ip(server).filter(|_| !is_one_host),
         Kind::Bulk(host) => Some(host),
         Kind::Null => None,
         _ => return None,
     };
-    let master = Endpoint::told(host, number(master.next()?)?, by)?;
+    let master = Endpoint::from_reply(host, number(master.next()?)?, source)?;
     (from <= to && to < SLOTS).then_some((from..=to, master))
 }
 
@@ -88,14 +94,15 @@ fn ip(server: Reply<'_>) -> Option<&[u8]> {
     None
 }
 
-/// What keeps us from the map. Only a server that is no part of a cluster does not know it.
-fn refusal(text: &[u8]) -> NodeError {
+/// Converts an error reply to `CLUSTER SLOTS` into a [`NodeError`]. A server that is not in cluster
+/// mode is a configuration error.
+fn to_error(text: &[u8]) -> NodeError {
     if text.starts_with(b"NOPERM") {
         return NodeError::Auth(words(text));
     }
     if text.windows(DISABLED.len()).any(|window| window == DISABLED) {
-        let why = "not in cluster mode: name it by redis:// in place of redis+cluster://";
-        return NodeError::Config(why.into());
+        let message = "not in cluster mode: name it by redis:// in place of redis+cluster://";
+        return NodeError::Config(message.into());
     }
     NodeError::Server(words(text))
 }
@@ -115,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_master_has_all_its_ranges_and_replicas_have_none() {
+    fn ranges_are_grouped_by_master_and_replicas_are_ignored() {
         let a = "*3 $1 a :7001 $2 id";
         let b = "*4 $-1 :7002 $2 id *0";
         let replica = "*3 $1 c :7003 $2 id";
@@ -140,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_map_is_none() {
+    fn errors_and_malformed_maps_are_rejected() {
         let broken = "protocol error: a reply does not fit its command";
         for (reply, expected) in [
             (":1 ", broken),

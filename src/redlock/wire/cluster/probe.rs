@@ -18,18 +18,22 @@ use crate::{
     },
 };
 
-/// One command of a probe.
+/// One command of the probe that checks a cluster master.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Step {
+    /// `INFO replication`, which reports the role and the replication IDs.
     Replication,
+    /// The script that updates and returns the failover marker.
     Marker,
+    /// The marker script, run on the backup marker in another slot.
     Backup,
+    /// `GET` of the slot record.
     Record,
-    /// Always the last step.
+    /// `TIME`, which is always the last step.
     Time,
 }
 
-/// The keys that clients keep on one master.
+/// The keys of the failover markers and the slot record that clients store on one master.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Keys {
     pub(crate) marker: Box<[u8]>,
@@ -57,7 +61,8 @@ pub(crate) fn commands(
     reads_marker: bool,
     mut send: impl FnMut(Step, &[&[u8]]),
 ) {
-    // First, so that the next probe notices a failover that precedes the remaining steps.
+    // This step comes first, so that the next probe detects a failover that happens before the
+    // remaining steps.
     send(Step::Replication, &[b"INFO", b"replication"]);
     if let Some(Keys { marker, backup, .. }) = keys.filter(|_| reads_marker) {
         send(Step::Marker, &[b"EVAL", MARK.as_bytes(), b"1", marker, b"part"]);
@@ -71,7 +76,7 @@ pub(crate) fn commands(
     send(Step::Time, &[b"TIME"]);
 }
 
-/// The replies to one probe.
+/// The results of one probe of a cluster master.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     /// `master_replid`, which changes at every promotion and restart, and at some harmless events.
@@ -99,7 +104,7 @@ impl Findings {
         match (step, reply.kind()) {
             (Step::Backup, Kind::Error(_) | Kind::BulkError(_)) => {}
             (_, Kind::Error(text) | Kind::BulkError(text)) => {
-                self.refused(step, unwrapped(text), handshake)
+                self.record_error(step, unwrapped(text), handshake)
             }
             (Step::Replication, Kind::Bulk(text) | Kind::Verbatim(text)) => {
                 self.read_info(&String::from_utf8_lossy(text));
@@ -136,7 +141,7 @@ impl Findings {
         }
     }
 
-    fn refused(&mut self, step: Step, text: &[u8], handshake: &Handshake) {
+    fn record_error(&mut self, step: Step, text: &[u8], handshake: &Handshake) {
         let error = match ServerError::of(text) {
             ServerError::Moved if matches!(step, Step::Marker | Step::Record) => {
                 self.was_redirected = true;

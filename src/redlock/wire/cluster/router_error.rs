@@ -1,6 +1,8 @@
-//! What a cluster says in place of the master that has the key, where no reply of that one counts.
+//! Error replies that the cluster router generates itself.
 //!
-//! It stands where a reply does, and no server says it.
+//! The router presents a cluster to the session as one server, so it must answer every command. If
+//! it cannot send a command, or must discard the master's reply, it substitutes one of these
+//! errors. No real server sends them.
 
 use std::{io, time::Duration};
 
@@ -8,47 +10,54 @@ use bytes::{BufMut, BytesMut};
 
 use crate::{error::NodeError, redlock::wire::server_error::words};
 
-/// Appends the reply to a command of which no server was told anything.
-pub(crate) fn not_sent(out: &mut BytesMut, why: &NodeError) {
-    say(out, NOT_SENT, why);
+/// Appends the error reply for a command that was not sent to any server.
+// @rename encode_not_sent
+pub(crate) fn not_sent(out: &mut BytesMut, cause: &NodeError) {
+    encode(out, NOT_SENT, cause);
 }
 
-/// Appends the reply to a command that was sent and does not count. After
+/// Appends the error reply for a command that was sent but whose result must not count. After
 /// [`NodeError::Timeout`] the command may still run.
-pub(crate) fn done(out: &mut BytesMut, why: &NodeError) {
-    say(out, DONE, why);
+// @rename encode_sent
+pub(crate) fn done(out: &mut BytesMut, cause: &NodeError) {
+    encode(out, SENT, cause);
 }
 
-fn say(out: &mut BytesMut, word: &[u8], why: &NodeError) {
+fn encode(out: &mut BytesMut, prefix: &[u8], cause: &NodeError) {
     out.put_slice(b"-");
-    out.put_slice(word);
-    match why {
+    out.put_slice(prefix);
+    match cause {
         NodeError::Restarted { stays_away } => {
-            // Not less than it is.
+            // Round up, so that the quarantine is never understated.
             let millis = stays_away.saturating_add(Duration::from_micros(999)).as_millis();
             out.put_slice(format!("restarted {millis}").as_bytes());
         }
         NodeError::Config(text) => out.put_slice(format!("config {text}").as_bytes()),
         NodeError::Timeout => out.put_slice(b"timeout -"),
-        why => out.put_slice(format!("away {}", words(why.to_string().as_bytes())).as_bytes()),
+        cause => out.put_slice(format!("away {}", words(cause.to_string().as_bytes())).as_bytes()),
     }
     out.put_slice(b"\r\n");
 }
 
-/// Why no reply of a server counts.
+/// An error that the cluster router returned in place of a server's reply.
 #[derive(Debug)]
+// @rename RouterError
 pub(crate) enum Instead {
+    /// The command was sent and may have run, but its result does not count.
+    // @rename Sent
     Done(NodeError),
+    /// The command was not sent to any server.
     NotSent(NodeError),
 }
 
-/// Reads an error, if it is one of these.
+/// Parses the text of an error reply. Returns `None` if the router did not generate it.
+// @rename parse
 pub(crate) fn heard(text: &[u8]) -> Option<Instead> {
-    let why = |word| why(text.strip_prefix(word)?);
-    why(NOT_SENT).map(Instead::NotSent).or_else(|| why(DONE).map(Instead::Done))
+    let cause = |prefix| parse_cause(text.strip_prefix(prefix)?);
+    cause(NOT_SENT).map(Instead::NotSent).or_else(|| cause(SENT).map(Instead::Done))
 }
 
-fn why(text: &[u8]) -> Option<NodeError> {
+fn parse_cause(text: &[u8]) -> Option<NodeError> {
     let (kind, rest) = std::str::from_utf8(text).ok()?.split_once(' ')?;
     Some(match kind {
         "away" => io::Error::new(io::ErrorKind::NotConnected, rest).into(),
@@ -61,7 +70,7 @@ fn why(text: &[u8]) -> Option<NodeError> {
     })
 }
 
-const DONE: &[u8] = b"DONE ";
+const SENT: &[u8] = b"DONE ";
 const NOT_SENT: &[u8] = b"UNSENT ";
 
 #[cfg(test)]
@@ -69,26 +78,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_said_is_heard() {
+    fn router_errors_round_trip() {
         let refused = io::Error::new(io::ErrorKind::ConnectionRefused, "10.0.0.1:7001: refused");
-        for why in [
+        for cause in [
             NodeError::Restarted { stays_away: Duration::from_millis(1500) },
             NodeError::Config("two \"slots\"".into()),
             NodeError::Timeout,
             refused.into(),
         ] {
-            let ways: [fn(&mut BytesMut, &NodeError); 2] = [not_sent, done];
-            for (say, says_done) in ways.into_iter().zip([false, true]) {
+            let encoders: [fn(&mut BytesMut, &NodeError); 2] = [not_sent, done];
+            for (encode, is_sent) in encoders.into_iter().zip([false, true]) {
                 let mut reply = BytesMut::new();
-                say(&mut reply, &why);
+                encode(&mut reply, &cause);
                 let text = reply.strip_prefix(b"-").and_then(|text| text.strip_suffix(b"\r\n"));
-                let (was_done, heard) = match heard(text.unwrap()) {
-                    Some(Instead::NotSent(heard)) => (false, heard),
-                    Some(Instead::Done(heard)) => (true, heard),
+                let (was_sent, parsed) = match heard(text.unwrap()) {
+                    Some(Instead::NotSent(parsed)) => (false, parsed),
+                    Some(Instead::Done(parsed)) => (true, parsed),
                     other => panic!("{other:?}"),
                 };
-                let is = |error: &NodeError| (error.to_string(), error.is_permanent());
-                assert_eq!((was_done, is(&heard)), (says_done, is(&why)));
+                let summary = |error: &NodeError| (error.to_string(), error.is_permanent());
+                assert_eq!((was_sent, summary(&parsed)), (is_sent, summary(&cause)));
             }
         }
         for text in

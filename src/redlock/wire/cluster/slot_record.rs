@@ -14,7 +14,7 @@ use std::{fmt::Write, ops::RangeInclusive};
 pub(crate) struct SlotRecord {
     /// Time of the latest known failover of any master.
     pub(crate) latest_failover: Option<i64>,
-    /// Sorted and disjoint.
+    /// The record's slot ranges, sorted and disjoint.
     entries: Vec<Entry>,
 }
 
@@ -28,7 +28,7 @@ pub(crate) struct Entry {
 }
 
 impl SlotRecord {
-    /// Parses a record that the server `process` returned at its time `now`.
+    /// Parses a record that was read from the server process `process` when its clock showed `now`.
     ///
     /// Discards the entries of another process's record, which arrived by migration or replication.
     /// Caps times at `now`, in case the clock was set back.
@@ -49,6 +49,7 @@ impl SlotRecord {
         entries.is_sorted_by(|a, b| a.to < b.from).then_some(Self { latest_failover, entries })
     }
 
+    /// Returns the value to store for this record on the server process `process`.
     pub(crate) fn encode(&self, process: &str) -> String {
         let time = |time: Option<i64>| time.map_or_else(|| "-".into(), |time| time.to_string());
         let mut value = format!("slots {process} {}", time(self.latest_failover));
@@ -59,6 +60,7 @@ impl SlotRecord {
         value
     }
 
+    /// Returns the entry that contains `slot`, if any.
     pub(crate) fn entry(&self, slot: u16) -> Option<Entry> {
         self.entry_from(slot).filter(|entry| entry.from <= slot)
     }

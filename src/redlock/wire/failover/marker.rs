@@ -1,59 +1,69 @@
-//! The marker of a node that fails over: what its clients have noted there of the run that is its master.
+//! The failover marker, a key in which clients record since when a server has been the master.
+//!
+//! A *run* is one period in which one server process is the master. `lua/mark.lua` maintains the
+//! marker and describes how runs are named.
 
 use std::time::Duration;
 
-/// What the marker's key is called, behind the prefix.
+/// Name of the failover marker's key, without the configured key prefix.
+// @rename MARKER_KEY
 pub const MARKER: &[u8] = b"quorlock:run";
 
-/// Keeps it, and says what is in it.
+/// Source of the Lua script that updates the failover marker and returns its contents.
+// @rename MARKER_SCRIPT
 pub const MARK: &str = include_str!("../../../../lua/mark.lua");
 
-/// One run of one server as a node's master.
+/// The contents of a failover marker, which describe the server's current run: its uninterrupted
+/// period as the node's master.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Marker {
-    /// No other run is called so, of this server or another.
+    /// Name of the run, unique across all servers and all of their periods as master.
     pub run: Box<str>,
-    /// How long ago its clients have met it, at the least.
+    /// A lower bound on the time since the run began.
     pub age: Duration,
-    /// Whether there was another one before, whose locks it may have forgotten.
+    /// Whether the run follows an earlier one, whose locks the server may have lost.
+    // @rename is_successor
     pub is_heir: bool,
 }
 
 impl Marker {
-    /// Whether it is a run of this process.
+    /// Returns `true` if the marker describes the server process with this `run_id`.
+    // @rename belongs_to
     pub fn is_of(&self, run_id: &str) -> bool {
-        run_id.get(..PROCESS_LEN).is_some_and(|process| self.run.starts_with(process))
+        run_id.get(..RUN_ID_PREFIX_LEN).is_some_and(|process| self.run.starts_with(process))
     }
 
-    /// Returns `true` if this is `run` under the name it gets when `master_replid2` is cleared.
+    /// Returns `true` if the marker describes `run` under the new name that a run gets when the
+    /// server clears `master_replid2`.
     pub fn is_renamed_from(&self, run: &str) -> bool {
-        self.is_of(run) && self.run.bytes().skip(PROCESS_LEN).all(|digit| digit == b'0')
+        self.is_of(run) && self.run.bytes().skip(RUN_ID_PREFIX_LEN).all(|digit| digit == b'0')
     }
 
-    /// Reads what the script replies.
+    /// Parses the reply of the marker script, `RUN AGE first` or `RUN AGE again`.
+    // @rename parse
     pub(in crate::redlock::wire) fn read(reply: &[u8]) -> Option<Self> {
-        let mut words = std::str::from_utf8(reply).ok()?.split(' ');
-        let (run, age, kind) = (words.next()?, words.next()?, words.next()?);
+        let mut fields = std::str::from_utf8(reply).ok()?.split(' ');
+        let (run, age, kind) = (fields.next()?, fields.next()?, fields.next()?);
         let is_heir = match kind {
             "again" => true,
             "first" => false,
             _ => return None,
         };
-        let is_whole = !run.is_empty() && words.next().is_none();
+        let is_valid = !run.is_empty() && fields.next().is_none();
         let age = Duration::from_millis(age.parse().ok()?);
-        is_whole.then(|| Self { run: run.into(), age, is_heir })
+        is_valid.then(|| Self { run: run.into(), age, is_heir })
     }
 }
 
-/// How much of its name the script takes over.
-const PROCESS_LEN: usize = 20;
+/// Number of leading characters of the server's `run_id` with which the name of a run starts.
+const RUN_ID_PREFIX_LEN: usize = 20;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn only_whole_replies_are_read() {
+    fn malformed_replies_are_rejected() {
         let age = Duration::from_millis(1500);
         let marker = |is_heir| Some(Marker { run: "ab12".into(), age, is_heir });
         assert_eq!(Marker::read(b"ab12 1500 first"), marker(false));

@@ -1,4 +1,4 @@
-//! What is said and heard of a node that fails over: to the server that is its master, and to the sentinels that know it.
+//! Protocol support for nodes that fail over: the marker on the master, and queries to sentinels.
 
 pub mod marker;
 pub mod sentinel;

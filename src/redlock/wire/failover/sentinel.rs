@@ -1,6 +1,7 @@
-//! What is said to a sentinel, and what it says: which server is the master of a service, and that this has changed.
+//! The Sentinel protocol: queries for a service's master, and notifications of failovers.
 //!
-//! A word that comes unasked is no answer, but a reason to ask: it may be about another service, or come late.
+//! A notification is only a reason to query again. Its content is ignored, because it may concern
+//! another service or arrive late.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -20,7 +21,8 @@ use crate::{
     types::time::Time,
 };
 
-/// One connection to a sentinel, as bytes.
+/// The protocol state of one connection to a sentinel. It produces and consumes bytes but does no
+/// I/O.
 #[derive(Debug)]
 pub struct Sentinel {
     service: Box<str>,
@@ -51,7 +53,7 @@ impl Details {
     ///
     /// The leader of a failover names the new master while it still describes the old one.
     pub fn tenure_of(&self, master: &Place) -> Duration {
-        let tenure = self.tenure.as_ref().filter(|(place, _)| place == master);
+        let tenure = self.tenure.as_ref().filter(|(address, _)| address == master);
         tenure.map_or(Duration::ZERO, |(_, tenure)| *tenure)
     }
 
@@ -66,13 +68,13 @@ impl Details {
         let others = field("num-other-sentinels").and_then(|count| count.parse::<usize>().ok());
         self.sentinels = others.map(|others| others.saturating_add(1));
         self.tenure = field("role-reported").filter(|role| *role == "master").and_then(|_| {
-            let place = (field("ip")?.into(), field("port")?.parse().ok()?);
-            Some((place, Duration::from_millis(field("role-reported-time")?.parse().ok()?)))
+            let address = (field("ip")?.into(), field("port")?.parse().ok()?);
+            Some((address, Duration::from_millis(field("role-reported-time")?.parse().ok()?)))
         });
     }
 }
 
-/// What a reply answers.
+/// The command that an outstanding reply belongs to.
 #[derive(Debug)]
 enum Expected {
     Login,
@@ -80,22 +82,29 @@ enum Expected {
     Identity,
     State,
     Master {
-        asked_at: Time,
+        sent_at: Time,
     },
-    /// Which a push answers, and an error where it is refused.
+    /// `SUBSCRIBE`, which is answered by a push on success and by an error otherwise.
     Subscription,
 }
 
-/// What a sentinel says.
+/// A reply or notification from a sentinel.
 #[derive(Debug, Eq, PartialEq)]
+// @rename SentinelMessage
 pub enum Word {
-    /// Who the master was at some time since it was asked. `None` is that it knows no such service.
-    Master { master: Option<Place>, asked_at: Time },
-    /// Some service has another master.
+    /// The master's address at some time after the query was sent. `master` is `None` if the
+    /// sentinel does not know the service.
+    Master {
+        master: Option<Place>,
+        // @rename requested_at
+        asked_at: Time,
+    },
+    /// A `+switch-master` notification, which may be for any service that the sentinel monitors.
     Switched,
 }
 
-/// A host, an IPv6 address without brackets, and a port.
+/// A host and a port. An IPv6 address has no brackets.
+// @rename HostPort
 pub type Place = (Box<str>, u16);
 
 impl Sentinel {
@@ -112,12 +121,13 @@ impl Sentinel {
         }
     }
 
-    /// For the next connection.
+    /// Sets the credentials for the next handshake.
     pub fn set_credentials(&mut self, credentials: Credentials) {
         self.credentials = credentials;
     }
 
-    /// There is a connection on which nothing was said.
+    /// Resets the state for a new connection and queues the handshake commands.
+    // @rename start_handshake
     pub fn greet(&mut self) {
         self.decoder.reset();
         self.outgoing.clear();
@@ -129,7 +139,8 @@ impl Sentinel {
             command(&mut self.outgoing, &login);
             self.expected.push_back(Expected::Login);
         }
-        // By which it may tell of a change while it is asked other things. Redis 5 refuses, and is asked alone.
+        // RESP3 lets one connection receive notifications and run queries. Redis 5 rejects `HELLO`
+        // and is only polled.
         command(&mut self.outgoing, &[b"HELLO", b"3"]);
         self.expected.push_back(Expected::Hello);
     }
@@ -150,25 +161,32 @@ impl Sentinel {
         &self.details
     }
 
+    /// Queues a query for the master's address.
+    // @rename request_master
     pub fn ask(&mut self, now: Time) {
-        let words = [b"SENTINEL", &b"GET-MASTER-ADDR-BY-NAME"[..], self.service.as_bytes()];
-        command(&mut self.outgoing, &words);
-        self.expected.push_back(Expected::Master { asked_at: now });
+        let args = [b"SENTINEL", &b"GET-MASTER-ADDR-BY-NAME"[..], self.service.as_bytes()];
+        command(&mut self.outgoing, &args);
+        self.expected.push_back(Expected::Master { sent_at: now });
     }
 
+    /// Returns the bytes that are waiting to be written to the connection.
     pub fn outgoing(&self) -> &[u8] {
         &self.outgoing
     }
 
+    /// Discards the first `bytes` outgoing bytes, which the caller has written.
     pub fn wrote(&mut self, bytes: usize) {
         self.outgoing.advance(bytes);
     }
 
+    /// Buffers bytes that were read from the connection.
     pub fn feed(&mut self, bytes: &[u8]) -> Result<(), NodeError> {
         Ok(self.decoder.feed(bytes)?)
     }
 
-    /// What the bytes fed so far amount to, one thing at a time. After an error the connection is of no use.
+    /// Returns the next message in the buffered input, or `None` if more bytes are needed. After an
+    /// error, the caller must close the connection.
+    // @rename next_message
     pub fn hear(&mut self) -> Result<Option<Word>, NodeError> {
         while let Some(reply) = self.decoder.decode()? {
             if let Kind::Push(_) = reply.kind() {
@@ -200,8 +218,11 @@ impl Sentinel {
                         return Err(ProtocolError::UnexpectedReply.into());
                     }
                 }
-                Expected::Master { asked_at } => {
-                    return Ok(Some(Word::Master { master: master(reply)?, asked_at }));
+                Expected::Master { sent_at } => {
+                    return Ok(Some(Word::Master {
+                        master: parse_master(reply)?,
+                        asked_at: sent_at,
+                    }));
                 }
             }
         }
@@ -216,15 +237,16 @@ fn text(reply: Reply<'_>) -> Option<&str> {
     }
 }
 
-fn master(reply: Reply<'_>) -> Result<Option<Place>, NodeError> {
+/// Parses the reply to `SENTINEL GET-MASTER-ADDR-BY-NAME`. Returns `None` for an unknown service.
+fn parse_master(reply: Reply<'_>) -> Result<Option<Place>, NodeError> {
     match reply.kind() {
         Kind::Null => Ok(None),
         Kind::Array(2) => {
             let mut parts = reply.children().map(text);
             let (host, port) = (parts.next().flatten(), parts.next().flatten());
             let port = port.and_then(|port| port.parse().ok());
-            let place = host.zip(port).map(|(host, port)| (host.into(), port));
-            place.map(Some).ok_or_else(|| ProtocolError::UnexpectedReply.into())
+            let address = host.zip(port).map(|(host, port)| (host.into(), port));
+            address.map(Some).ok_or_else(|| ProtocolError::UnexpectedReply.into())
         }
         Kind::Error(text) if refuses(text, "SENTINEL") => {
             let text = "no sentinel, or none that we may ask (+sentinel|get-master-addr-by-name)";
@@ -244,14 +266,14 @@ mod tests {
     const SUBSCRIBED: &[u8] = b">3\r\n$9\r\nsubscribe\r\n$14\r\n+switch-master\r\n:1\r\n";
     const MASTER: &[u8] = b"*2\r\n$8\r\n10.0.0.7\r\n$4\r\n6380\r\n";
 
-    fn asked(credentials: Credentials) -> Sentinel {
+    fn queried(credentials: Credentials) -> Sentinel {
         let mut sentinel = Sentinel::new("svc", credentials);
         sentinel.greet();
         sentinel.ask(NOW);
         sentinel
     }
 
-    fn told(sentinel: &mut Sentinel, bytes: &[u8]) -> Result<Option<Word>, NodeError> {
+    fn receive(sentinel: &mut Sentinel, bytes: &[u8]) -> Result<Option<Word>, NodeError> {
         sentinel.feed(bytes)?;
         sentinel.hear()
     }
@@ -261,35 +283,36 @@ mod tests {
     }
 
     #[test]
-    fn who_is_master_is_asked_behind_the_greeting_and_told_when_it_changes() {
-        let mut sentinel = asked(Credentials::default());
-        assert_eq!(told(&mut sentinel, HELLO).unwrap(), None);
+    fn queries_the_master_after_the_handshake_and_reports_switches() {
+        let mut sentinel = queried(Credentials::default());
+        assert_eq!(receive(&mut sentinel, HELLO).unwrap(), None);
         assert!(sentinel.outgoing().ends_with(b"+switch-master\r\n"));
-        assert_eq!(told(&mut sentinel, MASTER).unwrap(), Some(master("10.0.0.7", 6380)));
+        assert_eq!(receive(&mut sentinel, MASTER).unwrap(), Some(master("10.0.0.7", 6380)));
         sentinel.ask(NOW);
-        assert_eq!(told(&mut sentinel, SUBSCRIBED).unwrap(), None);
+        assert_eq!(receive(&mut sentinel, SUBSCRIBED).unwrap(), None);
         let switched = b">3\r\n$7\r\nmessage\r\n$14\r\n+switch-master\r\n$1\r\nx\r\n";
-        assert_eq!(told(&mut sentinel, switched).unwrap(), Some(Word::Switched));
+        assert_eq!(receive(&mut sentinel, switched).unwrap(), Some(Word::Switched));
         let named = b"*2\r\n$4\r\ndb-1\r\n$4\r\n6379\r\n";
-        assert_eq!(told(&mut sentinel, named).unwrap(), Some(master("db-1", 6379)));
+        assert_eq!(receive(&mut sentinel, named).unwrap(), Some(master("db-1", 6379)));
         sentinel.ask(NOW);
         let unknown = Word::Master { master: None, asked_at: NOW };
-        assert_eq!(told(&mut sentinel, b"_\r\n").unwrap(), Some(unknown));
+        assert_eq!(receive(&mut sentinel, b"_\r\n").unwrap(), Some(unknown));
     }
 
     #[test]
-    fn one_that_does_not_tell_of_changes_is_asked_all_the_same() {
-        // Redis 5 knows no HELLO, and its null is an array; and the channel may be denied.
-        let mut old = asked(Credentials::default());
+    fn sentinel_without_notifications_can_be_queried() {
+        // Redis 5 has no `HELLO` and encodes null as `*-1`. A newer sentinel may deny access to the
+        // channel.
+        let mut old = queried(Credentials::default());
         let replies = b"-ERR unknown command `HELLO`\r\n*-1\r\n";
         let unknown = Word::Master { master: None, asked_at: NOW };
-        assert_eq!(told(&mut old, replies).unwrap(), Some(unknown));
-        let mut sentinel = asked(Credentials::default());
+        assert_eq!(receive(&mut old, replies).unwrap(), Some(unknown));
+        let mut sentinel = queried(Credentials::default());
         let denied = [HELLO, MASTER, b"-NOPERM No permissions to access a channel\r\n"].concat();
-        assert!(told(&mut sentinel, &denied).unwrap().is_some());
+        assert!(receive(&mut sentinel, &denied).unwrap().is_some());
         assert_eq!(sentinel.hear().unwrap(), None);
         sentinel.ask(NOW);
-        assert_eq!(told(&mut sentinel, MASTER).unwrap(), Some(master("10.0.0.7", 6380)));
+        assert_eq!(receive(&mut sentinel, MASTER).unwrap(), Some(master("10.0.0.7", 6380)));
     }
 
     #[test]
@@ -300,7 +323,7 @@ mod tests {
             let state = format!("ip a port 1 role-reported {role} role-reported-time 900");
             let mut replies = BytesMut::from("-NOPERM\r\n");
             command(&mut replies, &state.split(' ').map(str::as_bytes).collect::<Vec<_>>());
-            assert_eq!(told(&mut sentinel, &replies).unwrap(), None);
+            assert_eq!(receive(&mut sentinel, &replies).unwrap(), None);
             assert_eq!(sentinel.details().tenure_of(&("a".into(), port)).as_millis(), millis);
         }
     }
@@ -310,21 +333,21 @@ mod tests {
         let mut sentinel = Sentinel::new("svc", Credentials::default());
         sentinel.request_details();
         sentinel.wrote(sentinel.outgoing().len());
-        assert_eq!(told(&mut sentinel, b"-NOPERM\r\n-NOPERM\r\n").unwrap(), None);
+        assert_eq!(receive(&mut sentinel, b"-NOPERM\r\n-NOPERM\r\n").unwrap(), None);
         sentinel.request_details();
         assert_eq!(sentinel.outgoing(), b"");
     }
 
     #[test]
-    fn what_is_no_answer_ends_the_connection() {
+    fn errors_and_unexpected_replies_end_the_connection() {
         let secret = crate::config::Secret::new(b"pw".to_vec());
         let known = Credentials { user: None, password: Some(secret) };
-        let ended = |credentials: &Credentials, replies: &[&[u8]]| {
-            let result = told(&mut asked(credentials.clone()), &replies.concat());
+        let error_for = |credentials: &Credentials, replies: &[&[u8]]| {
+            let result = receive(&mut queried(credentials.clone()), &replies.concat());
             result.unwrap_err().to_string()
         };
         let wrong = "wrong user or password (WRONGPASS)";
-        assert_eq!(ended(&known, &[b"-WRONGPASS pw\r\n"]), wrong);
+        assert_eq!(error_for(&known, &[b"-WRONGPASS pw\r\n"]), wrong);
         for (reply, expected) in [
             (
                 &b"-ERR unknown command 'SENTINEL'\r\n"[..],
@@ -335,11 +358,11 @@ mod tests {
             (b"*2\r\n$1\r\na\r\n$1\r\nb\r\n", "protocol error: a reply does not fit its command"),
             (b"+OK\r\n", "protocol error: a reply does not fit its command"),
         ] {
-            assert_eq!(ended(&Credentials::default(), &[HELLO, reply]), expected);
+            assert_eq!(error_for(&Credentials::default(), &[HELLO, reply]), expected);
         }
-        let unasked = "protocol error: a reply came that nothing was asked for";
-        let mut sentinel = asked(Credentials::default());
-        assert!(told(&mut sentinel, &[HELLO, MASTER, SUBSCRIBED, b"+OK\r\n"].concat()).is_ok());
-        assert_eq!(sentinel.hear().unwrap_err().to_string(), unasked);
+        let unsolicited = "protocol error: a reply came that nothing was asked for";
+        let mut sentinel = queried(Credentials::default());
+        assert!(receive(&mut sentinel, &[HELLO, MASTER, SUBSCRIBED, b"+OK\r\n"].concat()).is_ok());
+        assert_eq!(sentinel.hear().unwrap_err().to_string(), unsolicited);
     }
 }

@@ -1,72 +1,78 @@
-//! The list of those who have a lock together, as a key has it. `lua/parts/list.lua` says what is in it.
+//! Parsing of the holder list that a shared lock or a semaphore stores in its key.
 //!
-//! It may be anybody's bytes. What is no entry is nobody to the scripts, and so it is here.
+//! `lua/parts/list.lua` defines the format. The key may contain arbitrary bytes, so this parser
+//! ignores malformed entries, as the scripts do.
 
 use std::time::Duration;
 
 use crate::types::key_state::{Holder, KeyState};
 
-/// What stands above the entries, and says what those have.
+/// First line of the holder list of a shared lock.
 const SHARED: &[u8] = b"shared:1\n";
+/// First line of the holder list of a semaphore.
 const PERMITS: &[u8] = b"permits:1\n";
 
-/// Whether a key that begins so has a list.
+/// Returns `true` if a value that begins with `start` is a holder list.
 pub(crate) fn is_list(start: &[u8]) -> bool {
     start.starts_with(SHARED) || start.starts_with(PERMITS)
 }
 
-/// Those who are in the key.
+/// The holders and waiters of a shared lock or a semaphore, as stored on one node.
 #[derive(Debug, Eq, PartialEq)]
-pub(crate) struct List {
+pub(crate) struct HolderList {
     is_shared: bool,
-    /// Who came first is first.
+    /// The entries in order of arrival.
     entries: Vec<Entry>,
 }
 
+/// One holder or waiter in a holder list.
 #[derive(Debug, Eq, PartialEq)]
 struct Entry {
-    waits: bool,
-    /// In milliseconds of the server's clock, as `since` is.
-    ends: u64,
+    is_waiter: bool,
+    /// Expiry time in milliseconds on the server's clock.
+    expires_at: u64,
+    /// Arrival time in milliseconds on the server's clock.
     since: u64,
     token: Box<str>,
     label: Option<Box<str>>,
 }
 
-impl List {
-    /// Nothing if the key has no list.
-    pub(crate) fn read(value: &[u8]) -> Option<Self> {
+impl HolderList {
+    /// Parses the value of a key. Returns `None` if it is not a holder list.
+    pub(crate) fn parse(value: &[u8]) -> Option<Self> {
         if !is_list(value) {
             return None;
         }
         let mut entries: Vec<_> =
-            value.split(|byte| *byte == b'\n').skip(1).filter_map(Entry::read).collect();
+            value.split(|byte| *byte == b'\n').skip(1).filter_map(Entry::parse).collect();
         entries.sort_by(|one, other| one.token.cmp(&other.token));
         entries.dedup_by(|one, other| one.token == other.token);
         entries.sort_by_key(|entry| entry.since);
         Some(Self { is_shared: value.starts_with(SHARED), entries })
     }
 
-    /// Who is there, where the key lives for another `left`; for ever if there is none.
+    /// Returns the unexpired holders and waiters, given the key's remaining TTL, `key_ttl`, which
+    /// is `None` if the key never expires.
     ///
-    /// The server's clock is not asked: the key ends within a millisecond after the last who has the lock, or who waits if nobody
-    /// has, so that all others end as long before that as they are apart.
-    pub(crate) fn state(self, left: Option<Duration>) -> KeyState {
-        let last = |waits| {
-            let entries = self.entries.iter().filter(|entry| entry.waits == waits);
-            entries.map(|entry| entry.ends).max()
+    /// This does not need the server's clock. The key expires within a millisecond after its last
+    /// holder, or after its last waiter if it has no holders. The remaining time of every other
+    /// entry follows from the difference between the expiry times.
+    pub(crate) fn state(self, key_ttl: Option<Duration>) -> KeyState {
+        let last = |is_waiter| {
+            let entries = self.entries.iter().filter(|entry| entry.is_waiter == is_waiter);
+            entries.map(|entry| entry.expires_at).max()
         };
         let last = last(false).or_else(|| last(true)).unwrap_or(0);
         let (mut holders, mut waiting) = (Vec::new(), Vec::new());
-        for Entry { waits, ends, token, label, .. } in self.entries {
-            let remaining = left.map(|left| {
-                let millis = left.as_millis().saturating_add(ends.into());
+        for Entry { is_waiter, expires_at, token, label, .. } in self.entries {
+            let remaining = key_ttl.map(|key_ttl| {
+                let millis = key_ttl.as_millis().saturating_add(expires_at.into());
                 let millis = millis.saturating_sub(u128::from(last) + 1);
                 Duration::from_millis(millis.try_into().unwrap_or(u64::MAX))
             });
-            // Who is past his end is not there.
+            // Skip expired entries.
             if remaining != Some(Duration::ZERO) {
-                let list = if waits { &mut waiting } else { &mut holders };
+                let list = if is_waiter { &mut waiting } else { &mut holders };
                 list.push(Holder { token, label, remaining });
             }
         }
@@ -78,19 +84,19 @@ impl List {
 }
 
 impl Entry {
-    /// Reads "KIND END SINCE TOKEN LABEL", of which the label may be missing.
-    fn read(line: &[u8]) -> Option<Self> {
-        let mut words = line.splitn(5, |byte| *byte == b' ');
-        let kind = words.next().filter(|kind| matches!(kind, [b'a'..=b'z']))?;
-        let (ends, since) = (number(words.next()?)?, number(words.next()?)?);
-        let token = words.next().filter(|token| !token.is_empty())?;
+    /// Parses a line of the form `KIND END SINCE TOKEN LABEL`. The label is optional.
+    fn parse(line: &[u8]) -> Option<Self> {
+        let mut fields = line.splitn(5, |byte| *byte == b' ');
+        let kind = fields.next().filter(|kind| matches!(kind, [b'a'..=b'z']))?;
+        let (expires_at, since) = (number(fields.next()?)?, number(fields.next()?)?);
+        let token = fields.next().filter(|token| !token.is_empty())?;
         let escaped = |text: &[u8]| text.escape_ascii().to_string().into();
-        let (token, label) = (escaped(token), words.next().map(escaped));
-        Some(Self { waits: kind == b"w", ends, since, token, label })
+        let (token, label) = (escaped(token), fields.next().map(escaped));
+        Some(Self { is_waiter: kind == b"w", expires_at, since, token, label })
     }
 }
 
-/// One that is too large is as large as can be.
+/// Parses an unsigned decimal number, saturating at `u64::MAX`.
 fn number(digits: &[u8]) -> Option<u64> {
     let digits = std::str::from_utf8(digits).ok()?;
     let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
@@ -101,9 +107,10 @@ fn number(digits: &[u8]) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// Each with how long it has yet, in milliseconds; who waits behind the others.
+    /// Formats a list as `holders; waiters`, with the token, label and remaining time of each
+    /// entry.
     fn shown(value: &str, left: Option<u64>) -> Option<String> {
-        let state = List::read(value.as_bytes())?.state(left.map(Duration::from_millis));
+        let state = HolderList::parse(value.as_bytes())?.state(left.map(Duration::from_millis));
         let shown = |holder: &Holder| {
             let left =
                 holder.remaining.map_or_else(|| "for ever".into(), |left| format!("{left:?}"));
@@ -118,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn each_has_his_own_time() {
+    fn each_entry_has_its_own_remaining_time() {
         let value = "shared:1\nr 9500 2 bb bob\nr 9000 1 aa\nw 9800 3 cc carl and eve\n";
         for (left, expected) in [
             (Some(2001), "aa/ 1.5s, bb/bob 2s; cc/carl and eve 2.3s"),
@@ -132,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_entry_is_nobody() {
+    fn malformed_entries_are_ignored() {
         for (lines, expected) in [
             ("", "; "),
             ("\n\n", "; "),

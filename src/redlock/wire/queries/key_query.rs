@@ -1,10 +1,10 @@
-//! Asking a node about a key without touching it: the bytes, and what the replies mean.
+//! The read-only query for the state of one lock key on one node.
 
 use std::time::Duration;
 
 use bytes::BufMut;
 
-use super::key_list::List;
+use super::key_list::HolderList;
 use crate::{
     error::{NodeError, ProtocolError},
     redlock::wire::{
@@ -17,27 +17,33 @@ use crate::{
     types::{key_state::KeyState, token::Token},
 };
 
-/// Appends the two questions. Each is answered by one reply, in this order.
+/// Appends `GET` and `PTTL` for `key`. Parse their replies with [`parse_value`] and [`parse_pttl`],
+/// in that order.
+// @rename encode
 pub(crate) fn ask(out: &mut impl BufMut, key: &[u8]) {
     command(out, &[b"GET", key]);
     command(out, &[b"PTTL", key]);
 }
 
-/// What the key holds.
+/// The content of a lock key, as returned by `GET`.
 #[derive(Debug, Eq, PartialEq)]
 pub(crate) enum Value {
+    /// The key does not exist.
     None,
-    List(List),
-    /// A string, escaped.
+    /// The holder list of a shared lock or a semaphore.
+    List(HolderList),
+    /// Any other string, with non-printable bytes escaped.
     Token(Box<str>),
-    /// Something that is no string.
+    /// A value of another Redis type, such as a hash.
     NotAString,
 }
 
+/// Parses the reply to `GET`.
+// @rename parse_value
 pub(crate) fn value(reply: Reply<'_>) -> Result<Value, NodeError> {
     match reply.kind() {
         Kind::Null => Ok(Value::None),
-        Kind::Bulk(value) => Ok(match List::read(value) {
+        Kind::Bulk(value) => Ok(match HolderList::parse(value) {
             Some(list) => Value::List(list),
             None => Value::Token(value.escape_ascii().to_string().into()),
         }),
@@ -46,24 +52,27 @@ pub(crate) fn value(reply: Reply<'_>) -> Result<Value, NodeError> {
         {
             Ok(Value::NotAString)
         }
-        kind => Err(refusal(kind)),
+        kind => Err(to_error(kind)),
     }
 }
 
-/// The reply to `PTTL`, in milliseconds: -1 is no expiry, and -2 no key.
+/// Parses the reply to `PTTL`: a time in milliseconds, -1 for no expiry, or -2 for a missing key.
+// @rename parse_pttl
 pub(crate) fn pttl(reply: Reply<'_>) -> Result<i64, NodeError> {
     match reply.kind() {
         Kind::Integer(millis) => Ok(millis),
-        kind => Err(refusal(kind)),
+        kind => Err(to_error(kind)),
     }
 }
 
-/// The two answers together. The key may have expired, or been taken, between them: then the later one counts
-/// as far as it goes.
+/// Combines the replies to `GET` and `PTTL` into the state of the key.
+///
+/// The key may expire or be acquired between the two commands. It is reported as free if either
+/// reply shows that it was missing.
 pub(crate) fn state(value: Value, pttl: i64) -> KeyState {
     let remaining = match pttl {
         -1 => None,
-        // Below -1 there is no key.
+        // A value below -1 means that the key does not exist.
         _ => match u64::try_from(pttl) {
             Ok(millis) => Some(Duration::from_millis(millis)),
             Err(_) => return KeyState::Free,
@@ -73,25 +82,27 @@ pub(crate) fn state(value: Value, pttl: i64) -> KeyState {
         Value::None => KeyState::Free,
         Value::List(list) => list.state(remaining),
         Value::Token(value) => {
-            let (token, label) = labelled(&value);
+            let (token, label) = split_label(&value);
             KeyState::Held { token: token.into(), label: label.map(Into::into), remaining }
         }
         Value::NotAString => KeyState::NotALock,
     }
 }
 
-/// What other libraries write is a token as a whole.
-fn labelled(value: &str) -> (&str, Option<&str>) {
-    let parts = value.split_once(' ').filter(|(token, _)| is_ours(token.as_bytes()));
+/// Splits a key's value into a lock token and an optional label. A value that another library wrote
+/// is treated as a token without a label.
+fn split_label(value: &str) -> (&str, Option<&str>) {
+    let parts = value.split_once(' ').filter(|(token, _)| is_quorlock_token(token.as_bytes()));
     parts.map_or((value, None), |(token, label)| (token, Some(label)))
 }
 
-/// Whether it looks like a token that we have drawn.
-pub(super) fn is_ours(token: &[u8]) -> bool {
+/// Returns `true` if `token` has the format of the tokens that quorlock generates.
+pub(super) fn is_quorlock_token(token: &[u8]) -> bool {
     token.len() == Token::LEN && token.iter().all(u8::is_ascii_hexdigit)
 }
 
-pub(super) fn refusal(kind: Kind<'_>) -> NodeError {
+/// Converts an error reply, or a reply of an unexpected type, into a [`NodeError`].
+pub(super) fn to_error(kind: Kind<'_>) -> NodeError {
     match kind {
         Kind::Error(text) | Kind::BulkError(text)
             if ServerError::of(text) == ServerError::NotLoggedIn =>
@@ -112,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_and_a_time_are_a_lock() {
+    fn token_with_a_ttl_is_a_held_lock() {
         let KeyState::Held { token, label, remaining } = state(token(), 1500) else {
             panic!("not held");
         };
@@ -121,24 +132,24 @@ mod tests {
     }
 
     #[test]
-    fn a_label_stands_behind_a_token_of_ours() {
+    fn label_is_split_only_from_a_quorlock_token() {
         let ours = "0a".repeat(20);
         for (value, expected) in [
             (format!("{ours} me@here:1"), (&*ours, Some("me@here:1"))),
             (ours.clone(), (&*ours, None)),
             (String::from("host 7"), ("host 7", None)),
         ] {
-            assert_eq!(labelled(&value), expected);
+            assert_eq!(split_label(&value), expected);
         }
     }
 
     #[test]
-    fn a_time_of_minus_one_is_no_time() {
+    fn pttl_of_minus_one_means_no_expiry() {
         assert!(matches!(state(token(), -1), KeyState::Held { remaining: None, .. }));
     }
 
     #[test]
-    fn a_key_that_expires_between_the_questions_is_free() {
+    fn key_missing_in_either_reply_is_free() {
         assert!(matches!(state(token(), -2), KeyState::Free));
         assert!(matches!(state(Value::NotAString, -2), KeyState::Free));
         assert!(matches!(state(Value::None, 1500), KeyState::Free));

@@ -1,12 +1,13 @@
-//! Looking for locks among all keys of a node: the bytes, and what the replies mean.
+//! The `SCAN` query that finds the locks among the keys of a node.
 //!
-//! Of a key that may be anybody's no more is read than shows whether it is a lock.
+//! A key may belong to another application, so only enough of its value is read to decide whether
+//! it is a lock.
 
 use bytes::BufMut;
 
 use super::{
     key_list::is_list,
-    key_query::{is_ours, refusal},
+    key_query::{is_quorlock_token, to_error},
 };
 use crate::{
     error::{NodeError, ProtocolError},
@@ -20,22 +21,25 @@ use crate::{
     types::token::Token,
 };
 
-/// Where a search begins.
+/// The `SCAN` cursor that starts a scan. The server also returns it to end one.
 pub(crate) const START: &[u8] = b"0";
 
-/// Some of the names that fit, or none.
+/// One reply to `SCAN`, which may contain no keys even if the scan is not finished.
 #[derive(Debug, Eq, PartialEq)]
 pub(crate) struct Page {
     pub(crate) names: Vec<Box<[u8]>>,
-    /// Where the next one begins, if there is one.
+    /// Cursor for the next page, or `None` if the scan is finished.
     pub(crate) next: Option<Box<[u8]>>,
 }
 
-/// Appends the question for the next page of names that begin with the prefix.
+/// Appends a `SCAN` command for the next page of keys that start with `prefix`.
+// @rename encode_scan
 pub(crate) fn ask_names(out: &mut impl BufMut, cursor: &[u8], prefix: &[u8]) {
-    command(out, &[b"SCAN", cursor, b"MATCH", &pattern(prefix), b"COUNT", NAMES]);
+    command(out, &[b"SCAN", cursor, b"MATCH", &pattern(prefix), b"COUNT", SCAN_COUNT]);
 }
 
+/// Parses the reply to `SCAN`.
+// @rename parse_page
 pub(crate) fn page(reply: Reply<'_>) -> Result<Page, NodeError> {
     let bulk = |reply: Reply<'_>| match reply.kind() {
         Kind::Bulk(text) => Ok(text.into()),
@@ -48,32 +52,35 @@ pub(crate) fn page(reply: Reply<'_>) -> Result<Page, NodeError> {
             let next: Box<[u8]> = bulk(cursor)?;
             Ok(Page { names: names?, next: (*next != *START).then_some(next) })
         }
-        (kind, ..) => Err(refusal(kind)),
+        (kind, ..) => Err(to_error(kind)),
     }
 }
 
-/// Appends the question whether there is a lock in the key.
+/// Appends a command that reads just enough of `key` for [`is_lock`] to classify it.
+// @rename encode_peek
 pub(crate) fn ask_start(out: &mut impl BufMut, key: &[u8]) {
-    // The token, and what is behind it; or what a list begins with.
+    // These 41 bytes cover a token and the byte after it, or the header of a holder list.
     command(out, &[b"GETRANGE", key, b"0", b"40"]);
 }
 
+/// Parses the reply to [`encode_peek`]. Returns `true` if the key holds a quorlock token or a
+/// holder list, and `false` if it holds anything else or the user may not read it.
 pub(crate) fn is_lock(reply: Reply<'_>) -> Result<bool, NodeError> {
     match reply.kind() {
         Kind::Bulk(start) => {
-            let (token, behind) = start.split_at(start.len().min(Token::LEN));
-            Ok(is_list(start) || is_ours(token) && matches!(behind, b"" | b" "))
+            let (token, rest) = start.split_at(start.len().min(Token::LEN));
+            Ok(is_list(start) || is_quorlock_token(token) && matches!(rest, b"" | b" "))
         }
         Kind::Error(text) | Kind::BulkError(text)
             if matches!(ServerError::of(text), ServerError::NotALock | ServerError::KeyDenied) =>
         {
             Ok(false)
         }
-        kind => Err(refusal(kind)),
+        kind => Err(to_error(kind)),
     }
 }
 
-/// What only names that begin so fit.
+/// Returns the glob pattern that matches exactly the keys that start with `prefix`.
 fn pattern(prefix: &[u8]) -> Vec<u8> {
     let mut pattern = Vec::with_capacity(prefix.len() + 1);
     for byte in prefix {
@@ -86,15 +93,16 @@ fn pattern(prefix: &[u8]) -> Vec<u8> {
     pattern
 }
 
-/// Of so many the longest that a resource can have fit into what is read of a reply.
-const NAMES: &[u8] = b"400";
+/// The `COUNT` argument of `SCAN`. This many resource names of the maximum length fit within the
+/// decoder's limit for one reply.
+const SCAN_COUNT: &[u8] = b"400";
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn what_means_something_in_a_pattern_stands_for_itself() {
+    fn glob_characters_in_the_prefix_are_escaped() {
         assert_eq!(pattern(b""), b"*");
         assert_eq!(pattern(br"a*?[b]\c"), br"a\*\?\[b\]\\c*");
     }

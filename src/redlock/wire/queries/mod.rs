@@ -1,4 +1,4 @@
-//! What is asked of nodes by who looks, and takes no lock.
+//! Queries that inspect nodes and keys for status listings and health checks.
 
 mod key_list;
 pub(crate) mod key_query;

@@ -1,4 +1,5 @@
-//! Asking a node what it is, and whether we may do there what locks take: the bytes, and what the replies mean.
+//! Queries that fill in a [`NodeReport`]: the server's configuration, its clock and the user's ACL
+//! permissions.
 
 use std::time::Duration;
 
@@ -14,66 +15,78 @@ use crate::redlock::wire::{
 };
 use crate::{error::NodeError, redlock::util::hash_slot::beside, types::node_report::NodeReport};
 
-/// Appends two questions. Each is answered by one reply, in this order.
+/// Appends `INFO` and `CONFIG GET appendfsync`. Pass their replies to [`record_info`] and
+/// [`record_appendfsync`], in that order.
+// @rename encode
 pub(crate) fn ask(out: &mut impl BufMut) {
     command(out, &[b"INFO"]);
     command(out, &[b"CONFIG", b"GET", b"appendfsync"]);
 }
 
-/// Takes in the reply to `INFO`, if it is one.
+/// Copies the relevant fields of an `INFO` reply into `node`. Ignores any other reply, such as an
+/// error.
+// @rename record_info
 pub(crate) fn info(reply: Reply<'_>, node: &mut NodeReport) {
     let (Kind::Bulk(text) | Kind::Verbatim(text)) = reply.kind() else {
         return;
     };
     let text = String::from_utf8_lossy(text);
     for (field, value) in text.lines().filter_map(|line| line.split_once(':')) {
-        let told = || Some(plain(value.as_bytes()));
+        let sanitized = || Some(printable(value.as_bytes()));
         match field {
             "connected_slaves" => {
                 node.replicas = value.parse().ok();
                 node.needs_replicas = Some(false);
             }
-            // Told only where it is so, and behind that.
+            // This field is present only if the server requires replicas for writes. It comes after
+            // `connected_slaves`.
             "min_slaves_good_slaves" => node.needs_replicas = Some(true),
             "aof_enabled" => node.append_only = Some(value == "1"),
             "maxmemory" => node.memory_bytes_max = value.parse().ok(),
-            "maxmemory_policy" => node.eviction_policy = told(),
-            // Valkey has its own name for it.
+            "maxmemory_policy" => node.eviction_policy = sanitized(),
+            // Valkey calls this field `server_mode`.
             "redis_mode" | "server_mode" => node.cluster = Some(value == "cluster"),
-            "role" => node.role = told(),
+            "role" => node.role = sanitized(),
             "run_id" => node.run_ids.push(value.into()),
             "uptime_in_seconds" => node.uptime = value.parse().ok().map(Duration::from_secs),
             "used_memory" => node.memory_bytes = value.parse().ok(),
             _ => {
                 let name = field.strip_suffix("_version").filter(|name| SERVERS.contains(name));
-                // All of them also say which Redis they are like.
+                // Other servers also report a compatible `redis_version`, so their own version
+                // takes precedence.
                 if let Some(name) = name.filter(|name| *name != "redis" || node.server.is_none()) {
-                    node.server = Some(plain(format!("{name} {value}").as_bytes()));
+                    node.server = Some(printable(format!("{name} {value}").as_bytes()));
                 }
             }
         }
     }
 }
 
+/// Server products that are recognised by a `<name>_version` field in `INFO`.
 const SERVERS: [&str; 5] = ["dragonfly", "garnet", "kvrocks", "redis", "valkey"];
 
-/// Takes in the reply to `CONFIG GET`, if it is one.
+/// Copies the reply to `CONFIG GET appendfsync` into `node`. Ignores any other reply, such as an
+/// error.
+// @rename record_appendfsync
 pub(crate) fn appendfsync(reply: Reply<'_>, node: &mut NodeReport) {
     if let Some(Kind::Bulk(value)) = reply.children().nth(1).map(|value| value.kind()) {
-        node.appendfsync = Some(plain(value));
+        node.appendfsync = Some(printable(value));
     }
 }
 
-/// Fit to be shown.
-fn plain(text: &[u8]) -> Box<str> {
+/// Escapes and truncates server text for display.
+fn printable(text: &[u8]) -> Box<str> {
     words(text).as_ref().into()
 }
 
+/// Appends a `TIME` command.
+// @rename encode_time
 pub(crate) fn ask_time(out: &mut impl BufMut) {
     command(out, &[b"TIME"]);
 }
 
-/// What the server's clock says, since 1970.
+/// Parses the reply to `TIME` as the time since the Unix epoch.
+// @rename parse_time
 pub(crate) fn time(reply: Reply<'_>) -> Option<Duration> {
     let mut parts = reply.children().map(|part| match part.kind() {
         Kind::Bulk(digits) => std::str::from_utf8(digits).ok()?.parse().ok(),
@@ -83,7 +96,8 @@ pub(crate) fn time(reply: Reply<'_>) -> Option<Duration> {
     secs.checked_add(Duration::from_micros(parts.next()??))
 }
 
-/// Appends a lock on the key, which ends by itself.
+/// Appends a `SET` that creates an expiring test lock on `key`, for the permission probes to use.
+// @rename encode_test_lock
 pub(crate) fn lock(out: &mut impl BufMut, key: &[u8]) {
     command(out, &[b"SET", key, b"quorlock check", b"NX", b"PX", TTL_MILLIS]);
 }
@@ -103,14 +117,14 @@ pub(crate) fn probe_permissions(
     let counter = counter.filter(|_| node.cluster == Some(true) && !prefix.contains(&b'}'));
     let mut probed = Vec::new();
     for &permission in Permission::ALL {
-        let words = match (permission, &counter) {
+        let args = match (permission, &counter) {
             (Permission::Asking, _) if !follows_redirects => continue,
             (Permission::CounterKeys, None) => continue,
             (Permission::CounterKeys, Some(counter)) => permission.probe(counter),
             _ => permission.probe(key),
         };
-        if !words.is_empty() {
-            command(out, &words);
+        if !args.is_empty() {
+            command(out, &args);
             probed.push(permission);
         }
     }
@@ -140,7 +154,9 @@ pub(crate) fn record_probe(
     }
 }
 
-/// What a server says to one of these. That it does not suit the key is no error.
+/// Converts the reply to the test lock or to a permission probe into a result. `WRONGTYPE` counts
+/// as success, because it shows that the command was allowed.
+// @rename parse_probe
 pub(crate) fn tried(reply: Reply<'_>) -> Result<(), NodeError> {
     match reply.kind() {
         Kind::Error(text) | Kind::BulkError(text) => match ServerError::of(text) {
@@ -151,5 +167,6 @@ pub(crate) fn tried(reply: Reply<'_>) -> Result<(), NodeError> {
     }
 }
 
-/// Long beside two round trips, so that it is there for all that is tried on it.
+/// TTL of the test lock. It is far longer than two round trips, so that the key exists for all of
+/// the probes.
 const TTL_MILLIS: &[u8] = b"60000";

@@ -1,16 +1,18 @@
-//! Commands: arrays of bulks, and nothing else.
+//! Encoding of commands as RESP arrays of bulk strings.
 //!
-//! Lengths are in bytes, so any bytes pass through. Never an inline command, and never an empty one: servers
-//! skip `*0` without a reply, which would leave every later reply with the wrong command.
+//! Bulk strings are length-prefixed, so arguments may contain any bytes. Inline commands are never
+//! used. Empty commands are rejected, because servers skip `*0` without replying, and every later
+//! reply would then be matched to the wrong command.
 
 use bytes::BufMut;
 
-/// Appends one command.
+/// Appends the command `args` to `out`. Panics if `args` is empty.
 pub fn command(out: &mut impl BufMut, args: &[&[u8]]) {
     command_of(out, args, &[]);
 }
 
-/// Appends one command, whose words are in two parts.
+/// Appends one command whose arguments are `front` followed by `back`. Panics if `front` is empty.
+// @rename command_from_parts
 pub fn command_of(out: &mut impl BufMut, front: &[&[u8]], back: &[&[u8]]) {
     assert!(!front.is_empty(), "an empty command gets no reply");
     header(out, b'*', front.len() + back.len());
@@ -21,24 +23,25 @@ pub fn command_of(out: &mut impl BufMut, front: &[&[u8]], back: &[&[u8]]) {
     }
 }
 
-/// In one piece, as a command has many.
-fn header(out: &mut impl BufMut, sign: u8, len: usize) {
+/// Appends an array or bulk string header. It uses a single write, because every command has many
+/// headers.
+fn header(out: &mut impl BufMut, type_byte: u8, len: usize) {
     if let Ok(len @ 0..=9) = u8::try_from(len) {
-        return out.put_slice(&[sign, b'0' + len, b'\r', b'\n']);
+        return out.put_slice(&[type_byte, b'0' + len, b'\r', b'\n']);
     }
     let mut line = [b'\r'; 1 + DIGITS_MAX + 2];
     line[1 + DIGITS_MAX + 1] = b'\n';
     let len = u64::try_from(len).unwrap_or(u64::MAX);
     let start = write_digits(&mut line[1..=DIGITS_MAX], len);
-    line[start] = sign;
+    line[start] = type_byte;
     out.put_slice(&line[start..]);
 }
 
-/// A number in decimal, without an allocation.
+/// The decimal digits of a number, stored without allocating.
 #[derive(Clone, Copy, Debug)]
 pub struct Decimal {
     digits: [u8; DIGITS_MAX],
-    /// Where the first digit stands.
+    /// Index of the first digit. The digits are right-aligned in the array.
     start: usize,
 }
 
@@ -54,7 +57,7 @@ impl Decimal {
     }
 }
 
-/// Puts a number at the end of what is there, and says where it starts.
+/// Writes `number` in decimal at the end of `out` and returns the index of its first digit.
 fn write_digits(out: &mut [u8], mut number: u64) -> usize {
     let mut start = out.len();
     loop {
@@ -74,24 +77,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_is_an_array_of_bulks() {
+    fn command_is_an_array_of_bulk_strings() {
         let mut out = b"before".to_vec();
         command(&mut out, &[b"SET", b"k\r\n\0\xff", b"", b"NX"]);
         assert_eq!(out, b"before*4\r\n$3\r\nSET\r\n$5\r\nk\r\n\0\xff\r\n$0\r\n\r\n$2\r\nNX\r\n");
     }
 
     #[test]
-    fn an_array_that_is_large_enough_will_do() {
+    fn encodes_into_a_fixed_buffer() {
         let mut array = [b'.'; 24];
-        let mut room = &mut array[..];
-        command(&mut room, &[b"PTTL", b"k"]);
-        assert_eq!(room.len(), 3);
+        let mut unused = &mut array[..];
+        command(&mut unused, &[b"PTTL", b"k"]);
+        assert_eq!(unused.len(), 3);
         assert_eq!(&array, b"*2\r\n$4\r\nPTTL\r\n$1\r\nk\r\n...");
     }
 
     #[test]
     #[should_panic(expected = "an empty command gets no reply")]
-    fn an_empty_command_is_never_sent() {
+    fn empty_command_panics() {
         command(&mut Vec::new(), &[]);
     }
 

@@ -1,6 +1,4 @@
-//! RESP, the wire format of Redis and Valkey: commands out, replies in, versions 2 and 3.
+//! Encoding and decoding of RESP2 and RESP3, the wire protocol of Redis and Valkey.
 
 pub mod decode;
 pub mod encode;
-mod reply;
-mod scalar;

@@ -1,33 +1,146 @@
-//! Replies, as they come: in pieces of any size.
+//! An incremental decoder for RESP replies, which accepts input in pieces of any size.
 //!
-//! Every byte is looked at once: decoding resumes where the bytes ended, in the middle of a line, a bulk or an
-//! array. Nesting is kept on a stack of its own, and a reply is a flat list, so that neither decoding nor
-//! walking nor dropping it recurses (hiredis #1336 to #1340). Nothing is allocated by a number from the wire,
-//! and the buffers are kept from one reply to the next.
+//! Input is never scanned twice: decoding resumes at the point where the input ended, even inside a
+//! line, a bulk string or an array. Nesting is tracked on an explicit stack and a reply is stored
+//! as a flat list, so decoding, traversing and dropping a reply do not recurse (compare hiredis
+//! #1336 to #1340). No allocation is sized by a length from the wire, and the buffers are reused
+//! between replies.
 //!
-//! Strict: whoever breaks the protocol once is not read any further.
+//! The decoder is strict. It rejects numbers and booleans in forms that no server sends, and after
+//! the first protocol error it rejects all further input.
 
 use bytes::{Buf, BytesMut};
 
-pub use super::reply::{Children, Kind, Reply};
-use super::{
-    reply::{Item, Span, Value},
-    scalar,
-};
 use crate::error::ProtocolError;
 
-/// What a reply may be at the most. A peer that exceeds it is refused before anything is allocated for it.
+/// A complete reply, or one element of it, borrowed from the decoder's buffers.
+#[derive(Clone, Copy, Debug)]
+pub struct Reply<'a> {
+    /// The encoded bytes of the top-level reply.
+    bytes: &'a [u8],
+    /// This value followed by all of its nested values, in wire order. Never empty.
+    items: &'a [Item],
+}
+
+/// The RESP type of a reply, with its value or its number of elements.
+#[derive(Clone, Copy, Debug, PartialEq)]
+// @rename ReplyKind
+pub enum Kind<'a> {
+    /// An array with this many elements, which [`Reply::children`] returns.
+    Array(usize),
+    BigNumber(&'a [u8]),
+    Boolean(bool),
+    Bulk(&'a [u8]),
+    BulkError(&'a [u8]),
+    Double(f64),
+    Error(&'a [u8]),
+    Integer(i64),
+    /// A map with this many pairs. Each pair is two children: the key and the value.
+    Map(usize),
+    Null,
+    Push(usize),
+    Set(usize),
+    Simple(&'a [u8]),
+    /// The text of a verbatim string, without its format prefix.
+    Verbatim(&'a [u8]),
+}
+
+impl<'a> Reply<'a> {
+    pub fn kind(&self) -> Kind<'a> {
+        let text = |span: Span| &self.bytes[span.from..span.to];
+        match self.items[0].value {
+            Value::Array(len) => Kind::Array(len),
+            Value::BigNumber(span) => Kind::BigNumber(text(span)),
+            Value::Boolean(boolean) => Kind::Boolean(boolean),
+            Value::Bulk(span) => Kind::Bulk(text(span)),
+            Value::BulkError(span) => Kind::BulkError(text(span)),
+            Value::Double(double) => Kind::Double(double),
+            Value::Error(span) => Kind::Error(text(span)),
+            Value::Integer(integer) => Kind::Integer(integer),
+            Value::Map(pairs) => Kind::Map(pairs),
+            Value::Null => Kind::Null,
+            Value::Push(len) => Kind::Push(len),
+            Value::Set(len) => Kind::Set(len),
+            Value::Simple(span) => Kind::Simple(text(span)),
+            Value::Verbatim(span) => Kind::Verbatim(text(span)),
+        }
+    }
+
+    /// Returns the encoded bytes of the top-level reply, even if `self` is one of its elements.
+    pub fn raw(&self) -> &'a [u8] {
+        self.bytes
+    }
+
+    /// Iterates over the direct elements of an aggregate. A map yields keys and values alternately.
+    pub fn children(&self) -> Children<'a> {
+        Children { bytes: self.bytes, items: &self.items[1..] }
+    }
+}
+
+/// An iterator over the direct elements of a [`Reply`].
+#[derive(Clone, Debug)]
+pub struct Children<'a> {
+    bytes: &'a [u8],
+    items: &'a [Item],
+}
+
+impl<'a> Iterator for Children<'a> {
+    type Item = Reply<'a>;
+
+    fn next(&mut self) -> Option<Reply<'a>> {
+        let (items, rest) = self.items.split_at(self.items.first()?.span);
+        self.items = rest;
+        Some(Reply { bytes: self.bytes, items })
+    }
+}
+
+/// One value in the flat list that represents a reply.
+#[derive(Clone, Copy, Debug)]
+struct Item {
+    value: Value,
+    /// Number of items that this value occupies, counting itself and all nested values.
+    span: usize,
+}
+
+/// A decoded value, with strings stored as ranges of the reply's bytes.
+#[derive(Clone, Copy, Debug)]
+enum Value {
+    Array(usize),
+    BigNumber(Span),
+    Boolean(bool),
+    Bulk(Span),
+    BulkError(Span),
+    Double(f64),
+    Error(Span),
+    Integer(i64),
+    Map(usize),
+    Null,
+    Push(usize),
+    Set(usize),
+    Simple(Span),
+    Verbatim(Span),
+}
+
+/// A half-open range of byte offsets in the decoder's buffer.
+#[derive(Clone, Copy, Debug)]
+struct Span {
+    from: usize,
+    to: usize,
+}
+
+/// Size limits for replies. The decoder fails before it allocates for a reply that exceeds them.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Arrays within arrays. `COMMAND INFO` takes 6; unmodified servers can be made to send 8000.
+    /// Maximum nesting depth. `COMMAND INFO` needs 6, but an unmodified server can be made to send
+    /// 8000.
     pub depth: usize,
-    /// Elements of one reply, all levels together.
+    /// Maximum number of values in one reply, summed over all nesting levels.
     pub elements: usize,
-    /// Bytes of one bulk. `INFO` takes a few thousand.
+    /// Maximum length of a bulk string in bytes. `INFO` needs a few thousand.
     pub bulk: usize,
-    /// Bytes of one line. Servers keep theirs below 64 KiB.
+    /// Maximum length of a line in bytes. Servers keep their lines below 64 KiB.
     pub line: usize,
-    /// Bytes fed and not yet decoded.
+    /// Maximum number of buffered bytes, counted from the start of the current reply.
     pub buffered: usize,
 }
 
@@ -37,48 +150,53 @@ impl Default for Limits {
     }
 }
 
+/// An incremental decoder for the replies on one connection.
 #[derive(Debug)]
 pub struct Decoder {
     limits: Limits,
-    /// What was fed, from the start of the reply under way on.
+    /// The input, starting at the first byte of the current reply.
     buffer: BytesMut,
-    /// Up to where it is decoded.
-    done: usize,
-    /// Up to where the line at `done` is known to have no end.
+    /// Offset in `buffer` of the first byte that has not been decoded.
+    position: usize,
+    /// Offset in `buffer` up to which the current line is known to contain no line ending.
     scanned: usize,
-    /// A bulk whose header is decoded and whose bytes are not all there.
+    /// The bulk string whose header has been decoded but whose payload is still incomplete.
     bulk: Option<Bulk>,
-    /// The reply under way, in the order of the wire.
+    /// The values of the current reply, in wire order.
     items: Vec<Item>,
-    /// The aggregates under way, the innermost last.
-    open: Vec<Open>,
-    /// Elements of the reply under way, those of attributes included.
+    /// The stack of aggregates that still lack elements, with the innermost last.
+    open: Vec<OpenAggregate>,
+    /// Number of values decoded for the current reply, including those in attributes.
     elements: usize,
-    /// Whether the items are a reply that was given out, and the next one has not begun.
+    /// Whether the previous reply has been consumed and decoding of the next has not started.
     complete: bool,
-    broken: Option<ProtocolError>,
+    /// The first protocol error, which is returned again until the decoder is reset.
+    error: Option<ProtocolError>,
 }
 
+/// The header of a bulk string, bulk error or verbatim string.
 #[derive(Clone, Copy, Debug)]
 struct Bulk {
-    sign: u8,
+    type_byte: u8,
     len: usize,
 }
 
+/// An aggregate (array, map, set, push or attribute) that still lacks elements.
 #[derive(Clone, Copy, Debug)]
-struct Open {
-    /// Where it stands in the items.
+struct OpenAggregate {
+    /// Index of the aggregate in the decoder's `items`.
     item: usize,
-    /// How many of its elements are still to come.
-    left: usize,
-    /// Whether it is left out of the reply: an attribute, or a push in the middle of a reply.
-    aside: bool,
+    /// Number of elements that are still missing.
+    missing: usize,
+    /// Whether the aggregate is omitted from the reply, because it is an attribute or a push inside
+    /// another reply.
+    is_skipped: bool,
 }
 
-/// What stands next on the wire.
+/// The next token in the input: a complete scalar or the header of an aggregate.
 enum Next {
     Scalar(Value),
-    Aggregate { value: Value, elements: usize, aside: bool },
+    Aggregate { value: Value, elements: usize, is_skipped: bool },
 }
 
 impl Decoder {
@@ -86,110 +204,113 @@ impl Decoder {
         Self {
             limits,
             buffer: BytesMut::new(),
-            done: 0,
+            position: 0,
             scanned: 0,
             bulk: None,
             items: Vec::new(),
             open: Vec::new(),
             elements: 0,
             complete: true,
-            broken: None,
+            error: None,
         }
     }
 
-    /// Takes bytes off the wire.
+    /// Buffers bytes that were read from the connection.
     pub fn feed(&mut self, bytes: &[u8]) -> Result<(), ProtocolError> {
-        self.whole()?;
+        self.check_error()?;
         if self.complete {
             self.begin();
         }
         if self.buffer.len() + bytes.len() > self.limits.buffered {
-            return Err(self.broken(ProtocolError::ReplyTooLarge));
+            return Err(self.fail(ProtocolError::ReplyTooLarge));
         }
         self.buffer.extend_from_slice(bytes);
         Ok(())
     }
 
-    /// Takes the next reply if it is just these bytes, which need no decoding then.
+    /// Consumes the next reply and returns `true` if its encoding is exactly `reply`. This is a
+    /// fast path that skips decoding for an expected reply.
     pub fn take(&mut self, reply: &[u8]) -> bool {
-        // Where nothing of it was decoded.
-        let begins = self.broken.is_none() && (self.complete || self.done == 0);
-        let is_next = begins && self.buffer[self.done..].starts_with(reply);
+        // The comparison is valid only if no part of the next reply has been decoded.
+        let is_at_start = self.error.is_none() && (self.complete || self.position == 0);
+        let is_next = is_at_start && self.buffer[self.position..].starts_with(reply);
         if is_next {
-            self.done += reply.len();
+            self.position += reply.len();
             self.complete = true;
         }
         is_next
     }
 
-    /// The next whole reply, if there is one.
+    /// Returns the next complete reply, or `None` if more input is needed.
     pub fn decode(&mut self) -> Result<Option<Reply<'_>>, ProtocolError> {
-        self.whole()?;
+        self.check_error()?;
         if self.complete {
             self.begin();
         }
         loop {
             match self.next() {
-                Err(error) => return Err(self.broken(error)),
+                Err(error) => return Err(self.fail(error)),
                 Ok(None) => return Ok(None),
                 Ok(Some(next)) => {
                     if let Err(error) = self.push(next) {
-                        return Err(self.broken(error));
+                        return Err(self.fail(error));
                     }
                 }
             }
             self.complete = self.open.is_empty() && !self.items.is_empty();
             if self.complete {
-                let bytes = &self.buffer[..self.done];
+                let bytes = &self.buffer[..self.position];
                 return Ok(Some(Reply { bytes, items: &self.items }));
             }
         }
     }
 
-    /// Whether the bytes fed so far end within a reply: an end of the stream here is not a clean one.
+    /// Returns `true` if the input ends inside a reply, so that closing the stream here would
+    /// truncate it.
+    #[cfg(feature = "internals")]
     pub fn is_mid_reply(&self) -> bool {
-        let over = if self.complete { self.done } else { 0 };
-        self.buffer.len() > over
+        let consumed = if self.complete { self.position } else { 0 };
+        self.buffer.len() > consumed
     }
 
-    /// Starts over, for a new connection.
+    /// Discards all input and any error, so that the decoder can serve a new connection.
     pub fn reset(&mut self) {
         self.buffer.clear();
         self.items.clear();
         self.open.clear();
-        self.done = 0;
+        self.position = 0;
         self.scanned = 0;
         self.elements = 0;
         self.bulk = None;
         self.complete = true;
-        self.broken = None;
+        self.error = None;
     }
 
-    fn whole(&self) -> Result<(), ProtocolError> {
-        self.broken.map_or(Ok(()), Err)
+    fn check_error(&self) -> Result<(), ProtocolError> {
+        self.error.map_or(Ok(()), Err)
     }
 
-    fn broken(&mut self, error: ProtocolError) -> ProtocolError {
-        self.broken = Some(error);
+    fn fail(&mut self, error: ProtocolError) -> ProtocolError {
+        self.error = Some(error);
         error
     }
 
-    /// A new reply starts where the last one ended.
+    /// Discards the previous reply and prepares to decode the next one.
     fn begin(&mut self) {
-        if self.done == self.buffer.len() {
-            // Unlike `advance`, this leaves all of its room to what comes.
+        if self.position == self.buffer.len() {
+            // Unlike `advance`, `clear` keeps the buffer's whole capacity available.
             self.buffer.clear();
         } else {
-            self.buffer.advance(self.done);
+            self.buffer.advance(self.position);
         }
-        self.done = 0;
+        self.position = 0;
         self.scanned = 0;
         self.items.clear();
         self.elements = 0;
         self.complete = false;
     }
 
-    /// Books a value, and closes what it completes.
+    /// Adds a token to the current reply and closes any aggregates that it completes.
     fn push(&mut self, next: Next) -> Result<(), ProtocolError> {
         self.elements += 1;
         if self.elements > self.limits.elements {
@@ -201,12 +322,12 @@ impl Decoder {
                 self.items.push(Item { value, span: 1 });
                 self.count_element();
             }
-            Next::Aggregate { value, elements, aside } => {
+            Next::Aggregate { value, elements, is_skipped } => {
                 if self.open.len() >= self.limits.depth {
                     return Err(ProtocolError::DepthExceeded);
                 }
                 self.items.push(Item { value, span: 1 });
-                self.open.push(Open { item, left: elements, aside });
+                self.open.push(OpenAggregate { item, missing: elements, is_skipped });
             }
         }
         self.close();
@@ -215,15 +336,15 @@ impl Decoder {
 
     fn count_element(&mut self) {
         if let Some(open) = self.open.last_mut() {
-            open.left -= 1;
+            open.missing -= 1;
         }
     }
 
-    /// Closes the aggregates that have all their elements.
+    /// Closes the innermost aggregates for as long as they have all of their elements.
     fn close(&mut self) {
-        while let Some(&Open { item, left: 0, aside }) = self.open.last() {
+        while let Some(&OpenAggregate { item, missing: 0, is_skipped }) = self.open.last() {
             self.open.pop();
-            if aside {
+            if is_skipped {
                 self.items.truncate(item);
             } else {
                 self.items[item].span = self.items.len() - item;
@@ -232,38 +353,39 @@ impl Decoder {
         }
     }
 
-    /// Decodes what stands at `done`, if all of it is there.
+    /// Decodes the next token, or returns `None` if it is incomplete.
     fn next(&mut self) -> Result<Option<Next>, ProtocolError> {
         if let Some(bulk) = self.bulk {
             return self.bulk(bulk);
         }
-        let Some(&sign) = self.buffer.get(self.done) else {
+        let Some(&type_byte) = self.buffer.get(self.position) else {
             return Ok(None);
         };
-        if !is_type(sign) {
-            return Err(ProtocolError::BadTypeByte(sign));
+        if !is_type(type_byte) {
+            return Err(ProtocolError::BadTypeByte(type_byte));
         }
         let Some(line) = self.line()? else {
             return Ok(None);
         };
         let text = &self.buffer[line.from..line.to];
-        let scalar = match sign {
+        let scalar = match type_byte {
             b'+' => Value::Simple(line),
             b'-' => Value::Error(line),
-            b':' => Value::Integer(scalar::integer(text)?),
+            b':' => Value::Integer(parse_integer(text)?),
             b'_' if text.is_empty() => Value::Null,
             b'_' => return Err(ProtocolError::BadNull),
-            b'#' => Value::Boolean(scalar::boolean(text)?),
-            b',' => Value::Double(scalar::double(text)?),
-            b'(' => scalar::big_number(text).map(|()| Value::BigNumber(line))?,
-            _ => return self.sized(sign, line),
+            b'#' => Value::Boolean(parse_boolean(text)?),
+            b',' => Value::Double(parse_double(text)?),
+            b'(' => check_big_number(text).map(|()| Value::BigNumber(line))?,
+            _ => return self.sized(type_byte, line),
         };
         Ok(Some(Next::Scalar(scalar)))
     }
 
-    /// The rest of the line behind a type byte, which is decoded with it.
+    /// Consumes the current line and returns the range between its type byte and its CRLF. Returns
+    /// `None` if the line is incomplete.
     fn line(&mut self) -> Result<Option<Span>, ProtocolError> {
-        let from = self.done + 1;
+        let from = self.position + 1;
         let unscanned = self.scanned.max(from);
         let tail = &self.buffer[unscanned..];
         let Some(len) = tail.iter().position(|byte| matches!(byte, b'\r' | b'\n')) else {
@@ -280,7 +402,7 @@ impl Decoder {
             }
             _ => return Err(ProtocolError::BadLineEnd),
         }
-        self.done = to + 2;
+        self.position = to + 2;
         Ok(Some(Span { from, to }))
     }
 
@@ -288,43 +410,45 @@ impl Decoder {
         if len > self.limits.line { Err(ProtocolError::ReplyTooLarge) } else { Ok(()) }
     }
 
-    /// A bulk or an aggregate, by the line that says how large it is.
-    fn sized(&mut self, sign: u8, line: Span) -> Result<Option<Next>, ProtocolError> {
+    /// Decodes a bulk string or the start of an aggregate, given the `line` that contains its
+    /// length.
+    fn sized(&mut self, type_byte: u8, line: Span) -> Result<Option<Next>, ProtocolError> {
         let text = &self.buffer[line.from..line.to];
-        if text == b"?" || matches!(sign, b';' | b'.') {
+        if text == b"?" || matches!(type_byte, b';' | b'.') {
             return Err(ProtocolError::Streamed);
         }
-        if text == b"-1" && matches!(sign, b'$' | b'*') {
+        if text == b"-1" && matches!(type_byte, b'$' | b'*') {
             return Ok(Some(Next::Scalar(Value::Null)));
         }
-        let len = scalar::length(text)?;
-        if matches!(sign, b'$' | b'!' | b'=') {
+        let len = parse_length(text)?;
+        if matches!(type_byte, b'$' | b'!' | b'=') {
             if len > self.limits.bulk {
                 return Err(ProtocolError::ReplyTooLarge);
             }
-            let bulk = Bulk { sign, len };
+            let bulk = Bulk { type_byte, len };
             self.bulk = Some(bulk);
             return self.bulk(bulk);
         }
         let pairs = len.checked_mul(2).ok_or(ProtocolError::ReplyTooLarge)?;
-        let (value, elements, aside) = match sign {
+        let (value, elements, is_skipped) = match type_byte {
             b'*' => (Value::Array(len), len, false),
             b'~' => (Value::Set(len), len, false),
             b'%' => (Value::Map(len), pairs, false),
             b'|' => (Value::Map(len), pairs, true),
-            // Some servers up to 7.0 put an invalidation into the middle of a reply (redis #8935, #12326).
+            // Some servers up to Redis 7.0 send an invalidation in the middle of a reply (redis
+            // #8935, #12326).
             _ => (Value::Push(len), len, !self.open.is_empty()),
         };
         if elements > self.limits.elements {
             return Err(ProtocolError::ReplyTooLarge);
         }
-        Ok(Some(Next::Aggregate { value, elements, aside }))
+        Ok(Some(Next::Aggregate { value, elements, is_skipped }))
     }
 
-    /// The bytes of a bulk and the line end behind them.
+    /// Consumes the payload of a bulk string and its CRLF. Returns `None` if they are incomplete.
     fn bulk(&mut self, bulk: Bulk) -> Result<Option<Next>, ProtocolError> {
-        let Bulk { sign, len } = bulk;
-        let from = self.done;
+        let Bulk { type_byte, len } = bulk;
+        let from = self.position;
         let to = from + len;
         match self.buffer.get(to..) {
             None | Some([]) => return Ok(None),
@@ -333,23 +457,84 @@ impl Decoder {
             Some(_) => return Err(ProtocolError::BadLineEnd),
         }
         self.bulk = None;
-        self.done = to + 2;
+        self.position = to + 2;
         let text = Span { from, to };
-        Ok(Some(Next::Scalar(match (sign, &self.buffer[from..to]) {
+        Ok(Some(Next::Scalar(match (type_byte, &self.buffer[from..to]) {
             (b'$', _) => Value::Bulk(text),
             (b'!', _) => Value::BulkError(text),
-            // Three bytes of format and a colon go before the text.
+            // A verbatim string starts with a three-byte format and a colon.
             (_, [_, _, _, b':', ..]) => Value::Verbatim(Span { from: from + 4, to }),
             _ => return Err(ProtocolError::BadVerbatim),
         })))
     }
 }
 
-/// Whether a reply, or a piece of a streamed one, can start with it.
+/// Returns `true` if `byte` is a RESP type byte, including those of streamed replies.
 fn is_type(byte: u8) -> bool {
     let is_line = matches!(byte, b'+' | b'-' | b':' | b'_' | b'#' | b',' | b'(');
     let is_sized = matches!(byte, b'$' | b'!' | b'=' | b'*' | b'~' | b'%' | b'|' | b'>');
     is_line || is_sized || matches!(byte, b';' | b'.')
+}
+
+/// Parses an integer: an optional sign, then digits without leading zeros. Rejects `-0`.
+fn parse_integer(text: &[u8]) -> Result<i64, ProtocolError> {
+    let digits = strip_sign(text);
+    let is_canonical = matches!(digits, [b'1'..=b'9', ..] | [b'0']) && text != b"-0";
+    if !is_canonical || !digits.iter().all(u8::is_ascii_digit) {
+        return Err(ProtocolError::BadInteger);
+    }
+    ascii(text).parse().map_err(|_| ProtocolError::BadInteger)
+}
+
+/// Parses the length of a bulk string or an aggregate, which must not have a sign.
+fn parse_length(text: &[u8]) -> Result<usize, ProtocolError> {
+    match parse_integer(text) {
+        Ok(len) if text[0].is_ascii_digit() => {
+            usize::try_from(len).map_err(|_| ProtocolError::BadLength)
+        }
+        Ok(_) => Err(ProtocolError::BadLength),
+        Err(error) => Err(error),
+    }
+}
+
+fn parse_boolean(text: &[u8]) -> Result<bool, ProtocolError> {
+    match text {
+        b"t" => Ok(true),
+        b"f" => Ok(false),
+        _ => Err(ProtocolError::BadBoolean),
+    }
+}
+
+/// Parses a double: a decimal number, an infinity, or NaN in any spelling that the server's C
+/// library may use.
+fn parse_double(text: &[u8]) -> Result<f64, ProtocolError> {
+    let magnitude = strip_sign(text).to_ascii_lowercase();
+    if magnitude == b"nan" || (magnitude.starts_with(b"nan(") && magnitude.ends_with(b")")) {
+        return Ok(f64::NAN);
+    }
+    let decimal = |byte: &u8| matches!(byte, b'0'..=b'9' | b'+' | b'-' | b'.' | b'e' | b'E');
+    if magnitude != b"inf" && !text.iter().all(decimal) {
+        return Err(ProtocolError::BadDouble);
+    }
+    ascii(text).parse().map_err(|_| ProtocolError::BadDouble)
+}
+
+/// Checks that `text` is an integer of any size, without converting it.
+fn check_big_number(text: &[u8]) -> Result<(), ProtocolError> {
+    let digits = strip_sign(text);
+    let is_number = !digits.is_empty() && digits.iter().all(u8::is_ascii_digit);
+    if is_number { Ok(()) } else { Err(ProtocolError::BadInteger) }
+}
+
+fn strip_sign(text: &[u8]) -> &[u8] {
+    match text {
+        [b'+' | b'-', digits @ ..] => digits,
+        _ => text,
+    }
+}
+
+fn ascii(text: &[u8]) -> &str {
+    std::str::from_utf8(text).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
-//! Every type, every split, every limit.
+//! Tests of the decoder for every RESP type, every way of splitting the input, and every limit.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// A reply that owns what it says, for comparing.
+/// An owned copy of a reply that tests can compare.
 #[derive(Clone, Debug, PartialEq)]
 enum Tree {
     Array(Vec<Self>),
@@ -50,8 +50,8 @@ fn tree(reply: Reply<'_>) -> Tree {
 
 type Outcome = (Vec<Tree>, Result<bool, ProtocolError>);
 
-/// What pieces of a stream decode to: the replies, and either whether it ends within a reply or how it
-/// broke.
+/// Decodes a stream that arrives in `pieces`. Returns the replies, and either the protocol error or
+/// whether the stream ended inside a reply.
 fn decode_with<'a>(limits: Limits, pieces: impl IntoIterator<Item = &'a [u8]>) -> Outcome {
     let mut decoder = Decoder::new(limits);
     let mut replies = Vec::new();
@@ -78,7 +78,8 @@ fn decode_with<'a>(limits: Limits, pieces: impl IntoIterator<Item = &'a [u8]>) -
     (replies, Ok(decoder.is_mid_reply()))
 }
 
-/// Decodes whole, byte by byte, and cut in two and in three at every place. All must agree.
+/// Decodes `bytes` in one piece, byte by byte, and split in two at every offset, and asserts that
+/// the results agree. Short inputs are also split in three.
 fn decode(bytes: &[u8]) -> Outcome {
     let whole = decode_with(Limits::default(), [bytes]);
     assert_eq!(decode_with(Limits::default(), bytes.chunks(1)), whole, "byte by byte");
@@ -103,7 +104,7 @@ fn simple(text: &str) -> Tree {
 }
 
 #[test]
-fn every_type() {
+fn decodes_every_type() {
     let double = |text: &str| Tree::Double(text.into());
     let int = Tree::Integer;
     for (bytes, expected) in [
@@ -180,7 +181,7 @@ fn text_need_not_be_utf8() {
 }
 
 #[test]
-fn attributes_are_left_out_wherever_they_stand() {
+fn attributes_are_skipped_at_any_position() {
     for bytes in [
         "|1\r\n+ttl\r\n:9\r\n*2\r\n:1\r\n:2\r\n",
         "*2\r\n|1\r\n+ttl\r\n*1\r\n:9\r\n:1\r\n:2\r\n",
@@ -189,18 +190,18 @@ fn attributes_are_left_out_wherever_they_stand() {
         let expected = Tree::Array(vec![Tree::Integer(1), Tree::Integer(2)]);
         assert_eq!(decode(bytes.as_bytes()), (vec![expected], Ok(false)), "{bytes:?}");
     }
-    assert_eq!(decode(b"|1\r\n+a\r\n+b\r\n"), (vec![], Ok(true)), "it completes no reply");
+    assert_eq!(decode(b"|1\r\n+a\r\n+b\r\n"), (vec![], Ok(true)), "an attribute is not a reply");
 }
 
 #[test]
-fn a_push_within_a_reply_is_left_out_of_it() {
+fn push_inside_a_reply_is_skipped() {
     let bytes = b"*2\r\n:1\r\n>2\r\n+invalidate\r\n*1\r\n+k\r\n:2\r\n+next\r\n";
     let expected = Tree::Array(vec![Tree::Integer(1), Tree::Integer(2)]);
     assert_eq!(decode(bytes), (vec![expected, simple("next")], Ok(false)));
 }
 
 #[test]
-fn replies_follow_one_another() {
+fn decodes_consecutive_replies() {
     let bytes = b":1\r\n>2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n+OK\r\n$-1\r\n";
     let push = Tree::Push(vec![bulk("invalidate"), Tree::Array(vec![bulk("k")])]);
     let expected = vec![Tree::Integer(1), push, simple("OK"), Tree::Null];
@@ -208,7 +209,7 @@ fn replies_follow_one_another() {
 }
 
 #[test]
-fn an_end_within_a_reply_is_told_from_one_between_replies() {
+fn detects_input_that_ends_inside_a_reply() {
     for (bytes, mid_reply) in [
         ("", false),
         ("+OK\r\n", false),
@@ -227,7 +228,7 @@ fn an_end_within_a_reply_is_told_from_one_between_replies() {
 }
 
 #[test]
-fn what_breaks_the_protocol() {
+fn malformed_input_is_rejected() {
     use ProtocolError::*;
     for (bytes, error) in [
         ("HTTP/1.1 200 OK\r\n", BadTypeByte(b'H')),
@@ -294,21 +295,22 @@ fn what_breaks_the_protocol() {
 }
 
 #[test]
-fn an_error_does_not_take_back_the_replies_before_it() {
+fn replies_before_an_error_are_returned() {
     let bytes = b"+OK\r\n:1\r\n:x\r\n+OK\r\n";
     let expected = vec![simple("OK"), Tree::Integer(1)];
     assert_eq!(decode(bytes), (expected, Err(ProtocolError::BadInteger)));
 }
 
 #[test]
-fn limits_hold_at_every_split_and_not_one_below() {
+fn limits_are_exact_at_every_split() {
     let limits = Limits { depth: 3, elements: 6, bulk: 5, line: 6, buffered: 64 };
     for (bytes, error) in [
         ("*1\r\n*1\r\n*1\r\n:1\r\n", None),
         ("*1\r\n*1\r\n*1\r\n*0\r\n", Some(ProtocolError::DepthExceeded)),
         ("*5\r\n:1\r\n:1\r\n:1\r\n:1\r\n:1\r\n", None),
         ("*2\r\n*4\r\n:1\r\n:1\r\n:1\r\n:1\r\n:1\r\n", Some(ProtocolError::ReplyTooLarge)),
-        // It counts too, so its last element is one too many; its length alone is not.
+        // The array itself counts as a value. Its length is within the limit, and only a sixth
+        // element would exceed it.
         ("*6\r\n:1\r\n:1\r\n:1\r\n:1\r\n:1\r\n", None),
         ("*7\r\n", Some(ProtocolError::ReplyTooLarge)),
         ("|2\r\n:1\r\n:1\r\n:1\r\n:1\r\n*1\r\n:1\r\n", Some(ProtocolError::ReplyTooLarge)),
@@ -328,7 +330,7 @@ fn limits_hold_at_every_split_and_not_one_below() {
     assert_eq!(Decoder::new(limits).feed(&[b'+'; 65]), Err(ProtocolError::ReplyTooLarge));
 }
 
-/// redis 8.6 nests some 8000 arrays when a script returns a table that is too deep.
+/// Redis 8.6 nests about 8000 arrays if a script returns a table that is too deep.
 #[test]
 fn deep_nesting_is_refused_without_recursion() {
     let (replies, end) = decode_with(Limits::default(), [b"*1\r\n".repeat(100_000).as_slice()]);
@@ -360,7 +362,7 @@ fn the_buffers_of_small_replies_stay_small() {
 }
 
 #[test]
-fn a_reset_forgets_everything() {
+fn reset_clears_input_and_errors() {
     let mut decoder = Decoder::new(Limits::default());
     decoder.feed(b"*2\r\n$5\r\nab").unwrap();
     assert!(decoder.decode().unwrap().is_none());
@@ -374,20 +376,20 @@ fn a_reset_forgets_everything() {
 }
 
 fn encode(tree: &Tree, out: &mut Vec<u8>) {
-    let line = |out: &mut Vec<u8>, sign: char, text: &str| {
-        out.extend_from_slice(format!("{sign}{text}\r\n").as_bytes());
+    let line = |out: &mut Vec<u8>, type_byte: char, text: &str| {
+        out.extend_from_slice(format!("{type_byte}{text}\r\n").as_bytes());
     };
-    let sized = |out: &mut Vec<u8>, sign: char, bytes: &[u8]| {
-        line(out, sign, &bytes.len().to_string());
+    let sized = |out: &mut Vec<u8>, type_byte: char, bytes: &[u8]| {
+        line(out, type_byte, &bytes.len().to_string());
         out.extend_from_slice(bytes);
         out.extend_from_slice(b"\r\n");
     };
-    let many = |out: &mut Vec<u8>, sign: char, len: usize, elements: &[Tree]| {
-        line(out, sign, &len.to_string());
+    let many = |out: &mut Vec<u8>, type_byte: char, len: usize, elements: &[Tree]| {
+        line(out, type_byte, &len.to_string());
         elements.iter().for_each(|element| encode(element, out));
     };
-    let raw = |out: &mut Vec<u8>, sign: u8, text: &[u8]| {
-        out.push(sign);
+    let raw = |out: &mut Vec<u8>, type_byte: u8, text: &[u8]| {
+        out.push(type_byte);
         out.extend_from_slice(text);
         out.extend_from_slice(b"\r\n");
     };
@@ -442,7 +444,7 @@ fn any_tree() -> impl Strategy<Value = Tree> {
 
 proptest! {
     #[test]
-    fn what_is_encoded_decodes_to_itself(
+    fn encoded_replies_round_trip(
         trees in prop::collection::vec(any_tree(), 1..5),
         cuts in prop::collection::vec(any::<prop::sample::Index>(), 0..6),
     ) {

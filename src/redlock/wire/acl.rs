@@ -3,9 +3,6 @@
 //! [`FEATURES`] is the only such table. The handshake, the session and `quorlock check` read it.
 //! Tests compare it with SECURITY.md and with the commands that the Lua scripts call.
 
-#[cfg(test)]
-mod tests;
-
 use smallvec::SmallVec;
 
 use self::Permission as P;
@@ -18,7 +15,7 @@ use super::{
 };
 use crate::error::{NodeError, ProtocolError};
 
-/// One row of the permission table.
+/// A quorlock feature and the ACL permissions that it needs.
 #[derive(Debug)]
 pub struct Feature {
     pub name: &'static str,
@@ -44,6 +41,7 @@ pub enum Scope {
     Version,
 }
 
+/// The permissions that every lock needs.
 pub const LOCKS: Feature = Feature {
     name: "all locks",
     scope: Scope::All,
@@ -51,6 +49,7 @@ pub const LOCKS: Feature = Feature {
     without: "The node has no vote, because locks could not be acquired, extended or released.",
 };
 
+/// The permissions for loading and running Lua scripts.
 pub const SCRIPTS: Feature = Feature {
     name: "scripts",
     scope: Scope::All,
@@ -80,6 +79,7 @@ const MULTI_RESOURCE: Feature = Feature {
     without: "Multi-resource locks are refused.",
 };
 
+/// The permissions for maintaining the failover marker.
 pub const FAILOVER: Feature = Feature {
     name: "failover detection",
     scope: Scope::Failover,
@@ -87,8 +87,10 @@ pub const FAILOVER: Feature = Feature {
     without: "A Sentinel or cluster node has no vote.",
 };
 
-/// Reported but not enforced: existing users lack `+asking`, and their locks work while no slot
-/// migrates.
+/// The permission for following `ASK` redirections.
+///
+/// It is reported but not enforced, because existing users lack `+asking` and their locks work as
+/// long as no slot migrates.
 pub const SLOT_MIGRATION: Feature = Feature {
     name: "slot migration",
     scope: Scope::Cluster,
@@ -96,6 +98,7 @@ pub const SLOT_MIGRATION: Feature = Feature {
     without: "While its slot migrates, a lock may fail to be acquired, extended or released.",
 };
 
+/// The table of all features and the permissions that they need.
 pub const FEATURES: &[Feature] = &[
     LOCKS,
     SCRIPTS,
@@ -310,7 +313,9 @@ permissions! {
     SwitchMasterChannel "&+switch-master" [],
 }
 
+/// Placeholder in a probe template for the probe key.
 const KEY: &str = "KEY";
+/// Placeholder in a probe template for the digest of the probe script.
 const DIGEST: &str = "DIGEST";
 
 impl Permission {
@@ -334,12 +339,12 @@ impl Permission {
     ///
     /// The command is empty for permissions that are only tested by their first use.
     pub fn probe(self, key: &[u8]) -> SmallVec<[&[u8]; 6]> {
-        let words = self.probe_template().iter().map(|word| match *word {
+        let args = self.probe_template().iter().map(|word| match *word {
             KEY => key,
             DIGEST => probe_digest(),
             word => word.as_bytes(),
         });
-        words.collect()
+        args.collect()
     }
 }
 
@@ -371,7 +376,8 @@ impl Denied {
         feature.needs.iter().copied().filter(|permission| self.contains(*permission))
     }
 
-    /// Returns an error if the command would create a lock that could not be kept and released.
+    /// Returns an error if `verb` would create a lock that the user lacks the permissions to extend
+    /// or release.
     pub fn refusal(&self, kind: Kind, verb: Verb) -> Option<NodeError> {
         if self.0.is_empty() || !(verb.is_claim() || verb == Verb::Repair) {
             return None;
@@ -420,4 +426,73 @@ fn features_of(kind: Kind, is_fenced: bool) -> impl Iterator<Item = &'static Fea
         Kind::Shared | Kind::Permit | Kind::Writing => Some(&HOLDER_LISTS),
     };
     of_kind.into_iter().chain(is_fenced.then_some(&FENCING))
+}
+
+/// Tests that SECURITY.md and the Lua scripts agree with the permission table.
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::redlock::wire::{failover::marker::MARK, script::Script};
+
+    const SECURITY: &str = include_str!("../../../SECURITY.md");
+
+    fn rules_of<'a>(features: impl IntoIterator<Item = &'a Feature>) -> BTreeSet<String> {
+        let needs = features.into_iter().flat_map(|feature| feature.needs);
+        needs.map(|permission| permission.rule_for(b"locks/")).collect()
+    }
+
+    /// Returns the rules for the commands that `source` passes to `function`.
+    fn calls(source: &str, function: &str) -> BTreeSet<String> {
+        let rule = |call: &str| {
+            let name = call.strip_prefix("('").expect("the command name is a literal");
+            format!("+{}", name.split('\'').next().unwrap().to_lowercase())
+        };
+        source.split(function).skip(1).map(rule).collect()
+    }
+
+    #[test]
+    fn every_permission_belongs_to_a_feature() {
+        assert_eq!(rules_of(FEATURES).len(), Permission::ALL.len());
+    }
+
+    #[test]
+    fn security_md_contains_the_table() {
+        let row = |Feature { name, needs, without, .. }: &Feature| {
+            let rules = rules(needs.iter().copied()).replace('|', "\\|");
+            format!("| {name} | `{rules}` | {without} |\n")
+        };
+        let table: String = FEATURES.iter().map(row).collect();
+        assert!(SECURITY.contains(&format!("--- |\n{table}\n")), "expected these rows:\n{table}");
+    }
+
+    #[test]
+    fn security_md_grants_exactly_the_permissions_in_the_table() {
+        for (start, scopes) in [
+            ("~locks/* resetchannels -@all ", &[Scope::All, Scope::Failover][..]),
+            ("In cluster mode, add `", &[Scope::Cluster]),
+            ("On the sentinels, the user needs `", &[Scope::Sentinel]),
+        ] {
+            let line = SECURITY.split_once(start).unwrap().1.split(['`', '\n']).next().unwrap();
+            let granted: BTreeSet<_> = line.split(' ').map(String::from).collect();
+            assert_eq!(granted, rules_of(FEATURES.iter().filter(|it| scopes.contains(&it.scope))));
+        }
+    }
+
+    #[test]
+    fn scripts_call_only_commands_that_their_lock_kind_requires() {
+        let kinds =
+            [Kind::Exclusive, Kind::Writing, Kind::Several, Kind::Shared, Kind::Permit, Kind::Any];
+        for (kind, verb) in kinds.into_iter().flat_map(|kind| Verb::ALL.map(|verb| (kind, verb))) {
+            let Some(script) = Script::of(kind, verb) else { continue };
+            let required = rules_of(features_of(kind, script.knows_counters()).chain([&LOCKS]));
+            let unlisted = &calls(script.source(), "redis.call") - &required;
+            assert!(unlisted.is_empty(), "{script:?} calls {unlisted:?} for {kind:?}");
+            // A script handles the failure of a protected call, so that permission may be optional.
+            let unlisted = &calls(script.source(), "redis.pcall") - &rules_of(FEATURES);
+            assert!(unlisted.is_empty(), "{script:?} calls {unlisted:?}");
+        }
+        assert!(calls(MARK, "redis.call").is_subset(&rules_of([&LOCKS, &FAILOVER])));
+    }
 }
