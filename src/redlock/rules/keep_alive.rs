@@ -35,10 +35,8 @@ pub struct Steps {
 pub struct Schedule {
     /// The parameters with which the lock was acquired.
     initial: Steps,
-    /// The TTL that the holder requested most recently.
-    ttl: Ttl,
-    /// Time between extensions, scaled to the current TTL.
-    interval: Duration,
+    /// The TTL that the holder requested most recently, and the interval scaled to it.
+    current: Steps,
     /// End of the maximum hold time. No automatic extension reaches beyond it.
     end: Option<Time>,
     /// Time of the next extension, or `None` if there will be no more.
@@ -52,15 +50,8 @@ impl Schedule {
     /// Creates the schedule for a lock whose successful attempt started at `at`.
     pub fn new(params: Steps, at: Time) -> Self {
         let end = params.at_most.map(|hold| at.after(hold));
-        let Steps { ttl, every, .. } = params;
-        Self {
-            initial: params,
-            ttl,
-            interval: every,
-            end,
-            next: Some(at.after(every)),
-            is_early: false,
-        }
+        let next = Some(at.after(params.every));
+        Self { initial: params, current: params, end, next, is_early: false }
     }
 
     /// Returns the time of the next extension, or `None` if there will be no more.
@@ -73,15 +64,15 @@ impl Schedule {
     /// The timeout is generous so that slow nodes do not fail the extension. No caller is waiting
     /// for it, and a retry would only queue after it on the same connections.
     pub fn node_timeout(&self) -> Duration {
-        self.interval / 2
+        self.current.every / 2
     }
 
     /// Returns the TTL for an extension at `now`, shortened so that it ends within the maximum hold
     /// time. Returns `None` if too little time is left.
     pub fn ttl(&self, now: Time) -> Option<Ttl> {
         match self.end {
-            None => Some(self.ttl),
-            Some(end) => self.ttl.cut(end.since(now)),
+            None => Some(self.current.ttl),
+            Some(end) => self.current.ttl.cut(end.since(now)),
         }
     }
 
@@ -117,21 +108,21 @@ impl Schedule {
         let [interval, validity, initial_validity] =
             [every, ttl.validity(drift), initial.validity(drift)].map(|time| time.as_nanos());
         let nanos = interval * validity / initial_validity.max(1);
-        self.ttl = ttl;
-        self.interval = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
+        self.current.ttl = ttl;
+        self.current.every = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
     }
 
     /// Schedules the next extension after the one that started at `at` has succeeded. If that one
     /// reached the maximum hold time, it was the last.
     pub fn extended(&mut self, at: Time) {
-        let more = self.end.is_none_or(|end| at.after(self.ttl.duration()) < end);
-        self.next = more.then(|| at.after(self.interval));
+        let more = self.end.is_none_or(|end| at.after(self.current.ttl.duration()) < end);
+        self.next = more.then(|| at.after(self.current.every));
     }
 
     /// Schedules a retry after a failed extension, soon enough that several retries fit into the
     /// remaining validity, `left`.
     pub fn failed(&mut self, now: Time, left: Duration) {
-        let delay = (self.interval / RETRIES).min(left / 2).max(RETRY_DELAY_MIN);
+        let delay = (self.current.every / RETRIES).min(left / 2).max(RETRY_DELAY_MIN);
         self.next = Some(now.after(delay));
     }
 }

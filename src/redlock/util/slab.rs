@@ -15,6 +15,7 @@ pub struct Slab<T, Tag = T> {
     tag: PhantomData<fn() -> Tag>,
 }
 
+#[derive(Default)]
 struct Slot<T> {
     generation: u32,
     /// Generation at which the current value was claimed, before any [`Slab::renew`].
@@ -32,12 +33,7 @@ impl<T: Default, Tag> Slab<T, Tag> {
     /// value, which the caller must reset.
     pub fn claim(&mut self) -> (Id<Tag>, &mut T) {
         let index = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(Slot {
-                generation: 0,
-                first_generation: 0,
-                used: false,
-                value: T::default(),
-            });
+            self.slots.push(Slot::default());
             u32::try_from(self.slots.len() - 1).expect("fewer than 2^32 locks at a time")
         });
         let slot = &mut self.slots[index_of(index)];

@@ -219,10 +219,8 @@ impl Sentinel {
                     }
                 }
                 Expected::Master { sent_at } => {
-                    return Ok(Some(Word::Master {
-                        master: parse_master(reply)?,
-                        asked_at: sent_at,
-                    }));
+                    let master = parse_master(reply)?;
+                    return Ok(Some(Word::Master { master, asked_at: sent_at }));
                 }
             }
         }
