@@ -1,5 +1,7 @@
-//! The command line, parsed once. Passwords in node URLs do not get into messages from here: `clap` repeats
-//! what it does not understand, so its messages are read through before they are shown.
+//! Command-line definition and parsing.
+//!
+//! clap quotes arguments that it cannot parse, and a node URL may contain a password, so its error
+//! messages are redacted before they are printed.
 
 use std::{ffi::OsString, os::unix::ffi::OsStrExt};
 
@@ -7,13 +9,11 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, error::Erro
 
 use crate::{
     check,
-    config::{Nodes, normalize_variable},
+    config::{NodeArgs, normalize_variable},
     exit::Failure,
     manual,
-    number::number,
-    run,
-    say::{clipped, without_urls},
-    status, steps,
+    output::{redact_urls, truncated},
+    parse, run, status, steps,
 };
 
 /// Distributed locks over N independent Redis or Valkey masters.
@@ -25,14 +25,14 @@ pub(crate) struct Cli {
 }
 
 #[derive(Debug, Subcommand)]
-#[allow(clippy::large_enum_variant)] // There is one.
+#[allow(clippy::large_enum_variant)] // Only one value is ever created.
 pub(crate) enum Command {
     /// Hold a lock while a command runs: flock(1) across machines.
     #[command(override_usage = run::options::USAGE, after_help = run::options::help())]
     Run(run::Options),
     /// Take a lock and leave it to other commands, for scripts whose steps are separate processes.
     #[command(after_help = steps::help())]
-    Acquire(steps::Taking),
+    Acquire(steps::AcquireOptions),
     /// Extend a lock that `acquire` took.
     #[command(after_help = steps::help())]
     Extend(steps::extend::Options),
@@ -41,7 +41,7 @@ pub(crate) enum Command {
     Release(steps::release::Options),
     /// Hold a lock until standard input ends, or a signal comes.
     #[command(after_help = steps::help())]
-    Hold(steps::Taking),
+    Hold(steps::AcquireOptions),
     /// Show who holds a lock, node by node.
     #[command(after_help = status::help())]
     Status(status::Options),
@@ -53,7 +53,7 @@ pub(crate) enum Command {
     Check(check::Options),
     /// Show the settings that hold, and where each comes from.
     #[command(after_help = CONFIG_HELP)]
-    Config(Nodes),
+    Config(NodeArgs),
     /// Start servers on this machine and show what the lock does when they fail.
     Demo(Demo),
     /// Print what a shell needs to complete what is typed.
@@ -66,17 +66,17 @@ pub(crate) enum Command {
 #[derive(Args, Debug)]
 pub(crate) struct Demo {
     /// How many servers to start.
-    #[arg(long, value_name = "N", default_value_t = 5, value_parser = number::<3, 15>)]
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = parse::number::<3, 15>)]
     pub(crate) nodes: u8,
 }
 
-/// What the arguments come to.
+/// The result of parsing the command line.
 #[derive(Debug)]
-#[allow(clippy::large_enum_variant)] // There is one.
+#[allow(clippy::large_enum_variant)] // Only one value is ever created.
 pub(crate) enum Parsed {
     Command(Command),
-    /// What was asked for is a text: help, or the version.
-    Answer(String),
+    /// Help or version text to print instead of running a subcommand.
+    Message(String),
 }
 
 impl Cli {
@@ -88,27 +88,30 @@ impl Cli {
         };
         match error.kind() {
             ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {
-                Ok(Parsed::Answer(error.to_string()))
+                Ok(Parsed::Message(error.to_string()))
             }
             _ => {
-                let message = without_length(without_urls(error.to_string(), args), args);
+                let message = truncate_args(redact_urls(error.to_string(), args), args);
                 Err(Failure::usage(message.trim_start_matches("error: ")))
             }
         }
     }
 }
 
-/// What may be typed. Where `run` is given resources by `-r`, the first that is no option begins the command.
+/// Returns the clap definition to use for `args`.
+///
+/// If `run` gets its resources from `-r`, its first positional argument is the command and not a
+/// resource. A lenient first parse detects that case.
 fn definition(args: &[OsString]) -> clap::Command {
     let definition = Cli::command().mut_subcommands(|it| it.mut_args(normalize_variable));
     let lenient = definition.clone().ignore_errors(true);
-    let is_named = lenient.try_get_matches_from(args).is_ok_and(|found| {
+    let has_resource_option = lenient.try_get_matches_from(args).is_ok_and(|found| {
         let run = found.subcommand_matches("run");
-        let place = |id| run.filter(|run| run.contains_id(id))?.index_of(id);
-        place("resources").is_some_and(|first| place("resource").is_none_or(|other| first < other))
+        let index = |id| run.filter(|run| run.contains_id(id))?.index_of(id);
+        index("resources").is_some_and(|first| index("resource").is_none_or(|other| first < other))
     });
-    match is_named {
-        // Nobody types that, and then it takes no place.
+    match has_resource_option {
+        // Turn the positional resource into a hidden option to free its position.
         true => definition.mut_subcommand("run", |run| {
             run.mut_arg("resource", |resource| resource.long("resource-behind").hide(true))
         }),
@@ -116,16 +119,16 @@ fn definition(args: &[OsString]) -> clap::Command {
     }
 }
 
-/// The message without most of any long argument.
-fn without_length(message: String, args: &[OsString]) -> String {
+/// Truncates overlong arguments that `message` quotes.
+fn truncate_args(message: String, args: &[OsString]) -> String {
     args.iter().fold(message, |message, arg| {
         let arg = String::from_utf8_lossy(arg.as_bytes());
-        // A value may stand behind its option: --ttl=VALUE, -tVALUE.
+        // The value may be attached to its option: --ttl=VALUE, -tVALUE.
         let value = arg.split_once('=').map_or(&*arg, |(_, value)| value);
         [&*arg, value, arg.get(2..).unwrap_or_default()]
             .into_iter()
-            .filter(|text| clipped(text).len() < text.len())
-            .fold(message, |message, text| message.replace(text, &clipped(text)))
+            .filter(|text| truncated(text).len() < text.len())
+            .fold(message, |message, text| message.replace(text, &truncated(text)))
     })
 }
 
@@ -158,7 +161,7 @@ A file:
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::exit::{self, End};
+    use crate::exit::{self, Exit};
 
     fn parse(args: &[&str]) -> Result<Parsed, Failure> {
         let args: Vec<_> = ["quorlock"].iter().chain(args).map(OsString::from).collect();
@@ -166,12 +169,12 @@ mod tests {
     }
 
     #[test]
-    fn the_definition_has_no_mistakes() {
+    fn clap_definition_is_valid() {
         Cli::command().debug_assert();
     }
 
     #[test]
-    fn mistakes_are_usage_errors() {
+    fn invalid_arguments_are_usage_errors() {
         for args in [
             &["run", "r"][..],
             &["run", "--", "x"],
@@ -184,12 +187,12 @@ mod tests {
             &["walk"],
             &[],
         ] {
-            assert_eq!(parse(args).map(drop).unwrap_err().end, End::Code(exit::USAGE), "{args:?}");
+            assert_eq!(parse(args).map(drop).unwrap_err().end, Exit::Code(exit::USAGE), "{args:?}");
         }
     }
 
     #[test]
-    fn no_password_gets_into_a_message() {
+    fn errors_do_not_contain_passwords() {
         for args in [
             &["status", "r", "redis://:hunter2@a"][..],
             &["run", "--nodes=redis://:hunter2@a", "r"],

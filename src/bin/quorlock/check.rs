@@ -1,4 +1,4 @@
-//! `quorlock check`: what each node is, what is wrong, and what to do about it.
+//! `quorlock check`: inspects every node and reports problems with their remedies.
 
 use std::{
     io::{IsTerminal, stdout},
@@ -11,65 +11,65 @@ use quorlock::{Builder, NodeReport, Report, Settings, Severity};
 use serde::Serialize;
 
 use crate::{
-    config::{Config, Nodes},
-    duration,
+    config::{Config, NodeArgs},
     exit::{self, Failure},
-    say::answer,
+    output::print,
+    parse,
 };
 
 #[derive(Args, Debug)]
 pub(crate) struct Options {
     #[command(flatten)]
-    nodes: Nodes,
+    nodes: NodeArgs,
 
     /// For programs: a line of JSON for each report.
     #[arg(long)]
     json: bool,
 
     /// Check again and again, after a pause of so long, until a signal ends it.
-    #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = duration::parse_some)]
+    #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::nonzero_duration)]
     watch: Option<Duration>,
 }
 
-/// A line of `--json`.
+/// One line of `--json` output: the report for one group of nodes.
 #[derive(Serialize)]
-struct Line<'a> {
+struct JsonLine<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     group: &'a Option<String>,
     #[serde(flatten)]
     report: &'a Report,
 }
 
-/// What is told behind the options.
+/// Returns the help text that follows the options.
 pub(crate) fn help() -> String {
-    format!("{}\n\n{JSON}", exit::check_help())
+    format!("{}\n\n{JSON_HELP}", exit::check_help())
 }
 
 pub(crate) fn main(options: &Options) -> Result<u8, Failure> {
-    let config = Config::gather(&options.nodes, Settings::default())?;
+    let config = Config::load(&options.nodes, Settings::default())?;
     loop {
-        let reports = config.ask_each(Builder::inspect)?;
+        let reports = config.query_groups(Builder::inspect)?;
         let mut text = String::new();
         for (group, report) in &reports {
             if options.json {
-                let line = serde_json::to_string(&Line { group, report });
+                let line = serde_json::to_string(&JsonLine { group, report });
                 text += &(line.map_err(Failure::system)? + "\n");
             } else {
                 text += &group.as_ref().map(|name| format!("group {name}\n")).unwrap_or_default();
-                text += &shown(report);
+                text += &render(report);
             }
         }
-        let Some(pause) = options.watch else {
-            answer(text)?;
-            return Ok(reports.iter().map(|(_, report)| code(report)).max().unwrap_or(0));
+        let Some(interval) = options.watch else {
+            print(text)?;
+            return Ok(reports.iter().map(|(_, report)| exit_code(report)).max().unwrap_or(0));
         };
         let clear = if stdout().is_terminal() && !options.json { CLEAR } else { "" };
-        answer(format!("{clear}{text}"))?;
-        thread::sleep(pause);
+        print(format!("{clear}{text}"))?;
+        thread::sleep(interval);
     }
 }
 
-fn code(report: &Report) -> u8 {
+fn exit_code(report: &Report) -> u8 {
     match report.severity() {
         _ if !report.has_quorum() => exit::NO_QUORUM,
         None | Some(Severity::Remark) => 0,
@@ -77,12 +77,12 @@ fn code(report: &Report) -> u8 {
     }
 }
 
-fn shown(report: &Report) -> String {
+fn render(report: &Report) -> String {
     let width = report.nodes.iter().map(|node| node.name.len()).max().unwrap_or(0);
     let mut text = String::new();
     for node in &report.nodes {
         let vote = if node.has_vote { "votes" } else { "no vote" };
-        text += &format!("{:width$}  {vote:7}  {}\n", node.name, described(node));
+        text += &format!("{:width$}  {vote:7}  {}\n", node.name, describe_node(node));
     }
     for finding in &report.findings {
         let (severity, kind) = (name(finding.severity), name(finding.kind));
@@ -95,14 +95,14 @@ fn shown(report: &Report) -> String {
     text + &format!("\n{votes} of {} nodes have a vote (need {quorum})\n", nodes.len())
 }
 
-/// What `--json` calls it.
+/// Returns the name that `--json` uses for an enum variant.
 fn name(it: impl Serialize) -> String {
     let name = serde_json::to_value(it).unwrap_or_default();
     name.as_str().unwrap_or_default().into()
 }
 
-/// What is known of it, or why nothing is.
-fn described(node: &NodeReport) -> String {
+/// Returns a one-line summary of a node, or the error that prevented its inspection.
+fn describe_node(node: &NodeReport) -> String {
     if let Some(error) = &node.error {
         return error.to_string();
     }
@@ -115,7 +115,7 @@ fn described(node: &NodeReport) -> String {
         node.round_trip.map(|time| format!("{time:.1?}")),
         node.server.as_deref().map(String::from),
         node.role.as_deref().map(String::from),
-        node.uptime.map(|time| format!("up {}", long(time))),
+        node.uptime.map(|time| format!("up {}", coarse_duration(time))),
         node.memory_bytes.as_ref().map(|used| {
             limit.map_or_else(|| size(used), |limit| format!("{}{limit} ({policy})", size(used)))
         }),
@@ -130,14 +130,14 @@ fn described(node: &NodeReport) -> String {
             format!("clock {sign}{ahead:.1?} ±{uncertainty:.1?}")
         }),
         node.tls.as_ref().map(|tls| {
-            format!("{} by {}, for another {}", tls.version, tls.issuer, long(tls.left))
+            format!("{} by {}, for another {}", tls.version, tls.issuer, coarse_duration(tls.left))
         }),
     ];
     facts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
-/// A time in its largest unit.
-fn long(time: Duration) -> String {
+/// Formats a duration as whole seconds, minutes, hours or days, depending on its length.
+fn coarse_duration(time: Duration) -> String {
     match time.as_secs() {
         secs @ ..120 => format!("{secs} s"),
         secs @ ..7200 => format!("{} min", secs / 60),
@@ -146,10 +146,10 @@ fn long(time: Duration) -> String {
     }
 }
 
-/// Begins at the top, as `watch(1)` does.
+/// Escape sequence that clears the screen and moves the cursor to the top, as `watch(1)` does.
 const CLEAR: &str = "\x1b[H\x1b[2J";
 
-const JSON: &str = r#"What --json says, in one line for each group of nodes. Times are in seconds. What
+const JSON_HELP: &str = r#"What --json says, in one line for each group of nodes. Times are in seconds. What
 a node does not say is null, and so is `tls` where there is none. So is `master`,
 but for a node whose sentinels say where that is:
   {

@@ -1,6 +1,6 @@
-//! `quorlock demo`: five servers on this machine, and what the lock does when they fail.
+//! `quorlock demo`: starts local servers and shows how locking behaves when they fail.
 //!
-//! It is told as it happens, and checked: a step that does not go as it says fails the demo.
+//! Each step is printed as it happens and is also checked: an unexpected outcome fails the demo.
 
 use std::{
     fmt,
@@ -21,60 +21,60 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use crate::{
     args::Demo,
-    exit::{End, Failure},
-    say::answer,
+    exit::{Exit, Failure},
+    output::print,
 };
 
-pub(crate) fn main(options: &Demo) -> Result<End, Failure> {
-    let story = Story::begin(usize::from(options.nodes))?;
-    let signal = story.signal.clone();
-    // Whatever it comes to, the servers are gone with it.
-    let told = story.tell();
+pub(crate) fn main(options: &Demo) -> Result<Exit, Failure> {
+    let scenario = Scenario::start(usize::from(options.nodes))?;
+    let signal = scenario.signal.clone();
+    // `run` consumes the scenario, so the servers are stopped whatever the outcome.
+    let result = scenario.run();
     match i32::try_from(signal.load(Ordering::Relaxed)) {
-        Ok(0) | Err(_) => told.map(|()| End::Code(0)),
+        Ok(0) | Err(_) => result.map(|()| Exit::Code(0)),
         Ok(signal) => Err(Failure::signalled(signal, "interrupted")),
     }
 }
 
-/// The servers, the client that speaks to them, and how fast it was when all was well.
-struct Story {
+/// The demo's servers and the client that is connected to them.
+struct Scenario {
     servers: Servers,
     locker: LocalLocker,
-    began: Instant,
-    /// The signal that we got, or zero.
+    started: Instant,
+    /// The number of the signal that interrupted the demo, or zero.
     signal: Arc<AtomicUsize>,
 }
 
 type Step<T = ()> = Result<T, Failure>;
 
-impl Story {
-    fn begin(nodes: usize) -> Step<Self> {
+impl Scenario {
+    fn start(nodes: usize) -> Step<Self> {
         let signal = Arc::new(AtomicUsize::new(0));
         for number in [SIGHUP, SIGINT, SIGTERM] {
             let value = usize::try_from(number).unwrap_or(usize::MAX);
             signal_hook::flag::register_usize(number, signal.clone(), value)
                 .map_err(Failure::system)?;
         }
-        let began = Instant::now();
+        let started = Instant::now();
         let servers = Servers::start(nodes)
             .map_err(|error| Failure::system(format_args!("cannot start a server: {error}")))?;
         let locker = connect(&servers.tcp_urls())?;
-        Ok(Self { servers, locker, began, signal })
+        Ok(Self { servers, locker, started, signal })
     }
 
-    fn tell(mut self) -> Step {
+    fn run(mut self) -> Step {
         let nodes = self.servers.len();
         self.line(format_args!("{nodes} servers are up, each a master of its own"))?;
-        let healthy = self.all_is_well()?;
-        self.two_want_it()?;
-        let stopped = self.a_minority_fails(healthy)?;
-        self.a_majority_fails(stopped)?;
-        self.all_is_well_again(healthy)
+        let healthy = self.healthy_nodes()?;
+        self.contention()?;
+        let stopped = self.minority_failure(healthy)?;
+        self.majority_failure(stopped)?;
+        self.recovery(healthy)
     }
 
-    fn all_is_well(&self) -> Step<Duration> {
+    fn healthy_nodes(&self) -> Step<Duration> {
         self.title("All nodes answer")?;
-        // A node that connects last has its say in the next round.
+        // A node that is slow to connect only votes in a later round.
         drop(self.settle(|attempt| attempt.failed() == 0)?);
         let guard = self.acquire()?;
         self.took("acquired", guard.attempt())?;
@@ -89,24 +89,24 @@ impl Story {
         Ok(healthy)
     }
 
-    fn two_want_it(&self) -> Step {
+    fn contention(&self) -> Step {
         self.title("Two clients want one lock")?;
         let ours = self.acquire()?;
         self.line("A has it")?;
         let urls = self.servers.tcp_urls();
-        let (tell, told) = channel();
-        // A client of its own: it has connections of its own and knows nothing of A.
+        let (sender, receiver) = channel();
+        // Client B has its own locker and connections, and shares no state with A.
         let other = thread::spawn(move || -> Result<Instant, String> {
             let locker = connect(&urls).map_err(|failure| failure.message)?;
             let refusal = locker.lock(RESOURCE).try_acquire().map(drop);
-            tell.send(refusal).map_err(|error| error.to_string())?;
+            sender.send(refusal).map_err(|error| error.to_string())?;
             let request = locker.lock(RESOURCE).timeout(Duration::from_secs(10));
             let guard = request.acquire().map_err(|error| error.to_string())?;
             let acquired = Instant::now();
             guard.release().map_err(|error| error.to_string())?;
             Ok(acquired)
         });
-        let refusal = told.recv_timeout(PATIENCE).map_err(unexpected)?;
+        let refusal = receiver.recv_timeout(STEP_TIMEOUT).map_err(unexpected)?;
         match refusal {
             Err(error) if error.is_contended() => self.line(format_args!("B is told: {error}"))?,
             Err(error) => return Err(unexpected(error)),
@@ -121,8 +121,9 @@ impl Story {
         self.line(format_args!("B had it {} later, and gave it back", ms(acquired - released)))
     }
 
-    /// Kills one node and pauses as many as a majority can do without. Says how many that are.
-    fn a_minority_fails(&mut self, healthy: Duration) -> Step<usize> {
+    /// Kills one node and pauses as many more as the quorum allows, then checks that locking stays
+    /// fast. Returns the number of failed nodes.
+    fn minority_failure(&mut self, healthy: Duration) -> Step<usize> {
         let spare = (self.servers.len() - 1) / 2;
         self.title(format_args!("A minority fails: {spare} of {}", self.servers.len()))?;
         self.servers[0].kill().map_err(unexpected)?;
@@ -149,14 +150,14 @@ impl Story {
             ms(healthy),
             ms(slowest)
         ))?;
-        // Nobody has waited for the silent one, or it would be ten times that.
-        if typical > NOTICEABLE {
+        // Acquires that waited for a paused node would take the whole node timeout.
+        if typical > SLOW_THRESHOLD {
             return Err(unexpected("a minority of failed nodes is felt"));
         }
         Ok(spare)
     }
 
-    fn a_majority_fails(&self, stopped: usize) -> Step {
+    fn majority_failure(&self, stopped: usize) -> Step {
         self.title(format_args!(
             "One more, and no majority is left: {} of {}",
             stopped + 1,
@@ -174,18 +175,19 @@ impl Story {
         }
     }
 
-    fn all_is_well_again(&mut self, healthy: Duration) -> Step {
+    fn recovery(&mut self, healthy: Duration) -> Step {
         self.title("The nodes come back")?;
         for node in 1..self.servers.len() {
             self.servers[node].resume().map_err(unexpected)?;
         }
         self.servers[0].restart(Data::Wipe).map_err(unexpected)?;
-        let guard = self.settle(|attempt| attempt.failed() == 1 && is_held_back(attempt))?;
+        let guard =
+            self.settle(|attempt| attempt.failed() == 1 && has_quarantined_node(attempt))?;
         self.line("one has forgotten what it held, and has no vote until every old lock is over")?;
         self.votes(guard.attempt())?;
         guard.release().map_err(unexpected)?;
         self.line("a client that starts now has seen no restart, and takes the nodes as they are")?;
-        self.locker.flush(PATIENCE);
+        self.locker.flush(STEP_TIMEOUT);
         self.locker = connect(&self.servers.tcp_urls())?;
         drop(self.settle(|attempt| attempt.failed() == 0)?);
         let guard = self.acquire()?;
@@ -194,7 +196,7 @@ impl Story {
         guard.release().map_err(unexpected)?;
         let (typical, _) = self.measure()?;
         self.line(format_args!("typical again: {}, was {}", ms(typical), ms(healthy)))?;
-        self.locker.flush(PATIENCE);
+        self.locker.flush(STEP_TIMEOUT);
         let left = self.keys_left()?;
         if left > 0 {
             return Err(unexpected(format_args!("{left} keys were left behind")));
@@ -203,19 +205,20 @@ impl Story {
     }
 }
 
-// What the steps are made of.
-impl Story {
+// Helpers for the steps.
+impl Scenario {
     fn acquire(&self) -> Step<LocalGuard> {
         self.check_interrupted()?;
         self.locker.lock(RESOURCE).ttl(TTL).try_acquire().map_err(unexpected)
     }
 
-    /// Takes rounds until one goes as it is to: nodes that were away connect again meanwhile.
-    fn settle(&self, goes: fn(&Attempt) -> bool) -> Step<LocalGuard> {
-        let deadline = Instant::now() + PATIENCE;
+    /// Acquires and releases until an attempt satisfies `is_expected` and no reply is outstanding,
+    /// then returns that guard. This gives disconnected nodes time to reconnect.
+    fn settle(&self, is_expected: fn(&Attempt) -> bool) -> Step<LocalGuard> {
+        let deadline = Instant::now() + STEP_TIMEOUT;
         loop {
             let guard = self.acquire()?;
-            if goes(guard.attempt()) && self.locker.flush(Duration::from_millis(100)) == 0 {
+            if is_expected(guard.attempt()) && self.locker.flush(Duration::from_millis(100)) == 0 {
                 return Ok(guard);
             }
             guard.release().map_err(unexpected)?;
@@ -226,7 +229,7 @@ impl Story {
         }
     }
 
-    /// How long an acquire takes: in half of the rounds at most, and in the slowest.
+    /// Returns the median and maximum acquire latency over [`ROUNDS`] rounds.
     fn measure(&self) -> Step<(Duration, Duration)> {
         let mut took = Vec::new();
         for _ in 0..ROUNDS {
@@ -243,7 +246,7 @@ impl Story {
         for server in self.servers.iter() {
             match server.command(&["DBSIZE"]).map_err(unexpected)? {
                 Answer::Integer(keys) => left += keys,
-                answer => return Err(unexpected(format_args!("DBSIZE: {answer:?}"))),
+                reply => return Err(unexpected(format_args!("DBSIZE: {reply:?}"))),
             }
         }
         Ok(left)
@@ -261,15 +264,15 @@ impl Story {
     }
 }
 
-// How it is told.
-impl Story {
+// Output.
+impl Scenario {
     fn title(&self, title: impl fmt::Display) -> Step {
         self.check_interrupted()?;
-        print(format_args!("\n{title}\n"))
+        emit(format_args!("\n{title}\n"))
     }
 
     fn line(&self, text: impl fmt::Display) -> Step {
-        print(format_args!("{:>7.3} s  {text}\n", self.began.elapsed().as_secs_f64()))
+        emit(format_args!("{:>7.3} s  {text}\n", self.started.elapsed().as_secs_f64()))
     }
 
     fn took(&self, what: &str, attempt: &Attempt) -> Step {
@@ -287,7 +290,7 @@ impl Story {
                 Vote::Pending => "not waited for: the majority was there",
                 vote => &vote.to_string(),
             };
-            print(format_args!("             {node}  {vote}\n"))?;
+            emit(format_args!("             {node}  {vote}\n"))?;
         }
         Ok(())
     }
@@ -297,13 +300,13 @@ fn connect(urls: &[String]) -> Step<LocalLocker> {
     Builder::new().nodes(urls).node_timeout(NODE_TIMEOUT).connect_local().map_err(unexpected)
 }
 
-fn is_held_back(attempt: &Attempt) -> bool {
+fn has_quarantined_node(attempt: &Attempt) -> bool {
     let restarted = |vote: &Vote| matches!(vote, Vote::NotSent(NodeError::Restarted { .. }));
     attempt.votes().any(|(_, vote)| restarted(vote))
 }
 
-fn print(text: fmt::Arguments<'_>) -> Step {
-    answer(text.to_string())
+fn emit(text: fmt::Arguments<'_>) -> Step {
+    print(text.to_string())
 }
 
 fn ms(duration: Duration) -> String {
@@ -316,19 +319,21 @@ fn unexpected(what: impl fmt::Display) -> Failure {
 
 const RESOURCE: &str = "demo";
 
-/// Long enough for a person to read along, and short enough not to keep anybody waiting.
+/// The TTL of the demo's locks.
 const TTL: Duration = Duration::from_secs(10);
 
-/// Enough for a median on a machine that does other things too.
+/// The number of latency samples, enough for a stable median on a busy machine.
 const ROUNDS: usize = 101;
 
-/// Ten times what is the default, as the nodes and their clients share this machine with whatever else it does.
+/// The node timeout: ten times the default, because servers and clients share one machine that may
+/// be busy.
 const NODE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// An acquire that waits for a silent node takes as long as that is given, and no other does.
-const NOTICEABLE: Duration = Duration::from_millis(250);
+/// The median latency above which acquires are assumed to wait for a paused node. It is half of
+/// [`NODE_TIMEOUT`].
+const SLOW_THRESHOLD: Duration = Duration::from_millis(250);
 
-/// For what takes no time at all.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// A generous limit for operations that normally finish at once.
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
 const FAILED: u8 = 1;

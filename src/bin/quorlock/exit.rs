@@ -1,4 +1,4 @@
-//! The exit codes, documented in one place: `--help` shows this table.
+//! Exit codes, the command's error type, and the help text that documents the codes.
 
 use std::fmt;
 
@@ -7,48 +7,51 @@ use rustix::process::getpid;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use signal_hook::low_level::emulate_default_handler;
 
-/// Somebody else holds the resource, or did until the wait was over. `-E` sets another.
+/// Exit code if another client holds the resource and the wait, if any, timed out. `-E` overrides
+/// it.
 pub(crate) const CONFLICT: u8 = 1;
-/// Locks work, and something is to be seen to.
+/// Exit code of `quorlock check` if locking works but there are warnings or faults.
 pub(crate) const FINDINGS: u8 = 1;
-/// The arguments, or the environment variable that stands for some.
+/// Exit code for an invalid argument, environment variable or configuration file.
 pub(crate) const USAGE: u8 = 64;
-/// Too few nodes answered.
+/// Exit code if too few nodes replied to form a quorum.
 pub(crate) const NO_QUORUM: u8 = 69;
-/// The system could not do something that has nothing to do with the lock, such as start a process.
+/// Exit code for an operating system error unrelated to the lock, such as a failure to spawn a
+/// process.
 pub(crate) const SYSTEM: u8 = 71;
-/// The lock was lost while the command ran.
+/// Exit code if the lock was lost while it should have been held.
 pub(crate) const LOST: u8 = 75;
-/// The command is there and cannot be executed.
+/// Exit code if the command to run exists but cannot be executed.
 pub(crate) const NOT_EXECUTABLE: u8 = 126;
-/// There is no such command.
+/// Exit code if the command to run was not found.
 pub(crate) const NOT_FOUND: u8 = 127;
 
-/// How we end.
+/// The way a process terminates: with an exit code or by a signal.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum End {
+pub(crate) enum Exit {
     Code(u8),
-    /// By this signal, as if it had not been handled: a shell that runs us in a loop leaves the loop after Ctrl-C only
-    /// if it sees that.
+    /// Termination by this signal's default action. An exit code is no substitute: after Ctrl-C, a
+    /// shell only breaks out of a loop if its child died of the signal.
     Signal(i32),
 }
 
-impl End {
-    /// Whether there was a command that could be executed, as far as its status tells.
-    pub(crate) fn has_run(self) -> bool {
+impl Exit {
+    /// Returns `false` if the exit code means that the command was not found or not executable.
+    pub(crate) fn was_executed(self) -> bool {
         !matches!(self, Self::Code(NOT_EXECUTABLE | NOT_FOUND))
     }
 
-    /// Ends us by the signal, if that is how. Nothing may be left to clean up.
+    /// Returns the exit code or, for [`Exit::Signal`], terminates the process with that signal. All
+    /// cleanup must be complete before this is called.
     ///
-    /// Returns the code to end with where there is none, or where we cannot end so: the first process of a container
-    /// does not, and some signals have no name.
-    pub(crate) fn reach(self) -> u8 {
+    /// Returns 128 plus the signal number if the signal cannot terminate the process. That is the
+    /// case for PID 1 in a container, and for signals whose default action is not known.
+    pub(crate) fn finish(self) -> u8 {
         match self {
             Self::Code(code) => code,
             Self::Signal(signal) => {
                 if !getpid().is_init() {
-                    // A core of ours would tell nothing of why the command died.
+                    // A core dump of quorlock would not explain why the command died.
                     #[cfg(target_os = "linux")]
                     let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
                     let _ = emulate_default_handler(signal);
@@ -59,29 +62,30 @@ impl End {
     }
 }
 
-/// Why there is nothing more to do: what to say, and how to end.
+/// An error that ends the subcommand: a message to print and the way to exit.
 #[derive(Debug)]
 pub(crate) struct Failure {
-    pub(crate) end: End,
+    pub(crate) end: Exit,
     pub(crate) message: String,
 }
 
 impl Failure {
     pub(crate) fn new(code: u8, message: impl fmt::Display) -> Self {
-        Self { end: End::Code(code), message: message.to_string() }
+        Self { end: Exit::Code(code), message: message.to_string() }
     }
 
     pub(crate) fn signalled(signal: i32, message: impl fmt::Display) -> Self {
-        Self { end: End::Signal(signal), message: message.to_string() }
+        Self { end: Exit::Signal(signal), message: message.to_string() }
     }
 
     pub(crate) fn usage(message: impl fmt::Display) -> Self {
         Self::new(USAGE, message)
     }
 
-    /// Whether what was typed has to be typed otherwise.
-    pub(crate) fn is_mistake(&self) -> bool {
-        matches!(self.end, End::Code(USAGE | NOT_EXECUTABLE | NOT_FOUND))
+    /// Returns `true` if the user has to correct the command line. Such errors are printed even
+    /// with `--quiet`.
+    pub(crate) fn is_invocation_error(&self) -> bool {
+        matches!(self.end, Exit::Code(USAGE | NOT_EXECUTABLE | NOT_FOUND))
     }
 
     pub(crate) fn system(message: impl fmt::Display) -> Self {
@@ -89,7 +93,7 @@ impl Failure {
     }
 }
 
-/// What can be read nowhere else, and is too long for an option.
+/// Returns the help text on the exit codes, environment and signal handling of `quorlock run`.
 pub(crate) fn run_help() -> String {
     format!(
         "\
@@ -139,7 +143,7 @@ quorlock alone is stopped (kill -STOP), nothing extends the lock."
     )
 }
 
-/// The codes of `quorlock acquire`, `extend`, `release` and `hold`.
+/// Returns the help text on the exit codes of `quorlock acquire`, `extend`, `release` and `hold`.
 pub(crate) fn steps_help() -> String {
     format!(
         "\
@@ -157,7 +161,7 @@ file, or of /dev/null, it does not wait for the end."
     )
 }
 
-/// The codes of `quorlock status`.
+/// Returns the help text on the exit codes of `quorlock status`.
 pub(crate) fn status_help() -> String {
     format!(
         "\
@@ -174,7 +178,7 @@ finds locks of quorlock only. Nothing is changed."
     )
 }
 
-/// The codes of `quorlock check`.
+/// Returns the help text on the exit codes of `quorlock check`.
 pub(crate) fn check_help() -> String {
     format!(
         "\

@@ -1,7 +1,7 @@
 //! The `quorlock` command.
 //!
-//! It is built on the library's public interface alone, with one rule of its own: nothing ends the process before
-//! `main` is about to return, so that a lock that is held is released on every way out.
+//! It uses only the library's public API. No code exits the process before `main` is about to
+//! return, so a held lock is released on every path.
 
 #![forbid(unsafe_code)]
 
@@ -9,13 +9,12 @@ mod args;
 mod check;
 mod config;
 mod demo;
-mod duration;
 mod exit;
 mod manual;
-mod number;
+mod output;
+mod parse;
 mod resource;
 mod run;
-mod say;
 mod status;
 mod steps;
 mod system;
@@ -26,49 +25,45 @@ use clap::CommandFactory;
 
 use self::{
     args::{Cli, Command, Parsed},
-    exit::{End, Failure},
+    exit::{Exit, Failure},
+    output::{log, log_always, print},
     run::exec,
-    say::{answer, insist, say},
 };
 
 fn main() -> ExitCode {
     let args: Vec<_> = std::env::args_os().collect();
     let end = dispatch(&args).unwrap_or_else(|failure| {
-        let say = if failure.is_mistake() { insist } else { say };
-        // By `-E 0` a lock that is taken is no failure, and cron has nothing to mail.
-        if !failure.message.is_empty() && !matches!(failure.end, End::Code(0)) {
-            say(failure.message.trim_end());
+        let log = if failure.is_invocation_error() { log_always } else { log };
+        // With `-E 0` a taken lock is not a failure. Print nothing, so that cron sends no mail.
+        if !failure.message.is_empty() && !matches!(failure.end, Exit::Code(0)) {
+            log(failure.message.trim_end());
         }
         failure.end
     });
-    ExitCode::from(end.reach())
+    ExitCode::from(end.finish())
 }
 
-fn dispatch(args: &[OsString]) -> Result<End, Failure> {
-    // Ourselves again, started by `run`: not for people, so not in the help.
+fn dispatch(args: &[OsString]) -> Result<Exit, Failure> {
+    // `run` re-executes this program with an internal subcommand that clap does not know about.
     if args.get(1).is_some_and(|arg| arg == exec::SUBCOMMAND) {
         return exec::main(&args[2..]);
     }
-    match Cli::parse_args(args)? {
-        Parsed::Command(Command::Run(options)) => run::main(&options),
-        Parsed::Command(Command::Acquire(options)) => steps::acquire::main(&options),
-        Parsed::Command(Command::Extend(options)) => steps::extend::main(&options),
-        Parsed::Command(Command::Release(options)) => steps::release::main(&options),
-        Parsed::Command(Command::Hold(options)) => steps::hold::main(&options),
-        Parsed::Command(Command::Status(options)) => status::main(&options).map(End::Code),
-        Parsed::Command(Command::Watch(options)) => status::watch::main(&options).map(End::Code),
-        Parsed::Command(Command::Check(options)) => check::main(&options).map(End::Code),
-        Parsed::Command(Command::Config(nodes)) => config::main(&nodes),
-        Parsed::Command(Command::Demo(options)) => demo::main(&options),
-        Parsed::Command(Command::Completions(options)) => {
-            manual::complete(&options, Cli::command()).map(End::Code)
-        }
-        Parsed::Command(Command::Man(options)) => {
-            manual::write_pages(&options, Cli::command()).map(End::Code)
-        }
-        Parsed::Answer(text) => {
-            answer(text)?;
-            Ok(End::Code(0))
-        }
+    let command = match Cli::parse_args(args)? {
+        Parsed::Command(command) => command,
+        Parsed::Message(text) => return print(text).map(|()| Exit::Code(0)),
+    };
+    match command {
+        Command::Run(options) => run::main(&options),
+        Command::Acquire(options) => steps::acquire::acquire(&options),
+        Command::Extend(options) => steps::extend::main(&options),
+        Command::Release(options) => steps::release::main(&options),
+        Command::Hold(options) => steps::acquire::hold(&options),
+        Command::Status(options) => status::main(&options).map(Exit::Code),
+        Command::Watch(options) => status::watch::main(&options).map(Exit::Code),
+        Command::Check(options) => check::main(&options).map(Exit::Code),
+        Command::Config(nodes) => config::main(&nodes),
+        Command::Demo(options) => demo::main(&options),
+        Command::Completions(options) => manual::complete(&options, Cli::command()).map(Exit::Code),
+        Command::Man(options) => manual::write_pages(&options, Cli::command()).map(Exit::Code),
     }
 }

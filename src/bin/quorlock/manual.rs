@@ -1,4 +1,5 @@
-//! What shells and `man` are told of the command, made of its definition.
+//! `quorlock completions` and `quorlock man`: shell completions and man pages, generated from the
+//! clap definition.
 
 use std::{fs, io, iter, path::PathBuf};
 
@@ -6,7 +7,7 @@ use clap::{Args, Command};
 use clap_complete::Shell;
 use clap_mangen::Man;
 
-use crate::{exit::Failure, say::answer};
+use crate::{exit::Failure, output::print};
 
 #[derive(Args, Debug)]
 pub(crate) struct Completions {
@@ -31,7 +32,7 @@ To have them in each new shell:
 pub(crate) fn complete(options: &Completions, mut command: Command) -> Result<u8, Failure> {
     let mut script = Vec::new();
     clap_complete::generate(options.shell, &mut command, "quorlock", &mut script);
-    answer(script)?;
+    print(script)?;
     Ok(0)
 }
 
@@ -42,7 +43,7 @@ pub(crate) fn write_pages(options: &Pages, command: Command) -> Result<u8, Failu
     Ok(0)
 }
 
-/// A page for the command, and one for each of its own.
+/// Writes one man page for `quorlock` and one for each subcommand.
 fn write(options: &Pages, command: Command) -> io::Result<()> {
     fs::create_dir_all(&options.directory)?;
     let mut command = command.disable_help_subcommand(true);
@@ -51,7 +52,7 @@ fn write(options: &Pages, command: Command) -> io::Result<()> {
         let man = Man::new(command.clone()).source(concat!("quorlock ", env!("CARGO_PKG_VERSION")));
         let mut page = Vec::new();
         man.render(&mut page)?;
-        // What is behind the options has lines of its own.
+        // The text after the options is preformatted, so turn off line filling (`.nf`).
         let page = String::from_utf8_lossy(&page).replace(".SH EXTRA\n", ".SH NOTES\n.nf\n");
         fs::write(options.directory.join(man.get_filename()), page)?;
     }

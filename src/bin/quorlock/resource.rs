@@ -1,39 +1,40 @@
-//! What is to be locked, as it is typed: one resource or several, alone or with others.
+//! The resources and the lock mode that a subcommand operates on.
 
 use std::{ffi::OsString, os::unix::ffi::OsStrExt};
 
 use quorlock::{LockRequest, Locker};
 
-use crate::say::quoted;
+use crate::output::quoted;
 
-/// What a command is about.
+/// The resources to lock and the mode to lock them in.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct Wanted {
+pub(crate) struct Target {
     pub(crate) resources: Vec<OsString>,
-    pub(crate) with: With,
+    pub(crate) mode: Mode,
 }
 
-/// Who else may have it at a time.
+/// The kind of lock, which determines how many clients can hold it at once.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum With {
-    Nobody,
-    /// All who want it for reading.
-    Readers,
-    /// So many, with ourselves.
+pub(crate) enum Mode {
+    Exclusive,
+    /// A read lock, which other readers can hold at the same time.
+    Shared,
+    /// One permit of a semaphore that has this many permits in total.
     Permits(u32),
 }
 
-impl Wanted {
+impl Target {
+    /// Returns the request for this target. A target with several resources is always exclusive.
     pub(crate) fn request<'a>(&'a self, locker: &Locker) -> LockRequest<'a, Locker> {
-        match (&self.resources[..], self.with) {
-            ([one], With::Nobody) => locker.lock(one.as_bytes()),
-            ([one], With::Permits(permits)) => locker.semaphore(one.as_bytes(), permits),
-            ([one], With::Readers) => locker.lock(one.as_bytes()).shared(),
+        match (&self.resources[..], self.mode) {
+            ([one], Mode::Exclusive) => locker.lock(one.as_bytes()),
+            ([one], Mode::Permits(permits)) => locker.semaphore(one.as_bytes(), permits),
+            ([one], Mode::Shared) => locker.lock(one.as_bytes()).shared(),
             (several, _) => locker.lock_all(several.iter().map(|resource| resource.as_bytes())),
         }
     }
 
-    /// As it is shown.
+    /// Returns the resource names for use in messages: quoted and separated by commas.
     pub(crate) fn quoted(&self) -> String {
         let names: Vec<_> =
             self.resources.iter().map(|resource| quoted(resource.as_bytes())).collect();
@@ -41,18 +42,22 @@ impl Wanted {
     }
 }
 
-/// The library's own limits, found before we connect: nobody should wait for nodes to be told of a mistake.
+/// Validates a resource name. This repeats the library's checks, so that an invalid name is
+/// reported before connecting to the nodes.
 pub(crate) fn parse(resource: OsString) -> Result<OsString, String> {
     const LEN_MAX: usize = 4096;
     match resource.len() {
         0 => Err(String::from("a resource cannot be empty")),
-        _ if RESERVED.iter().any(|end| resource.as_bytes().ends_with(end)) => Err(String::from(
-            "a resource cannot end in \":fencing-counter\" or \":somebody-waits\", as keys beside locks do",
-        )),
+        _ if RESERVED_SUFFIXES.iter().any(|end| resource.as_bytes().ends_with(end)) => {
+            Err(String::from(
+                "a resource cannot end in \":fencing-counter\" or \":somebody-waits\", as keys beside locks do",
+            ))
+        }
         1..=LEN_MAX => Ok(resource),
         len => Err(format!("a resource of {len} bytes is too long (at most {LEN_MAX})")),
     }
 }
 
-/// The library also refuses `quorlock:run`, but only on nodes that fail over.
-const RESERVED: [&[u8]; 2] = [b":fencing-counter", b":somebody-waits"];
+/// Suffixes of the auxiliary keys that are stored next to a lock. The library also rejects the name
+/// `quorlock:run`, but only on nodes that can fail over.
+const RESERVED_SUFFIXES: [&[u8]; 2] = [b":fencing-counter", b":somebody-waits"];

@@ -1,4 +1,4 @@
-//! What the environment says: `QUORLOCK_` and a setting's name, for each of them.
+//! Settings from the environment. Each variable is `QUORLOCK_` plus the setting's name in capitals.
 
 use std::{
     borrow::Cow,
@@ -12,17 +12,17 @@ use quorlock::{NodeConfig, Settings};
 
 use crate::{
     exit::Failure,
-    say::{clipped, say},
+    output::{log, truncated},
 };
 
 pub(crate) const NODES: &str = "QUORLOCK_NODES";
 const NODES_FILE: &str = "QUORLOCK_NODES_FILE";
 const PASSWORD: &str = "QUORLOCK_PASSWORD";
 
-/// Variables with passwords in them.
+/// Variables that may contain passwords.
 pub(crate) const SECRETS: [&str; 2] = [NODES, PASSWORD];
 
-/// Returns each variable that is set, with the settings that it gives.
+/// Returns each variable that is set, with the settings parsed from it.
 ///
 /// Skips the variables that `args` overrides, so that an invalid value in one is not an error.
 /// `selects_nodes` indicates that an argument selects the nodes, directly or through a file.
@@ -41,7 +41,7 @@ pub(super) fn settings(
         if !value.is_empty() {
             let settings = setting(key, &value);
             let settings = settings.map_err(|error| {
-                let (value, reason) = (clipped(&value), reason(error.message()));
+                let (value, reason) = (truncated(&value), reason(error.message()));
                 Failure::usage(format_args!("{variable}={value}: {reason}"))
             })?;
             layers.push((variable, settings));
@@ -50,7 +50,7 @@ pub(super) fn settings(
     Ok(layers)
 }
 
-/// The password for nodes that have none of their own.
+/// Returns the password for nodes whose URL does not include one.
 pub(super) fn password() -> Option<Vec<u8>> {
     value(PASSWORD).map(OsStringExt::into_vec)
 }
@@ -70,7 +70,8 @@ fn has_carriage_return(variable: impl AsRef<OsStr>) -> bool {
     env::var_os(variable).is_some_and(|value| value.into_vec().ends_with(b"\r"))
 }
 
-/// Applies [`value`] to an option whose variable clap would otherwise read unchanged.
+/// Makes an option read its environment variable as [`value`] does: an empty variable counts as
+/// unset, and trailing carriage returns are stripped.
 pub(crate) fn normalize_variable(option: clap::Arg) -> clap::Arg {
     let Some(variable) = option.get_env() else {
         return option;
@@ -85,10 +86,11 @@ pub(crate) fn normalize_variable(option: clap::Arg) -> clap::Arg {
     }
 }
 
-/// Warns if clients that do not strip the carriage return would lock different keys.
-pub(super) fn warn_of_stripped_prefix() {
+/// Warns if the key prefix variable ends in a carriage return. Older versions do not strip it and
+/// would lock different keys.
+pub(super) fn warn_if_prefix_stripped() {
     if has_carriage_return("QUORLOCK_KEY_PREFIX") {
-        say(
+        log(
             "warning: QUORLOCK_KEY_PREFIX ends in a carriage return, which is ignored. Older versions keep it \
              and lock different keys: pass --key-prefix \"$QUORLOCK_KEY_PREFIX\" while any are in use, \
              otherwise save the env file with LF line endings",
@@ -96,6 +98,7 @@ pub(super) fn warn_of_stripped_prefix() {
     }
 }
 
+/// Reads a variable as UTF-8. Returns an empty string if it is unset.
 pub(super) fn text(variable: &str) -> Result<String, Failure> {
     let text = value(variable).unwrap_or_default().into_string();
     text.map_err(|_| {
@@ -103,7 +106,8 @@ pub(super) fn text(variable: &str) -> Result<String, Failure> {
     })
 }
 
-/// Parses `value` as the type of setting `key`. As with flags, a duration without a unit is in seconds.
+/// Parses `value` as the type of setting `key`. A duration without a unit is in seconds, as it is
+/// on the command line.
 fn setting(key: &str, value: &str) -> Result<Settings, toml::de::Error> {
     let read = |value| toml::Table::from_iter([(key.into(), value)]).try_into();
     read(toml::Value::String(value.into())).or_else(|error| {
@@ -114,7 +118,7 @@ fn setting(key: &str, value: &str) -> Result<Settings, toml::de::Error> {
     })
 }
 
-/// Accepts the spellings that clap knows for the variables of boolean flags.
+/// Parses a boolean, accepting the same spellings as clap does for the variables of flags.
 fn boolean(value: &str) -> Option<bool> {
     match &*value.to_ascii_lowercase() {
         "1" | "on" | "t" | "true" | "y" | "yes" => Some(true),
@@ -123,14 +127,18 @@ fn boolean(value: &str) -> Option<bool> {
     }
 }
 
-/// What to write instead, where the parser says that. None of these settings is a secret.
+/// Rewrites a deserialization error as advice on what to write, if it names the expected type.
+///
+/// Other errors are returned unchanged. They may quote the value, but none of these settings is a
+/// secret.
 fn reason(message: &str) -> Cow<'_, str> {
-    let expected = message.rsplit_once(", expected ").map(|(_, expected)| wanted(expected));
+    let expected =
+        message.rsplit_once(", expected ").map(|(_, expected)| describe_expected(expected));
     expected.map_or_else(|| message.into(), |expected| format!("write {expected}").into())
 }
 
-/// What the parser expects, in other words than a programmer's.
-pub(super) fn wanted(expected: &str) -> String {
+/// Translates serde's name for an expected type into plain words.
+pub(super) fn describe_expected(expected: &str) -> String {
     match expected {
         "a boolean" => "true or false".into(),
         "a sequence" => "a list in brackets".into(),
@@ -140,6 +148,8 @@ pub(super) fn wanted(expected: &str) -> String {
     }
 }
 
+/// Reads the node list from `QUORLOCK_NODES`, or else from the file in `QUORLOCK_NODES_FILE`.
+/// Returns a description of the source with the settings.
 fn nodes() -> Result<Option<(String, Settings)>, Failure> {
     let mut source = String::from(NODES);
     let mut list = text(NODES)?;
@@ -150,11 +160,11 @@ fn nodes() -> Result<Option<(String, Settings)>, Failure> {
             .map_err(|error| Failure::usage(format_args!("{source}: {error}")))?;
     }
     let urls = urls(&list);
-    // Not shown: it may be a part of a password.
-    if let Some(place) = urls.iter().position(|url| !is_url(url)) {
+    // Report only the position, because the text may be part of a password.
+    if let Some(index) = urls.iter().position(|url| !is_url(url)) {
         let message = format!(
             "{source}: what stands in place {} is no URL, as redis://10.0.0.1 is; write a comma in a password as %2C",
-            place + 1,
+            index + 1,
         );
         return Err(Failure::usage(message));
     }
@@ -164,7 +174,10 @@ fn nodes() -> Result<Option<(String, Settings)>, Failure> {
     Ok(Some((source, settings)).filter(|(_, settings)| !settings.nodes.is_empty()))
 }
 
-/// Those in a list with commas or spaces between them. One with several hosts goes on behind a comma.
+/// Splits a comma- or whitespace-separated list into URLs.
+///
+/// Sentinel and cluster URLs (`redis+...`) use commas between their own hosts, so a piece without a
+/// scheme is appended to a preceding URL of that kind.
 fn urls(list: &str) -> Vec<String> {
     let has_hosts =
         |url: &&mut String| url.split_once("://").is_some_and(|(scheme, _)| scheme.contains('+'));
@@ -183,7 +196,7 @@ fn is_url(text: &str) -> bool {
     text.contains("://") || text.starts_with("unix:")
 }
 
-/// All settings but nodes.
+/// The names of all settings except `nodes` and `groups`.
 const KEYS: [&str; 27] = [
     "ca",
     "cert",
@@ -219,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commas_are_between_urls_and_between_the_hosts_of_one() {
+    fn commas_separate_urls_and_hosts_within_a_url() {
         let list = "redis://a,redis+sentinel://b,c:1,d/s\nunix:/e,, redis+sentinel://f/t redis://g";
         let expected = [
             "redis://a",

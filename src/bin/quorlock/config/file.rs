@@ -1,4 +1,4 @@
-//! The file with named groups of nodes and their settings.
+//! The TOML configuration file, which holds named groups of nodes and their settings.
 
 use std::{collections::BTreeMap, fs, io, path::PathBuf};
 
@@ -6,27 +6,30 @@ use quorlock::Settings;
 use serde::Deserialize;
 
 use super::{
-    environment::{text, value, wanted},
-    nodes::Nodes,
+    environment::{describe_expected, text, value},
+    nodes::NodeArgs,
 };
 use crate::{
     exit::Failure,
-    say::{clipped, say},
+    output::{log, truncated},
 };
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {
-    /// The group that counts where none is named.
+    /// The group to use if neither `--group` nor `QUORLOCK_GROUP` selects one.
     default: Option<String>,
     #[serde(default)]
     group: BTreeMap<String, Settings>,
 }
 
-/// The settings of the group that is meant, if there is a file. Where the nodes are given already, it counts only if it is
-/// asked for by its name.
+/// Returns the settings of the selected group and a description of their source, or `None` if no
+/// file applies.
+///
+/// If the arguments or the environment already list nodes (`has_nodes`), the file is used only if a
+/// group is selected by name.
 pub(super) fn settings(
-    nodes: &Nodes,
+    nodes: &NodeArgs,
     has_nodes: bool,
 ) -> Result<Option<(String, Settings)>, Failure> {
     let named = match &nodes.group {
@@ -34,14 +37,14 @@ pub(super) fn settings(
         None => Some(text("QUORLOCK_GROUP")?).filter(|name| !name.is_empty()),
     };
     if has_nodes && named.is_none() {
-        warn_of_ignored_file(nodes);
+        warn_if_file_ignored(nodes);
         return Ok(None);
     }
     let Some((path, text)) = find(nodes)? else {
         return match named {
             Some(name) => Err(Failure::usage(format_args!(
                 "group {}: there is no file that could have it; name one by --config",
-                clipped(&name)
+                truncated(&name)
             ))),
             None => Ok(None),
         };
@@ -49,7 +52,7 @@ pub(super) fn settings(
     let path = path.display();
     let File { default, mut group } = toml::from_str(&text).map_err(|error| {
         let line = 1 + error.span().map_or(0, |span| text[..span.start].matches('\n').count());
-        Failure::usage(format_args!("{path}:{line}: {}", said(error.message())))
+        Failure::usage(format_args!("{path}:{line}: {}", explain_error(error.message())))
     })?;
     let only = || group.keys().next().filter(|_| group.len() == 1).cloned();
     let names = group.keys().cloned().collect::<Vec<_>>().join(", ");
@@ -57,17 +60,18 @@ pub(super) fn settings(
         Failure::usage(format_args!("{path}: which group is meant? --group takes one of {names}"))
     })?;
     let settings = group.remove(&name).ok_or_else(|| {
-        Failure::usage(format_args!("{path}: there is no group {}, but {names}", clipped(&name)))
+        Failure::usage(format_args!("{path}: there is no group {}, but {names}", truncated(&name)))
     })?;
     Ok(Some((format!("{path}, group {name}"), settings)))
 }
 
-fn explicit_path(nodes: &Nodes) -> Option<PathBuf> {
+fn explicit_path(nodes: &NodeArgs) -> Option<PathBuf> {
     nodes.config.clone().or_else(|| value("QUORLOCK_CONFIG").map(PathBuf::from))
 }
 
-/// Warns that an explicitly named file is not used. It may hold the key prefix.
-fn warn_of_ignored_file(nodes: &Nodes) {
+/// Warns that an explicitly named file is ignored. The file may set a key prefix, and without it
+/// the command would lock different keys.
+fn warn_if_file_ignored(nodes: &NodeArgs) {
     let Some(path) = explicit_path(nodes) else {
         return;
     };
@@ -75,22 +79,23 @@ fn warn_of_ignored_file(nodes: &Nodes) {
         Ok(_) => "the nodes are given elsewhere; add --group NAME to use its other settings".into(),
         Err(error) => error.to_string(),
     };
-    say(format_args!("warning: {} is ignored: {reason}", path.display()));
+    log(format_args!("warning: {} is ignored: {reason}", path.display()));
 }
 
-/// The file that was named, or else the first that there is.
-fn find(nodes: &Nodes) -> Result<Option<(PathBuf, String)>, Failure> {
+/// Returns the path and contents of the explicitly named file, or else of the first file that
+/// exists in a default location.
+fn find(nodes: &NodeArgs) -> Result<Option<(PathBuf, String)>, Failure> {
     let named = explicit_path(nodes);
     let is_named = named.is_some();
     let home = || Some(PathBuf::from(value("HOME")?).join(".config"));
-    let own = value("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
-    let own = own.or_else(home).filter(|folder| folder.is_absolute());
-    let own = own.map(|folder| folder.join("quorlock.toml"));
-    let places = match named {
+    let user_path = value("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+    let user_path = user_path.or_else(home).filter(|folder| folder.is_absolute());
+    let user_path = user_path.map(|folder| folder.join("quorlock.toml"));
+    let candidates = match named {
         Some(path) => vec![path],
-        None => own.into_iter().chain([PathBuf::from("/etc/quorlock.toml")]).collect(),
+        None => user_path.into_iter().chain([PathBuf::from("/etc/quorlock.toml")]).collect(),
     };
-    for path in places {
+    for path in candidates {
         match fs::read_to_string(&path) {
             Ok(text) => return Ok(Some((path, text))),
             Err(error) if is_absent(&error) && !is_named => {}
@@ -102,18 +107,20 @@ fn find(nodes: &Nodes) -> Result<Option<(PathBuf, String)>, Failure> {
     Ok(None)
 }
 
-/// A service's home may be `/dev/null`.
+/// Returns `true` if the error means that the file does not exist. That includes `ENOTDIR`, because
+/// a service's home directory may be `/dev/null`.
 fn is_absent(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
 }
 
-/// What the parser says, with the nearest key in place of all that there are.
-fn said(message: &str) -> String {
+/// Rewrites a TOML error for users. For an unknown key, suggests the closest valid key instead of
+/// listing all of them.
+fn explain_error(message: &str) -> String {
     let invalid = message.strip_prefix("invalid type: ");
     if let Some((given, expected)) = invalid.and_then(|it| it.rsplit_once(", expected ")) {
-        // A text is not repeated: it may be a URL with a password.
+        // Do not quote a string value: it may be a URL with a password.
         let given = if given.starts_with("string") { "a text" } else { given };
-        return format!("{given} stands where there must be {}", wanted(expected));
+        return format!("{given} stands where there must be {}", describe_expected(expected));
     }
     let mut names = message.split('`').skip(1).step_by(2);
     let unknown = names.next().filter(|_| message.starts_with("unknown field"));

@@ -1,5 +1,7 @@
-//! What holds for a command: of each setting what the arguments say, else the environment, else the file, else the
-//! default. `quorlock config` shows all of it, and where it comes from.
+//! Layered configuration, and `quorlock config`, which prints each setting with its source.
+//!
+//! In order of precedence, a setting comes from the arguments, the environment, the configuration
+//! file or the defaults.
 
 mod environment;
 mod file;
@@ -17,54 +19,56 @@ use quorlock::{Builder, ConfigError, InvalidRequest, Settings, ShardedBuilder};
 
 pub(crate) use self::{
     environment::{NODES, SECRETS, normalize_variable},
-    nodes::Nodes,
+    nodes::NodeArgs,
 };
 use crate::{
-    exit::{End, Failure},
-    say::{answer, say},
+    exit::{Exit, Failure},
+    output::{log, print},
     system::identity,
 };
 
-/// Settings, and where they come from: what is first counts.
+/// The settings from every source. Each layer carries the name of its source, and earlier layers
+/// take precedence.
 #[derive(Debug)]
 pub(crate) struct Config {
     layers: Vec<(String, Settings)>,
-    /// As it is: a file and the environment have none but text.
+    /// The raw bytes of `--key-prefix`. `Settings` can only hold a UTF-8 prefix.
     key_prefix: Option<Vec<u8>>,
     password: Option<Vec<u8>>,
 }
 
 impl Config {
-    /// Adds to what the arguments say; `nodes` are those of them that every command has.
-    pub(crate) fn gather(nodes: &Nodes, args: Settings) -> Result<Self, Failure> {
+    /// Loads all layers. `nodes` holds the arguments that select the nodes, and `args` the settings
+    /// from the subcommand's other arguments.
+    pub(crate) fn load(nodes: &NodeArgs, args: Settings) -> Result<Self, Failure> {
         let args = nodes.settings()?.or(args);
         let selects_nodes =
             !args.nodes.is_empty() || nodes.group.is_some() || nodes.config.is_some();
         let environment = environment::settings(&args, selects_nodes)?;
         if nodes.key_prefix.is_none() {
-            environment::warn_of_stripped_prefix();
+            environment::warn_if_prefix_stripped();
         }
         let mut layers = vec![(String::from("argument"), args)];
         layers.extend(environment);
-        // Who names other nodes does not mean the file's, nor is their password for others.
+        // Nodes given elsewhere must not implicitly get the file's settings, such as its password.
         let has_nodes = layers.iter().any(|(_, settings)| !settings.nodes.is_empty());
         layers.extend(file::settings(nodes, has_nodes)?);
         let mut defaults = Settings::defaults();
-        defaults.ttl = Some(TTL);
-        defaults.label = None; // Each process has its own.
-        defaults.timeout = None; // Who runs a command waits for ever.
+        defaults.ttl = Some(DEFAULT_TTL);
+        defaults.label = None; // The default label depends on the process.
+        defaults.timeout = None; // The command waits indefinitely by default.
         layers.push((String::from("default"), defaults));
         let key_prefix = nodes.key_prefix.as_ref().map(|prefix| prefix.as_bytes().to_vec());
         Ok(Self { layers, key_prefix, password: environment::password() })
     }
 
-    /// What holds where nothing else says anything.
+    /// Adds a layer of defaults with the lowest precedence.
     pub(crate) fn or(mut self, default: Settings) -> Self {
         self.layers.push((String::from("default"), default));
         self
     }
 
-    /// All settings as they hold.
+    /// Returns the effective settings, merged from all layers.
     pub(crate) fn settings(&self) -> Settings {
         let layers = self.layers.iter().map(|(_, settings)| settings.clone());
         let mut settings = layers.fold(Settings::default(), Settings::or);
@@ -74,10 +78,10 @@ impl Config {
         settings
     }
 
-    /// For the nodes that have this resource.
+    /// Returns a builder for the nodes that are responsible for `resource`.
     pub(crate) fn builder(&self, resource: &[u8]) -> Result<Builder, Failure> {
         let settings = self.settings();
-        let builder = self.common(&settings)?;
+        let builder = self.base_builder(&settings)?;
         if settings.groups.is_empty() {
             return Ok(builder);
         }
@@ -87,8 +91,9 @@ impl Config {
             .map_err(Failure::usage)
     }
 
-    /// For the nodes that have all of these, which are those of one group.
-    pub(crate) fn builder_of_all(&self, resources: &[OsString]) -> Result<Builder, Failure> {
+    /// Returns a builder for the nodes that are responsible for all of `resources`. Fails if the
+    /// resources belong to different groups.
+    pub(crate) fn builder_for_all(&self, resources: &[OsString]) -> Result<Builder, Failure> {
         let builder =
             self.builder(resources.first().map(|it| it.as_bytes()).unwrap_or_default())?;
         let groups = ShardedBuilder::from(self.settings());
@@ -103,43 +108,43 @@ impl Config {
         }
     }
 
-    /// Asks about the nodes of each group, all at once, and gives the answers with the groups' names; about all nodes where there
-    /// are no groups.
-    pub(crate) fn ask_each<T: Send>(
+    /// Runs `query` on every group of nodes in parallel and returns each result with its group's
+    /// name. If no groups are configured, returns one unnamed result for all nodes.
+    pub(crate) fn query_groups<T: Send>(
         &self,
-        ask: impl Fn(Builder) -> Result<T, ConfigError> + Copy + Send,
+        query: impl Fn(Builder) -> Result<T, ConfigError> + Copy + Send,
     ) -> Result<Vec<(Option<String>, T)>, Failure> {
         let groups = self.builders()?;
         thread::scope(|scope| {
-            let asked = groups.into_iter().map(|(name, group)| {
-                (name, thread::Builder::new().spawn_scoped(scope, move || ask(group)))
+            let threads = groups.into_iter().map(|(name, group)| {
+                (name, thread::Builder::new().spawn_scoped(scope, move || query(group)))
             });
-            let answers = asked.collect::<Vec<_>>().into_iter().map(|(name, thread)| {
+            let results = threads.collect::<Vec<_>>().into_iter().map(|(name, thread)| {
                 let thread = thread.map_err(|error| {
                     Failure::system(format_args!("cannot start a thread: {error}"))
                 })?;
-                let answer = thread.join().map_err(|_| Failure::system("a thread has panicked"))?;
-                Ok((name, answer.map_err(Failure::usage)?))
+                let result = thread.join().map_err(|_| Failure::system("a thread has panicked"))?;
+                Ok((name, result.map_err(Failure::usage)?))
             });
-            answers.collect()
+            results.collect()
         })
     }
 
     fn builders(&self) -> Result<Vec<(Option<String>, Builder)>, Failure> {
         let settings = self.settings();
-        let builder = self.common(&settings)?;
+        let builder = self.base_builder(&settings)?;
         if settings.groups.is_empty() {
             return Ok(vec![(None, builder)]);
         }
-        drop(self.builder(b"")?); // which finds the mistakes of any group
+        drop(self.builder(b"")?); // Validates every group.
         let groups = settings.groups.into_iter().map(|(name, nodes)| {
             (Some(name), nodes.into_iter().fold(builder.clone(), Builder::node_config))
         });
         Ok(groups.collect())
     }
 
-    /// What holds for all nodes, and the nodes that are in no group.
-    fn common(&self, settings: &Settings) -> Result<Builder, Failure> {
+    /// Returns a builder with the settings that all groups share and any ungrouped nodes.
+    fn base_builder(&self, settings: &Settings) -> Result<Builder, Failure> {
         if settings.nodes.is_empty() && settings.groups.is_empty() {
             let message = format!(
                 "no node is given: use --node URL, or set {NODES}, or write a file (quorlock config --help)"
@@ -159,8 +164,8 @@ impl Config {
         Ok(builder)
     }
 
-    /// The numbers of nodes of which a lock may need a quorum.
-    pub(crate) fn sizes(&self) -> Vec<usize> {
+    /// Returns the number of nodes in each group, or the total if no groups are configured.
+    pub(crate) fn group_sizes(&self) -> Vec<usize> {
         let settings = self.settings();
         match settings.groups.len() {
             0 => vec![settings.nodes.len()],
@@ -169,37 +174,39 @@ impl Config {
     }
 }
 
-/// Says so if others can read the password.
-pub(crate) fn warn_of_open_secrets(settings: &Settings) {
+/// Warns if the password file is world-readable.
+pub(crate) fn warn_if_password_readable(settings: &Settings) {
     let Some(path) = &settings.password_file else {
         return;
     };
     if fs::metadata(path).is_ok_and(|file| file.permissions().mode() & OTHERS_READ != 0) {
-        say(format_args!("warning: everybody on this machine can read {}", path.display()));
+        log(format_args!("warning: everybody on this machine can read {}", path.display()));
     }
 }
 
 const OTHERS_READ: u32 = 0o004;
 
-/// `quorlock config`: as a file could have it, with the source of each setting behind it.
-pub(crate) fn main(nodes: &Nodes) -> Result<End, Failure> {
-    let config = Config::gather(nodes, Settings::default())?;
+/// Runs `quorlock config`: prints the effective settings as TOML, each with its source in a
+/// comment.
+pub(crate) fn main(nodes: &NodeArgs) -> Result<Exit, Failure> {
+    let config = Config::load(nodes, Settings::default())?;
     let mut text = String::new();
     let settings = toml::Table::try_from(config.settings()).map_err(Failure::system)?;
     for (key, value) in &settings {
-        let has_it = |settings: &Settings| {
+        let has_key = |settings: &Settings| {
             toml::Table::try_from(settings).is_ok_and(|table| table.contains_key(key))
         };
-        let source = config.layers.iter().find(|(_, settings)| has_it(settings));
+        let source = config.layers.iter().find(|(_, settings)| has_key(settings));
         let source = source.map_or("", |(source, _)| source);
         text += &format!("{key} = {value} # {source}\n");
     }
     if config.password.is_some() {
         text += "# The password is hidden. It comes from QUORLOCK_PASSWORD\n";
     }
-    answer(text)?;
-    Ok(End::Code(0))
+    print(text)?;
+    Ok(Exit::Code(0))
 }
 
-/// Longer than the library's: whoever waits for a machine that died is a script.
-const TTL: Duration = Duration::from_secs(30);
+/// The command's default TTL. It is longer than the library's, because a script can afford to wait
+/// longer for the lock of a crashed holder.
+const DEFAULT_TTL: Duration = Duration::from_secs(30);

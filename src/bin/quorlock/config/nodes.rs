@@ -1,14 +1,14 @@
-//! The arguments that say which nodes are meant.
+//! The arguments that select the nodes, shared by every subcommand that connects to them.
 
 use std::{ffi::OsString, path::PathBuf, time::Duration};
 
 use clap::Args;
 use quorlock::{NodeConfig, Settings};
 
-use crate::{duration, exit::Failure};
+use crate::{exit::Failure, parse};
 
 #[derive(Args, Debug)]
-pub(crate) struct Nodes {
+pub(crate) struct NodeArgs {
     /// A node: redis://[user:password@]host[:port][/db], by TLS rediss://… (with ?ca=FILE for an authority that the
     /// system does not know, and cert, key and server_name alike), unix:/path, redis+sentinel://host,host,host/service for
     /// the master that these sentinels name, or redis+cluster://host,host for a whole cluster. Give each of them, an odd number in all.
@@ -23,7 +23,7 @@ pub(crate) struct Nodes {
 
     /// How long connecting to a node may take, from looking up its name to its first answer. For nodes that are far
     /// away. Default: 1s.
-    #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = duration::parse)]
+    #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration)]
     connect_timeout: Option<Duration>,
 
     /// A file with groups of nodes and their settings. Default: QUORLOCK_CONFIG, ~/.config/quorlock.toml,
@@ -36,7 +36,7 @@ pub(crate) struct Nodes {
     pub(crate) group: Option<String>,
 }
 
-impl Nodes {
+impl NodeArgs {
     pub(crate) fn settings(&self) -> Result<Settings, Failure> {
         let nodes: Result<Vec<NodeConfig>, _> = self.urls.iter().map(|url| url.parse()).collect();
         let mut settings = Settings::default();

@@ -1,4 +1,4 @@
-//! From no connection to a lock, for as long as the wait allows and nobody asks us to leave.
+//! Connecting to the nodes and acquiring the lock, until the wait times out or a signal arrives.
 
 use std::{
     collections::BTreeSet, env, ffi::OsStr, os::unix::ffi::OsStrExt, pin::pin, time::Duration,
@@ -11,89 +11,88 @@ use quorlock::{
 use rustix::process::Signal;
 
 use super::{
-    child::{OUTER_TOKENS, RESOURCE, TOKEN, tokens_around_us},
-    claim::Claim,
-    patience::{Patience, Rest, WHILE},
-    report::Record,
+    child::{OUTER_TOKENS, RESOURCE, TOKEN, enclosing_tokens},
+    lock_args::LockArgs,
+    report::RunRecord,
+    wait::{Backoff, CHECK_INTERVAL, Wait},
 };
 use crate::{
     exit::{self, Failure},
-    resource::Wanted,
-    say::{quoted, say},
+    output::{log, quoted},
+    resource::Target,
 };
 
-/// Connects to a quorum of nodes, for as long as the wait allows.
+/// Connects to a quorum of nodes, retrying until `wait` times out.
 pub(super) fn connect(
     builder: &Builder,
-    longest: Duration,
-    patience: &mut Patience<'_>,
-    record: &mut Record,
+    connect_timeout: Duration,
+    wait: &mut Wait<'_>,
+    record: &mut RunRecord,
 ) -> Result<Locker, Failure> {
-    let mut said = false;
+    let mut has_logged = false;
     loop {
-        // No time at all is that of one attempt, and not of one more.
-        let left = patience.left().filter(|left| said || !left.is_zero());
-        let timeout = left.map_or(longest, |left| left.max(CONNECT_MIN).min(longest));
+        // With a wait of zero, the single attempt still gets the full connect timeout.
+        let remaining = wait.remaining().filter(|remaining| has_logged || !remaining.is_zero());
+        let timeout = remaining.unwrap_or(Duration::MAX).max(CONNECT_MIN).min(connect_timeout);
         let mut connecting = pin!(builder.clone().connect_timeout(timeout).connect_async());
-        let most = left.map_or(WHILE, |left| left + GRACE);
-        let connected = loop {
-            match patience.wait_a_while(connecting.as_mut(), most).map_err(left_by)? {
-                Some(connected) => break connected,
-                None if left.is_none() => {}
+        let limit = remaining.map_or(CHECK_INTERVAL, |remaining| remaining + GRACE);
+        let outcome = loop {
+            match wait.block_on_timeout(connecting.as_mut(), limit).map_err(interrupted)? {
+                Some(outcome) => break outcome,
+                None if remaining.is_none() => {}
                 None => return Err(Failure::new(exit::NO_QUORUM, STILL_CONNECTING)),
             }
         };
-        let error = match connected {
+        let error = match outcome {
             Ok(locker) => return Ok(locker),
             Err(ConnectError::Config(error)) => return Err(Failure::usage(error)),
             Err(error @ ConnectError::Io(_)) => return Err(Failure::system(error)),
             Err(error) => error,
         };
         if let ConnectError::NoQuorum(attempt) = &error {
-            record.connected(attempt);
+            record.record_connect_failure(attempt);
         }
         let failure = Failure::new(exit::NO_QUORUM, format_args!("no quorum: {error}"));
-        if matches!(&error, ConnectError::NoQuorum(attempt) if is_hopeless(attempt)) {
+        if matches!(&error, ConnectError::NoQuorum(attempt) if is_permanent_failure(attempt)) {
             return Err(failure);
         }
-        match patience.rest() {
-            Rest::Again if said => {}
-            Rest::Again => say(format_args!("{}; trying again", failure.message)),
-            Rest::Over => return Err(failure),
-            Rest::Signalled(signal) => return Err(left_by(signal)),
+        match wait.backoff() {
+            Backoff::Retry if has_logged => {}
+            Backoff::Retry => log(format_args!("{}; trying again", failure.message)),
+            Backoff::TimedOut => return Err(failure),
+            Backoff::Signalled(signal) => return Err(interrupted(signal)),
         }
-        said = true;
+        has_logged = true;
     }
 }
 
-/// Acquires the lock, for as long as the wait allows. Leaving early cancels what is under way.
+/// Acquires the lock, waiting until `wait` times out. A signal cancels the pending request.
 pub(super) fn acquire(
     locker: &Locker,
-    claim: &Claim,
-    wanted: &Wanted,
+    lock_args: &LockArgs,
+    target: &Target,
     keep_alive: Option<KeepAlive>,
-    patience: &Patience<'_>,
-    record: &mut Record,
+    wait: &Wait<'_>,
+    record: &mut RunRecord,
 ) -> Result<LockGuard, Failure> {
-    let fencing = if claim.fencing { Fencing::Confirmed } else { Fencing::Off };
-    let request = wanted.request(locker).fencing(fencing);
-    let request = match keep_alive {
-        Some(keep_alive) => request.keep_alive(keep_alive),
-        None => request,
-    };
-    let result = wait(locker, &request, patience).map_err(left_by)?;
+    let fencing = if lock_args.fencing { Fencing::Confirmed } else { Fencing::Off };
+    let mut request = target.request(locker).fencing(fencing);
+    if let Some(keep_alive) = keep_alive {
+        request = request.keep_alive(keep_alive);
+    }
+    let result = wait_for_lock(locker, &request, wait).map_err(interrupted)?;
     let attempt = result.as_ref().map_or_else(AcquireError::attempt, |guard| Some(guard.attempt()));
-    attempt.into_iter().for_each(|attempt| record.voted(attempt));
+    attempt.into_iter().for_each(|attempt| record.record_votes(attempt));
     match result {
-        // Asked to leave while the nodes were: the guard is dropped, which releases the lock.
-        Ok(guard) => patience.signalled().map_or(Ok(guard), |by| Err(left_by(by))),
+        // If a signal arrived during the last attempt, drop the guard, which releases the lock.
+        Ok(guard) => wait.signalled().map_or(Ok(guard), |signal| Err(interrupted(signal))),
         Err(AcquireError::InvalidRequest(error)) => Err(Failure::usage(error)),
         Err(error) => {
             record.is_taken = error.is_contended();
             let code =
-                if error.is_contended() { claim.conflict_exit_code } else { exit::NO_QUORUM };
+                if error.is_contended() { lock_args.conflict_exit_code } else { exit::NO_QUORUM };
             let hint = quarantine_hint(&error).unwrap_or_default();
-            Err(Failure::new(code, format_args!("cannot lock {}: {error}{hint}", wanted.quoted())))
+            Err(Failure::new(code, format_args!("cannot lock {}: {error}{hint}", target.quoted())))
         }
     }
 }
@@ -114,13 +113,13 @@ fn quarantine_hint(error: &AcquireError) -> Option<String> {
 
 /// Fails if an enclosing `quorlock run` holds one of the resources, because waiting for it could
 /// deadlock. That includes shared locks: a writer may be waiting between the two readers.
-pub(super) fn refuse_our_own(
+pub(super) fn reject_nested_lock(
     builder: &Builder,
-    claim: &Claim,
-    wanted: &Wanted,
-    record: &mut Record,
+    lock_args: &LockArgs,
+    target: &Target,
+    record: &mut RunRecord,
 ) -> Result<(), Failure> {
-    let Some(resource) = enclosing_lock(builder, wanted)? else {
+    let Some(resource) = enclosing_lock(builder, target)? else {
         return Ok(());
     };
     record.is_taken = true;
@@ -128,21 +127,21 @@ pub(super) fn refuse_our_own(
     let message = format!(
         "cannot lock {resource}: this runs under that lock, and would wait for itself; to wait in the background, pass --wait or unset {TOKEN}"
     );
-    Err(Failure::new(claim.conflict_exit_code, message))
+    Err(Failure::new(lock_args.conflict_exit_code, message))
 }
 
-/// Returns the first wanted resource that an enclosing `quorlock run` holds.
+/// Returns the first resource of `target` that an enclosing `quorlock run` holds.
 ///
 /// Compares tokens on the nodes, because the two commands may name the same nodes differently.
 pub(super) fn enclosing_lock<'a>(
     builder: &Builder,
-    wanted: &'a Wanted,
+    target: &'a Target,
 ) -> Result<Option<&'a OsStr>, Failure> {
-    let Some(tokens) = tokens_around_us() else {
+    let Some(tokens) = enclosing_tokens() else {
         return Ok(None);
     };
     let is_ours = |holder: &Holder| tokens.split(' ').any(|ours| *ours == *holder.token);
-    for resource in wanted.resources.iter().filter(|resource| may_be_ours(resource)) {
+    for resource in target.resources.iter().filter(|resource| may_be_enclosing(resource)) {
         let nodes = builder.clone().status(resource.as_bytes()).map_err(Failure::usage)?;
         if nodes.iter().flat_map(|node| node.state().holders()).any(|holder| is_ours(&holder)) {
             return Ok(Some(resource));
@@ -151,60 +150,68 @@ pub(super) fn enclosing_lock<'a>(
     Ok(None)
 }
 
-/// What locks around the innermost are called is not known here.
-fn may_be_ours(resource: &OsStr) -> bool {
+/// Returns `true` if an enclosing `quorlock run` may hold `resource`.
+///
+/// The environment only names the resources of the innermost lock, so with deeper nesting any
+/// resource may be held.
+fn may_be_enclosing(resource: &OsStr) -> bool {
     let held = env::var_os(RESOURCE).unwrap_or_default();
     let mut lines = held.as_bytes().split(|byte| *byte == b'\n');
     let is_held = held == resource || lines.any(|line| line == resource.as_bytes());
     is_held || env::var_os(OUTER_TOKENS).is_some()
 }
 
-/// Waits for the lock, and says why where that is not for somebody else who has it.
-fn wait(
+/// Waits for the lock, and logs the reason whenever a missing quorum causes the delay. Returns
+/// `Err` if a signal interrupts the wait.
+fn wait_for_lock(
     locker: &Locker,
     request: &LockRequest<'_, Locker>,
-    patience: &Patience<'_>,
+    wait: &Wait<'_>,
 ) -> Result<Result<LockGuard, AcquireError>, Signal> {
-    let acquire = match patience.left() {
+    let acquire = match wait.remaining() {
         Some(Duration::ZERO) => request.clone().try_acquire_async(),
-        left => request.clone().timeout(left.unwrap_or(Duration::MAX)).acquire_async(),
+        remaining => request.clone().timeout(remaining.unwrap_or(Duration::MAX)).acquire_async(),
     };
     let mut acquire = pin!(acquire);
-    let mut failures = Failures::default();
+    let mut failures = FailureTracker::default();
     loop {
-        if let Some(result) = patience.wait_a_while(acquire.as_mut(), WHILE)? {
+        if let Some(result) = wait.block_on_timeout(acquire.as_mut(), CHECK_INTERVAL)? {
             return Ok(result);
         }
-        if !failures.are_more(locker) {
+        if !failures.has_new_failures(locker) {
             continue;
         }
-        // What we wait for tells nothing before its end, and keeps its place. One attempt beside it says why.
-        match patience.wait_for(request.clone().try_acquire_async())? {
+        // The pending request reports nothing until it completes, and restarting it would lose its
+        // place in the queue. Make a separate attempt to get an error to print.
+        match wait.block_on(request.clone().try_acquire_async())? {
             Ok(guard) => return Ok(Ok(guard)),
-            Err(error @ AcquireError::NoQuorum(_)) if failures.are_news(&error) => {
-                say(format_args!("{error}; trying again"));
+            Err(error @ AcquireError::NoQuorum(_)) if failures.has_new_cause(&error) => {
+                log(format_args!("{error}; trying again"));
             }
             Err(_) => {}
         }
-        // That one is no news.
-        failures.are_more(locker);
+        // Do not count the diagnostic attempt as a new failure.
+        failures.has_new_failures(locker);
     }
 }
 
-/// What keeps us from a lock that may not even be taken.
+/// Tracks quorum failures during a wait, so that each cause is logged once.
 #[derive(Default)]
-struct Failures {
-    /// Attempts without a quorum.
+struct FailureTracker {
+    /// The number of attempts without a quorum at the last check.
     count: u64,
-    /// Nodes that are connected. For those that are not a waiter waits without an attempt.
+    /// The number of connected nodes at the last check. A waiter makes no attempts while too few
+    /// nodes are connected, so `count` alone would miss an outage.
     ready: usize,
-    /// Each is said once. They may take turns: an attempt ends with the first nodes that leave no quorum.
-    said: BTreeSet<String>,
+    /// The causes that have been logged. They can alternate between attempts, because an attempt
+    /// ends as soon as enough nodes have failed to rule out a quorum.
+    logged_causes: BTreeSet<String>,
 }
 
-impl Failures {
-    /// Whether any attempt has failed since this was last asked, or too few nodes are left for one.
-    fn are_more(&mut self, locker: &Locker) -> bool {
+impl FailureTracker {
+    /// Returns `true` if, since the last call, an attempt has failed for lack of a quorum or the
+    /// number of connected nodes has dropped below a quorum.
+    fn has_new_failures(&mut self, locker: &Locker) -> bool {
         let Some(stats) = locker.stats() else {
             return false;
         };
@@ -215,41 +222,42 @@ impl Failures {
         has_failed || has_lost_quorum
     }
 
-    /// Whether there is a reason among them that was not said.
-    fn are_news(&mut self, error: &AcquireError) -> bool {
+    /// Records the causes of `error` and returns `true` if any of them is new.
+    fn has_new_cause(&mut self, error: &AcquireError) -> bool {
         let votes = error.attempt().into_iter().flat_map(Attempt::votes);
-        let before = self.said.len();
-        self.said.extend(votes.filter_map(|(_, vote)| vote.error()).map(reason));
-        self.said.len() > before
+        let before = self.logged_causes.len();
+        self.logged_causes.extend(votes.filter_map(|(_, vote)| vote.error()).map(reason));
+        self.logged_causes.len() > before
     }
 }
 
-/// The kind of failure, without what changes from one attempt to the next.
+/// Classifies a node error, omitting details that change from one attempt to the next.
 fn reason(error: &NodeError) -> String {
     match error {
         NodeError::Server(text) => text.split(' ').next().unwrap_or_default().into(),
         NodeError::Restarted { .. } => "restarted".into(),
-        // One that is away is so in many ways, one after another.
+        // An unreachable node produces a series of different errors. Treat them as one.
         _ => "away".into(),
     }
 }
 
-/// Whether waiting cannot help: too many nodes need a person.
-fn is_hopeless(attempt: &Attempt) -> bool {
+/// Returns `true` if so many nodes have permanent errors that retrying cannot reach a quorum.
+fn is_permanent_failure(attempt: &Attempt) -> bool {
     let errors = attempt.votes().filter_map(|(_, vote)| vote.error());
-    let hopeless = errors.filter(|error| error.is_permanent()).count();
-    hopeless > attempt.votes().len() - attempt.quorum()
+    let permanent = errors.filter(|error| error.is_permanent()).count();
+    permanent > attempt.votes().len() - attempt.quorum()
 }
 
-fn left_by(signal: Signal) -> Failure {
+fn interrupted(signal: Signal) -> Failure {
     let signal = signal.as_raw();
     Failure::signalled(signal, format_args!("gave up waiting for the lock: signal {signal}"))
 }
 
-/// The shortest there is, for a wait that is about to be over.
+/// The lower bound of the connect timeout, used when the wait has almost expired.
 const CONNECT_MIN: Duration = Duration::from_millis(1);
 
-/// Connecting that ends with the wait says why. Only nodes whose URLs give them longer are not waited for.
+/// Extra time after the wait expires, in which a connection attempt can time out and report its
+/// error. Only nodes whose URLs set a longer timeout are still connecting after it.
 const GRACE: Duration = Duration::from_millis(200);
 
 const STILL_CONNECTING: &str =

@@ -1,8 +1,9 @@
-//! The command's process, and all that it has started.
+//! The command's process and its descendants.
 //!
-//! It is in our process group, as with `flock(1)`: a terminal is as much the command's as ours, its keys reach both,
-//! and who kills the group kills both. What has to reach the command alone goes to its descendants one by one. They
-//! cannot hide: where a parent has ended, we are told to be the next.
+//! As with `flock(1)`, the command stays in quorlock's process group: both can use the terminal,
+//! both receive its signals, and killing the group kills both. To signal the command without
+//! signalling itself, quorlock therefore signals each descendant individually. On Linux it becomes
+//! a subreaper, so that orphaned descendants can still be found.
 
 use std::{
     env,
@@ -20,173 +21,188 @@ use rustix::{
     },
 };
 
-use super::{exec, terms::Terms};
+use super::{exec, policy::HoldPolicy};
 use crate::{
-    exit::{self, End, Failure},
+    exit::{self, Exit, Failure},
     system::processes::{self, Process, raw},
 };
 
-/// What the command finds in its environment, and a `quorlock` that it calls: of several resources each in a line.
+/// The variable that passes the locked resources, one per line, to the command and to any nested
+/// `quorlock`.
 pub(crate) const RESOURCE: &str = "QUORLOCK_RESOURCE";
+/// The variable that passes the lock's token to the command.
 pub(crate) const TOKEN: &str = "QUORLOCK_TOKEN";
-/// Of the locks under which that one was taken, with spaces between them.
+/// The variable that passes the space-separated tokens of the locks enclosing the one in [`TOKEN`].
 pub(crate) const OUTER_TOKENS: &str = "QUORLOCK_OUTER_TOKENS";
 
-/// The tokens of all locks that we run under. None if whoever has started us has taken the innermost away.
-pub(crate) fn tokens_around_us() -> Option<String> {
+/// Returns the space-separated tokens of all locks that enclosing `quorlock run` processes hold.
+/// Returns `None` if [`TOKEN`] is unset, which is how a caller opts out of nesting detection.
+pub(crate) fn enclosing_tokens() -> Option<String> {
     let token = env::var(TOKEN).ok()?;
     let outer = env::var(OUTER_TOKENS).ok();
     Some(Vec::from_iter(outer.into_iter().chain([token])).join(" "))
 }
 
+/// The command that runs under the lock.
 #[derive(Debug)]
 pub(crate) struct Child {
     pid: Pid,
-    /// How it has ended, once it has. From then on its process number may be anybody's.
-    end: Option<End>,
-    /// Children of ours that are not the command's: a shell may have started them before it became us
-    /// (`run … > >(tee log)`).
-    others: Vec<Pid>,
+    /// The exit status, once the command has been reaped. After that, `pid` may be reused by
+    /// another process.
+    end: Option<Exit>,
+    /// Children of this process that do not belong to the command. A shell may have spawned them
+    /// before it executed quorlock (`run … > >(tee log)`).
+    unrelated: Vec<Pid>,
 }
 
 impl Child {
-    /// Starts `command`. Nothing that is needed to watch it can fail afterwards.
+    /// Spawns `command` with the lock's details in its environment and without the `hidden`
+    /// variables. Nothing that supervision needs can fail after the spawn.
     ///
-    /// To be called from the main thread: on Linux the command dies with the thread that started it.
+    /// Must be called from the main thread: on Linux the command is killed when the thread that
+    /// spawned it exits.
     pub(crate) fn start(
         command: &[OsString],
         guard: &LockGuard,
-        terms: Terms,
+        policy: HoldPolicy,
         hidden: &[&str],
     ) -> Result<Self, Failure> {
-        // Where it cannot be, descendants whose parents have ended are not found.
+        // If this fails, orphaned descendants cannot be found.
         #[cfg(target_os = "linux")]
         let _ = rustix::process::set_child_subreaper(Some(getpid()));
-        let others = our_children();
-        let mut starter = exec::bound_to_us(command);
+        let unrelated = own_children();
+        let mut builder = exec::bound_to_parent(command);
         let resources = guard.resources().collect::<Vec<_>>().join(&b'\n');
-        starter.env(RESOURCE, OsStr::from_bytes(&resources));
-        starter.env(TOKEN, guard.token().as_str());
-        match tokens_around_us() {
-            Some(tokens) => starter.env(OUTER_TOKENS, tokens),
-            None => starter.env_remove(OUTER_TOKENS),
+        builder.env(RESOURCE, OsStr::from_bytes(&resources));
+        builder.env(TOKEN, guard.token().as_str());
+        match enclosing_tokens() {
+            Some(tokens) => builder.env(OUTER_TOKENS, tokens),
+            None => builder.env_remove(OUTER_TOKENS),
         };
-        let given = [
+        let optional_vars = [
             ("QUORLOCK_FENCING_TOKEN", guard.fencing_token().map(FencingToken::get)),
-            ("QUORLOCK_DEADLINE", terms.deadline()),
+            ("QUORLOCK_DEADLINE", policy.deadline()),
         ];
-        for (variable, number) in given {
+        for (variable, number) in optional_vars {
             match number {
-                Some(number) => starter.env(variable, number.to_string()),
-                // Not that of a lock around us.
-                None => starter.env_remove(variable),
+                Some(number) => builder.env(variable, number.to_string()),
+                // Do not let the command inherit the value of an enclosing lock.
+                None => builder.env_remove(variable),
             };
         }
         for variable in hidden {
-            starter.env_remove(variable);
+            builder.env_remove(variable);
         }
-        let process = starter.spawn().map_err(|error| match error.kind() {
-            // It was started directly: we ourselves are there.
+        let process = builder.spawn().map_err(|error| match error.kind() {
+            // The command was spawned directly: quorlock's own executable would have been found.
             io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied => {
                 exec::cannot_execute(command, &error)
             }
             _ => Failure::system(format_args!("cannot start a process: {error}")),
         })?;
-        Ok(Self { pid: Pid::from_child(&process), end: None, others })
+        Ok(Self { pid: Pid::from_child(&process), end: None, unrelated })
     }
 
-    /// How it has ended, if it has. Reaps everybody who has.
-    pub(crate) fn end(&mut self) -> Option<End> {
+    /// Reaps all exited children and returns the command's exit status, if it has exited.
+    pub(crate) fn try_wait(&mut self) -> Option<Exit> {
         reap(|pid, status| {
             if pid == self.pid {
-                self.end = Some(end(status));
+                self.end = Some(exit_of(status));
             }
-            self.others.retain(|&other| other != pid);
+            self.unrelated.retain(|&other| other != pid);
         });
         self.end
     }
 
-    /// To the command and all that it has started and that has not left it. False if the command itself does not take
-    /// signals from us.
+    /// Sends `signal` to the command and its descendants, except those that have daemonized.
+    /// Returns `false` if quorlock lacks permission to signal the command itself.
     pub(crate) fn signal(&self, signal: Signal) -> bool {
-        // Before the others are looked for, which takes a moment.
-        let takes = self.end.is_some() || kill_process(self.pid, signal) != Err(Errno::PERM);
+        // Signal the command first, because listing its descendants takes a moment.
+        let is_permitted = self.end.is_some() || kill_process(self.pid, signal) != Err(Errno::PERM);
         for member in self.members().iter().filter(|member| member.pid != self.pid) {
-            // Who has ended meanwhile has no need of it.
+            // The process may have exited in the meantime.
             let _ = kill_process(member.pid, signal);
         }
-        takes
+        is_permitted
     }
 
-    /// To all of them that are in our session, to stop them. Who runs something on a terminal of its own (`sudo`) stops
-    /// that itself, and would take it amiss to be stopped too.
-    pub(crate) fn stop(&self, by: Signal) {
+    /// Sends a stop signal to the command and its descendants in quorlock's session.
+    ///
+    /// Processes on a separate pseudo-terminal are skipped. Their parent (such as `sudo`) suspends
+    /// them itself and misbehaves if they are also stopped from outside.
+    pub(crate) fn stop(&self, signal: Signal) {
         let ours = processes::find(getpid()).map(|process| process.session);
         let members = self.members().into_iter();
         for member in members.filter(|member| ours.is_none_or(|ours| member.session == ours)) {
-            let _ = kill_process(member.pid, by);
+            let _ = kill_process(member.pid, signal);
         }
     }
 
-    /// Whether the command takes signals from us. One that another user runs (`sudo`) does not.
-    pub(crate) fn takes_signals(&self) -> bool {
+    /// Returns `false` if quorlock lacks permission to signal the running command, for example
+    /// because it runs as another user (`sudo`).
+    pub(crate) fn can_signal(&self) -> bool {
         self.end.is_some() || test_kill_process(self.pid) != Err(Errno::PERM)
     }
 
-    /// Whether anything still runs that we could end.
+    /// Returns `true` if neither the command nor any descendant that quorlock can signal is still
+    /// running.
     pub(crate) fn is_gone(&self) -> bool {
         !self.members().iter().map(|member| member.pid).any(|pid| test_kill_process(pid).is_ok())
     }
 
-    /// Whether keys on the terminal reach the command without us. It may have made a group of its own (`timeout`).
-    pub(crate) fn has_keys(&self) -> bool {
+    /// Returns `true` if terminal signals such as Ctrl-C reach the command directly. They do not if
+    /// it has created its own process group, as `timeout` does.
+    pub(crate) fn receives_terminal_signals(&self) -> bool {
         let command = processes::find(self.pid).filter(|_| self.end.is_none());
-        command.is_none_or(|command| command.group == processes::our_group())
+        command.is_none_or(|command| command.group == processes::own_group())
     }
 
-    /// Whether the command is stopped, or will be before it does anything.
+    /// Returns `true` if the command is stopped, or is blocked in `vfork` on a stopped child.
     pub(crate) fn is_stopped(&self) -> bool {
         let members = self.members();
         let command = members.iter().find(|member| member.pid == self.pid);
         command.is_some_and(|command| {
             let is_child = |member: &&Process| member.parent == raw(command.pid);
             command.is_stopped()
-                || command.is_stuck() && members.iter().filter(is_child).any(Process::is_stopped)
+                || command.is_uninterruptible()
+                    && members.iter().filter(is_child).any(Process::is_stopped)
         })
     }
 
-    /// The command first, then its children, and theirs; where the system does not tell, the command alone.
+    /// Returns the command and its descendants, parents first. Without `/proc`, returns only the
+    /// command.
     ///
-    /// Without those that have left: who makes a session of its own means to, unless there is a terminal in it, on
-    /// which something runs for us (`sudo`, `script`).
+    /// A process that has started its own session counts as daemonized and is omitted. The
+    /// exception is a session with a terminal, which `sudo` and `script` create to run part of the
+    /// job.
     fn members(&self) -> Vec<Process> {
         let all = processes::all();
         if all.is_empty() {
-            return Vec::from_iter(self.end.is_none().then(|| Process::unseen(self.pid)));
+            return Vec::from_iter(self.end.is_none().then(|| Process::opaque(self.pid)));
         }
         let session = |of: Pid| all.iter().find(|process| process.pid == of).map(|of| of.session);
         let command = Some(self.pid).filter(|_| self.end.is_none());
         let sessions = [session(getpid()), command.and_then(session)];
-        let is_out = |process: &Process| {
-            let is_with_us = process.has_terminal || sessions.contains(&Some(process.session));
-            !is_with_us || self.others.contains(&process.pid)
+        let is_excluded = |process: &Process| {
+            let is_attached = process.has_terminal || sessions.contains(&Some(process.session));
+            !is_attached || self.unrelated.contains(&process.pid)
         };
-        processes::descendants(&all, getpid(), is_out)
+        processes::descendants(&all, getpid(), is_excluded)
     }
 }
 
-fn our_children() -> Vec<Pid> {
-    let look = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-    // The rule, and quicker to find out than by reading of all processes.
-    if matches!(waitid(WaitId::All, look), Err(Errno::CHILD)) {
+fn own_children() -> Vec<Pid> {
+    let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    // Usually there are no children, and this check is faster than scanning `/proc`.
+    if matches!(waitid(WaitId::All, options), Err(Errno::CHILD)) {
         return Vec::new();
     }
     let ours = processes::all().into_iter().filter(|process| process.parent == raw(getpid()));
     ours.map(|process| process.pid).collect()
 }
 
-/// Reaps every child that has ended. Some are not ours by birth: as the first process of a container, and while a
-/// command runs, we are the parent of all that have lost theirs.
+/// Reaps every exited child and passes it to `each`. That includes adopted orphans, because
+/// quorlock is a subreaper while a command runs and may be PID 1 in a container.
 pub(crate) fn reap(mut each: impl FnMut(Pid, WaitStatus)) {
     let next = || rustix::io::retry_on_intr(|| wait(WaitOptions::NOHANG));
     while let Ok(Some((pid, status))) = next() {
@@ -194,7 +210,8 @@ pub(crate) fn reap(mut each: impl FnMut(Pid, WaitStatus)) {
     }
 }
 
-fn end(status: WaitStatus) -> End {
-    let code = status.exit_status().and_then(|code| u8::try_from(code).ok()).map(End::Code);
-    code.or_else(|| status.terminating_signal().map(End::Signal)).unwrap_or(End::Code(exit::SYSTEM))
+fn exit_of(status: WaitStatus) -> Exit {
+    let code = status.exit_status().and_then(|code| u8::try_from(code).ok()).map(Exit::Code);
+    code.or_else(|| status.terminating_signal().map(Exit::Signal))
+        .unwrap_or(Exit::Code(exit::SYSTEM))
 }

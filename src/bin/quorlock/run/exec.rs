@@ -1,8 +1,8 @@
-//! The last step before the command: ourselves again, in the child's process, for what may not be done between
-//! `fork` and `exec` without unsafe code.
+//! The trampoline that starts the command.
 //!
-//! Binds the command's life to ours, then becomes the command. How a command that cannot be executed ends is
-//! decided here too.
+//! Setting the parent-death signal between `fork` and `exec` would need unsafe code. Instead,
+//! quorlock spawns a copy of itself, which sets the signal and then executes the command. This
+//! module also chooses the exit code for a command that cannot be executed.
 
 use std::{
     ffi::{OsStr, OsString},
@@ -13,33 +13,35 @@ use std::{
 };
 
 use crate::{
-    exit::{self, End, Failure},
-    say::without_urls,
+    exit::{self, Exit, Failure},
+    output::redact_urls,
 };
 
-/// This very program, also when its file was replaced by an update meanwhile.
-const OURSELVES: &str = "/proc/self/exe";
+/// The path of the running executable. It stays valid if an upgrade replaces the file.
+const SELF_EXE: &str = "/proc/self/exe";
 
-/// As it stands on the command line: `quorlock __exec PARENT COMMAND [ARG]…`.
+/// The name of the internal subcommand: `quorlock __exec PARENT_PID COMMAND [ARG]…`.
 pub(crate) const SUBCOMMAND: &str = "__exec";
 
-/// What starts `command` bound to this process, or directly where the system has nothing to bind it by, or no `/proc`.
-pub(crate) fn bound_to_us(command: &[OsString]) -> Command {
-    if !Path::new(OURSELVES).exists() {
+/// Returns a `Command` that runs `command` through the trampoline, so that it is killed if this
+/// process dies. Without `/proc/self/exe`, it runs `command` directly.
+pub(crate) fn bound_to_parent(command: &[OsString]) -> Command {
+    if !Path::new(SELF_EXE).exists() {
         return plain(command);
     }
-    let mut bound = Command::new(OURSELVES);
+    let mut bound = Command::new(SELF_EXE);
     bound.arg0("quorlock").arg(SUBCOMMAND).arg(std::process::id().to_string()).args(command);
     bound
 }
 
-/// In the child. Returns only if the command could not be executed.
-pub(crate) fn main(args: &[OsString]) -> Result<End, Failure> {
+/// Runs the trampoline in the child process. Returns only if the parent has already exited or the
+/// command cannot be executed.
+pub(crate) fn main(args: &[OsString]) -> Result<Exit, Failure> {
     let [parent, command @ ..] = args else {
         return Err(Failure::usage(format_args!("{SUBCOMMAND} is not for use by hand")));
     };
-    if !die_with(parent).map_err(Failure::system)? {
-        return Ok(End::Signal(rustix::process::Signal::KILL.as_raw()));
+    if !die_with_parent(parent).map_err(Failure::system)? {
+        return Ok(Exit::Signal(rustix::process::Signal::KILL.as_raw()));
     }
     let error = plain(command).exec();
     Err(cannot_execute(command, &error))
@@ -51,8 +53,8 @@ pub(crate) fn cannot_execute(command: &[OsString], error: &io::Error) -> Failure
         _ => exit::NOT_EXECUTABLE,
     };
     let name = command.first().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-    // It may be a node that lacks its option.
-    let name = without_urls(name, command);
+    // The name may be a node URL that was given without `--node`.
+    let name = redact_urls(name, command);
     Failure::new(code, format_args!("cannot execute {name:?}: {error}"))
 }
 
@@ -63,10 +65,10 @@ fn plain(command: &[OsString]) -> Command {
     plain
 }
 
-/// Has the system kill this process when its parent ends. False if the parent has ended already: then nobody
-/// would.
+/// Makes the kernel kill this process when its parent exits. Returns `false` if the process with
+/// the PID `parent` has already exited, in which case the signal would never arrive.
 #[cfg(target_os = "linux")]
-fn die_with(parent: &OsStr) -> io::Result<bool> {
+fn die_with_parent(parent: &OsStr) -> io::Result<bool> {
     use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
     set_parent_process_death_signal(Some(Signal::KILL))?;
@@ -75,6 +77,6 @@ fn die_with(parent: &OsStr) -> io::Result<bool> {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn die_with(_parent: &OsStr) -> io::Result<bool> {
+fn die_with_parent(_parent: &OsStr) -> io::Result<bool> {
     Ok(true)
 }

@@ -1,4 +1,4 @@
-//! What `quorlock run` can be told.
+//! The command-line options of `quorlock run`.
 
 use std::{ffi::OsString, path::PathBuf, time::Duration};
 
@@ -6,25 +6,25 @@ use clap::{Args, builder::FalseyValueParser};
 use quorlock::{InvalidRequest, KeepAlive, Settings};
 
 use super::{
-    claim::Claim,
+    lock_args::LockArgs,
+    policy::{HoldPolicy, OnLost, after},
     report,
-    terms::{OnLost, Terms, after},
 };
-use crate::{config::Config, duration, exit, exit::Failure};
+use crate::{config::Config, exit, exit::Failure, parse};
 
 #[derive(Args, Debug)]
 pub(crate) struct Options {
     #[command(flatten)]
-    pub(crate) claim: Claim,
+    pub(crate) lock_args: LockArgs,
 
     /// Keep others from the lock until so long after it was taken, though the command ends sooner: for what is to run once,
     /// on one of several machines whose clocks differ. Nobody waits for that here. If there is no such command (126, 127),
     /// the lock is free at once.
-    #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = duration::parse, env = "QUORLOCK_AT_LEAST", hide_env = true)]
+    #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration, env = "QUORLOCK_AT_LEAST", hide_env = true)]
     pub(crate) at_least: Option<Duration>,
 
     /// End the command when it has had the lock for so long, as if the lock were lost (see --on-lost).
-    #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = duration::parse_some, env = "QUORLOCK_MAX_HOLD", hide_env = true)]
+    #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::nonzero_duration, env = "QUORLOCK_MAX_HOLD", hide_env = true)]
     max_hold: Option<Duration>,
 
     /// What becomes of the command when the lock is lost under it.
@@ -34,7 +34,7 @@ pub(crate) struct Options {
     /// With --on-lost kill: how long the command has from TERM to KILL, and a quarter of the ttl at most.
     /// Where the lock can no longer be extended it begins so long before the end that the command is dead before
     /// anybody else can have the lock.
-    #[arg(long, value_name = "DURATION", default_value = "5s", allow_negative_numbers = true, value_parser = duration::parse, env = "QUORLOCK_KILL_AFTER", hide_env = true)]
+    #[arg(long, value_name = "DURATION", default_value = "5s", allow_negative_numbers = true, value_parser = parse::duration, env = "QUORLOCK_KILL_AFTER", hide_env = true)]
     pub(crate) kill_after: Duration,
 
     /// Restore the lock on nodes that lack it, so that it survives a rolling restart. This is the default;
@@ -66,11 +66,11 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// What to execute, and its arguments.
+    /// Returns the program to execute, followed by its arguments.
     pub(crate) fn command(&self) -> Vec<OsString> {
         match &self.shell {
             Some(line) => vec!["/bin/sh".into(), "-c".into(), line.clone()],
-            // Behind the dashes before the resource, clap takes those before the command for its name.
+            // If a `--` precedes the resource, clap treats a second `--` as the command's name.
             None => match &self.command[..] {
                 [dashes, command @ ..] if dashes == "--" && !command.is_empty() => command.to_vec(),
                 command => command.to_vec(),
@@ -78,44 +78,47 @@ impl Options {
         }
     }
 
-    /// A limit of the library's, found before we wait for the lock.
+    /// Checks `--at-least` against the library's limit, so that an invalid value is reported before
+    /// waiting for the lock.
     pub(crate) fn check(&self, settings: &Settings) -> Result<(), Failure> {
-        let max = settings.ttl_max.unwrap_or(LIFE_MAX);
+        let max = settings.ttl_max.unwrap_or(TTL_MAX);
         match self.at_least.filter(|hold| *hold > max) {
             Some(hold) => Err(Failure::usage(InvalidRequest::AtLeast(hold))),
             None => Ok(()),
         }
     }
 
-    /// What the command has to keep to, whose lock was taken just now.
-    pub(crate) fn terms(&self, ttl: Duration) -> Terms {
+    /// Returns the policy for supervising the command. Call this right after acquiring the lock,
+    /// because it starts the `--max-hold` clock.
+    pub(crate) fn policy(&self, ttl: Duration) -> HoldPolicy {
         let &Self { on_lost, kill_after, max_hold, .. } = self;
-        Terms { ttl, on_lost, kill_after, until: max_hold.map(after) }
+        HoldPolicy { ttl, on_lost, kill_after, hold_until: max_hold.map(after) }
     }
 
-    /// Where we cannot end a command that has had the lock for long enough, the lock ends by itself.
+    /// Returns the keep-alive configuration. With `--max-hold`, it limits the hold to one TTL
+    /// beyond that time, so the lock expires even if the command cannot be terminated.
     pub(crate) fn keep_alive(&self, ttl: Duration) -> KeepAlive {
         let forever = KeepAlive::default();
         self.max_hold.map_or(forever, |hold| forever.at_most(hold.saturating_add(ttl)))
     }
 
-    /// What holds for this run.
+    /// Loads the configuration, with these options as the top layer.
     pub(crate) fn config(&self) -> Result<Config, Failure> {
-        let mut settings = self.claim.settings();
+        let mut settings = self.lock_args.settings();
         settings.repair = self.repair.then_some(true);
-        Config::gather(&self.claim.nodes, settings)
+        Config::load(&self.lock_args.nodes, settings)
     }
 }
 
-/// No lock lives longer.
-const LIFE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+/// The library's upper limit for a TTL.
+const TTL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// What is too long for an option.
+/// Returns the help text that follows the options.
 pub(crate) fn help() -> String {
     exit::run_help() + "\n\n" + report::HELP
 }
 
-/// The forms of a command.
+/// The usage lines for the three forms of `quorlock run`.
 pub(crate) const USAGE: &str = "quorlock run [OPTIONS] [--] <RESOURCE> [--] <COMMAND> [ARG]...
        quorlock run [OPTIONS] <RESOURCE> -c <STRING>
        quorlock run [OPTIONS] -r <RESOURCE>... [--] <COMMAND> [ARG]...";
@@ -134,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_is_read_in_every_form() {
+    fn every_command_form_is_parsed() {
         for (args, resources, command) in [
             (&["r", "--", "echo", "-n", "--", "x"][..], "r", &["echo", "-n", "--", "x"][..]),
             (&["r", "echo", "-n", "--", "x"], "r", &["echo", "-n", "--", "x"]),
@@ -149,10 +152,10 @@ mod tests {
             (&["--resource=r", "-c", "a && b", "-r", "s"], "r s", &["/bin/sh", "-c", "a && b"]),
         ] {
             let given = run(&[&["run", "-N", "redis://a"], args].concat());
-            let wanted = given.claim.wanted().unwrap();
-            assert!(wanted.resources.iter().eq(resources.split(' ')), "{args:?}: {wanted:?}");
+            let target = given.lock_args.target().unwrap();
+            assert!(target.resources.iter().eq(resources.split(' ')), "{args:?}: {target:?}");
             assert_eq!(given.command(), command, "{args:?}");
-            assert!(!given.claim.no_wait, "{args:?}");
+            assert!(!given.lock_args.no_wait, "{args:?}");
         }
     }
 }

@@ -1,5 +1,6 @@
-//! `--report FILE`: what became of a run, for programs. One JSON object, written when all is over and in one step, so that
-//! nobody reads half of it.
+//! `--report FILE`: the outcome of a run as one JSON object.
+//!
+//! The file is replaced atomically at the end of the run, so readers never see a partial report.
 
 use std::{
     ffi::OsString,
@@ -12,25 +13,24 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorlock::{Attempt, Vote};
+use quorlock::{Attempt, LostReason, Vote};
 use serde::Serialize;
 
-use super::loss::Loss;
 use crate::{
-    exit::{self, End, Failure},
-    say::clipped,
+    exit::{self, Exit, Failure},
+    output::truncated,
 };
 
-/// What is known of a run so far.
+/// The facts that are collected during a run for its report.
 #[derive(Debug)]
-pub(crate) struct Record {
-    began: Instant,
+pub(crate) struct RunRecord {
+    started: Instant,
     acquired: Option<Instant>,
     released: Option<Instant>,
-    /// Whether somebody else had the lock.
+    /// Whether acquiring failed because another client held the lock.
     pub(crate) is_taken: bool,
     loss: Option<Loss>,
-    /// What each node said, if it was asked: in the end, or to what took the lock.
+    /// Each node's vote in the attempt that acquired the lock, or in the last failed attempt.
     votes: Vec<NodeVote>,
 }
 
@@ -41,7 +41,7 @@ struct NodeVote {
     error: Option<String>,
 }
 
-/// As [`HELP`] has it.
+/// The JSON object that is written to the file. [`HELP`] documents its fields.
 #[derive(Serialize)]
 struct Report<'a> {
     resource: String,
@@ -66,24 +66,50 @@ enum Outcome {
     Taken,
 }
 
-impl Record {
-    pub(crate) fn begin() -> Self {
-        let began = Instant::now();
+/// The reason why the lock ended before the command did.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Loss {
+    /// The validity expired before quorlock could react.
+    Expired,
+    /// The locker failed.
+    Failed,
+    /// The `--max-hold` limit was reached.
+    MaxHold,
+    /// Extensions kept failing, so the command was terminated before the lock expired.
+    NotExtended,
+    /// A quorum of nodes no longer held the lock.
+    Refused,
+}
+
+impl From<LostReason> for Loss {
+    fn from(reason: LostReason) -> Self {
+        match reason {
+            LostReason::Expired => Self::Expired,
+            LostReason::Refused => Self::Refused,
+            _ => Self::Failed,
+        }
+    }
+}
+
+impl RunRecord {
+    pub(crate) fn start() -> Self {
+        let started = Instant::now();
         let (acquired, released, loss) = (None, None, None);
-        Self { began, acquired, released, is_taken: false, loss, votes: Vec::new() }
+        Self { started, acquired, released, is_taken: false, loss, votes: Vec::new() }
     }
 
-    /// Says how long that took.
+    /// Records that the lock was acquired, and returns the time spent waiting for it.
     pub(crate) fn acquired(&mut self) -> Duration {
-        self.acquired.insert(Instant::now()).duration_since(self.began)
+        self.acquired.insert(Instant::now()).duration_since(self.started)
     }
 
     pub(crate) fn released(&mut self, loss: Option<Loss>) {
         (self.released, self.loss) = (Some(Instant::now()), loss);
     }
 
-    /// What each node said to the latest attempt.
-    pub(crate) fn voted(&mut self, attempt: &Attempt) {
+    /// Records each node's vote in `attempt`, replacing earlier votes.
+    pub(crate) fn record_votes(&mut self, attempt: &Attempt) {
         let vote = |(node, vote): (&str, &Vote)| NodeVote {
             node: node.into(),
             vote: name(vote),
@@ -92,27 +118,28 @@ impl Record {
         self.votes = attempt.votes().map(vote).collect();
     }
 
-    /// Whether each node could be connected to. None was asked for the lock.
-    pub(crate) fn connected(&mut self, attempt: &Attempt) {
-        self.voted(attempt);
+    /// Records a failure to connect to a quorum. No acquire was sent, so nodes with an error are
+    /// reported as `not-sent` and the others as `pending`.
+    pub(crate) fn record_connect_failure(&mut self, attempt: &Attempt) {
+        self.record_votes(attempt);
         self.votes.iter_mut().for_each(|vote| {
             vote.vote = if vote.error.is_some() { NOT_SENT } else { PENDING };
         });
     }
 
-    /// Writes what a run came to.
+    /// Writes the report for a run that ended with `result`.
     pub(crate) fn write(
         &self,
         file: &Path,
         resources: &[OsString],
-        result: &Result<End, Failure>,
+        result: &Result<Exit, Failure>,
     ) -> io::Result<()> {
         let now = Instant::now();
         let secs = |from: Instant, to: Option<Instant>| (to.unwrap_or(now) - from).as_secs_f64();
         let (exit_code, signal) =
             match result.as_ref().map_or_else(|failure| failure.end, |end| *end) {
-                End::Code(code) => (Some(code), None),
-                End::Signal(signal) => (None, Some(signal)),
+                Exit::Code(code) => (Some(code), None),
+                Exit::Signal(signal) => (None, Some(signal)),
             };
         let names = resources.iter().map(|resource| resource.to_string_lossy().into_owned());
         let report = Report {
@@ -121,7 +148,7 @@ impl Record {
             outcome: self.outcome(result),
             exit_code,
             signal,
-            waited_secs: secs(self.began, self.acquired),
+            waited_secs: secs(self.started, self.acquired),
             held_secs: self.acquired.map(|acquired| secs(acquired, self.released)),
             lost: self.loss,
             votes: &self.votes,
@@ -129,13 +156,13 @@ impl Record {
         replace(file, &(serde_json::to_string(&report)? + "\n"))
     }
 
-    fn outcome(&self, result: &Result<End, Failure>) -> Outcome {
+    fn outcome(&self, result: &Result<Exit, Failure>) -> Outcome {
         match result {
             Ok(_) if self.loss.is_some() => Outcome::Lost,
             Ok(_) => Outcome::Ended,
             Err(_) if self.is_taken => Outcome::Taken,
-            Err(Failure { end: End::Signal(_), .. }) => Outcome::Interrupted,
-            Err(Failure { end: End::Code(exit::NO_QUORUM), .. }) => Outcome::NoQuorum,
+            Err(Failure { end: Exit::Signal(_), .. }) => Outcome::Interrupted,
+            Err(Failure { end: Exit::Code(exit::NO_QUORUM), .. }) => Outcome::NoQuorum,
             Err(_) => Outcome::Failed,
         }
     }
@@ -155,36 +182,37 @@ fn name(vote: &Vote) -> &'static str {
 const NOT_SENT: &str = "not-sent";
 const PENDING: &str = "pending";
 
-/// Where the report will be, found out before anything else is done: nobody should wait for a lock to be told of a mistake.
+/// Resolves the report's path and checks that it is writable, so that a bad path is reported before
+/// waiting for the lock.
 ///
-/// The file is replaced, which is nothing to do to a device, nor to what is written to while the command runs: all of
-/// that would be lost (`--report /dev/stdout >log`).
-pub(crate) fn place(file: &Path) -> Result<PathBuf, Failure> {
-    let mistake = |what: &dyn fmt::Display| {
+/// The report replaces the file, so devices and quorlock's own stdout and stderr are rejected.
+/// Replacing those would lose the command's output (`--report /dev/stdout >log`).
+pub(crate) fn resolve_path(file: &Path) -> Result<PathBuf, Failure> {
+    let invalid = |what: &dyn fmt::Display| {
         let file = file.to_string_lossy();
-        Err(Failure::usage(format_args!("--report {}: {what}", clipped(&file))))
+        Err(Failure::usage(format_args!("--report {}: {what}", truncated(&file))))
     };
-    let place = match (fs::canonicalize(file), file.file_name()) {
-        (Ok(there), _) if there.is_file() && !is_our_output(&there) => there,
+    let path = match (fs::canonicalize(file), file.file_name()) {
+        (Ok(existing), _) if existing.is_file() && !is_own_output(&existing) => existing,
         (Err(error), Some(name)) if error.kind() == io::ErrorKind::NotFound => {
             let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty());
             match fs::canonicalize(folder.unwrap_or_else(|| Path::new("."))) {
                 Ok(folder) => folder.join(name),
-                Err(_) => return mistake(&"there is no such folder"),
+                Err(_) => return invalid(&"there is no such folder"),
             }
         }
-        (Err(error), _) => return mistake(&error),
-        (Ok(_), _) => return mistake(&"it is no file that could be replaced"),
+        (Err(error), _) => return invalid(&error),
+        (Ok(_), _) => return invalid(&"it is no file that could be replaced"),
     };
-    let draft = draft(&place);
-    match fs::write(&draft, "").and_then(|()| fs::remove_file(&draft)) {
-        // It may be the command that makes room.
-        Err(error) if error.kind() != io::ErrorKind::StorageFull => mistake(&error),
-        _ => Ok(place),
+    let temp_path = temp_path(&path);
+    match fs::write(&temp_path, "").and_then(|()| fs::remove_file(&temp_path)) {
+        // A full disk is not an error yet, because the command may free some space.
+        Err(error) if error.kind() != io::ErrorKind::StorageFull => invalid(&error),
+        _ => Ok(path),
     }
 }
 
-fn is_our_output(file: &Path) -> bool {
+fn is_own_output(file: &Path) -> bool {
     let identity = |file: &fs::Metadata| (file.dev(), file.ino());
     let file = fs::metadata(file).map(|file| identity(&file)).ok();
     let outputs = [stdout().as_fd().try_clone_to_owned(), stderr().as_fd().try_clone_to_owned()];
@@ -193,22 +221,22 @@ fn is_our_output(file: &Path) -> bool {
     outputs.any(|output| Some(identity(&output)) == file)
 }
 
-/// Beside the file, which it is to replace in one step.
-fn draft(file: &Path) -> PathBuf {
+/// Returns a temporary path in the same directory as `file`, from which a rename is atomic.
+fn temp_path(file: &Path) -> PathBuf {
     file.with_extension(format!("{}.draft", process::id()))
 }
 
-/// Puts the text in the file's place.
+/// Atomically replaces the contents of `file` with `text`.
 fn replace(file: &Path, text: &str) -> io::Result<()> {
-    let draft = draft(file);
-    let written = fs::write(&draft, text).and_then(|()| fs::rename(&draft, file));
+    let temp_path = temp_path(file);
+    let written = fs::write(&temp_path, text).and_then(|()| fs::rename(&temp_path, file));
     if written.is_err() {
-        let _ = fs::remove_file(&draft);
+        let _ = fs::remove_file(&temp_path);
     }
     written
 }
 
-/// The shape of it.
+/// The help text that describes the report's format.
 pub(crate) const HELP: &str = r#"What --report writes, in one line. Times are in seconds:
   {
     "resource": "nightly-report",

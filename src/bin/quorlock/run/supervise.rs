@@ -1,8 +1,8 @@
-//! The time between the command's start and its end: passes signals on, says how the lock fares, and ends the
-//! command when it is lost. Keeping it alive is the locker's business.
+//! Supervision of the running command: forwards signals, logs failed extensions, and terminates the
+//! command if the lock is lost. The locker's keep-alive extends the lock.
 //!
-//! One loop over one channel, in the main thread. Nothing in it can fail: the lock is not given back before the command
-//! has ended.
+//! The supervisor is one event loop on the main thread. It has no error path, because the lock must
+//! not be released before the command has exited.
 
 use std::{
     future::Future,
@@ -17,65 +17,70 @@ use rustix::process::Signal;
 
 use super::{
     child::Child,
-    loss::Loss,
-    terms::{OnLost, Terms, after, left},
+    policy::{HoldPolicy, OnLost, after, time_until},
+    report::Loss,
 };
 use crate::{
-    exit::End,
-    say::say,
+    exit::Exit,
+    output::log,
     system::{
         signals::{self, Event},
         terminal,
     },
 };
 
+/// Watches the command and its lock until the command exits.
 pub(crate) struct Supervisor<'a> {
     locker: &'a Locker,
     guard: &'a LockGuard,
     lost: LostSignal,
     child: &'a mut Child,
-    terms: Terms,
+    policy: HoldPolicy,
     phase: Phase,
     loss: Option<Loss>,
     outage: Outage,
-    last_try: Option<LastTry>,
-    /// Where the answer to it knocks.
+    final_extension: Option<FinalExtension>,
+    /// Wakes the event loop when a final extension completes.
     waker: Waker,
-    /// We were suspended with all who use the terminal, and follow once the command is.
-    is_to_stop: bool,
-    said_out_of_reach: bool,
+    /// Whether a stop signal has arrived. quorlock suspends itself once the command has stopped.
+    stop_pending: bool,
+    warned_cannot_signal: bool,
 }
 
-/// How extending goes, as far as it was said.
+/// The locker's extension counters at the last check, and whether the current outage has been
+/// logged.
 #[derive(Clone, Copy, Debug, Default)]
 struct Outage {
     extended: u64,
     not_extended: u64,
-    said: bool,
+    is_logged: bool,
 }
 
-/// An extension of our own, before the command is told to end. The locker's may be overdue without having been tried:
-/// we were stopped, all of us, and it is not known who runs first afterwards.
+/// The supervisor's own attempts to extend the lock before it terminates the command.
+///
+/// The keep-alive's extension may be overdue without having been tried: if the whole process was
+/// stopped, the supervisor can resume before the locker's thread does.
 #[derive(Debug)]
-struct LastTry {
-    /// `None` once it is here.
-    answer: Option<Extend>,
-    /// Earliest time to repeat it after a failure.
+struct FinalExtension {
+    /// The extension in flight, or `None` once it has completed.
+    extension: Option<Extend>,
+    /// The earliest time to retry after a failure.
     retry_at: Instant,
-    /// It is not waited for any longer.
+    /// The time after which an extension in flight no longer delays termination.
     until: Instant,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Phase {
-    /// The lock is held, as far as we know.
+    /// The lock is believed to be held.
     Holding,
-    /// The command was told to end. If that was `in_time`, the lock is still there, and the command is not to outlive
-    /// it.
-    Ending { kill_at: Instant, in_time: bool },
-    /// It had its time.
+    /// The command was sent `TERM` and gets `KILL` at `kill_at`. `in_time` means that the lock was
+    /// still valid at `TERM`; the command is then also killed as soon as the lock is lost.
+    Terminating { kill_at: Instant, in_time: bool },
+    /// The grace period is over and the command was sent `KILL`.
     Killing,
-    /// The lock is lost, and nothing is to be done about it.
+    /// The lock was lost or `--max-hold` was reached, and `--on-lost ignore` lets the command run
+    /// on.
     Ignoring,
 }
 
@@ -84,7 +89,7 @@ impl<'a> Supervisor<'a> {
         locker: &'a Locker,
         guard: &'a LockGuard,
         child: &'a mut Child,
-        terms: Terms,
+        policy: HoldPolicy,
         sender: Sender<Event>,
     ) -> Self {
         Self {
@@ -92,89 +97,91 @@ impl<'a> Supervisor<'a> {
             guard,
             lost: guard.lost_signal(),
             child,
-            terms,
+            policy,
             phase: Phase::Holding,
             loss: None,
             outage: Outage::default(),
-            last_try: None,
+            final_extension: None,
             waker: signals::waker(sender),
-            is_to_stop: false,
-            said_out_of_reach: false,
+            stop_pending: false,
+            warned_cannot_signal: false,
         }
     }
 
-    /// Until the command has ended, and, if that is because the lock was lost, all that it has started with it.
-    pub(crate) fn supervise(mut self, events: &Receiver<Event>) -> (End, Option<Loss>) {
+    /// Runs until the command exits. If the supervisor terminated the command, also waits for its
+    /// descendants. Returns the exit status and, if the lock ended first, the reason.
+    pub(crate) fn supervise(mut self, events: &Receiver<Event>) -> (Exit, Option<Loss>) {
         let end = loop {
-            match self.child.end() {
-                Some(end) if !self.is_ending() || self.child.is_gone() => break end,
+            match self.child.try_wait() {
+                Some(end) if !self.is_terminating() || self.child.is_gone() => break end,
                 _ => {}
             }
             self.phase = self.advance();
-            // No event: something may be due. (It is never that all senders are gone: the thread that listens for
-            // signals does not end.)
-            if let Ok(event) = events.recv_timeout(self.idle_for()) {
-                self.heed(event);
+            // An error is a timeout, which means that a timer may be due. The channel cannot
+            // disconnect, because the signal thread never exits.
+            if let Ok(event) = events.recv_timeout(self.next_timeout()) {
+                self.handle_event(event);
             }
-            if self.is_to_stop && !self.is_ending() && self.child.is_stopped() {
-                self.pause();
+            if self.stop_pending && !self.is_terminating() && self.child.is_stopped() {
+                self.suspend();
             }
         };
-        if let (None, Some(why)) = (self.loss, self.lost.reason()) {
-            say("the lock was lost before the command ended");
-            self.loss = Some(why.into());
+        if let (None, Some(reason)) = (self.loss, self.lost.reason()) {
+            log("the lock was lost before the command ended");
+            self.loss = Some(reason.into());
         }
         (end, self.loss)
     }
 
-    fn is_ending(&self) -> bool {
-        matches!(self.phase, Phase::Ending { .. } | Phase::Killing)
+    fn is_terminating(&self) -> bool {
+        matches!(self.phase, Phase::Terminating { .. } | Phase::Killing)
     }
 
-    /// How long nothing is due.
-    fn idle_for(&self) -> Duration {
+    /// Returns how long the event loop can sleep before a timer is due.
+    fn next_timeout(&self) -> Duration {
         let due = match self.phase {
             Phase::Holding => {
-                let due = match &self.last_try {
-                    Some(LastTry { answer: Some(_), until, .. }) => {
-                        self.time_left().max(left(*until))
+                let due = match &self.final_extension {
+                    Some(FinalExtension { extension: Some(_), until, .. }) => {
+                        self.time_until_term().max(time_until(*until))
                     }
-                    Some(LastTry { answer: None, retry_at, .. }) => {
-                        self.time_left().min(left(*retry_at))
+                    Some(FinalExtension { extension: None, retry_at, .. }) => {
+                        self.time_until_term().min(time_until(*retry_at))
                     }
-                    None => self.time_left().saturating_sub(self.terms.margin()),
+                    None => self.time_until_term().saturating_sub(self.policy.margin()),
                 };
-                due.min(self.terms.left()).min(self.terms.ttl / LOOKS_PER_TTL)
+                due.min(self.policy.hold_remaining()).min(self.policy.ttl / CHECKS_PER_TTL)
             }
-            Phase::Ending { kill_at, .. } => left(kill_at),
+            Phase::Terminating { kill_at, .. } => time_until(kill_at),
             Phase::Killing | Phase::Ignoring => Duration::MAX,
         };
-        due.min(GLANCE)
+        due.min(SLEEP_MAX)
     }
 
-    /// Does what is due.
+    /// Acts on expired timers and on a lost lock, and returns the next phase.
     fn advance(&mut self) -> Phase {
         let lost = self.lost.reason();
         match self.phase {
             Phase::Holding => match lost {
-                Some(why) => self.lose(why),
-                None if self.terms.left().is_zero() => self.retire(),
-                None if self.is_in_vain() => self.give_up(),
+                Some(reason) => self.on_lock_lost(reason),
+                None if self.policy.hold_remaining().is_zero() => self.on_max_hold(),
+                None if self.must_terminate() => self.on_not_extended(),
                 None => {
-                    self.look();
+                    self.check_health();
                     Phase::Holding
                 }
             },
-            Phase::Ending { kill_at, in_time }
-                if left(kill_at).is_zero() || in_time && lost.is_some() =>
+            Phase::Terminating { kill_at, in_time }
+                if time_until(kill_at).is_zero() || in_time && lost.is_some() =>
             {
-                let is_running = self.child.end().is_none();
+                let is_running = self.child.try_wait().is_none();
                 if self.child.signal(Signal::KILL) && is_running {
-                    say("the command was still running: killed it");
+                    log("the command was still running: killed it");
                 }
                 Phase::Killing
             }
-            // Somebody may have been started while the others were killed.
+            // Repeat the kill, because a process may have forked while the others were being
+            // killed.
             Phase::Killing => {
                 self.child.signal(Signal::KILL);
                 Phase::Killing
@@ -183,195 +190,212 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// How long the command need not be told to end, though extending fails.
-    fn time_left(&self) -> Duration {
-        match self.terms.on_lost {
-            OnLost::Kill => self.guard.validity().saturating_sub(self.terms.notice()),
+    /// Returns the time until the command must be sent `TERM`, assuming that no extension succeeds.
+    fn time_until_term(&self) -> Duration {
+        match self.policy.on_lost {
+            OnLost::Kill => self.guard.validity().saturating_sub(self.policy.term_threshold()),
             OnLost::Ignore => Duration::MAX,
         }
     }
 
-    /// Whether the command has to be told to end, as the last try to extend the lock has failed too. It is begun early
-    /// enough to take nothing from the command's time, unless we were stopped.
-    fn is_in_vain(&mut self) -> bool {
-        let margin = self.terms.margin();
-        if self.time_left() > margin {
-            self.last_try = None;
+    /// Drives the final extension attempts, and returns `true` if they have failed and the command
+    /// must be terminated now.
+    ///
+    /// The attempts start early enough not to shorten the command's grace period, unless the
+    /// process was stopped.
+    fn must_terminate(&mut self) -> bool {
+        let margin = self.policy.margin();
+        if self.time_until_term() > margin {
+            self.final_extension = None;
             return false;
         }
-        let retry_at = after(margin / LAST_TRIES);
-        let last_try = self.last_try.get_or_insert_with(|| LastTry {
-            answer: Some(self.guard.extend_async(self.terms.ttl)),
+        let retry_at = after(margin / FINAL_ATTEMPTS);
+        let final_extension = self.final_extension.get_or_insert_with(|| FinalExtension {
+            extension: Some(self.guard.extend_async(self.policy.ttl)),
             retry_at,
-            // The command has to be killed in what is left.
+            // Keep part of the remaining validity for killing the command.
             until: after(margin.min(self.guard.validity() / 2)),
         });
         // A node may return between the keep-alive's last retry and the deadline.
-        if last_try.answer.is_none() && left(last_try.retry_at).is_zero() {
-            last_try.answer = Some(self.guard.extend_async(self.terms.ttl));
-            last_try.retry_at = retry_at;
+        if final_extension.extension.is_none() && time_until(final_extension.retry_at).is_zero() {
+            final_extension.extension = Some(self.guard.extend_async(self.policy.ttl));
+            final_extension.retry_at = retry_at;
         }
         let mut context = Context::from_waker(&self.waker);
-        let answer = last_try.answer.as_mut().map(|answer| Pin::new(answer).poll(&mut context));
-        if answer.is_some_and(|answer| answer.is_ready()) {
-            last_try.answer = None;
+        let extension = final_extension
+            .extension
+            .as_mut()
+            .map(|extension| Pin::new(extension).poll(&mut context));
+        if extension.is_some_and(|extension| extension.is_ready()) {
+            final_extension.extension = None;
         }
-        let is_over = last_try.answer.is_none() || left(last_try.until).is_zero();
-        // Asked last: it may have been extended just now.
-        is_over && self.time_left().is_zero()
+        let is_over =
+            final_extension.extension.is_none() || time_until(final_extension.until).is_zero();
+        // Check the validity last, because an extension may have just succeeded.
+        is_over && self.time_until_term().is_zero()
     }
 
-    /// Says, once per outage, that extending fails, and when it no longer does.
-    fn look(&mut self) {
-        if self.terms.on_lost == OnLost::Kill && !self.child.takes_signals() {
-            self.say_out_of_reach();
+    /// Logs once when extensions start failing and once when they recover. Also warns if the
+    /// command cannot be signalled.
+    fn check_health(&mut self) {
+        if self.policy.on_lost == OnLost::Kill && !self.child.can_signal() {
+            self.warn_cannot_signal();
         }
         let Some(stats) = self.locker.stats() else {
             return;
         };
         let failing = stats.not_extended > self.outage.not_extended;
-        let mended = stats.extended > self.outage.extended;
-        if failing && !mended && !self.outage.said {
-            self.outage.said = true;
-            let (validity, away) = (self.guard.validity(), away(&stats));
-            say(format_args!(
-                "cannot extend the lock, trying again: it is valid for {validity:.1?}{away}"
+        let succeeding = stats.extended > self.outage.extended;
+        if failing && !succeeding && !self.outage.is_logged {
+            self.outage.is_logged = true;
+            let (validity, disconnected) = (self.guard.validity(), describe_disconnected(&stats));
+            log(format_args!(
+                "cannot extend the lock, trying again: it is valid for {validity:.1?}{disconnected}"
             ));
-        } else if mended && !failing && self.outage.said {
-            self.outage.said = false;
-            say("the lock is extended again");
+        } else if succeeding && !failing && self.outage.is_logged {
+            self.outage.is_logged = false;
+            log("the lock is extended again");
         }
         self.outage.extended = stats.extended;
         self.outage.not_extended = stats.not_extended;
     }
 
-    /// The command has had the lock for long enough.
-    fn retire(&mut self) -> Phase {
+    /// Applies `--on-lost` after the command has held the lock for `--max-hold`.
+    fn on_max_hold(&mut self) -> Phase {
         self.loss = Some(Loss::MaxHold);
         const WHY: &str = "the lock was held for as long as --max-hold allows";
-        match self.terms.on_lost {
+        match self.policy.on_lost {
             OnLost::Ignore => {
-                say(format_args!("{WHY}, and the command runs on without it"));
+                log(format_args!("{WHY}, and the command runs on without it"));
                 Phase::Ignoring
             }
             OnLost::Kill => {
-                let phase = self.end(self.terms.grace(), true);
-                say(format_args!("{WHY}, ending the command"));
+                let phase = self.terminate(self.policy.grace(), true);
+                log(format_args!("{WHY}, ending the command"));
                 phase
             }
         }
     }
 
-    /// While the lock is there: the command is to be dead before it is not.
-    fn give_up(&mut self) -> Phase {
+    /// Starts terminating the command because extensions keep failing. The grace period is capped
+    /// so that the command is dead before the lock expires.
+    fn on_not_extended(&mut self) -> Phase {
         self.loss = Some(Loss::NotExtended);
         let validity = self.guard.validity();
-        let grace = self.terms.grace().min(validity.saturating_sub(self.terms.margin()));
-        let phase = self.end(grace, true);
-        say(format_args!(
+        let grace = self.policy.grace().min(validity.saturating_sub(self.policy.margin()));
+        let phase = self.terminate(grace, true);
+        log(format_args!(
             "the lock cannot be extended, ending the command: it is valid for {validity:.1?}; \
              raise --ttl to survive an outage or failover longer than about {:.1?}",
-            self.terms.tolerated_outage()
+            self.policy.tolerated_outage()
         ));
         phase
     }
 
-    fn lose(&mut self, why: LostReason) -> Phase {
-        self.loss = Some(why.into());
-        match self.terms.on_lost {
+    /// Applies `--on-lost` after the lock was lost.
+    fn on_lock_lost(&mut self, reason: LostReason) -> Phase {
+        self.loss = Some(reason.into());
+        match self.policy.on_lost {
             OnLost::Ignore => {
-                say(format_args!("the lock is lost, and the command runs on without it: {why}"));
+                log(format_args!("the lock is lost, and the command runs on without it: {reason}"));
                 Phase::Ignoring
             }
             OnLost::Kill => {
-                let phase = self.end(self.terms.grace(), false);
-                say(format_args!("the lock is lost, ending the command: {why}"));
+                let phase = self.terminate(self.policy.grace(), false);
+                log(format_args!("the lock is lost, ending the command: {reason}"));
                 phase
             }
         }
     }
 
-    fn end(&mut self, grace: Duration, in_time: bool) -> Phase {
-        self.pass_on(Signal::TERM);
-        Phase::Ending { kill_at: after(grace), in_time }
+    /// Sends `TERM` to the command and schedules `KILL` after `grace`.
+    fn terminate(&mut self, grace: Duration, in_time: bool) -> Phase {
+        self.forward(Signal::TERM);
+        Phase::Terminating { kill_at: after(grace), in_time }
     }
 
-    fn heed(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         match event {
             Event::Woken => {}
-            Event::Key(signal) | Event::Signal(signal) if terminal::is_stop(signal) => {
-                // Else nobody is stopped: there would be nobody to continue them.
-                if terminal::is_shell_there() {
-                    self.is_to_stop = true;
-                    // The others are for whole groups.
-                    if signal == Signal::TSTP && !self.is_heard(event) {
+            Event::Terminal(signal) | Event::Signal(signal) if terminal::is_stop(signal) => {
+                // Without a job-control shell, nothing would resume the stopped processes.
+                if terminal::has_job_control() {
+                    self.stop_pending = true;
+                    // `TTIN` and `TTOU` already reach the whole process group.
+                    if signal == Signal::TSTP && !self.reached_command(event) {
                         self.child.stop(signal);
                     }
                 }
             }
-            Event::Key(_) if self.is_heard(event) => {
+            Event::Terminal(_) if self.reached_command(event) => {
                 if self.child.is_stopped() {
                     self.child.signal(Signal::CONT);
                 }
             }
-            Event::Key(signal) | Event::Signal(signal) => self.pass_on(signal),
+            Event::Terminal(signal) | Event::Signal(signal) => self.forward(signal),
         }
     }
 
-    /// Whether the command has got this signal without us. Of one that somebody has sent it cannot be known: better
-    /// twice than never.
-    fn is_heard(&self, event: Event) -> bool {
-        matches!(event, Event::Key(_)) && self.child.has_keys()
+    /// Returns `true` if the command is known to have received this signal directly from the
+    /// terminal.
+    ///
+    /// A signal from another process may or may not have gone to the whole group. It is forwarded,
+    /// because delivering it twice is better than not at all.
+    fn reached_command(&self, event: Event) -> bool {
+        matches!(event, Event::Terminal(_)) && self.child.receives_terminal_signals()
     }
 
-    fn pass_on(&mut self, signal: Signal) {
+    /// Forwards `signal` to the command and its descendants.
+    fn forward(&mut self, signal: Signal) {
         if signal == Signal::CONT {
-            self.is_to_stop = false;
+            self.stop_pending = false;
         }
         if !self.child.signal(signal) {
-            self.say_out_of_reach();
+            self.warn_cannot_signal();
         }
-        // Who is stopped acts on no signal but this and `KILL`.
+        // A stopped process does not act on these signals until it is continued.
         if matches!(signal, Signal::HUP | Signal::INT | Signal::QUIT | Signal::TERM) {
             self.child.signal(Signal::CONT);
         }
     }
 
-    /// Stops with the command, until the shell continues us. Nobody extends the lock meanwhile, so nothing may run that
-    /// relies on it, in other groups neither.
-    fn pause(&mut self) {
-        self.is_to_stop = false;
+    /// Suspends quorlock until the shell resumes it. The lock is not extended meanwhile, so this
+    /// also stops the command's descendants in other process groups.
+    fn suspend(&mut self) {
+        self.stop_pending = false;
         let validity = self.guard.validity();
         if !validity.is_zero() {
-            say(format_args!("suspended: the lock is kept for no more than {validity:.1?}"));
+            log(format_args!("suspended: the lock is kept for no more than {validity:.1?}"));
         }
         self.child.stop(Signal::STOP);
-        terminal::stop_ourselves();
-        // Nobody may go on before we know whether the lock was still there.
+        terminal::stop_self();
+        // Check that the lock is still held before the command resumes.
         self.phase = self.advance();
         self.child.signal(Signal::CONT);
     }
 
-    fn say_out_of_reach(&mut self) {
-        if !self.said_out_of_reach {
-            self.said_out_of_reach = true;
-            say("the command runs as another user: we cannot end it, nor pass signals on");
+    fn warn_cannot_signal(&mut self) {
+        if !self.warned_cannot_signal {
+            self.warned_cannot_signal = true;
+            log("the command runs as another user: we cannot end it, nor pass signals on");
         }
     }
 }
 
-/// The nodes that are not connected, each with the reason.
-fn away(stats: &Stats) -> String {
-    let away = stats.nodes.iter().filter(|node| !node.ready);
-    away.filter_map(|node| Some(format!("; {}: {}", node.name, node.last_error.as_ref()?)))
+/// Formats the name and last error of each disconnected node, for appending to a message.
+fn describe_disconnected(stats: &Stats) -> String {
+    let disconnected = stats.nodes.iter().filter(|node| !node.ready);
+    disconnected
+        .filter_map(|node| Some(format!("; {}: {}", node.name, node.last_error.as_ref()?)))
         .collect()
 }
 
-/// Number of extensions attempted shortly before the command is terminated.
-const LAST_TRIES: u32 = 10;
+/// The number of final extension attempts that fit into the safety margin.
+const FINAL_ATTEMPTS: u32 = 10;
 
-/// How often to look how extending goes.
-const LOOKS_PER_TTL: u32 = 20;
+/// How many times per TTL the supervisor checks whether extensions succeed.
+const CHECKS_PER_TTL: u32 = 20;
 
-/// The clock that we sleep by stops while the machine is suspended, and the lock's does not.
-const GLANCE: Duration = Duration::from_secs(1);
+/// The longest time that the event loop sleeps. Its timer stops while the machine is suspended but
+/// the lock's clock does not, so a longer sleep could miss the expiry.
+const SLEEP_MAX: Duration = Duration::from_secs(1);

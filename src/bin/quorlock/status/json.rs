@@ -1,4 +1,4 @@
-//! What nodes say of a lock, and what it comes to, for programs.
+//! JSON output of `quorlock status` and `quorlock watch`.
 
 use std::time::{Duration, SystemTime};
 
@@ -6,16 +6,16 @@ use quorlock::{KeyState, NodeStatus};
 use serde::Serialize;
 
 use super::outcome::{Outcome, holders, quorum, waiting};
-use crate::{exit::Failure, say::token_start};
+use crate::{exit::Failure, output::token_prefix};
 
-/// A line of it.
+/// One line of output: the state of a lock, overall and on each node.
 #[derive(Serialize)]
 struct Lock<'a> {
     time: f64,
     resource: &'a str,
     outcome: &'static str,
     holder: Option<Holder<'a>>,
-    holders: Vec<Voted<'a>>,
+    holders: Vec<VotedHolder<'a>>,
     waiting: Vec<Holder<'a>>,
     votes: usize,
     quorum: usize,
@@ -30,7 +30,7 @@ struct Holder<'a> {
 }
 
 #[derive(Serialize)]
-struct Voted<'a> {
+struct VotedHolder<'a> {
     #[serde(flatten)]
     holder: Holder<'a>,
     votes: usize,
@@ -46,39 +46,42 @@ struct Node<'a> {
     tells: Option<bool>,
 }
 
+/// Serializes the state of one lock as a line of JSON.
 pub(crate) fn line(
     resource: &[u8],
     nodes: &[NodeStatus],
     full_token: bool,
 ) -> Result<String, Failure> {
-    let told = Outcome::of(nodes);
-    let together = nodes.iter().filter(|node| told.is_said_by(node.state())).count();
-    let (outcome, by, votes) = match told {
-        Outcome::Held { by, votes } => ("held", Some(by), votes),
-        Outcome::Shared(_) => ("shared", None, together),
-        Outcome::Permits(_) => ("permits", None, together),
+    let overall = Outcome::of(nodes);
+    let agreeing = nodes.iter().filter(|node| overall.agrees_with(node.state())).count();
+    let (outcome, state, votes) = match overall {
+        Outcome::Held { state, votes } => ("held", Some(state), votes),
+        Outcome::Shared(_) => ("shared", None, agreeing),
+        Outcome::Permits(_) => ("permits", None, agreeing),
         Outcome::Free(votes) => ("free", None, votes),
         Outcome::Split => ("split", None, 0),
         Outcome::Unknown(_) => ("unknown", None, 0),
     };
     let time = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    let who = |who| shown(who, full_token);
+    let convert = |holder| convert_holder(holder, full_token);
     let holders = holders(nodes);
+    let holders =
+        holders.iter().map(|it| VotedHolder { holder: convert(&it.holder), votes: it.votes });
     let lock = Lock {
         time: secs(time.unwrap_or_default()),
         resource: &String::from_utf8_lossy(resource),
         outcome,
-        holder: by.and_then(|state| holder(state, full_token)),
-        holders: holders.iter().map(|it| Voted { holder: who(&it.who), votes: it.votes }).collect(),
-        waiting: waiting(nodes).into_iter().map(who).collect(),
+        holder: state.and_then(|state| holder(state, full_token)),
+        holders: holders.collect(),
+        waiting: waiting(nodes).into_iter().map(convert).collect(),
         votes,
         quorum: quorum(nodes),
-        nodes: nodes.iter().map(|node| said(node, full_token)).collect(),
+        nodes: nodes.iter().map(|node| convert_node(node, full_token)).collect(),
     };
     Ok(serde_json::to_string(&lock).map_err(Failure::system)? + "\n")
 }
 
-fn said(node: &NodeStatus, full_token: bool) -> Node<'_> {
+fn convert_node(node: &NodeStatus, full_token: bool) -> Node<'_> {
     let (state, error) = match node.state() {
         KeyState::Free => ("free", None),
         KeyState::Held { .. } => ("held", None),
@@ -100,22 +103,22 @@ fn said(node: &NodeStatus, full_token: bool) -> Node<'_> {
 fn holder(state: &KeyState, full_token: bool) -> Option<Holder<'_>> {
     let KeyState::Held { token, label, remaining } = state else { return None };
     let remaining_secs = remaining.map(secs);
-    Some(Holder { token: token_start(token, full_token), label: label.as_deref(), remaining_secs })
+    Some(Holder { token: token_prefix(token, full_token), label: label.as_deref(), remaining_secs })
 }
 
-fn shown(who: &quorlock::Holder, full_token: bool) -> Holder<'_> {
-    let quorlock::Holder { token, label, remaining, .. } = who;
+fn convert_holder(holder: &quorlock::Holder, full_token: bool) -> Holder<'_> {
+    let quorlock::Holder { token, label, remaining, .. } = holder;
     let remaining_secs = remaining.map(secs);
-    Holder { token: token_start(token, full_token), label: label.as_deref(), remaining_secs }
+    Holder { token: token_prefix(token, full_token), label: label.as_deref(), remaining_secs }
 }
 
-/// To the millisecond, as nodes have it.
+/// Converts a duration to seconds, rounded to the millisecond precision of the nodes.
 fn secs(time: Duration) -> f64 {
     (time.as_secs_f64() * 1000.0).round() / 1000.0
 }
 
-/// What a line looks like, for the help.
-pub(crate) const JSON: &str = r#"What --json says of a lock, in one line. Times are in seconds, and `time` since 1970.
+/// The help text that describes the JSON format.
+pub(crate) const JSON_HELP: &str = r#"What --json says of a lock, in one line. Times are in seconds, and `time` since 1970.
 What there is not, or is not known, is null:
   {
     "time": 1767225600.0,

@@ -1,4 +1,4 @@
-//! `quorlock status`: what each node says of a lock, or of all locks, and what it comes to.
+//! `quorlock status`: shows the state of one lock or of all locks, on each node and overall.
 
 mod json;
 pub(crate) mod outcome;
@@ -16,25 +16,25 @@ use clap::{
 };
 use quorlock::{NodeStatus, Settings};
 
-use self::{outcome::Outcome, text::Text};
+use self::{outcome::Outcome, text::Renderer};
 use crate::{
-    config::{Config, Nodes},
+    config::{Config, NodeArgs},
     exit::{self, Failure},
+    output::{log, print, quoted},
     resource,
-    say::{answer, quoted, say},
 };
 
 #[derive(Args, Debug)]
 pub(crate) struct Options {
     #[command(flatten)]
-    nodes: Nodes,
+    nodes: NodeArgs,
 
     /// All locks whose names begin so, or all that there are, in a line each. It names the nodes that say something else.
     #[arg(long, value_name = "PREFIX", num_args = 0..=1, default_missing_value = "")]
     all: Option<OsString>,
 
     #[command(flatten)]
-    form: Form,
+    format: Format,
 
     /// The lock to look at.
     #[arg(
@@ -46,9 +46,9 @@ pub(crate) struct Options {
     resource: Option<OsString>,
 }
 
-/// How it is told.
+/// The output options shared by `status` and `watch`.
 #[derive(Args, Clone, Copy, Debug)]
-struct Form {
+struct Format {
     /// For programs: JSON, in a line for each lock.
     #[arg(long)]
     json: bool,
@@ -58,70 +58,71 @@ struct Form {
     full_token: bool,
 }
 
-/// What is told behind the options.
+/// Returns the help text that follows the options.
 pub(crate) fn help() -> String {
-    format!("{}\n\n{}", exit::status_help(), json::JSON)
+    format!("{}\n\n{}", exit::status_help(), json::JSON_HELP)
 }
 
 pub(crate) fn main(options: &Options) -> Result<u8, Failure> {
-    let config = Config::gather(&options.nodes, Settings::default())?;
+    let config = Config::load(&options.nodes, Settings::default())?;
     match &options.resource {
-        Some(resource) => one(&config, resource.as_bytes(), options.form),
-        None => all(&config, options.all.as_deref().unwrap_or_default(), options.form),
+        Some(resource) => show_one(&config, resource.as_bytes(), options.format),
+        None => show_all(&config, options.all.as_deref().unwrap_or_default(), options.format),
     }
 }
 
-fn one(config: &Config, resource: &[u8], form: Form) -> Result<u8, Failure> {
+fn show_one(config: &Config, resource: &[u8], format: Format) -> Result<u8, Failure> {
     let nodes = config.builder(resource)?.status(resource).map_err(Failure::usage)?;
-    let text = match form.json {
-        true => json::line(resource, &nodes, form.full_token)?,
-        false => node_by_node(resource, &nodes, Text::new(form.full_token)),
+    let text = match format.json {
+        true => json::line(resource, &nodes, format.full_token)?,
+        false => render_nodes(resource, &nodes, Renderer::new(format.full_token)),
     };
-    answer(text)?;
-    Ok(Outcome::of(&nodes).code())
+    print(text)?;
+    Ok(Outcome::of(&nodes).exit_code())
 }
 
-fn node_by_node(resource: &[u8], nodes: &[NodeStatus], text: Text) -> String {
-    let names: Vec<_> = nodes.iter().map(called).collect();
+fn render_nodes(resource: &[u8], nodes: &[NodeStatus], text: Renderer) -> String {
+    let names: Vec<_> = nodes.iter().map(node_label).collect();
     let width = names.iter().map(String::len).max().unwrap_or(0);
     let lines = names.iter().zip(nodes);
     let lines = lines.map(|(name, node)| format!("{name:width$}  {}\n", text.node(node)));
-    let each = text.each(nodes).into_iter().map(|who| format!("  {who}\n"));
+    let participants =
+        text.participants(nodes).into_iter().map(|participant| format!("  {participant}\n"));
     let outcome = format!("{}: {}\n", quoted(resource), text.outcome(nodes));
-    lines.chain([outcome]).chain(each).collect()
+    lines.chain([outcome]).chain(participants).collect()
 }
 
-/// With the server that has answered for it, if that may be another one the next time.
-fn called(node: &NodeStatus) -> String {
+/// Returns the node's name, plus the address of the master that replied if that can change.
+fn node_label(node: &NodeStatus) -> String {
     let master = node.master().map(|master| format!(" (master {master})"));
     node.name().to_owned() + &master.unwrap_or_default()
 }
 
-fn all(config: &Config, prefix: &OsStr, form: Form) -> Result<u8, Failure> {
-    let groups = config.ask_each(|group| group.status_all(prefix.as_bytes()))?;
+fn show_all(config: &Config, prefix: &OsStr, format: Format) -> Result<u8, Failure> {
+    let groups = config.query_groups(|group| group.status_all(prefix.as_bytes()))?;
     let groups: Vec<_> = groups.into_iter().map(|(_, locks)| locks).collect();
     let found = groups.iter().flat_map(|locks| &locks.found);
-    let lines = found.map(|(resource, nodes)| line(resource, nodes, form));
+    let lines = found.map(|(resource, nodes)| line(resource, nodes, format));
     let mut text = lines.collect::<Result<String, _>>()?;
-    if text.is_empty() && !form.json {
+    if text.is_empty() && !format.json {
         text = "no locks found\n".into();
     }
-    answer(text)?;
+    print(text)?;
     for (node, error) in groups.iter().flat_map(|locks| &locks.unsearched) {
-        say(format_args!("{node}: {error}"));
+        log(format_args!("{node}: {error}"));
     }
     if groups.iter().all(|locks| locks.is_complete) {
         return Ok(0);
     }
-    say("there may be other locks: too few nodes were searched to the end");
+    log("there may be other locks: too few nodes were searched to the end");
     Ok(exit::NO_QUORUM)
 }
 
-fn line(resource: &[u8], nodes: &[NodeStatus], form: Form) -> Result<String, Failure> {
-    match form.json {
-        true => json::line(resource, nodes, form.full_token),
+fn line(resource: &[u8], nodes: &[NodeStatus], format: Format) -> Result<String, Failure> {
+    match format.json {
+        true => json::line(resource, nodes, format.full_token),
         false => {
-            let text = Text::new(form.full_token).line(nodes);
+            let text = Renderer::new(format.full_token).line(nodes);
             Ok(format!("{}: {text}\n", quoted(resource)))
         }
     }

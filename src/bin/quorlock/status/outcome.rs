@@ -1,4 +1,4 @@
-//! What it comes to that nodes say this and that of a lock, and the words for it.
+//! The overall state of a lock, derived from the states that the nodes report.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,30 +6,33 @@ use quorlock::{Holder, KeyState, NodeStatus};
 
 use crate::exit;
 
-/// Numbers are of nodes.
+/// The overall state of a lock across all nodes.
 pub(crate) enum Outcome<'a> {
+    /// An exclusive lock that `votes` nodes hold for the same token.
     Held {
-        /// What the nodes have that agree, for as long as a quorum of them does.
-        by: &'a KeyState,
+        /// The holder's state, with the time for which a quorum of nodes will still hold it.
+        state: &'a KeyState,
         votes: usize,
     },
-    /// So many holders, who have it together.
+    /// A read lock with this many holders.
     Shared(usize),
-    /// So many holders, who have a permit each.
+    /// A semaphore with this many permits taken.
     Permits(usize),
+    /// The lock is free on this many nodes, which form a quorum.
     Free(usize),
-    /// All may have said something, and no quorum the same.
+    /// Enough nodes replied, but no quorum of them agrees.
     Split,
-    /// So few have answered that there may be a holder.
+    /// Only this many nodes replied, which is fewer than a quorum, so the lock may be held.
     Unknown(usize),
 }
 
 impl<'a> Outcome<'a> {
     pub(crate) fn of(nodes: &'a [NodeStatus]) -> Self {
-        let count =
-            |is: &dyn Fn(&KeyState) -> bool| nodes.iter().filter(|node| is(node.state())).count();
-        if let Some(by) = NodeStatus::holder(nodes) {
-            return Self::Held { by, votes: count(&|state| is_same(state, by)) };
+        let count = |matches: &dyn Fn(&KeyState) -> bool| {
+            nodes.iter().filter(|node| matches(node.state())).count()
+        };
+        if let Some(held) = NodeStatus::holder(nodes) {
+            return Self::Held { state: held, votes: count(&|state| has_same_token(state, held)) };
         }
         let answered = count(&|state| !matches!(state, KeyState::Unknown(_)));
         let free = count(&|state| matches!(state, KeyState::Free));
@@ -42,7 +45,7 @@ impl<'a> Outcome<'a> {
         }
     }
 
-    pub(crate) fn code(&self) -> u8 {
+    pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self::Held { .. } | Self::Shared(_) | Self::Permits(_) => 0,
             Self::Free(_) | Self::Split => exit::CONFLICT,
@@ -50,10 +53,11 @@ impl<'a> Outcome<'a> {
         }
     }
 
-    /// Whether a node says the same. Who is on which nodes is said of each of several.
-    pub(crate) fn is_said_by(&self, state: &KeyState) -> bool {
+    /// Returns `true` if a node's state matches this outcome. For shared locks and semaphores only
+    /// the kind is compared, because votes are reported for each holder separately.
+    pub(crate) fn agrees_with(&self, state: &KeyState) -> bool {
         match self {
-            Self::Held { by, .. } => is_same(state, by),
+            Self::Held { state: held, .. } => has_same_token(state, held),
             Self::Shared(_) => matches!(state, KeyState::Shared { .. }),
             Self::Permits(_) => has_permits(state),
             Self::Free(_) => matches!(state, KeyState::Free),
@@ -62,35 +66,37 @@ impl<'a> Outcome<'a> {
     }
 }
 
-/// Somebody who is on some nodes.
-pub(crate) struct Member {
-    pub(crate) who: Holder,
-    /// How many.
+/// A holder that at least one node lists.
+pub(crate) struct HolderVotes {
+    pub(crate) holder: Holder,
+    /// The number of nodes that list the holder.
     pub(crate) votes: usize,
 }
 
-/// All who are on any node, first those who have a quorum.
-pub(crate) fn holders(nodes: &[NodeStatus]) -> Vec<Member> {
-    let said: Vec<_> = nodes.iter().flat_map(|node| node.state().holders()).collect();
+/// Returns every holder that any node lists, starting with those that have a quorum.
+pub(crate) fn holders(nodes: &[NodeStatus]) -> Vec<HolderVotes> {
+    let listed: Vec<_> = nodes.iter().flat_map(|node| node.state().holders()).collect();
     let mut votes = BTreeMap::new();
-    said.iter().for_each(|who| *votes.entry(who.token.clone()).or_insert(0) += 1);
-    let all = NodeStatus::holders(nodes).into_iter().chain(said);
-    all.filter_map(|who| Some(Member { votes: votes.remove(&who.token)?, who })).collect()
+    listed.iter().for_each(|holder| *votes.entry(holder.token.clone()).or_insert(0) += 1);
+    let all = NodeStatus::holders(nodes).into_iter().chain(listed);
+    all.filter_map(|holder| Some(HolderVotes { votes: votes.remove(&holder.token)?, holder }))
+        .collect()
 }
 
-/// All who wait, by what any node has of them. Each attempt has a token of its own, so that one who has a label is known by that.
+/// Returns the waiters that any node lists, without duplicates. Each attempt uses a new token, so a
+/// waiter is identified by its label if it has one.
 pub(crate) fn waiting(nodes: &[NodeStatus]) -> Vec<&Holder> {
     let mut seen = BTreeSet::new();
     let all = nodes.iter().flat_map(|node| node.state().waiting());
-    all.filter(|who| seen.insert(who.label.as_ref().unwrap_or(&who.token))).collect()
+    all.filter(|holder| seen.insert(holder.label.as_ref().unwrap_or(&holder.token))).collect()
 }
 
-/// Whether the node has a list of them.
-pub(crate) fn is_list(node: &NodeStatus) -> bool {
+/// Returns `true` if the node stores a list of holders, as it does for shared locks and semaphores.
+pub(crate) fn has_holder_list(node: &NodeStatus) -> bool {
     matches!(node.state(), KeyState::Shared { .. } | KeyState::Permits { .. })
 }
 
-/// How many nodes it takes.
+/// Returns the number of nodes that form a quorum.
 pub(crate) fn quorum(nodes: &[NodeStatus]) -> usize {
     nodes.len() / 2 + 1
 }
@@ -99,9 +105,9 @@ fn has_permits(state: &KeyState) -> bool {
     matches!(state, KeyState::Permits { .. })
 }
 
-fn is_same(state: &KeyState, holder: &KeyState) -> bool {
+fn has_same_token(state: &KeyState, holder: &KeyState) -> bool {
     match (state, holder) {
-        (KeyState::Held { token, .. }, KeyState::Held { token: its, .. }) => token == its,
+        (KeyState::Held { token, .. }, KeyState::Held { token: other, .. }) => token == other,
         _ => false,
     }
 }

@@ -1,72 +1,79 @@
-//! What nodes say of a lock, and what it comes to, in words.
+//! Human-readable output of a lock's state.
 
 use std::time::Duration;
 
 use quorlock::{Holder, KeyState, NodeStatus};
 
-use super::outcome::{Member, Outcome, holders, is_list, quorum, waiting};
-use crate::say::token_start;
+use super::outcome::{HolderVotes, Outcome, has_holder_list, holders, quorum, waiting};
+use crate::output::token_prefix;
 
+/// Formats node states as text.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Text {
+pub(crate) struct Renderer {
     full_token: bool,
-    /// How long ago it was said.
+    /// The age of the node states, which is subtracted from their remaining times.
     age: Duration,
 }
 
-impl Text {
+impl Renderer {
     pub(crate) fn new(full_token: bool) -> Self {
         Self { full_token, age: Duration::ZERO }
     }
 
-    pub(crate) fn after(self, age: Duration) -> Self {
+    pub(crate) fn with_age(self, age: Duration) -> Self {
         Self { age, ..self }
     }
 
-    /// What it comes to, who is there if that may be several, and which nodes say something else.
+    /// Returns a one-line summary: the outcome, any listed holders and waiters, and the nodes that
+    /// disagree.
     pub(crate) fn line(self, nodes: &[NodeStatus]) -> String {
         let outcome = Outcome::of(nodes);
-        let each = self.each(nodes).join("; ");
-        let each = if each.is_empty() { each } else { format!(": {each}") };
-        let others = nodes.iter().filter(|node| !outcome.is_said_by(node.state()));
+        let participants = self.participants(nodes).join("; ");
+        let participants =
+            if participants.is_empty() { participants } else { format!(": {participants}") };
+        let others = nodes.iter().filter(|node| !outcome.agrees_with(node.state()));
         let others = others.map(|node| match node.state() {
             KeyState::Unknown(_) => format!("; {}: no answer", node.name()),
             _ => format!("; {}: {}", node.name(), self.node(node)),
         });
-        self.outcome(nodes) + &each + &others.collect::<String>()
+        self.outcome(nodes) + &participants + &others.collect::<String>()
     }
 
-    /// Each of those who have it together or wait for it, if any node has a list of them.
-    pub(crate) fn each(self, nodes: &[NodeStatus]) -> Vec<String> {
-        if !nodes.iter().any(is_list) {
+    /// Describes each holder and waiter of a shared lock or semaphore. Returns nothing for other
+    /// locks.
+    pub(crate) fn participants(self, nodes: &[NodeStatus]) -> Vec<String> {
+        if !nodes.iter().any(has_holder_list) {
             return Vec::new();
         }
-        let holds = |Member { who, votes }: &Member| {
+        let holds = |HolderVotes { holder, votes }: &HolderVotes| {
             let (name, expires) =
-                (self.name(&who.token, who.label.as_deref()), self.expires(who.remaining));
+                (self.name(&holder.token, holder.label.as_deref()), self.expires(holder.remaining));
             format!("{name} on {votes} of {} nodes, {expires}", nodes.len())
         };
-        let waits =
-            |who: &&Holder| format!("{} waits", self.name(&who.token, who.label.as_deref()));
+        let waits = |holder: &&Holder| {
+            format!("{} waits", self.name(&holder.token, holder.label.as_deref()))
+        };
         holders(nodes).iter().map(holds).chain(waiting(nodes).iter().map(waits)).collect()
     }
 
-    /// What it comes to.
+    /// Describes the overall state of the lock.
     pub(crate) fn outcome(self, nodes: &[NodeStatus]) -> String {
-        let (of, quorum) = (nodes.len(), quorum(nodes));
+        let (total, quorum) = (nodes.len(), quorum(nodes));
         match Outcome::of(nodes) {
-            Outcome::Held { by, votes } => self.state(by, &format!(" on {votes} of {of} nodes")),
+            Outcome::Held { state, votes } => {
+                self.state(state, &format!(" on {votes} of {total} nodes"))
+            }
             Outcome::Shared(holders) => shared(holders),
             Outcome::Permits(holders) => permits(holders),
-            Outcome::Free(free) => format!("free on {free} of {of} nodes"),
+            Outcome::Free(free) => format!("free on {free} of {total} nodes"),
             Outcome::Split => format!("split: nobody holds it on a quorum of {quorum} nodes"),
             Outcome::Unknown(answered) => {
-                format!("unknown: {answered} of {of} nodes answered (need {quorum})")
+                format!("unknown: {answered} of {total} nodes answered (need {quorum})")
             }
         }
     }
 
-    /// What a node says.
+    /// Describes the lock's state on one node.
     pub(crate) fn node(self, node: &NodeStatus) -> String {
         let unfit = node.unfit().map(|error| format!("; has no vote: {error}"));
         self.state(node.state(), "") + &unfit.unwrap_or_default()
@@ -95,9 +102,9 @@ impl Text {
         }
     }
 
-    /// Who it is.
+    /// Formats a holder as its token and label.
     fn name(self, token: &str, label: Option<&str>) -> String {
-        let start = token_start(token, self.full_token);
+        let start = token_prefix(token, self.full_token);
         let dots = if start.len() < token.len() { "…" } else { "" };
         let label = label.map(|label| format!(" ({label})")).unwrap_or_default();
         format!("{start}{dots}{label}")

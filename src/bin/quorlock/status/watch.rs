@@ -1,4 +1,4 @@
-//! `quorlock watch`: a lock as it changes hands.
+//! `quorlock watch`: prints a lock's state whenever it changes.
 
 use std::{
     ffi::OsString,
@@ -15,31 +15,31 @@ use quorlock::{NodeStatus, Settings, Watch};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::{
-    Form,
-    json::{self, JSON},
-    text::Text,
+    Format,
+    json::{self, JSON_HELP},
+    text::Renderer,
 };
 use crate::{
-    config::{Config, Nodes},
+    config::{Config, NodeArgs},
     exit::Failure,
+    output::{log, print},
     resource,
-    say::{answer, say},
 };
 
 #[derive(Args, Debug)]
 pub(crate) struct Options {
     #[command(flatten)]
-    nodes: Nodes,
+    nodes: NodeArgs,
 
     #[command(flatten)]
-    form: Form,
+    format: Format,
 
     /// The lock to watch.
     #[arg(value_name = "RESOURCE", value_parser = OsStringValueParser::new().try_map(resource::parse))]
     resource: OsString,
 }
 
-/// What is told behind the options.
+/// Returns the help text that follows the options.
 pub(crate) fn help() -> String {
     format!(
         "\
@@ -47,50 +47,50 @@ It ends by a signal, or when nobody reads its output any more. Nothing is change
 the nodes. Where a lock goes from one caller to the next within a process, no node
 hears of it.
 
-{JSON}"
+{JSON_HELP}"
     )
 }
 
 pub(crate) fn main(options: &Options) -> Result<u8, Failure> {
     let resource = options.resource.as_bytes();
-    let config = Config::gather(&options.nodes, Settings::default())?;
+    let config = Config::load(&options.nodes, Settings::default())?;
     let watch = config.builder(resource)?.watch(resource).map_err(Failure::usage)?;
     for node in watch.nodes().iter().filter(|node| node.tells() == Some(false)) {
-        say(format_args!("{} does not tell of changes: it is asked once a second", node.name()));
+        log(format_args!("{} does not tell of changes: it is asked once a second", node.name()));
     }
-    show(watch, resource, options.form)
+    show(watch, resource, options.format)
 }
 
-/// Until nobody reads any more.
-fn show(mut watch: Watch, resource: &[u8], form: Form) -> Result<u8, Failure> {
-    let is_live = stdout().is_terminal() && !form.json;
-    let mut log = Log { is_live, holders: None, since: String::new() };
-    let (mut seen_at, mut is_news) = (Instant::now(), true);
+/// Prints state changes until stdout is closed.
+fn show(mut watch: Watch, resource: &[u8], format: Format) -> Result<u8, Failure> {
+    let is_interactive = stdout().is_terminal() && !format.json;
+    let mut log = Log { is_interactive, holders: None, since: String::new() };
+    let (mut seen_at, mut has_changed) = (Instant::now(), true);
     while !is_closed(stdout()) {
         let nodes = watch.nodes();
-        let text = Text::new(form.full_token).after(seen_at.elapsed());
-        let line = match form.json {
-            true => json::line(resource, nodes, form.full_token)?,
+        let text = Renderer::new(format.full_token).with_age(seen_at.elapsed());
+        let line = match format.json {
+            true => json::line(resource, nodes, format.full_token)?,
             false => log.entry(nodes, &text.line(nodes)),
         };
-        let told = if is_news || is_live { answer(line) } else { Ok(()) };
-        if told.is_err() && is_closed(stdout()) {
+        let written = if has_changed || is_interactive { print(line) } else { Ok(()) };
+        if written.is_err() && is_closed(stdout()) {
             break;
         }
-        told?;
-        is_news = watch.changed(TICK);
-        if is_news {
+        written?;
+        has_changed = watch.changed(TICK);
+        if has_changed {
             seen_at = Instant::now();
         }
     }
     Ok(0)
 }
 
-/// Lines with the time of day. On a terminal each is written again while its holder holds the lock, so that the time that is
-/// left runs down.
+/// Formats timestamped output lines. On a terminal, the last line is redrawn while the holders stay
+/// the same, so that its remaining time counts down.
 struct Log {
-    is_live: bool,
-    /// The tokens of all who have it. Nothing at all before the first line.
+    is_interactive: bool,
+    /// The tokens of the current holders, or `None` before the first line.
     holders: Option<Vec<Box<str>>>,
     since: String,
 }
@@ -99,19 +99,22 @@ impl Log {
     fn entry(&mut self, nodes: &[NodeStatus], line: &str) -> String {
         let holders = NodeStatus::holders(nodes).into_iter().map(|holder| holder.token);
         let holders = Some(holders.collect());
-        let goes_on = self.is_live && self.holders == holders;
-        if !goes_on {
+        let redraw = self.is_interactive && self.holders == holders;
+        if !redraw {
             (self.holders, self.since) = (holders, time_of_day());
         }
         let entry = format!("{}  {line}\n", self.since);
-        match self.is_live {
-            true => format!("{}{CUT}{entry}{WRAPPED}", if goes_on { AGAIN } else { "" }),
+        match self.is_interactive {
+            true => format!(
+                "{}{WRAP_OFF}{entry}{WRAP_ON}",
+                if redraw { ERASE_PREVIOUS_LINE } else { "" }
+            ),
             false => entry,
         }
     }
 }
 
-/// By UTC, as the times of all machines can be compared then.
+/// Returns the time of day in UTC, so that output from different machines can be compared.
 fn time_of_day() -> String {
     let time = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let (hours, minutes, seconds) =
@@ -119,19 +122,19 @@ fn time_of_day() -> String {
     format!("{hours:02}:{minutes:02}:{seconds:02}Z")
 }
 
-/// Whether nobody can read any more what is written there.
+/// Returns `true` if the reader of `output` has gone away.
 fn is_closed(output: impl AsFd) -> bool {
     const NOW: Timespec = Timespec { tv_sec: 0, tv_nsec: 0 };
-    // What tells of an end is told unasked.
+    // `poll` reports hang-ups and errors even if no events are requested.
     poll(&mut [PollFd::new(&output, PollFlags::empty())], Some(&NOW)).is_ok_and(|ends| ends > 0)
 }
 
-/// How soon it is noticed that nobody reads any more.
+/// The interval for redrawing the line and checking whether stdout was closed.
 const TICK: Duration = Duration::from_secs(1);
 
-/// Over the line above.
-const AGAIN: &str = "\x1b[A\x1b[2K";
+/// Escape sequence that moves the cursor up and erases that line.
+const ERASE_PREVIOUS_LINE: &str = "\x1b[A\x1b[2K";
 
-/// A line that goes on below could not be written again.
-const CUT: &str = "\x1b[?7l";
-const WRAPPED: &str = "\x1b[?7h";
+/// Escape sequence that disables line wrapping, because a wrapped line cannot be redrawn.
+const WRAP_OFF: &str = "\x1b[?7l";
+const WRAP_ON: &str = "\x1b[?7h";

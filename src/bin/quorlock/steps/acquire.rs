@@ -1,26 +1,94 @@
-//! `quorlock acquire`: a lock that is left to the steps that follow.
+//! `quorlock acquire` and `quorlock hold`: acquire a lock and print its handle.
 
-use quorlock::Settings;
-
-use super::{Taking, tell};
-use crate::{
-    config::Config,
-    exit::{End, Failure},
-    run::{Record, under_lock},
-    system::identity,
+use std::{
+    future::{Future, poll_fn},
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::Poll,
 };
 
-pub(crate) fn main(options: &Taking) -> Result<End, Failure> {
-    let Taking { claim, json } = options;
-    let mut by_whom = Settings::default();
-    by_whom.label = Some(identity::label_of_parent());
-    let config = Config::gather(&claim.nodes, claim.settings())?.or(by_whom);
+use quorlock::{KeepAlive, LockGuard, Locker, ReleaseError, Settings};
+
+use super::{AcquireOptions, print_handle};
+use crate::{
+    config::Config,
+    exit::{self, Exit, Failure},
+    output::log,
+    run::{EventChannel, RunRecord, Wait, release, with_lock},
+    system::{identity, signals, terminal},
+};
+
+/// Runs `quorlock acquire`: prints the handle and exits without releasing the lock.
+pub(crate) fn acquire(options: &AcquireOptions) -> Result<Exit, Failure> {
+    let AcquireOptions { lock_args, json } = options;
+    let mut defaults = Settings::default();
+    defaults.label = Some(identity::parent_label());
+    let config = Config::load(&lock_args.nodes, lock_args.settings())?.or(defaults);
     let ttl = config.settings().ttl.unwrap_or_default();
-    let wanted = claim.wanted()?;
-    under_lock(claim, &config, None, &mut Record::begin(), |_, guard, _, _| {
-        // If nobody can hear of it the lock is released.
-        tell(&guard, wanted, ttl, *json)?;
+    let target = lock_args.target()?;
+    with_lock(lock_args, &config, None, &mut RunRecord::start(), |_, guard, _, _| {
+        // If the handle cannot be printed, the guard is dropped and releases the lock.
+        print_handle(&guard, target, ttl, *json)?;
         guard.into_token();
-        Ok(End::Code(0))
+        Ok(Exit::Code(0))
     })
+}
+
+/// Runs `quorlock hold`: prints the handle and keeps the lock alive until the input ends.
+pub(crate) fn hold(options: &AcquireOptions) -> Result<Exit, Failure> {
+    let AcquireOptions { lock_args, json } = options;
+    let config = Config::load(&lock_args.nodes, lock_args.settings())?;
+    let ttl = config.settings().ttl.unwrap_or_default();
+    let keep_alive = Some(KeepAlive::default());
+    let target = lock_args.target()?;
+    with_lock(
+        lock_args,
+        &config,
+        keep_alive,
+        &mut RunRecord::start(),
+        |locker, guard, signals, _| {
+            print_handle(&guard, target, ttl, *json)?;
+            hold_until_eof(locker, guard, signals)
+        },
+    )
+}
+
+/// Waits for the end of standard input, a signal or the loss of the lock. Releases the lock unless
+/// it was lost.
+fn hold_until_eof(
+    locker: &Locker,
+    guard: LockGuard,
+    (sender, events): EventChannel<'_>,
+) -> Result<Exit, Failure> {
+    let (has_ended, waker) = (Arc::new(AtomicBool::new(false)), signals::waker(sender.clone()));
+    let is_over = has_ended.clone();
+    let notify = move || {
+        has_ended.store(true, Ordering::SeqCst);
+        waker.wake();
+    };
+    terminal::on_stdin_eof(notify).map_err(Failure::system)?;
+    let mut lost = pin!(guard.lost_signal().lost());
+    let done = poll_fn(|context| match lost.as_mut().poll(context) {
+        Poll::Ready(reason) => Poll::Ready(Some(reason)),
+        Poll::Pending if is_over.load(Ordering::SeqCst) => Poll::Ready(None),
+        Poll::Pending => Poll::Pending,
+    });
+    let end = match Wait::new(None, sender, events).block_on(done) {
+        Ok(Some(reason)) => {
+            return Err(Failure::new(exit::LOST, format_args!("the lock is lost: {reason}")));
+        }
+        Ok(None) => Exit::Code(0),
+        Err(signal) => Exit::Signal(signal.as_raw()),
+    };
+    match release(locker, guard) {
+        Err(error @ ReleaseError::NotHeld(_)) => Err(Failure::new(exit::LOST, error)),
+        Err(error) => {
+            log(error);
+            Ok(end)
+        }
+        Ok(()) => Ok(end),
+    }
 }

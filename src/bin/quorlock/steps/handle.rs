@@ -1,8 +1,11 @@
-//! What a script knows a lock by: one word, which a shell variable takes without quotes, whatever bytes the name has.
+//! The handle by which a script refers to a lock. It is one word that needs no shell quoting,
+//! whatever bytes the resource name contains.
 //!
-//! `TOKEN:TTL:RESOURCE`, where of the resource what a shell could take for its own is written as `%FF`. Behind the ttl stands what
-//! kind of lock it is, if it is no plain one: `TOKEN:30000ms,all:RESOURCE,RESOURCE`. The token is the right to release the lock, so
-//! that no message repeats a handle. A fencing token may stand behind it, as `acquire` writes one there.
+//! The format is `TOKEN:TTL:RESOURCE`, with special bytes in the resource percent-encoded. For
+//! other than plain locks, the kind follows the TTL: `TOKEN:30000ms,all:RESOURCE,RESOURCE`. The
+//! parser ignores a trailing fencing token, which `acquire --fencing` prints after the handle.
+//!
+//! The token is enough to release the lock, so error messages never quote a whole handle.
 
 use std::{
     ffi::{OsStr, OsString},
@@ -14,27 +17,27 @@ use std::{
 use quorlock::Token;
 
 use crate::{
-    duration,
     exit::Failure,
-    resource::{self, Wanted, With},
-    say::token_start,
+    output::token_prefix,
+    parse,
+    resource::{self, Mode, Target},
 };
 
 pub(crate) struct Handle {
     pub(crate) token: Token,
-    /// For what the lock was taken, and is extended by unless another time is asked for.
+    /// The TTL that the lock was acquired with, which is also the default for extensions.
     pub(crate) ttl: Duration,
-    pub(crate) wanted: Wanted,
+    pub(crate) target: Target,
 }
 
 impl Handle {
     pub(crate) fn parse(text: &OsStr) -> Result<Self, Failure> {
         let text = text.to_string_lossy();
         Self::read(&text).ok_or_else(|| {
-            let dots = if token_start(&text, false).len() < text.len() { "…" } else { "" };
+            let dots = if token_prefix(&text, false).len() < text.len() { "…" } else { "" };
             Failure::usage(format_args!(
                 "\"{}{dots}\" is no handle: quorlock acquire writes one",
-                token_start(&text, false).escape_debug()
+                token_prefix(&text, false).escape_debug()
             ))
         })
     }
@@ -48,41 +51,42 @@ impl Handle {
             return None;
         }
         let token = parts.next()?.parse().ok()?;
-        let (terms, names) = (parts.next()?, parts.next()?);
-        let (ttl, kind) = terms.split_once(',').unwrap_or((terms, ""));
-        let name = |text| resource::parse(OsString::from_vec(decoded(text)?)).ok();
-        let (with, resources) = match kind {
-            "" => (With::Nobody, vec![name(names)?]),
-            ALL => (With::Nobody, names.split(',').map(name).collect::<Option<_>>()?),
-            SHARED => (With::Readers, vec![name(names)?]),
-            // Who has one need not know how many there are.
-            PERMIT => (With::Permits(1), vec![name(names)?]),
+        let (params, names) = (parts.next()?, parts.next()?);
+        let (ttl, kind) = params.split_once(',').unwrap_or((params, ""));
+        let name = |text| resource::parse(OsString::from_vec(percent_decode(text)?)).ok();
+        let (mode, resources) = match kind {
+            "" => (Mode::Exclusive, vec![name(names)?]),
+            ALL => (Mode::Exclusive, names.split(',').map(name).collect::<Option<_>>()?),
+            SHARED => (Mode::Shared, vec![name(names)?]),
+            // The handle omits the number of permits, which a holder does not normally need.
+            PERMIT => (Mode::Permits(1), vec![name(names)?]),
             _ => return None,
         };
-        let ttl = duration::parse(ttl).ok()?;
-        Some(Self { token, ttl, wanted: Wanted { resources, with } })
+        let ttl = parse::duration(ttl).ok()?;
+        Some(Self { token, ttl, target: Target { resources, mode } })
     }
 }
 
 impl fmt::Display for Handle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Wanted { resources, with } = &self.wanted;
-        let kind = match with {
-            With::Nobody if resources.len() == 1 => "",
-            With::Nobody => ALL,
-            With::Readers => SHARED,
-            With::Permits(_) => PERMIT,
+        let Target { resources, mode } = &self.target;
+        let kind = match mode {
+            Mode::Exclusive if resources.len() == 1 => "",
+            Mode::Exclusive => ALL,
+            Mode::Shared => SHARED,
+            Mode::Permits(_) => PERMIT,
         };
         let comma = if kind.is_empty() { "" } else { "," };
         write!(f, "{}:{}ms{comma}{kind}:", self.token, self.ttl.as_millis())?;
-        let names = resources.iter().map(|resource| encoded(resource.as_bytes(), kind != ALL));
+        let names =
+            resources.iter().map(|resource| percent_encode(resource.as_bytes(), kind != ALL));
         f.write_str(&names.collect::<Vec<_>>().join(","))
     }
 }
 
-fn encoded(resource: &[u8], has_commas: bool) -> String {
+fn percent_encode(resource: &[u8], keep_commas: bool) -> String {
     let is_plain = |byte: u8| {
-        byte.is_ascii_alphanumeric() || PLAIN.contains(&byte) || has_commas && byte == b','
+        byte.is_ascii_alphanumeric() || PLAIN.contains(&byte) || keep_commas && byte == b','
     };
     let char = |byte: &u8| match is_plain(*byte) {
         true => char::from(*byte).to_string(),
@@ -91,7 +95,7 @@ fn encoded(resource: &[u8], has_commas: bool) -> String {
     resource.iter().map(char).collect()
 }
 
-fn decoded(text: &str) -> Option<Vec<u8>> {
+fn percent_decode(text: &str) -> Option<Vec<u8>> {
     let mut parts = text.split('%');
     let mut bytes = parts.next()?.as_bytes().to_vec();
     for part in parts {
@@ -115,28 +119,29 @@ mod tests {
     const TOKEN: &str = "6d1bdd7b6d1bdd7b6d1bdd7b6d1bdd7b6d1bdd7b";
 
     #[test]
-    fn any_name_makes_one_word_and_is_read_back() {
+    fn any_resource_name_round_trips_as_one_word() {
         let every: Vec<u8> = (0..=u8::MAX).collect();
         let names = [&b"nightly-report"[..], b"a b*'\"$\n%", &every, b":x:", b"a,b"];
         let names = names.map(|name| OsString::from_vec(name.into()));
-        let alone = names.iter().map(|name| (vec![name.clone()], With::Nobody));
-        let together = [With::Readers, With::Permits(1)].map(|with| (names[4..].into(), with));
-        for (resources, with) in alone.chain([(names.to_vec(), With::Nobody)]).chain(together) {
-            let wanted = Wanted { resources, with };
+        let exclusive = names.iter().map(|name| (vec![name.clone()], Mode::Exclusive));
+        let shared = [Mode::Shared, Mode::Permits(1)].map(|mode| (names[4..].into(), mode));
+        for (resources, mode) in exclusive.chain([(names.to_vec(), Mode::Exclusive)]).chain(shared)
+        {
+            let target = Target { resources, mode };
             let (token, ttl) = (TOKEN.parse().unwrap(), Duration::from_millis(1500));
-            let text = Handle { token, ttl, wanted: wanted.clone() }.to_string();
+            let text = Handle { token, ttl, target: target.clone() }.to_string();
             let is_plain = |c: char| c.is_ascii_alphanumeric() || "%-._/:@,+=".contains(c);
             assert!(text.chars().all(is_plain), "{text}");
             let read = Handle::parse(OsStr::new(&text)).unwrap();
-            assert_eq!((read.ttl, read.wanted), (ttl, wanted));
-            // All that `acquire --fencing` writes, in quotes.
+            assert_eq!((read.ttl, read.target), (ttl, target));
+            // The whole output of `acquire --fencing`, passed as one argument.
             let fenced = Handle::parse(OsStr::new(&format!("{text} 1767225600000001\n"))).unwrap();
             assert_eq!(fenced.to_string(), text);
         }
     }
 
     #[test]
-    fn what_is_none_is_refused_and_no_token_repeated() {
+    fn invalid_handles_are_rejected_without_leaking_the_token() {
         for text in [
             "",
             "nightly-report",

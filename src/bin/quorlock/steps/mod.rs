@@ -1,10 +1,9 @@
-//! Locks whose steps are separate processes: one takes the lock, others extend and release it, and know it by its handle.
+//! Subcommands for scripts that acquire, extend and release a lock in separate processes. The
+//! processes identify the lock by a handle.
 
 pub(crate) mod acquire;
 pub(crate) mod extend;
-mod force;
 mod handle;
-pub(crate) mod hold;
 pub(crate) mod release;
 
 use std::{ffi::OsString, os::unix::ffi::OsStrExt, time::Duration};
@@ -17,78 +16,85 @@ use self::handle::Handle;
 use crate::{
     config::Config,
     exit::{self, Failure},
-    resource::Wanted,
-    run::Claim,
-    say::{answer, quoted},
-    status::text::Text,
+    output::{print, quoted},
+    resource::Target,
+    run::LockArgs,
+    status::text::Renderer,
 };
 
-/// What `acquire` and `hold` can be told.
+/// The options of `acquire` and `hold`.
 #[derive(Args, Debug)]
-pub(crate) struct Taking {
+pub(crate) struct AcquireOptions {
     #[command(flatten)]
-    claim: Claim,
+    lock_args: LockArgs,
 
     /// For programs: the handle in an object of JSON.
     #[arg(long)]
     json: bool,
 }
 
-/// What `--json` says of a lock that is held.
+/// The `--json` output for a held lock.
 #[derive(Serialize)]
-struct Told {
+struct HandleJson {
     handle: String,
     fencing_token: Option<u64>,
     validity_secs: f64,
 }
 
-/// Writes what the next step has to know.
-fn tell(guard: &LockGuard, wanted: Wanted, ttl: Duration, json: bool) -> Result<(), Failure> {
-    let handle = Handle { token: *guard.token(), ttl, wanted }.to_string();
+/// Prints the lock's handle and fencing token for later steps to use.
+fn print_handle(
+    guard: &LockGuard,
+    target: Target,
+    ttl: Duration,
+    json: bool,
+) -> Result<(), Failure> {
+    let handle = Handle { token: *guard.token(), ttl, target }.to_string();
     let fencing_token = guard.fencing_token().map(FencingToken::get);
     let line = match fencing_token {
         _ if json => {
             let validity_secs = guard.validity().as_secs_f64();
-            let told = Told { handle, fencing_token, validity_secs };
-            serde_json::to_string(&told).map_err(Failure::system)?
+            let object = HandleJson { handle, fencing_token, validity_secs };
+            serde_json::to_string(&object).map_err(Failure::system)?
         }
         Some(number) => format!("{handle} {number}"),
         None => handle,
     };
-    answer(line + "\n")
+    print(line + "\n")
 }
 
-/// For one thing that is to be done at once.
-fn connect(config: &Config, wanted: &Wanted) -> Result<Locker, Failure> {
-    config.builder_of_all(&wanted.resources)?.connect().map_err(|error| match error {
+/// Connects to the nodes that are responsible for `target`, without retrying.
+fn connect(config: &Config, target: &Target) -> Result<Locker, Failure> {
+    config.builder_for_all(&target.resources)?.connect().map_err(|error| match error {
         ConnectError::Config(error) => Failure::usage(error),
         ConnectError::Io(_) => Failure::system(error),
         error => Failure::new(exit::NO_QUORUM, format_args!("no quorum: {error}")),
     })
 }
 
-/// The lock is no longer the one that is meant. Says whose it is.
-fn lost(config: &Config, wanted: &Wanted) -> Result<Failure, Failure> {
-    let now = |resource: &OsString| {
+/// Builds the error for a lock that is no longer held, with the current state of each resource.
+/// Returns `Err` if the nodes' configuration is invalid.
+fn lost_error(config: &Config, target: &Target) -> Result<Failure, Failure> {
+    let current_state = |resource: &OsString| {
         let builder = config.builder(resource.as_bytes())?;
         let nodes = builder.status(resource.as_bytes()).map_err(Failure::usage)?;
-        let name = match wanted.resources.len() {
+        let name = match target.resources.len() {
             1 => String::new(),
             _ => format!("{}: ", quoted(resource.as_bytes())),
         };
-        Ok(name + &Text::new(false).line(&nodes))
+        Ok(name + &Renderer::new(false).line(&nodes))
     };
-    let now = wanted.resources.iter().map(now).collect::<Result<Vec<_>, Failure>>()?.join("; ");
-    let message = format!("the lock on {} is lost: {now}", wanted.quoted());
+    let current_state =
+        target.resources.iter().map(current_state).collect::<Result<Vec<_>, Failure>>()?.join("; ");
+    let message = format!("the lock on {} is lost: {current_state}", target.quoted());
     Ok(Failure::new(exit::LOST, message))
 }
 
-/// What the verbs have in common, and is too long for an option.
+/// Returns the help text that follows the options of `acquire`, `extend`, `release` and `hold`.
 pub(crate) fn help() -> String {
-    exit::steps_help() + "\n\n" + STEPS
+    exit::steps_help() + "\n\n" + STEPS_HELP
 }
 
-const STEPS: &str = r#"A script whose steps are separate processes:
+const STEPS_HELP: &str = r#"A script whose steps are separate processes:
   lock=$(quorlock acquire -t 5m nightly-report) || exit
   trap 'quorlock release "$lock"' EXIT   # also where a step fails
   ./first-step

@@ -1,22 +1,33 @@
-//! `quorlock release`: the end of a lock that another process took.
+//! `quorlock release`: releases a lock that another process acquired, by handle, by token or by
+//! force.
 
-use std::ffi::OsString;
+use std::{
+    collections::BTreeSet,
+    ffi::{OsStr, OsString},
+    io::{IsTerminal, Write, stderr, stdin},
+    os::unix::ffi::OsStrExt,
+};
 
 use clap::Args;
-use quorlock::{ReleaseError, Settings, Token};
+use quorlock::{NodeStatus, ReleaseError, Settings, Token};
 
-use super::{connect, force::force, handle::Handle, lost};
+use super::{connect, handle::Handle, lost_error};
 use crate::{
-    config::{Config, Nodes},
-    exit::{self, End, Failure},
-    resource::{self, Wanted, With},
-    run::CLOSE_MAX,
+    config::{Config, NodeArgs},
+    exit::{self, Exit, Failure},
+    output::{log, quoted},
+    resource::{self, Mode, Target},
+    run::CLOSE_TIMEOUT,
+    status::{
+        outcome::{Outcome, has_holder_list},
+        text::Renderer,
+    },
 };
 
 #[derive(Args, Debug)]
 pub(crate) struct Options {
     #[command(flatten)]
-    nodes: Nodes,
+    nodes: NodeArgs,
 
     /// Release the lock that has this token (quorlock status --full-token), and none that came after it.
     #[arg(long, value_name = "TOKEN", conflicts_with = "force")]
@@ -39,39 +50,119 @@ pub(crate) const USAGE: &str = "quorlock release [OPTIONS] <HANDLE>
        quorlock release [OPTIONS] --token <TOKEN> <RESOURCE>
        quorlock release [OPTIONS] --force [--yes] <RESOURCE>";
 
-pub(crate) fn main(options: &Options) -> Result<End, Failure> {
+pub(crate) fn main(options: &Options) -> Result<Exit, Failure> {
     let resource = || resource::parse(options.lock.clone()).map_err(Failure::usage);
-    let config = || Config::gather(&options.nodes, Settings::default());
+    let config = || Config::load(&options.nodes, Settings::default());
     if options.force {
         return force(&config()?, &resource()?, options.yes);
     }
     if let Some(token) = &options.token {
         let (token, resources) = (token.parse().map_err(Failure::usage)?, vec![resource()?]);
-        // Of what kind its lock is only the nodes know.
-        let kinds = [With::Nobody, With::Readers];
-        let kinds = kinds.map(|with| Wanted { resources: resources.clone(), with });
+        // A bare token does not identify the kind of lock, so try both.
+        let kinds = [Mode::Exclusive, Mode::Shared];
+        let kinds = kinds.map(|mode| Target { resources: resources.clone(), mode });
         return release(&config()?, &token, &kinds);
     }
-    let Handle { token, wanted, .. } = Handle::parse(&options.lock).map_err(|failure| {
+    let Handle { token, target, .. } = Handle::parse(&options.lock).map_err(|failure| {
         Failure::usage(format_args!("{}, and --force takes a name", failure.message))
     })?;
-    release(&config()?, &token, &[wanted])
+    release(&config()?, &token, &[target])
 }
 
-/// Releases the first of these that the token has.
-fn release(config: &Config, token: &Token, wanted: &[Wanted]) -> Result<End, Failure> {
-    let locker = connect(config, &wanted[0])?;
-    let mut results = wanted.iter().map(|wanted| wanted.request(&locker).release(token));
+/// Tries to release `token` from each candidate target in turn, until one succeeds.
+fn release(config: &Config, token: &Token, candidates: &[Target]) -> Result<Exit, Failure> {
+    let locker = connect(config, &candidates[0])?;
+    let mut results = candidates.iter().map(|target| target.request(&locker).release(token));
     let first = results.next().unwrap_or(Ok(()));
     let released = match first {
         Err(ReleaseError::NotHeld(_)) => results.find(Result::is_ok).unwrap_or(first),
         first => first,
     };
-    // The slower nodes are to hear of it too.
-    let _ = locker.close(CLOSE_MAX);
+    // Let the nodes outside the quorum finish the release too.
+    let _ = locker.close(CLOSE_TIMEOUT);
     match released {
-        Ok(()) => Ok(End::Code(0)),
-        Err(ReleaseError::NotHeld(_)) => Err(lost(config, &wanted[0])?),
+        Ok(()) => Ok(Exit::Code(0)),
+        Err(ReleaseError::NotHeld(_)) => Err(lost_error(config, &candidates[0])?),
         Err(error) => Err(Failure::new(exit::NO_QUORUM, error)),
     }
 }
+
+/// Runs `quorlock release --force`: shows the current holders, prompts for confirmation unless
+/// `is_confirmed` is set, and releases their locks.
+///
+/// Only the tokens that were read for display are released, so a client that acquires the lock in
+/// the meantime keeps it.
+fn force(config: &Config, resource: &OsStr, is_confirmed: bool) -> Result<Exit, Failure> {
+    let bytes = resource.as_bytes();
+    let nodes = config.builder(bytes)?.status(bytes).map_err(Failure::usage)?;
+    log(format_args!("{}: {}", quoted(bytes), Renderer::new(false).line(&nodes)));
+    let tokens = tokens(&nodes)?;
+    if !tokens.is_empty() {
+        log(FORCE_WARNING);
+        if !is_confirmed && !confirm()? {
+            return Err(not_released("as you wish"));
+        }
+        // The release script for shared locks also works on exclusive ones, but needs more ACL
+        // permissions.
+        let mode = if nodes.iter().any(has_holder_list) { Mode::Shared } else { Mode::Exclusive };
+        release_tokens(config, &Target { resources: vec![resource.into()], mode }, &tokens)?;
+    }
+    Ok(Exit::Code(0))
+}
+
+/// Returns the tokens of all holders on any node. The list is empty if the lock is free.
+fn tokens(nodes: &[NodeStatus]) -> Result<Vec<Token>, Failure> {
+    let held = nodes.iter().flat_map(|node| node.state().holders());
+    let held: BTreeSet<_> = held.map(|holder| holder.token).collect();
+    match Outcome::of(nodes) {
+        Outcome::Unknown(_) if held.is_empty() => {
+            Err(Failure::new(exit::NO_QUORUM, "nothing is released: too few nodes answer"))
+        }
+        Outcome::Split if held.is_empty() => Err(not_released(NOT_A_QUORLOCK_KEY)),
+        _ => held
+            .into_iter()
+            .map(|token| token.parse().map_err(|_| not_released(NOT_A_QUORLOCK_KEY)))
+            .collect(),
+    }
+}
+
+/// Prompts for confirmation. Fails if stdin or stderr is not a terminal.
+fn confirm() -> Result<bool, Failure> {
+    if !stdin().is_terminal() || !stderr().is_terminal() {
+        return Err(Failure::usage("nobody is there to be asked: --yes releases it"));
+    }
+    let mut reply = String::new();
+    write!(stderr(), "Release it? [y/N] ").map_err(Failure::system)?;
+    stdin().read_line(&mut reply).map_err(Failure::system)?;
+    Ok(matches!(reply.trim(), "y" | "Y" | "yes"))
+}
+
+fn release_tokens(config: &Config, target: &Target, tokens: &[Token]) -> Result<(), Failure> {
+    let locker = connect(config, target)?;
+    let results: Vec<_> =
+        tokens.iter().map(|token| target.request(&locker).release(token)).collect();
+    let _ = locker.close(CLOSE_TIMEOUT);
+    let mut is_released = false;
+    for result in results {
+        match result {
+            // The token may have been on only a minority of the nodes.
+            Err(ReleaseError::NotHeld(attempt)) => is_released |= attempt.granted() > 0,
+            Err(error) => return Err(Failure::new(exit::NO_QUORUM, error)),
+            Ok(()) => is_released = true,
+        }
+    }
+    match is_released {
+        true => log("it is released"),
+        false => return Err(not_released("it has changed hands meanwhile")),
+    }
+    Ok(())
+}
+
+fn not_released(reason: &str) -> Failure {
+    Failure::new(exit::CONFLICT, format_args!("nothing is released: {reason}"))
+}
+
+const FORCE_WARNING: &str =
+    "whoever has it may be at work, and notices when it is extended next: until then two may run";
+
+const NOT_A_QUORLOCK_KEY: &str = "that is no lock of quorlock's. If nobody needs it, delete its key on each node (redis-cli DEL)";

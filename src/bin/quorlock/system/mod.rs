@@ -1,7 +1,7 @@
-//! What the system has for every program: signals, the terminal, and who descends from whom. Knows nothing of locks.
+//! Operating system support that is independent of locks: signals, the terminal, the process tree
+//! and the process's identity.
 
 pub(crate) mod identity;
-pub(crate) mod input;
 pub(crate) mod processes;
 pub(crate) mod signals;
 pub(crate) mod terminal;

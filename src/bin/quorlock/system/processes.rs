@@ -1,4 +1,4 @@
-//! Who descends from whom, as `/proc` has it. Knows nothing of locks or of our command.
+//! The process tree, read from `/proc`.
 
 use std::{fs, path::Path};
 
@@ -7,7 +7,8 @@ use rustix::process::{Pid, getpgrp, getpid};
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Process {
     pub(crate) pid: Pid,
-    /// These three are zero where they are out of our namespace.
+    /// The parent's PID. Like `group` and `session`, it is zero if it lies outside this PID
+    /// namespace.
     pub(crate) parent: i32,
     pub(crate) group: i32,
     pub(crate) session: i32,
@@ -15,9 +16,9 @@ pub(crate) struct Process {
     state: u8,
 }
 
-/// All that there are, or none where the system does not tell.
+/// Returns all processes, or an empty list if `/proc` is not usable.
 pub(crate) fn all() -> Vec<Process> {
-    if !has_our_numbers() {
+    if !is_proc_usable() {
         return Vec::new();
     }
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
@@ -25,29 +26,31 @@ pub(crate) fn all() -> Vec<Process> {
         let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
         Process::parse(pid, &fs::read(entry.path().join("stat")).ok()?)
     });
-    with_parents(stats.collect(), find)
+    reread_orphans(stats.collect(), find)
 }
 
-/// A parent that has ended while we were reading left its children to another: whoever has none is read `again`.
-fn with_parents(all: Vec<Process>, again: impl Fn(Pid) -> Option<Process>) -> Vec<Process> {
+/// Calls `reread` for each process whose parent is missing from `all`. The parent exited during the
+/// scan, so the process has been reparented or is gone too.
+fn reread_orphans(all: Vec<Process>, reread: impl Fn(Pid) -> Option<Process>) -> Vec<Process> {
     let mut pids: Vec<_> = all.iter().map(|process| raw(process.pid)).collect();
     pids.sort_unstable();
     let has_parent =
         |process: &Process| process.parent == 0 || pids.binary_search(&process.parent).is_ok();
-    let read = |process| if has_parent(&process) { Some(process) } else { again(process.pid) };
+    let read = |process| if has_parent(&process) { Some(process) } else { reread(process.pid) };
     all.into_iter().filter_map(read).collect()
 }
 
-/// One of them, where the system tells.
+/// Returns the process with this PID, or `None` if it does not exist or `/proc` is not usable.
 pub(crate) fn find(pid: Pid) -> Option<Process> {
-    if !has_our_numbers() {
+    if !is_proc_usable() {
         return None;
     }
     Process::parse(pid, &fs::read(format!("/proc/{}/stat", raw(pid))).ok()?)
 }
 
-/// The process group that we are in. Zero if that began outside of our namespace, which `getpgrp` is not made for.
-pub(crate) fn our_group() -> i32 {
+/// Returns this process's group ID, or zero if the group was created outside this PID namespace.
+/// `getpgrp` cannot represent that case.
+pub(crate) fn own_group() -> i32 {
     match find(getpid()) {
         Some(process) => process.group,
         None if cfg!(target_os = "linux") => 0,
@@ -55,18 +58,19 @@ pub(crate) fn our_group() -> i32 {
     }
 }
 
-/// Those that descend from `root`, parents first. Whom `is_out` picks is left out, with all that descend from it.
+/// Returns the descendants of `root`, parents first. A process for which `is_excluded` returns
+/// `true` is omitted together with its own descendants.
 pub(crate) fn descendants(
     all: &[Process],
     root: Pid,
-    is_out: impl Fn(&Process) -> bool,
+    is_excluded: impl Fn(&Process) -> bool,
 ) -> Vec<Process> {
     let mut found: Vec<Process> = Vec::new();
     let mut parent = root;
-    // No more than there are, whatever was read while numbers were given to others.
+    // Bound the loop, because PID reuse during the scan can make the snapshot cyclic.
     for next in 0..=all.len() {
         let children = all.iter().filter(|process| process.parent == raw(parent));
-        found.extend(children.filter(|process| !is_out(process)));
+        found.extend(children.filter(|process| !is_excluded(process)));
         match found.get(next) {
             Some(process) => parent = process.pid,
             None => break,
@@ -75,8 +79,8 @@ pub(crate) fn descendants(
     found
 }
 
-/// Whether no shell is left that could continue this group once it is stopped. The system does not let a terminal stop
-/// such a group.
+/// Returns `true` if `group` is an orphaned process group, which no shell could resume. The kernel
+/// does not let terminal signals stop such a group.
 pub(crate) fn is_orphaned(all: &[Process], group: i32) -> bool {
     let members = all.iter().filter(|process| process.group == group);
     let mut parents = members.filter_map(|member| {
@@ -86,9 +90,8 @@ pub(crate) fn is_orphaned(all: &[Process], group: i32) -> bool {
     !parents.any(|(member, parent)| parent.session == member.session && parent.group != group)
 }
 
-/// Whether `/proc` is there and has the process numbers that we have: not so in a namespace without a `/proc` of its
-/// own.
-fn has_our_numbers() -> bool {
+/// Returns `true` if `/proc` is mounted and belongs to this process's PID namespace.
+fn is_proc_usable() -> bool {
     let ours = fs::read_link("/proc/self");
     ours.is_ok_and(|link| link == Path::new(&raw(getpid()).to_string()))
 }
@@ -98,22 +101,24 @@ pub(crate) fn raw(pid: Pid) -> i32 {
 }
 
 impl Process {
-    /// One of which no more than the number is known.
-    pub(crate) fn unseen(pid: Pid) -> Self {
+    /// Returns a placeholder for a process of which only the PID is known.
+    pub(crate) fn opaque(pid: Pid) -> Self {
         Self { pid, parent: 0, group: 0, session: 0, has_terminal: false, state: b'?' }
     }
 
-    /// Who cannot be seen is taken to be.
+    /// Returns `true` if the process is stopped or its state is unknown.
     pub(crate) fn is_stopped(&self) -> bool {
         matches!(self.state, b'T' | b'?')
     }
 
-    /// Whether it waits for a child that has not executed anything yet (`vfork`), and cannot be stopped meanwhile.
-    pub(crate) fn is_stuck(&self) -> bool {
+    /// Returns `true` if the process is in uninterruptible sleep. A parent is in that state, and
+    /// cannot be stopped, until its `vfork` child calls `exec`.
+    pub(crate) fn is_uninterruptible(&self) -> bool {
         self.state == b'D'
     }
 
-    /// From `/proc/PID/stat`: `PID (NAME) STATE PARENT GROUP SESSION TERMINAL …`. A name may have anything in it.
+    /// Parses `/proc/PID/stat`: `PID (NAME) STATE PARENT GROUP SESSION TERMINAL …`. The name may
+    /// contain any bytes, including parentheses.
     fn parse(pid: Pid, stat: &[u8]) -> Option<Self> {
         let name_end = stat.iter().rposition(|&byte| byte == b')')?;
         let mut fields = std::str::from_utf8(&stat[name_end + 1..]).ok()?.split_ascii_whitespace();
@@ -134,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_is_read_whatever_it_is_called() {
+    fn stat_is_parsed_for_any_process_name() {
         let read = |stat: &[u8]| Process::parse(Pid::from_raw(12).unwrap(), stat);
         let expected = Process { state: b'Z', ..process(12, 1, 42, 7) };
         assert_eq!(read(b"12 (a) S 9 (b) Z 1 42 7 34816 -1"), Some(expected));
@@ -149,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn descendants_are_found_parents_first_and_without_who_is_out() {
+    fn descendants_are_listed_parents_first_without_excluded_subtrees() {
         let all = [(14, 12), (10, 1), (12, 10), (13, 10), (15, 13), (16, 14), (20, 1)];
         let all = all.map(|(pid, parent)| process(pid, parent, 1, 1));
         let pids = |out: i32| {
@@ -161,10 +166,10 @@ mod tests {
     }
 
     #[test]
-    fn who_lost_a_parent_while_we_were_reading_is_found_with_the_next() {
+    fn process_reparented_during_scan_is_reread() {
         let all = vec![process(1, 0, 1, 1), process(3, 2, 1, 1), process(5, 4, 1, 1)];
-        let again = |pid| (raw(pid) == 3).then(|| process(3, 1, 1, 1));
-        assert_eq!(with_parents(all, again), [process(1, 0, 1, 1), process(3, 1, 1, 1)]);
+        let reread = |pid| (raw(pid) == 3).then(|| process(3, 1, 1, 1));
+        assert_eq!(reread_orphans(all, reread), [process(1, 0, 1, 1), process(3, 1, 1, 1)]);
     }
 
     #[test]

@@ -1,7 +1,15 @@
-//! What it takes to share a terminal: with the command, which is in our process group, with whoever else is there (`|
-//! less`), and with the shell, which may suspend us all and continue us.
+//! Job control and standard input.
+//!
+//! quorlock shares its terminal with the command, with the rest of a pipeline (`| less`), and with
+//! the shell, which may suspend and resume all of them.
 
-use std::os::fd::AsFd;
+use std::{
+    fs::File,
+    io::{self, IsTerminal, Read, stdin},
+    os::{fd::AsFd, unix::fs::FileTypeExt},
+    thread,
+    time::Duration,
+};
 
 use rustix::{
     process::{Signal, getpid, kill_process},
@@ -10,31 +18,70 @@ use rustix::{
 
 use super::processes;
 
-/// Whether this signal asks a process to pause until it is continued.
+/// Returns `true` if `signal` is a job-control stop signal.
 pub(crate) fn is_stop(signal: Signal) -> bool {
     matches!(signal, Signal::TSTP | Signal::TTIN | Signal::TTOU)
 }
 
-/// Whether a shell is there that would continue us.
-pub(crate) fn is_shell_there() -> bool {
+/// Returns `true` if a shell could resume this process group after a stop. Assumes so if `/proc` is
+/// not usable.
+pub(crate) fn has_job_control() -> bool {
     let all = processes::all();
-    all.is_empty() || !processes::is_orphaned(&all, processes::our_group())
+    all.is_empty() || !processes::is_orphaned(&all, processes::own_group())
 }
 
-/// Returns when we are continued.
-pub(crate) fn stop_ourselves() {
-    // We may always signal ourselves.
+/// Stops this process, and returns once it has been continued.
+pub(crate) fn stop_self() {
+    // A process always has permission to signal itself.
     let _ = kill_process(getpid(), Signal::STOP);
 }
 
-/// Whether our group is in the foreground of this terminal, or it is none.
-pub(crate) fn is_ours(terminal: impl AsFd) -> bool {
-    tcgetpgrp(terminal).map_or(true, |group| processes::raw(group) == processes::our_group())
+/// Returns `true` if this process group is in the foreground of `terminal`, or if `terminal` is not
+/// the controlling terminal.
+pub(crate) fn is_foreground(terminal: impl AsFd) -> bool {
+    tcgetpgrp(terminal).map_or(true, |group| processes::raw(group) == processes::own_group())
 }
 
-/// Whether writing would have the system stop our whole group: the terminal is somebody else's at the moment, and set
-/// to refuse what others write (`stty tostop`). As we take the signal for ourselves, we would write again and again.
-pub(crate) fn is_refused_by(output: impl AsFd) -> bool {
-    !is_ours(&output)
+/// Returns `true` if a write to `output` would send `TTOU` to the whole process group, because the
+/// group is in the background and `stty tostop` is set. quorlock handles that signal, so the write
+/// would be retried forever.
+pub(crate) fn would_stop_on_write(output: impl AsFd) -> bool {
+    !is_foreground(&output)
         && tcgetattr(&output).is_ok_and(|modes| modes.local_modes.contains(LocalModes::TOSTOP))
 }
+
+/// Calls `callback` on a new thread when standard input ends, if it is a pipe, socket or terminal.
+///
+/// For other input, `callback` is never called. A file or `/dev/null`, which cron jobs and
+/// background commands get, would end immediately.
+pub(crate) fn on_stdin_eof(callback: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    let input = File::from(stdin().as_fd().try_clone_to_owned()?);
+    let kind = input.metadata()?.file_type();
+    if kind.is_fifo() || kind.is_socket() || input.is_terminal() {
+        let wait = move || {
+            read_to_end(input);
+            callback();
+        };
+        thread::Builder::new().name("quorlock-input".into()).spawn(wait)?;
+    }
+    Ok(())
+}
+
+fn read_to_end(mut input: File) {
+    let mut ignored = [0; 1024];
+    loop {
+        // Reading from the terminal while in the background would stop the process.
+        if input.is_terminal() && !is_foreground(&input) {
+            thread::sleep(FOREGROUND_POLL);
+            continue;
+        }
+        match input.read(&mut ignored) {
+            Ok(0) => return,
+            Err(error) if error.kind() != io::ErrorKind::Interrupted => return,
+            _ => {}
+        }
+    }
+}
+
+/// The interval for checking whether the process is in the foreground again.
+const FOREGROUND_POLL: Duration = Duration::from_millis(200);

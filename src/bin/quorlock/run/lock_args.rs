@@ -1,4 +1,4 @@
-//! What can be said of a lock that is to be taken, whatever is done under it.
+//! The arguments that describe a lock, shared by `run`, `acquire` and `hold`.
 
 use std::{ffi::OsString, time::Duration};
 
@@ -9,17 +9,16 @@ use clap::{
 use quorlock::{RestartGuard, Settings};
 
 use crate::{
-    config::Nodes,
-    duration,
+    config::NodeArgs,
     exit::{self, Failure},
-    number::number,
-    resource::{self, Wanted, With},
+    parse,
+    resource::{self, Mode, Target},
 };
 
 #[derive(Args, Debug)]
-pub(crate) struct Claim {
+pub(crate) struct LockArgs {
     #[command(flatten)]
-    pub(crate) nodes: Nodes,
+    pub(crate) nodes: NodeArgs,
 
     /// A resource, in place of <RESOURCE>. Of several (-r a -r b) all are locked or none, and in which order they are given makes no
     /// difference.
@@ -33,17 +32,17 @@ pub(crate) struct Claim {
 
     /// Take one of N permits, 1 to 100, as of a semaphore: so many may have the resource at a time. All who ask for one must say the
     /// same number.
-    #[arg(long, value_name = "N", value_parser = number::<1, 100>, conflicts_with = "shared")]
+    #[arg(long, value_name = "N", value_parser = parse::number::<1, 100>, conflicts_with = "shared")]
     permits: Option<u8>,
 
     /// For how long the lock is taken: in seconds, or with a unit, as all durations (500ms, 30s, 5m, 1h, 1d). It is
     /// extended every third of this while a command runs, or `hold` does; if this machine dies, the others wait for so
     /// long. Default: 30s.
-    #[arg(short, long, value_name = "DURATION", allow_negative_numbers = true, value_parser = duration::parse)]
+    #[arg(short, long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration)]
     ttl: Option<Duration>,
 
     /// Wait no longer than this for the lock; 0 is --no-wait. Default: wait for ever.
-    #[arg(short, long, value_name = "DURATION", allow_negative_numbers = true, value_parser = duration::parse)]
+    #[arg(short, long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration)]
     wait: Option<Duration>,
 
     /// Do not wait: one attempt.
@@ -51,22 +50,22 @@ pub(crate) struct Claim {
     pub(super) no_wait: bool,
 
     /// The exit code for a lock that is taken. With 0 nothing is said of it either.
-    #[arg(short = 'E', long, value_name = "N", default_value_t = exit::CONFLICT, value_parser = number::<0, 255>, env = "QUORLOCK_CONFLICT_EXIT_CODE", hide_env = true)]
+    #[arg(short = 'E', long, value_name = "N", default_value_t = exit::CONFLICT, value_parser = parse::number::<0, 255>, env = "QUORLOCK_CONFLICT_EXIT_CODE", hide_env = true)]
     pub(crate) conflict_exit_code: u8,
 
     /// How long a node may take to answer before it counts as failed. Default: a twentieth of the ttl, within
     /// 5 to 50 ms.
-    #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = duration::parse)]
+    #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration)]
     node_timeout: Option<Duration>,
 
     /// What to do about nodes that were restarted and may have forgotten who holds what. As this command does not live
     /// long enough to see much of them, `always` is what protects: a node that is up for less than --ttl-max has no
     /// vote.
     #[arg(long, value_enum, value_name = "WHEN")]
-    restart_guard: Option<Guard>,
+    restart_guard: Option<RestartGuardArg>,
 
     /// The longest ttl, or --at-least, that anybody uses with these nodes: how long a restarted node has no vote. Default: the ttl.
-    #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = duration::parse)]
+    #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration)]
     ttl_max: Option<Duration>,
 
     /// Take the lock with a number that is higher than any earlier holder's, for a store that refuses what is stale. `run`
@@ -103,7 +102,7 @@ pub(crate) struct Claim {
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
-pub(crate) enum Guard {
+pub(crate) enum RestartGuardArg {
     /// Let every node vote.
     Off,
     /// Hold a node back once it was seen to be restarted.
@@ -114,29 +113,30 @@ pub(crate) enum Guard {
     TrustPersisted,
 }
 
-impl Claim {
-    /// What is to be locked.
-    pub(crate) fn wanted(&self) -> Result<Wanted, Failure> {
-        let with = match self.permits {
-            Some(permits) => With::Permits(permits.into()),
-            None if self.shared => With::Readers,
-            None => With::Nobody,
+impl LockArgs {
+    /// Returns the resources and lock mode. Fails if the options cannot be combined.
+    pub(crate) fn target(&self) -> Result<Target, Failure> {
+        let mode = match self.permits {
+            Some(permits) => Mode::Permits(permits.into()),
+            None if self.shared => Mode::Shared,
+            None => Mode::Exclusive,
         };
         let resources: Vec<_> = self.resource.iter().chain(&self.resources).cloned().collect();
-        let mistake = match (with, resources.len()) {
-            (With::Permits(_), _) if self.fencing => String::from(FENCED),
-            (With::Permits(_), 2..) => format!("--permits {ONE_AT_A_TIME} {}", resources.len()),
-            (With::Readers, 2..) => format!("--shared {ONE_AT_A_TIME} {}", resources.len()),
-            _ => return Ok(Wanted { resources, with }),
+        let message = match (mode, resources.len()) {
+            (Mode::Permits(_), _) if self.fencing => String::from(FENCED_PERMIT),
+            (Mode::Permits(_), 2..) => format!("--permits {SINGLE_RESOURCE} {}", resources.len()),
+            (Mode::Shared, 2..) => format!("--shared {SINGLE_RESOURCE} {}", resources.len()),
+            _ => return Ok(Target { resources, mode }),
         };
-        Err(Failure::usage(mistake))
+        Err(Failure::usage(message))
     }
 
+    /// Returns the settings that these arguments override.
     pub(crate) fn settings(&self) -> Settings {
         let mut settings = Settings::default();
         settings.label = if self.no_label { Some(String::new()) } else { self.label.clone() };
         settings.node_timeout = self.node_timeout;
-        settings.restart_guard = self.restart_guard.map(Guard::meant);
+        settings.restart_guard = self.restart_guard.map(RestartGuardArg::to_setting);
         settings.timeout = if self.no_wait { Some(Duration::ZERO) } else { self.wait };
         settings.ttl = self.ttl;
         settings.ttl_max = self.ttl_max;
@@ -144,8 +144,8 @@ impl Claim {
     }
 }
 
-impl Guard {
-    fn meant(self) -> RestartGuard {
+impl RestartGuardArg {
+    fn to_setting(self) -> RestartGuard {
         match self {
             Self::Off => RestartGuard::Off,
             Self::AfterChange => RestartGuard::AfterChange,
@@ -155,6 +155,6 @@ impl Guard {
     }
 }
 
-const FENCED: &str = "--permits comes without a fencing token (--fencing, QUORLOCK_FENCING): several have a permit at a time, and none is the latest";
+const FENCED_PERMIT: &str = "--permits comes without a fencing token (--fencing, QUORLOCK_FENCING): several have a permit at a time, and none is the latest";
 
-const ONE_AT_A_TIME: &str = "takes one resource, and here are";
+const SINGLE_RESOURCE: &str = "takes one resource, and here are";

@@ -1,9 +1,11 @@
-//! Durations as people write them: `10`, `0.5`, `500ms`, `30s`, `5m`, `1h`, `1d`.
+//! Parsers for the durations and numbers in command-line arguments.
 
 use std::time::Duration;
 
-/// A number of seconds, or of the unit behind it. Fractions are fine; signs and exponents are not.
-pub(crate) fn parse(text: &str) -> Result<Duration, String> {
+/// Parses a duration such as `10`, `0.5`, `500ms`, `30s`, `5m`, `1h` or `1d`.
+///
+/// A number without a unit is in seconds. Fractions are accepted; signs and exponents are not.
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let digits_end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, unit) = text.split_at(digits_end);
     let unit_secs = match unit {
@@ -21,20 +23,26 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     Duration::try_from_secs_f64(number * unit_secs).map_err(|_| String::from("too long"))
 }
 
-/// The same for one in which something is to be done.
-pub(crate) fn parse_some(text: &str) -> Result<Duration, String> {
-    let time = parse(text)?;
+/// Parses a duration like [`duration`], but rejects zero.
+pub(crate) fn nonzero_duration(text: &str) -> Result<Duration, String> {
+    let time = duration(text)?;
     if time.is_zero() { Err(String::from("that is no time at all")) } else { Ok(time) }
 }
 
 const EXPECTED: &str = "not a duration such as 10 (seconds), 0.5, 500ms, 30s, 5m, 1h or 1d";
+
+/// Parses an integer in the range `MIN..=MAX`.
+pub(crate) fn number<const MIN: u8, const MAX: u8>(text: &str) -> Result<u8, String> {
+    let number = text.parse().ok().filter(|number| (MIN..=MAX).contains(number));
+    number.ok_or_else(|| format!("not a number from {MIN} to {MAX}"))
+}
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn units_and_fractions_are_read() {
+    fn durations_accept_units_and_fractions() {
         for (text, ms) in [
             ("0", 0),
             ("10", 10_000),
@@ -47,19 +55,19 @@ mod tests {
             ("24h", 86_400_000),
             ("1d", 86_400_000),
         ] {
-            assert_eq!(parse(text), Ok(Duration::from_millis(ms)), "{text}");
+            assert_eq!(duration(text), Ok(Duration::from_millis(ms)), "{text}");
         }
     }
 
     #[test]
-    fn what_is_no_duration_is_refused() {
+    fn invalid_durations_are_rejected() {
         for text in ["", ".", "s", "-1", "+1", "1e3", "1.2.3", "inf", "NaN", "5 s", "é"] {
-            assert_eq!(parse(text), Err(EXPECTED.into()), "{text}");
+            assert_eq!(duration(text), Err(EXPECTED.into()), "{text}");
         }
         for (text, unit) in [("5w", "w"), ("1S", "S"), ("2min", "min")] {
             let expected = format!("there is no unit \"{unit}\", but ms, s, m, h and d");
-            assert_eq!(parse(text), Err(expected), "{text}");
+            assert_eq!(duration(text), Err(expected), "{text}");
         }
-        assert_eq!(parse(&"9".repeat(30)), Err("too long".into()));
+        assert_eq!(duration(&"9".repeat(30)), Err("too long".into()));
     }
 }

@@ -1,0 +1,121 @@
+//! Output and message formatting.
+//!
+//! Diagnostics go to stderr with the prefix `quorlock: `, and requested output goes to stdout. In
+//! `run`, stdout is left to the command.
+
+use std::{
+    borrow::Cow,
+    ffi::{OsStr, OsString},
+    fmt,
+    io::{self, Write, stderr, stdout},
+    os::{fd::AsFd, unix::ffi::OsStrExt},
+    sync::atomic::{AtomicBool, Ordering},
+};
+
+use rustix::{
+    event::{PollFd, PollFlags, Timespec, poll},
+    process::Signal,
+};
+
+use crate::{exit::Failure, system::terminal};
+
+/// Whether `--quiet` is in effect, which suppresses everything except command-line errors.
+static IS_QUIET: AtomicBool = AtomicBool::new(false);
+
+pub(crate) fn set_quiet() {
+    IS_QUIET.store(true, Ordering::Relaxed);
+}
+
+/// Writes a diagnostic to stderr, unless `--quiet` is in effect.
+pub(crate) fn log(message: impl fmt::Display) {
+    if !IS_QUIET.load(Ordering::Relaxed) {
+        log_always(message);
+    }
+}
+
+/// Writes a diagnostic to stderr, even with `--quiet`. The message is dropped if stderr is closed
+/// or if writing would block or stop the process.
+pub(crate) fn log_always(message: impl fmt::Display) {
+    let mut stderr = stderr();
+    if terminal::would_stop_on_write(&stderr) || is_full(&stderr) {
+        return;
+    }
+    // Use a single write, so that lines from several processes do not interleave.
+    let line = format!("quorlock: {message}\n");
+    let _ = stderr.write_all(line.as_bytes());
+}
+
+/// Writes requested output to stdout. If the reader has closed the pipe (`| head`), returns a
+/// failure that silently exits by `SIGPIPE`, like other Unix tools.
+pub(crate) fn print(text: impl AsRef<[u8]>) -> Result<(), Failure> {
+    let mut stdout = stdout();
+    let written = stdout.write_all(text.as_ref()).and_then(|()| stdout.flush());
+    written.map_err(|error| match error.kind() {
+        io::ErrorKind::BrokenPipe => Failure::signalled(Signal::PIPE.as_raw(), ""),
+        _ => Failure::system(format_args!("cannot write what was asked for: {error}")),
+    })
+}
+
+/// Returns `true` if `output` does not become writable within 100 ms (`2>&1 | less`, Ctrl-S). A
+/// blocked write would keep the supervisor from terminating the command in time.
+fn is_full(output: impl AsFd) -> bool {
+    const TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
+    poll(&mut [PollFd::new(&output, PollFlags::OUT)], Some(&TIMEOUT)) == Ok(0)
+}
+
+/// Truncates user input to [`DISPLAY_MAX`] characters for use in a message.
+pub(crate) fn truncated(text: &str) -> Cow<'_, str> {
+    match text.char_indices().nth(DISPLAY_MAX) {
+        Some((end, _)) => format!("{}…", &text[..end]).into(),
+        None => text.into(),
+    }
+}
+
+/// The number of characters of user input that a message quotes.
+const DISPLAY_MAX: usize = 100;
+
+/// Replaces everything after the scheme with `***` wherever `message` quotes a node URL from
+/// `args`.
+pub(crate) fn redact_urls(message: String, args: &[OsString]) -> String {
+    args.iter().fold(message, |message, arg| {
+        let arg = String::from_utf8_lossy(arg.as_bytes());
+        let marks = ["://", "unix:"].into_iter();
+        match marks.filter_map(|mark| Some((arg.find(mark)?, mark))).min() {
+            Some((start, mark)) => message.replace(&arg[start..], &format!("{mark}***")),
+            None => message,
+        }
+    })
+}
+
+/// Quotes a resource name for display, escaping unprintable bytes.
+pub(crate) fn quoted(resource: &[u8]) -> String {
+    format!("{:?}", OsStr::from_bytes(resource))
+}
+
+/// Returns the first eight characters of a token, or all of it if `in_full` is set. The prefix is
+/// enough to distinguish holders but not to release the lock.
+pub(crate) fn token_prefix(token: &str, in_full: bool) -> &str {
+    const PREFIX_LEN: usize = 8;
+    match token.char_indices().nth(PREFIX_LEN) {
+        Some((end, _)) if !in_full => &token[..end],
+        _ => token,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quoting_escapes_only_unprintable_bytes_and_quotes() {
+        for (resource, expected) in [
+            (&b"it's"[..], r#""it's""#),
+            ("b\u{fc}cher/4 2".as_bytes(), "\"b\u{fc}cher/4 2\""),
+            (b"a\n\x1b\xff", r#""a\n\u{1b}\xFF""#),
+            // An unescaped quote would end the string.
+            (b"a\"b", r#""a\"b""#),
+        ] {
+            assert_eq!(quoted(resource), expected);
+        }
+    }
+}

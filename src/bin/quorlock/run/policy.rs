@@ -1,0 +1,77 @@
+//! The limits that apply while the command runs, and the deadlines derived from them.
+
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use clap::ValueEnum;
+
+/// The settings that determine when and how the command is terminated.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HoldPolicy {
+    pub(crate) ttl: Duration,
+    pub(crate) on_lost: OnLost,
+    pub(crate) kill_after: Duration,
+    /// The time at which `--max-hold` is reached, if it is set.
+    pub(crate) hold_until: Option<Instant>,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
+pub(crate) enum OnLost {
+    /// End it and all that it has started: TERM, then KILL.
+    Kill,
+    /// Let it run on.
+    Ignore,
+}
+
+impl HoldPolicy {
+    /// Returns the time between `TERM` and `KILL`: `--kill-after`, capped at a quarter of the TTL.
+    ///
+    /// The cap leaves time to retry an extension, which is first due after a third of the TTL. If
+    /// the lock is already lost, it limits the overlap with the next holder.
+    pub(crate) fn grace(self) -> Duration {
+        self.kill_after.min(self.ttl / 4)
+    }
+
+    /// Returns the safety margin between `KILL` and the lock's expiry. A killed process can take a
+    /// moment to exit on a busy machine.
+    pub(crate) fn margin(self) -> Duration {
+        (self.ttl / 10).min(MARGIN_MAX)
+    }
+
+    /// Returns the remaining validity at which the command must be sent `TERM`.
+    pub(crate) fn term_threshold(self) -> Duration {
+        self.grace() + self.margin()
+    }
+
+    /// Returns the time from a scheduled extension to `TERM`, if every extension fails.
+    ///
+    /// The drift allowance is not subtracted.
+    pub(crate) fn tolerated_outage(self) -> Duration {
+        (self.ttl - self.ttl / 3).saturating_sub(self.term_threshold())
+    }
+
+    /// Returns the `--max-hold` deadline as a Unix timestamp in seconds. It is rounded down, so a
+    /// command that meets it finishes in time.
+    pub(crate) fn deadline(self) -> Option<u64> {
+        let until = SystemTime::now().checked_add(time_until(self.hold_until?))?;
+        until.duration_since(UNIX_EPOCH).ok().map(|since| since.as_secs())
+    }
+
+    /// Returns the time until `--max-hold` is reached, or `Duration::MAX` if it is not set.
+    pub(crate) fn hold_remaining(self) -> Duration {
+        self.hold_until.map_or(Duration::MAX, time_until)
+    }
+}
+
+/// Returns the instant `delay` from now, or one day from now if that would overflow.
+pub(crate) fn after(delay: Duration) -> Instant {
+    let now = Instant::now();
+    now.checked_add(delay).unwrap_or(now + Duration::from_secs(86_400))
+}
+
+pub(crate) fn time_until(until: Instant) -> Duration {
+    until.saturating_duration_since(Instant::now())
+}
+
+/// The upper limit of the safety margin. A killed process exits within it unless it is blocked in
+/// the kernel.
+const MARGIN_MAX: Duration = Duration::from_secs(2);
