@@ -1,4 +1,4 @@
-//! See `checks::round_trip`.
+//! The libFuzzer entry point for `checks::round_trip`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| checks::round_trip::check(data));

@@ -1,4 +1,4 @@
-//! See `checks::sentinel`.
+//! The libFuzzer entry point for `checks::sentinel`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| checks::sentinel::check(data));

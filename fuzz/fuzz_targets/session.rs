@@ -1,4 +1,4 @@
-//! See `checks::session`.
+//! The libFuzzer entry point for `checks::session`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| checks::session::check(data));

@@ -1,4 +1,4 @@
-//! See `checks::url`.
+//! The libFuzzer entry point for `checks::url`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| checks::url::check(data));

@@ -1,6 +1,7 @@
-//! Choices drawn from an input's bytes, from the front; an input that is used up draws zeros.
+//! Helpers that turn a fuzz input into a sequence of choices.
 
-/// What is left of an input.
+/// The unread part of an input. Choices are read from the front, and an exhausted input yields
+/// zeros.
 #[derive(Clone, Copy)]
 pub struct Bytes<'a>(pub &'a [u8]);
 
@@ -21,7 +22,7 @@ impl<'a> Bytes<'a> {
         self.byte() & 1 == 1
     }
 
-    /// A number less than `end`.
+    /// Returns a number in `0..end`.
     pub fn below(&mut self, end: u8) -> u8 {
         self.byte() % end
     }
@@ -34,14 +35,14 @@ impl<'a> Bytes<'a> {
         from[self.index(from.len())]
     }
 
-    /// As many bytes as there are, if not so many.
+    /// Takes up to `len` bytes.
     pub fn take(&mut self, len: usize) -> &'a [u8] {
         let (taken, rest) = self.0.split_at(len.min(self.0.len()));
         self.0 = rest;
         taken
     }
 
-    /// Eight bytes, of which those that there are not are zero.
+    /// Takes eight bytes, padding with zeros if fewer remain.
     pub fn word(&mut self) -> [u8; 8] {
         let mut word = [0; 8];
         let taken = self.take(8);
@@ -49,7 +50,7 @@ impl<'a> Bytes<'a> {
         word
     }
 
-    /// The bytes up to the separator, which is taken too.
+    /// Takes the bytes before `separator`, and skips the separator.
     pub fn field(&mut self, separator: u8) -> &'a [u8] {
         let len = self.0.iter().position(|byte| *byte == separator).unwrap_or(self.0.len());
         let field = self.take(len);
@@ -58,7 +59,7 @@ impl<'a> Bytes<'a> {
     }
 }
 
-/// The bytes in pieces of 1 to `longest`, whose lengths follow from the seed alone.
+/// Splits `bytes` into chunks of 1 to `longest` bytes. The lengths depend only on `seed`.
 pub fn pieces(bytes: &[u8], longest: usize, seed: u64) -> impl Iterator<Item = &[u8]> {
     let mut state = seed | 1;
     let mut rest = bytes;

@@ -1,9 +1,9 @@
-//! Whatever the servers of a cluster say, of each other, of slots and to commands: what makes one node of them does not panic,
-//! says the same however the bytes are cut, answers no more than it was asked, and says `ASKING` no more often than servers have
-//! said `ASK`.
+//! Fuzzes the cluster adapter, which presents a Redis Cluster as a single node.
 //!
-//! An input is a story: what the session asks, what servers answer (rightly, wrongly, or any bytes), and that connections
-//! break and time passes.
+//! The input is a sequence of events: commands from the session, server replies (correct, wrong or
+//! arbitrary bytes), disconnects and elapsed time. The adapter must not panic, must behave the same
+//! however the replies are chunked, must not return more replies than there were commands, and must
+//! not send `ASKING` more often than servers replied `ASK`.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -32,28 +32,29 @@ use super::{
 };
 
 pub fn check(data: &[u8]) {
-    let whole = Story::new(0).tell(Bytes(data));
+    let whole = Scenario::new(0).run(Bytes(data));
     for piece in [1, 3, 7] {
-        assert_eq!(Story::new(piece).tell(Bytes(data)), whole, "in pieces of {piece}");
+        assert_eq!(Scenario::new(piece).run(Bytes(data)), whole, "in pieces of {piece}");
     }
 }
 
-struct Story {
+struct Scenario {
     cluster: Cluster,
     now: Time,
-    /// What each server was asked and has not answered.
-    asked: Vec<VecDeque<Vec<Vec<u8>>>>,
-    /// All that each has said, and how often `ASKING` was said to any.
-    heard: Vec<Vec<u8>>,
+    /// The commands that each server has received and not yet replied to.
+    pending: Vec<VecDeque<Vec<Vec<u8>>>>,
+    /// All bytes that each server has sent. `asking` counts the `ASKING` commands sent to any
+    /// server.
+    received: Vec<Vec<u8>>,
     asking: usize,
-    questions: usize,
+    outstanding: usize,
     answers: Decoder,
-    /// How long the pieces are that bytes come in; 0 is all at once.
+    /// The chunk size in which replies are delivered, or 0 to deliver them whole.
     piece: usize,
-    said: String,
+    transcript: String,
 }
 
-impl Story {
+impl Scenario {
     fn new(piece: usize) -> Self {
         let greeting = Greeting {
             credentials: Credentials::default(),
@@ -76,17 +77,17 @@ impl Story {
         Self {
             cluster: Cluster::new(settings),
             now: Time::from_nanos(1_000_000_000),
-            asked: Vec::new(),
-            heard: Vec::new(),
+            pending: Vec::new(),
+            received: Vec::new(),
             asking: 0,
-            questions: 0,
+            outstanding: 0,
             answers: Decoder::new(Limits::default()),
             piece,
-            said: String::new(),
+            transcript: String::new(),
         }
     }
 
-    fn tell(mut self, mut bytes: Bytes<'_>) -> String {
+    fn run(mut self, mut bytes: Bytes<'_>) -> String {
         self.cluster.open(self.now);
         self.settle();
         for _ in 0..STEPS_MAX {
@@ -96,26 +97,26 @@ impl Story {
             self.step(&mut bytes);
             self.settle();
         }
-        self.said
+        self.transcript
     }
 
     fn step(&mut self, bytes: &mut Bytes<'_>) {
         let choice = bytes.byte();
-        let server = bytes.index(self.asked.len().max(1));
+        let server = bytes.index(self.pending.len().max(1));
         match choice % 8 {
-            0 => self.ask(bytes),
+            0 => self.send_command(bytes),
             1 => self.wait(bytes),
-            2 => self.lose(server),
+            2 => self.disconnect(server),
             3 => {
                 let len = bytes.index(40);
-                self.hear(server, bytes.take(len));
+                self.deliver(server, bytes.take(len));
             }
-            _ => self.answer(server, bytes),
+            _ => self.reply_from(server, bytes),
         }
     }
 
-    /// The session writes a command.
-    fn ask(&mut self, bytes: &mut Bytes<'_>) {
+    /// Writes a command to the adapter, as a session would.
+    fn send_command(&mut self, bytes: &mut Bytes<'_>) {
         let key = bytes.pick(&[&b"{x}1"[..], b"{x}2", b"y"]);
         let words: &[&[u8]] = match bytes.below(6) {
             0 => &[b"SET", key, b"t", b"NX", b"PX", b"1000"],
@@ -129,7 +130,7 @@ impl Story {
         command(&mut written, words);
         let taken = self.cluster.write(self.now, &written, Forgotten::default());
         assert!(taken == 0 || taken == written.len());
-        self.questions += usize::from(taken > 0);
+        self.outstanding += usize::from(taken > 0);
     }
 
     fn wait(&mut self, bytes: &mut Bytes<'_>) {
@@ -138,22 +139,23 @@ impl Story {
         if let Some(due) = self.cluster.poll_timeout().filter(|due| *due <= self.now) {
             self.cluster.handle_timeout(self.now);
             let next = self.cluster.poll_timeout();
-            // Else a driver would look again and again.
+            // A timeout that stays due would make the driver spin.
             assert!(next.is_none_or(|next| next > due), "due again: {next:?}");
         }
     }
 
-    fn lose(&mut self, server: usize) {
-        if server < self.asked.len() {
-            self.asked[server].clear();
+    fn disconnect(&mut self, server: usize) {
+        if server < self.pending.len() {
+            self.pending[server].clear();
             let server = ServerId::at(server).expect("a few");
             self.cluster.handle_disconnected(self.now, server, NodeError::Closed);
         }
     }
 
-    /// A server answers the first that it was asked: as servers do, or by what the bytes say.
-    fn answer(&mut self, server: usize, bytes: &mut Bytes<'_>) {
-        let Some(words) = self.asked.get_mut(server).and_then(VecDeque::pop_front) else {
+    /// Makes `server` reply to its oldest pending command, either correctly or with a redirect or
+    /// error that the input chooses.
+    fn reply_from(&mut self, server: usize, bytes: &mut Bytes<'_>) {
+        let Some(words) = self.pending.get_mut(server).and_then(VecDeque::pop_front) else {
             return;
         };
         let words: Vec<_> = words.iter().map(Vec::as_slice).collect();
@@ -173,14 +175,14 @@ impl Story {
                 None => "+OK\r\n".into(),
             },
         };
-        self.hear(server, reply.as_bytes());
+        self.deliver(server, reply.as_bytes());
     }
 
-    fn hear(&mut self, server: usize, bytes: &[u8]) {
-        if server >= self.asked.len() {
+    fn deliver(&mut self, server: usize, bytes: &[u8]) {
+        if server >= self.pending.len() {
             return;
         }
-        self.heard[server].extend_from_slice(bytes);
+        self.received[server].extend_from_slice(bytes);
         let server = ServerId::at(server).expect("a few");
         let piece = if self.piece == 0 { bytes.len().max(1) } else { self.piece };
         for piece in bytes.chunks(piece) {
@@ -188,19 +190,20 @@ impl Story {
         }
     }
 
-    /// Connects as it is wanted, takes what is written, and reads the answers, until nothing more comes.
+    /// Opens the requested connections and moves bytes in both directions until the adapter is
+    /// idle.
     fn settle(&mut self) {
         for _ in 0..STEPS_MAX {
             let mut opened = Vec::new();
             while let Some(wish) = self.cluster.poll_wish() {
-                self.said.push_str(&format!("{wish:?}\n"));
+                self.transcript.push_str(&format!("{wish:?}\n"));
                 match wish {
-                    Wish::Close(server) => self.asked[server.index()].clear(),
+                    Wish::Close(server) => self.pending[server.index()].clear(),
                     Wish::Open(server, _) => {
-                        let known = self.asked.len().max(server.index() + 1);
-                        self.asked.resize_with(known, VecDeque::new);
-                        self.heard.resize_with(known, Vec::new);
-                        self.asked[server.index()].clear();
+                        let known = self.pending.len().max(server.index() + 1);
+                        self.pending.resize_with(known, VecDeque::new);
+                        self.received.resize_with(known, Vec::new);
+                        self.pending[server.index()].clear();
                         opened.push(server);
                     }
                 }
@@ -222,13 +225,13 @@ impl Story {
             while let Some(words) = Words::next(&mut rest) {
                 let words = words.to_vecs();
                 self.asking += usize::from(words[0] == b"ASKING");
-                self.asked[server.index()].push_back(words);
+                self.pending[server.index()].push_back(words);
             }
             assert!(rest.is_empty(), "half a command");
         }
-        let sent_on = |heard: &Vec<u8>| heard.windows(3).filter(|word| word == b"ASK").count();
-        let sent_on: usize = self.heard.iter().map(sent_on).sum();
-        assert!(self.asking <= sent_on, "ASKING out of turn");
+        let redirects = |heard: &Vec<u8>| heard.windows(3).filter(|word| word == b"ASK").count();
+        let redirects: usize = self.received.iter().map(redirects).sum();
+        assert!(self.asking <= redirects, "ASKING without an ASK redirect");
     }
 
     fn read(&mut self) {
@@ -236,15 +239,16 @@ impl Story {
         self.cluster.heard();
         while let Some(reply) = self.answers.decode().expect("as servers answer") {
             let is_push = reply.raw().starts_with(b">");
-            self.questions = self.questions.checked_sub(usize::from(!is_push)).expect("a question");
-            self.said.push_str(&format!("{}\n", reply.raw().escape_ascii()));
+            self.outstanding =
+                self.outstanding.checked_sub(usize::from(!is_push)).expect("a question");
+            self.transcript.push_str(&format!("{}\n", reply.raw().escape_ascii()));
         }
         match self.cluster.poll_event() {
             None => {}
-            Some(Event::Ready { .. }) => self.said.push_str("ready\n"),
+            Some(Event::Ready { .. }) => self.transcript.push_str("ready\n"),
             Some(Event::Ended(error)) => {
-                self.said.push_str(&format!("{error}\n"));
-                self.questions = 0;
+                self.transcript.push_str(&format!("{error}\n"));
+                self.outstanding = 0;
                 self.answers.reset();
                 self.cluster.open(self.now);
             }
@@ -252,7 +256,7 @@ impl Story {
     }
 }
 
-/// Some ranges, each of some master.
+/// Returns a `CLUSTER SLOTS` reply with up to three slot ranges and arbitrary masters.
 fn map(bytes: &mut Bytes<'_>) -> String {
     let count = bytes.below(4);
     let mut first = 0;

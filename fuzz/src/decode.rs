@@ -1,8 +1,8 @@
-//! Whatever a peer sends: the decoder does not panic, keeps to its limits, and says the same whole, byte by
-//! byte and in pieces of any length.
+//! Fuzzes the RESP decoder with arbitrary bytes. It must not panic, must respect its limits, and
+//! must produce the same result for the whole input, for single bytes and for arbitrary chunks.
 //!
-//! The first byte chooses the limits and the pieces, the others are what comes off the wire. What is decoded
-//! is compared by a hash, so that nothing is allocated for it: this check is to be run a billion times.
+//! The first byte selects the limits and the chunking; the rest is the stream. Results are compared
+//! by hash to avoid allocating, because this target is meant to run a billion times.
 
 use quorlock::{
     ProtocolError,
@@ -19,7 +19,7 @@ pub fn check(data: &[u8]) {
     let decoder = &mut Decoder::new(limits);
     let buffered = usize::from(choice & 1 == 1) * SMALL.buffered;
     if buffered > 0 && bytes.len() > buffered {
-        // More than may be buffered at once: how much that is at a time depends on the pieces.
+        // Whether the buffer limit is hit depends on the chunking, so results cannot be compared.
         let outcome = decode(decoder, bytes.chunks(1));
         assert!(outcome.consumed <= bytes.len());
         return;
@@ -34,15 +34,15 @@ pub fn check(data: &[u8]) {
     assert_eq!(decode(decoder, pieces(bytes, longest, seed)), whole, "in pieces");
 }
 
-/// What a stream came to.
+/// A summary of everything that was decoded from a stream.
 #[derive(Debug, Eq, PartialEq)]
 pub struct Outcome {
-    /// How many replies, and a hash of all that they say.
+    /// The number of replies. `hash` covers their contents.
     pub replies: usize,
     pub hash: u64,
-    /// Whether the stream ended within a reply, or how it broke.
+    /// Whether the stream ended in the middle of a reply, or the error that ended it.
     pub end: Result<bool, ProtocolError>,
-    /// At least so many bytes the replies took on the wire.
+    /// A lower bound on the encoded size of the replies.
     pub consumed: usize,
 }
 
@@ -95,8 +95,8 @@ impl Outcome {
         }
     }
 
-    fn children(&mut self, sign: u64, count: usize, reply: Reply<'_>, depth: usize) {
-        self.mix(sign, u64::try_from(count).unwrap_or(u64::MAX));
+    fn children(&mut self, tag: u64, count: usize, reply: Reply<'_>, depth: usize) {
+        self.mix(tag, u64::try_from(count).unwrap_or(u64::MAX));
         let mut found = 0;
         for child in reply.children() {
             self.walk(child, depth + 1);
@@ -105,20 +105,20 @@ impl Outcome {
         assert_eq!(found, count, "an aggregate has as many elements as it says");
     }
 
-    fn text(&mut self, sign: u64, text: &[u8]) {
+    fn text(&mut self, tag: u64, text: &[u8]) {
         self.consumed += text.len();
-        self.mix(sign, u64::try_from(text.len()).unwrap_or(u64::MAX));
+        self.mix(tag, u64::try_from(text.len()).unwrap_or(u64::MAX));
         for byte in text {
-            self.mix(sign, u64::from(*byte));
+            self.mix(tag, u64::from(*byte));
         }
     }
 
-    /// As FxHash does.
-    fn mix(&mut self, sign: u64, word: u64) {
+    /// Mixes a value into the hash, in the style of FxHash.
+    fn mix(&mut self, tag: u64, word: u64) {
         self.hash =
-            (self.hash.rotate_left(5) ^ word ^ sign << 56).wrapping_mul(0x517c_c1b7_2722_0a95);
+            (self.hash.rotate_left(5) ^ word ^ tag << 56).wrapping_mul(0x517c_c1b7_2722_0a95);
     }
 }
 
-/// Small enough for short inputs to reach.
+/// Limits that short inputs can reach.
 const SMALL: Limits = Limits { depth: 3, elements: 8, bulk: 16, line: 12, buffered: 256 };

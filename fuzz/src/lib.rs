@@ -1,15 +1,16 @@
-//! What is checked of arbitrary bytes. Each file has one `check`, which panics if something is wrong.
+//! The checks behind the fuzz targets. Each target has a module with a `check` function that panics
+//! if an invariant is violated; the other modules are shared helpers and oracles.
 //!
-//! libFuzzer calls it through `fuzz_targets/`; `tests/corpus.rs` includes this file and calls it for every
-//! input that was kept.
+//! libFuzzer calls the checks through `fuzz_targets/`. `tests/corpus.rs` includes this file and
+//! replays the saved corpus.
 
 pub mod bytes;
-pub mod claims;
 pub mod cluster;
-pub mod company;
 pub mod decode;
 pub mod engine;
-pub mod fences;
+pub mod fencing;
+pub mod ledger;
+pub mod lock_kinds;
 pub mod round_trip;
 pub mod sentinel;
 pub mod session;

@@ -1,5 +1,5 @@
-//! What is encoded decodes to itself, whatever bytes are in it: commands as the crate encodes them, and
-//! replies of every type as a server does.
+//! Checks that encoding and decoding round-trip for arbitrary contents: commands from the crate's
+//! encoder, and replies of every RESP type from an independent one.
 
 use std::time::Duration;
 
@@ -29,7 +29,8 @@ pub fn check(data: &[u8]) {
     }
 }
 
-/// Words split at a byte of the input's own choice.
+/// Round-trips a command whose arguments are the input, split at a separator that the input
+/// chooses.
 fn any_command(mut bytes: Bytes<'_>) {
     let (seed, separator) = (bytes.byte(), bytes.byte());
     let words: Vec<&[u8]> = bytes.0.split(|byte| *byte == separator).collect();
@@ -49,7 +50,7 @@ fn lock_command(mut bytes: Bytes<'_>) {
     let (count, counter) = if is_fenced(verb) {
         let (len, count) = (bytes.index(32), u64::from_le_bytes(bytes.word()));
         let counter = bytes.take(len);
-        // There is a name where there is a counter.
+        // A fenced command needs a non-empty counter key.
         (count, if counter.is_empty() { b"c" } else { counter })
     } else {
         (0, &b""[..])
@@ -94,7 +95,7 @@ fn lock_command(mut bytes: Bytes<'_>) {
     assert_words(&wire, seed, &[&run, arguments].concat());
 }
 
-/// Whether the command may be about a fencing counter.
+/// Returns `true` if the command can involve a fencing counter.
 fn is_fenced(verb: Verb) -> bool {
     matches!(verb, Verb::AcquireFenced | Verb::Confirm | Verb::Repair)
 }
@@ -132,7 +133,7 @@ fn assert_decodes(wire: &[u8], seed: u8, expected: &[Tree]) {
     assert!(!decoder.is_mid_reply());
 }
 
-/// A reply, by the sign that it has on the wire.
+/// A RESP value. Each `char` is the type prefix on the wire.
 enum Tree {
     Boolean(bool),
     Double(f64),
@@ -150,25 +151,25 @@ impl Tree {
             1 => Self::Double(f64::from_le_bytes(bytes.word())),
             2 => Self::Integer(i64::from_le_bytes(bytes.word())),
             3 => {
-                let sign = bytes.pick(&['+', '-']);
+                let prefix = bytes.pick(&['+', '-']);
                 let len = bytes.index(32);
                 let mut line = bytes.take(len).to_vec();
                 line.retain(|byte| !b"\r\n".contains(byte));
-                Self::Line(sign, line)
+                Self::Line(prefix, line)
             }
             4 => Self::Line('(', u64::from_le_bytes(bytes.word()).to_string().into_bytes()),
             5 => Self::Null(bytes.pick(&["_\r\n", "$-1\r\n", "*-1\r\n"])),
             6 => {
-                let sign = bytes.pick(&['$', '!', '=']);
+                let prefix = bytes.pick(&['$', '!', '=']);
                 let len = bytes.index(64);
-                Self::Text(sign, bytes.take(len).to_vec())
+                Self::Text(prefix, bytes.take(len).to_vec())
             }
             _ => {
-                let sign = bytes.pick(&['*', '~', '%', '>']);
-                // In the middle of another reply a push is no part of it.
-                let sign = if sign == '>' && depth > 0 { '*' } else { sign };
-                let count = bytes.index(5) * if sign == '%' { 2 } else { 1 };
-                Self::Many(sign, (0..count).map(|_| Self::draw(bytes, depth + 1)).collect())
+                let prefix = bytes.pick(&['*', '~', '%', '>']);
+                // Push messages only occur at the top level.
+                let prefix = if prefix == '>' && depth > 0 { '*' } else { prefix };
+                let count = bytes.index(5) * if prefix == '%' { 2 } else { 1 };
+                Self::Many(prefix, (0..count).map(|_| Self::draw(bytes, depth + 1)).collect())
             }
         }
     }
@@ -182,21 +183,21 @@ impl Tree {
                 wire.extend_from_slice(format!(",{double:e}\r\n").to_lowercase().as_bytes());
             }
             Self::Integer(integer) => wire.extend_from_slice(format!(":{integer}\r\n").as_bytes()),
-            Self::Line(sign, text) => {
-                wire.extend_from_slice(sign.to_string().as_bytes());
+            Self::Line(prefix, text) => {
+                wire.extend_from_slice(prefix.to_string().as_bytes());
                 wire.extend_from_slice(text);
                 wire.extend_from_slice(b"\r\n");
             }
-            Self::Many(sign, elements) => {
-                let count = elements.len() / if *sign == '%' { 2 } else { 1 };
-                wire.extend_from_slice(format!("{sign}{count}\r\n").as_bytes());
+            Self::Many(prefix, elements) => {
+                let count = elements.len() / if *prefix == '%' { 2 } else { 1 };
+                wire.extend_from_slice(format!("{prefix}{count}\r\n").as_bytes());
                 elements.iter().for_each(|element| element.encode(wire));
             }
             Self::Null(text) => wire.extend_from_slice(text.as_bytes()),
-            Self::Text(sign, text) => {
-                let format: &[u8] = if *sign == '=' { b"txt:" } else { b"" };
+            Self::Text(prefix, text) => {
+                let format: &[u8] = if *prefix == '=' { b"txt:" } else { b"" };
                 let len = format.len() + text.len();
-                wire.extend_from_slice(format!("{sign}{len}\r\n").as_bytes());
+                wire.extend_from_slice(format!("{prefix}{len}\r\n").as_bytes());
                 wire.extend_from_slice(format);
                 wire.extend_from_slice(text);
                 wire.extend_from_slice(b"\r\n");

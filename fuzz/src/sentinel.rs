@@ -1,5 +1,5 @@
-//! Whatever a sentinel sends: no panic, the same words whole and in pieces of any length, and each answer to a question that
-//! was asked.
+//! Fuzzes the sentinel connection with arbitrary bytes. It must not panic, must produce the same
+//! messages however the input is chunked, and must match each reply to a query that was sent.
 
 use quorlock::internal::{
     Credentials, Secret,
@@ -13,14 +13,14 @@ pub fn check(data: &[u8]) {
     let Some((&choice, bytes)) = data.split_first() else {
         return;
     };
-    let whole = words(choice, [bytes]);
-    assert_eq!(words(choice, bytes.chunks(1)), whole, "byte by byte");
+    let whole = messages(choice, [bytes]);
+    assert_eq!(messages(choice, bytes.chunks(1)), whole, "byte by byte");
     let longest = 2 + usize::from(choice >> 4);
-    assert_eq!(words(choice, pieces(bytes, longest, choice.into())), whole, "in pieces");
+    assert_eq!(messages(choice, pieces(bytes, longest, choice.into())), whole, "in pieces");
 }
 
-/// What the bytes amount to, and how that ended if it did.
-fn words<'a>(
+/// Returns the messages parsed from `pieces`, and the error that ended parsing, if any.
+fn messages<'a>(
     choice: u8,
     pieces: impl IntoIterator<Item = &'a [u8]>,
 ) -> (Vec<Word>, Option<String>) {
@@ -30,31 +30,29 @@ fn words<'a>(
     if choice & 8 != 0 {
         sentinel.request_details();
     }
-    let questions = u64::from(choice >> 1 & 3);
-    (0..questions).for_each(|asked_at| sentinel.ask(Time::from_nanos(asked_at)));
-    let mut words = Vec::new();
+    let queries = u64::from(choice >> 1 & 3);
+    (0..queries).for_each(|asked_at| sentinel.ask(Time::from_nanos(asked_at)));
+    let mut messages = Vec::new();
     for piece in pieces {
         let fed = sentinel.feed(piece);
         loop {
             match fed.clone().and_then(|()| sentinel.hear()) {
                 Ok(None) => break,
-                Ok(Some(word)) => words.push(word),
-                Err(error) => return (checked(words, questions), Some(error.to_string())),
+                Ok(Some(message)) => messages.push(message),
+                Err(error) => return (checked(messages, queries), Some(error.to_string())),
             }
         }
         sentinel.wrote(sentinel.outgoing().len());
     }
-    (checked(words, questions), None)
+    (checked(messages, queries), None)
 }
 
-/// Answers are in the order of the questions, and no more than those.
-fn checked(words: Vec<Word>, questions: u64) -> Vec<Word> {
-    let answered = words.iter().filter_map(|word| match word {
+/// Asserts that replies match the queries in order and do not outnumber them.
+fn checked(messages: Vec<Word>, queries: u64) -> Vec<Word> {
+    let answered = messages.iter().filter_map(|message| match message {
         Word::Master { asked_at, .. } => Some(asked_at.as_nanos()),
         Word::Switched => None,
     });
-    assert!(
-        answered.zip(0..questions + 1).all(|(asked, place)| asked == place && place < questions)
-    );
-    words
+    assert!(answered.zip(0..queries + 1).all(|(asked, index)| asked == index && index < queries));
+    messages
 }

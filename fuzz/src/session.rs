@@ -1,8 +1,9 @@
-//! Whatever bytes a server sends: a session does not panic, says the same however they are cut, and takes no
-//! reply for more than there were questions, nor for anything else than it says.
+//! Fuzzes a session with arbitrary bytes from its server. It must not panic, must behave the same
+//! however the bytes are chunked, must not report more replies than there were commands, and must
+//! interpret each reply as the oracle in `wire.rs` does.
 //!
-//! An input says how the session stands (greeting, or ready with commands under way, of which only some bytes
-//! are written yet) and then what comes off the wire.
+//! The start of the input selects the session's state: in the handshake, or ready with commands in
+//! flight that may be only partly written. The rest is the server's output.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -24,33 +25,33 @@ use quorlock::internal::{
 use super::{
     bytes::{Bytes, pieces},
     model::{command::Command as Asked, server::Server},
-    wire::{Meaning, Wire, is_of_a_lock},
+    wire::{Meaning, Wire, is_lock_command},
 };
 
 pub fn check(data: &[u8]) {
     let mut bytes = Bytes(data);
-    let stand = Stand::draw(&mut bytes);
+    let setup = Setup::draw(&mut bytes);
     let seed = bytes.byte();
-    let whole = stand.clone().take([bytes.0]);
-    assert_eq!(stand.clone().take(bytes.0.chunks(1)), whole, "byte by byte");
+    let whole = setup.clone().run([bytes.0]);
+    assert_eq!(setup.clone().run(bytes.0.chunks(1)), whole, "byte by byte");
     let pieces = pieces(bytes.0, 2 + usize::from(seed >> 3), seed.into());
-    assert_eq!(stand.take(pieces), whole, "in pieces");
+    assert_eq!(setup.run(pieces), whole, "in pieces");
 }
 
-/// How a session stands when the bytes come.
+/// The state of the session before the server's bytes arrive.
 #[derive(Clone)]
-struct Stand {
+struct Setup {
     password: bool,
     db: u32,
     tracking: bool,
     ready: bool,
     plain: bool,
     commands: Vec<u8>,
-    /// How many bytes of what is to be written are not.
+    /// The number of outgoing bytes that are left unwritten.
     unwritten: usize,
 }
 
-impl Stand {
+impl Setup {
     fn draw(bytes: &mut Bytes<'_>) -> Self {
         let flags = bytes.byte();
         let count = bytes.index(8);
@@ -65,43 +66,44 @@ impl Stand {
         }
     }
 
-    /// Everything that a session says of the bytes.
-    fn take<'a>(self, pieces: impl IntoIterator<Item = &'a [u8]>) -> String {
+    /// Feeds `pieces` to a new session in this state, and returns a transcript of its output.
+    fn run<'a>(self, pieces: impl IntoIterator<Item = &'a [u8]>) -> String {
         let mut model = Model::new(&self);
         for piece in pieces {
             if !model.feed(piece) {
                 break;
             }
         }
-        model.said
+        model.transcript
     }
 }
 
-/// A session, and what is known of it from outside.
+/// A session together with the oracle's view of its connection.
 struct Model {
     session: Session,
     now: Time,
     wire: Wire,
-    /// How many replies may be credited to commands, and how many were.
+    /// The number of commands sent that expect a reported reply. `answered` counts the replies
+    /// reported so far.
     asked: usize,
     answered: usize,
-    /// What replies to a lock's commands mean, as far as the session has not said it.
+    /// The oracle's interpretation of lock replies that the session has not reported yet.
     meanings: VecDeque<Meaning>,
-    said: String,
+    transcript: String,
 }
 
 impl Model {
-    fn new(stand: &Stand) -> Self {
+    fn new(setup: &Setup) -> Self {
         let secret = |text: &str| Some(Secret::new(text.into()));
         let greeting = Greeting {
             credentials: Credentials {
-                user: stand.password.then(|| secret("alice")).flatten(),
-                password: stand.password.then(|| secret("hunter2")).flatten(),
+                user: setup.password.then(|| secret("alice")).flatten(),
+                password: setup.password.then(|| secret("hunter2")).flatten(),
             },
-            db: stand.db,
+            db: setup.db,
             client_name: "quorlock".into(),
             is_secured: false,
-            tracking: stand.tracking,
+            tracking: setup.tracking,
             persistence: false,
             is_part: false,
             nobodys_key: None,
@@ -112,14 +114,14 @@ impl Model {
         session.connecting(now);
         session.connected(now);
         let wire = Wire::default();
-        let (meanings, said) = (VecDeque::new(), String::new());
-        let mut model = Self { session, now, wire, asked: 0, answered: 0, meanings, said };
-        if stand.ready {
-            model.become_ready(stand.plain);
-            stand.commands.iter().for_each(|command| model.send(*command));
+        let (meanings, transcript) = (VecDeque::new(), String::new());
+        let mut model = Self { session, now, wire, asked: 0, answered: 0, meanings, transcript };
+        if setup.ready {
+            model.become_ready(setup.plain);
+            setup.commands.iter().for_each(|command| model.send(*command));
         }
         let rest = model.session.outgoing().len();
-        model.write(rest.saturating_sub(stand.unwritten));
+        model.write(rest.saturating_sub(setup.unwritten));
         model
     }
 
@@ -129,11 +131,11 @@ impl Model {
         self.session.wrote(len);
     }
 
-    /// Answers the greeting as a server does.
+    /// Completes the handshake with correct replies. If `plain` is set, the server rejects `HELLO`.
     fn become_ready(&mut self, plain: bool) {
         while !self.session.is_ready() {
             let rest = self.session.outgoing().len();
-            assert!(rest > 0, "the greeting is answered, and nothing is asked");
+            assert!(rest > 0, "the handshake has stalled");
             self.write(rest);
             while let Some(front) = self.wire.front() {
                 let no_hello = plain && front.asked == Asked::Hello;
@@ -201,11 +203,12 @@ impl Model {
         self.asked += 1;
     }
 
-    /// Says whether the session is to be fed any more.
+    /// Feeds one chunk and checks the session's output. Returns `false` once the session has
+    /// failed.
     fn feed(&mut self, piece: &[u8]) -> bool {
         let Self { wire, meanings, .. } = self;
         let legal = wire.receive(piece, |sent, meaning| {
-            meanings.extend(is_of_a_lock(&sent.asked).then_some(meaning));
+            meanings.extend(is_lock_command(&sent.asked).then_some(meaning));
         });
         let mut result = self.session.feed(piece).map(|()| None);
         while result.is_ok() {
@@ -218,10 +221,10 @@ impl Model {
                     self.answered += usize::from(credited);
                     if let Output::Answer { ballot, by, .. } = output {
                         let meaning = self.meanings.pop_front().expect("a reply that means it");
-                        let right = is_meant(ballot, *by == By::Source, meaning);
+                        let right = ballot_matches(ballot, *by == By::Source, meaning);
                         assert!(right, "{ballot:?} for {meaning:?}");
                     }
-                    self.said.push_str(&format!("{output:?}\n"));
+                    self.transcript.push_str(&format!("{output:?}\n"));
                 }
                 Err(_) => {}
             }
@@ -229,37 +232,37 @@ impl Model {
         assert!(self.answered <= self.asked, "more answers than questions");
         let replies = self.wire.answered;
         assert!(self.answered <= replies, "more answers than replies to what was written");
-        assert!(legal || result.is_err(), "a reply that does not fit was believed: {}", self.said);
+        assert!(legal || result.is_err(), "an invalid reply was accepted: {}", self.transcript);
         match &result {
-            Ok(_) => assert_eq!(self.answered, replies, "a reply was credited to nobody"),
+            Ok(_) => assert_eq!(self.answered, replies, "a reply was not matched to a command"),
             Err(error) => {
                 let words = format!("{error} {error:?}");
                 assert!(self.session.is_ready() || !words.contains("hunter2"), "{words}");
-                self.said.push_str(&words);
+                self.transcript.push_str(&words);
             }
         }
         result.is_ok()
     }
 }
 
-/// Whether a ballot says what the reply does.
-fn is_meant(ballot: &Ballot, by_source: bool, meaning: Meaning) -> bool {
+/// Returns `true` if the session's ballot matches the oracle's interpretation of the reply.
+fn ballot_matches(ballot: &Ballot, by_source: bool, meaning: Meaning) -> bool {
     match (ballot, meaning) {
         (Ballot::Counted { count, .. }, Meaning::Counted(counted)) => *count == counted,
         (Ballot::Entered { entry, .. }, Meaning::Entered(round, others)) => {
             (entry.round, entry.others.len()) == (round, others)
         }
-        (Ballot::Failed(_) | Ballot::Unsent(_), Meaning::Failed | Meaning::PutOff)
+        (Ballot::Failed(_) | Ballot::Unsent(_), Meaning::Failed | Meaning::Deferred)
         | (Ballot::Granted, Meaning::Granted)
         | (Ballot::Refused | Ballot::RefusedTo { .. }, Meaning::Refused) => true,
-        // Where the script itself was sent, that is nothing but an error.
+        // `NOSCRIPT` in reply to `EVAL` is an ordinary error.
         (Ballot::NoScript, Meaning::NoScript) => !by_source,
         (Ballot::NoScript, Meaning::Failed) => by_source,
         _ => false,
     }
 }
 
-/// Of what locks.
+/// The lock kinds to choose from, weighted towards exclusive locks.
 const KINDS: [Kind; 8] = [
     Kind::Exclusive,
     Kind::Exclusive,
@@ -271,7 +274,7 @@ const KINDS: [Kind; 8] = [
     Kind::Permit,
 ];
 
-/// What is asked, and `None` for how long a key has to live, or whether others wait for it.
+/// The commands to choose from. `None` stands for a `PTTL` check or a contention marker command.
 const VERBS: [Option<Verb>; 8] = [
     Some(Verb::Acquire),
     Some(Verb::Extend),

@@ -1,7 +1,7 @@
-//! Whatever is given for a node's URL: it is read or refused without a panic, a name that was read reads back
-//! as the same node, and neither the node nor the error shows a password.
+//! Fuzzes node URL parsing. Parsing must not panic, a node's name must parse back to the same node,
+//! and neither a node nor an error may display a password.
 //!
-//! No locker is ever connected: every configuration here has one more mistake in it.
+//! No connection is ever made, because every builder here also gets an invalid TTL.
 
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ pub fn check(data: &[u8]) {
     let choice = bytes.byte();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     match choice % 4 {
-        0 | 1 => assert_read_or_refused(&text(bytes.0)),
+        0 | 1 => assert_parsed_or_rejected(&text(bytes.0)),
         2 => {
             let scheme = bytes.pick(SCHEMES);
             let [user, before, after] = [(); 3].map(|()| text(bytes.field(0)));
             let rest = text(bytes.0);
-            // After `unix:/` comes a path, and what is in it is no user.
+            // Text after `unix:/` is a path, not a user name.
             if !(scheme.starts_with("unix:") && user.starts_with('/')) {
                 assert_hidden(&format!("{scheme}{user}:{before}{SECRET}{after}@{rest}"));
             }
@@ -32,7 +32,7 @@ pub fn check(data: &[u8]) {
     }
 }
 
-fn assert_read_or_refused(url: &str) {
+fn assert_parsed_or_rejected(url: &str) {
     match url.parse::<NodeConfig>() {
         Ok(node) => {
             let name = node.name();
@@ -45,19 +45,22 @@ fn assert_read_or_refused(url: &str) {
             let again: NodeConfig = format!("{prefix}{name}").parse().expect("a name is a URL");
             assert_eq!(again.name(), name);
             let twice = Builder::new().nodes([url, &format!("{prefix}{name}")]);
-            assert!(matches!(refused(twice), ConfigError::DuplicateNode(_)), "{name}: two votes");
+            assert!(
+                matches!(config_error(twice), ConfigError::DuplicateNode(_)),
+                "{name}: two votes"
+            );
         }
-        Err(error) => assert_eq!(refused(Builder::new().node(url)), error),
+        Err(error) => assert_eq!(config_error(Builder::new().node(url)), error),
     }
     if is_password(url) {
         assert_hidden(url);
     }
 }
 
-/// The secret stands in the URL as a password, or in the place of one, and must not be shown.
+/// Asserts that [`SECRET`], which `url` has in the position of a password, is never displayed.
 fn assert_hidden(url: &str) {
-    if plain(url).matches(SECRET).count() != 1 {
-        return; // It is somewhere else too, and there it may be.
+    if normalize(url).matches(SECRET).count() != 1 {
+        return; // The secret also occurs elsewhere, where it may be displayed.
     }
     let shown = match url.parse::<NodeConfig>() {
         Ok(_) if is_path(url) => return,
@@ -66,14 +69,14 @@ fn assert_hidden(url: &str) {
             format!("{node:?} {node:#?} {} {builder:?}", node.name())
         }
         Err(error) => {
-            let refused = refused(Builder::new().node(url));
-            format!("{error} {error:?} {error:#?} {refused}")
+            let config_error = config_error(Builder::new().node(url));
+            format!("{error} {error:?} {error:#?} {config_error}")
         }
     };
-    assert!(!plain(&shown).contains(SECRET), "{shown}");
+    assert!(!normalize(&shown).contains(SECRET), "{shown}");
 }
 
-/// Whether the secret is a password, going by the outlines of the URL.
+/// Returns `true` if a rough parse of `url` finds the secret in its password.
 fn is_password(url: &str) -> bool {
     let (scheme, rest) = url.split_once(':').unwrap_or(("", url));
     if scheme.eq_ignore_ascii_case("unix") {
@@ -87,15 +90,15 @@ fn is_password(url: &str) -> bool {
     rest.starts_with("//") && password.is_some_and(|(_, password)| password.contains(SECRET))
 }
 
-/// Whether the secret is a part of a Unix socket's path, which is shown.
+/// Returns `true` if the secret is part of a Unix socket path, which may be displayed.
 fn is_path(url: &str) -> bool {
     let (path, _) = url.split_once('?').unwrap_or((url, ""));
     path.to_ascii_lowercase().starts_with("unix:") && path.contains(SECRET)
 }
 
-/// As a name may show it: in lower case, without escapes.
-fn plain(text: &str) -> String {
-    let mut plain = Vec::new();
+/// Lowercases `text` and decodes its percent escapes, so that any spelling of the secret is found.
+fn normalize(text: &str) -> String {
+    let mut normalize = Vec::new();
     let mut rest = Bytes(text.as_bytes());
     while !rest.is_empty() {
         let byte = rest.byte();
@@ -104,16 +107,17 @@ fn plain(text: &str) -> String {
         match escaped.filter(|_| byte == b'%') {
             Some(escaped) => {
                 rest.take(2);
-                plain.push(escaped.to_ascii_lowercase());
+                normalize.push(escaped.to_ascii_lowercase());
             }
-            None => plain.push(byte.to_ascii_lowercase()),
+            None => normalize.push(byte.to_ascii_lowercase()),
         }
     }
-    String::from_utf8_lossy(&plain).into_owned()
+    String::from_utf8_lossy(&normalize).into_owned()
 }
 
-/// The mistake that is found first. The last is the ttl, which is always one.
-fn refused(builder: Builder) -> ConfigError {
+/// Returns the builder's first configuration error. A zero TTL, which is checked last, guarantees
+/// that there is one.
+fn config_error(builder: Builder) -> ConfigError {
     let builder = builder.ttl(Duration::ZERO);
     let error: Result<LocalLocker, _> = builder.connect_local();
     match error.expect_err("a ttl of zero is refused") {

@@ -1,5 +1,6 @@
-//! One connection as its node sees it: the commands that were written to it, and what each reply to them
-//! means. Written apart from the session that it judges; the two share only the decoder.
+//! An oracle for one connection: parses the commands written to it and interprets each reply.
+//!
+//! It is written independently of the session that it checks. The two share only the RESP decoder.
 
 use std::collections::VecDeque;
 
@@ -9,58 +10,60 @@ use quorlock::internal::{
 };
 
 use super::{
-    company,
+    lock_kinds,
     model::command::{Command, ID_LEN, Words},
 };
 
 pub struct Wire {
-    /// A command of which not all is written, and since when.
+    /// The bytes of a partly written command. `since` is the time of its first byte.
     partial: Vec<u8>,
     since: Time,
-    /// Commands written and not answered.
+    /// The commands that are completely written and await a reply.
     pub sent: VecDeque<Sent>,
     decoder: Decoder,
-    /// How many replies to lock commands and questions fitted them.
+    /// The number of valid replies to lock commands and `PTTL` checks.
     pub answered: usize,
-    /// Whether a reply has told of a server that is not to be used much longer.
+    /// Whether an error reply has shown the server to be unusable, so that the client may close the
+    /// connection.
     pub stale: bool,
-    /// Whether who reads the replies knows whose token they are to repeat.
-    knows_tokens: bool,
+    /// Whether to check that the token ID in a reply matches the command's token.
+    checks_token_ids: bool,
 }
 
 #[derive(Clone, Debug)]
 pub struct Sent {
     pub asked: Command,
-    /// When its first byte was written.
+    /// The time at which the command's first byte was written.
     pub at: Time,
-    /// What it comes to for the lock of one holder, where that is not what was asked.
-    alone: Option<Command>,
+    /// The equivalent exclusive-lock command, if `asked` is a script of another lock kind that has
+    /// one.
+    exclusive: Option<Command>,
 }
 
 impl Sent {
-    /// What is asked of a lock that one holder has.
-    pub fn of_one(&self) -> &Command {
-        self.alone.as_ref().unwrap_or(&self.asked)
+    /// Returns the command as it applies to an exclusive lock.
+    pub fn as_exclusive(&self) -> &Command {
+        self.exclusive.as_ref().unwrap_or(&self.asked)
     }
 }
 
-/// What a reply that fits its command says.
+/// The interpretation of a reply that is valid for its command.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Meaning {
-    /// Granted or confirmed, with the counter at this.
+    /// A grant or confirmation with this value of the fencing counter.
     Counted(u64),
-    /// Among those who have or want a permit, in answer to this round; and how many others are there.
+    /// The client is on a semaphore's list. Holds the round and the number of other entries.
     Entered(u32, usize),
-    /// An error.
+    /// An error reply.
     Failed,
     Granted,
-    /// The script is not there.
+    /// The server does not have the script in its cache.
     NoScript,
-    /// It will be done another time.
-    PutOff,
+    /// A release failed temporarily and must be retried.
+    Deferred,
     Refused,
-    /// To a command that is no lock's.
-    Taken,
+    /// A valid reply to a command other than a lock command.
+    Other,
 }
 
 impl Default for Wire {
@@ -72,21 +75,21 @@ impl Default for Wire {
             decoder: Decoder::new(Limits::default()),
             answered: 0,
             stale: false,
-            knows_tokens: false,
+            checks_token_ids: false,
         }
     }
 }
 
 impl Wire {
-    pub fn of_known_tokens() -> Self {
-        Self { knows_tokens: true, ..Self::default() }
+    pub fn checking_token_ids() -> Self {
+        Self { checks_token_ids: true, ..Self::default() }
     }
 
     pub fn is_mid_reply(&self) -> bool {
         self.decoder.is_mid_reply()
     }
 
-    /// Takes bytes that were written, and gives the commands that they complete.
+    /// Records written bytes, and returns the commands that they complete.
     pub fn wrote(&mut self, now: Time, bytes: &[u8]) -> Vec<Sent> {
         if self.partial.is_empty() {
             self.since = now;
@@ -96,8 +99,8 @@ impl Wire {
         let mut complete = Vec::new();
         while let Some(words) = Words::next(&mut rest) {
             let asked = Command::parse(&words);
-            let alone = company::alone(&asked);
-            complete.push(Sent { asked, at: self.since, alone });
+            let exclusive = lock_kinds::exclusive_equivalent(&asked);
+            complete.push(Sent { asked, at: self.since, exclusive });
             self.since = now;
         }
         self.partial = rest.to_vec();
@@ -105,7 +108,7 @@ impl Wire {
         complete
     }
 
-    /// Whether some bytes of a command are written and some are not.
+    /// Returns `true` if a command is partly written.
     pub fn is_mid_command(&self) -> bool {
         !self.partial.is_empty()
     }
@@ -114,8 +117,9 @@ impl Wire {
         self.sent.front()
     }
 
-    /// Takes bytes off the wire. Says whether all replies up to here fit what they answer.
-    pub fn receive(&mut self, bytes: &[u8], mut credit: impl FnMut(&Sent, Meaning)) -> bool {
+    /// Decodes received bytes and calls `on_reply` for each valid reply. Returns `false` at the
+    /// first reply that is malformed or does not match its command.
+    pub fn receive(&mut self, bytes: &[u8], mut on_reply: impl FnMut(&Sent, Meaning)) -> bool {
         if self.decoder.feed(bytes).is_err() {
             return false;
         }
@@ -131,44 +135,44 @@ impl Wire {
             let Some(front) = self.sent.front() else {
                 return false;
             };
-            let Some(meaning) = meaning(&front.asked, reply, self.knows_tokens) else {
+            let Some(meaning) = meaning(&front.asked, reply, self.checks_token_ids) else {
                 return false;
             };
-            let of_a_lock = is_of_a_lock(&front.asked);
-            self.stale |= of_a_lock && is_stale(&front.asked, reply);
-            let counts = of_a_lock || matches!(front.asked, Command::Remaining { .. });
+            let is_lock = is_lock_command(&front.asked);
+            self.stale |= is_lock && is_stale(&front.asked, reply);
+            let counts = is_lock || matches!(front.asked, Command::Remaining { .. });
             self.answered += usize::from(counts);
-            credit(front, meaning);
+            on_reply(front, meaning);
             self.sent.pop_front();
         }
     }
 }
 
-pub fn is_of_a_lock(asked: &Command) -> bool {
+pub fn is_lock_command(asked: &Command) -> bool {
     asked.claim().is_some() || matches!(asked, Command::Together(_))
 }
 
 fn releases(asked: &Command) -> bool {
     match asked {
         Command::Release { .. } => true,
-        Command::Together(call) => company::releases(call),
+        Command::Together(call) => lock_kinds::releases(call),
         _ => false,
     }
 }
 
-/// `None` for a reply that is none to this.
-fn meaning(asked: &Command, reply: Reply<'_>, knows_tokens: bool) -> Option<Meaning> {
+/// Interprets `reply`, or returns `None` if it is not a valid reply to `asked`.
+fn meaning(asked: &Command, reply: Reply<'_>, checks_token_ids: bool) -> Option<Meaning> {
     let kind = reply.kind();
     if let Kind::Error(text) | Kind::BulkError(text) = kind {
-        return Some(if is_of_a_lock(asked) { failure(asked, text) } else { Meaning::Taken });
+        return Some(if is_lock_command(asked) { failure(asked, text) } else { Meaning::Other });
     }
     match (asked, kind) {
-        (Command::Together(call), kind) => company::meaning(call, kind, knows_tokens),
+        (Command::Together(call), kind) => lock_kinds::meaning(call, kind, checks_token_ids),
         (Command::SetFenced { claim, .. }, Kind::Bulk(text)) => {
-            counted(text, b"set", b"taken", knows_tokens.then_some(&claim.token))
+            counted(text, b"set", b"taken", checks_token_ids.then_some(&claim.token))
         }
         (Command::Confirm { claim, .. }, Kind::Bulk(text)) => {
-            counted(text, b"count", b"gone", knows_tokens.then_some(&claim.token))
+            counted(text, b"count", b"gone", checks_token_ids.then_some(&claim.token))
         }
         (Command::Set { .. }, Kind::Simple(b"OK"))
         | (Command::Extend { .. }, Kind::Integer(2))
@@ -188,7 +192,7 @@ fn meaning(asked: &Command, reply: Reply<'_>, knows_tokens: bool) -> Option<Mean
         | (Command::Load, Kind::Bulk(_))
         | (Command::Info, Kind::Bulk(_) | Kind::Verbatim(_))
         | (Command::Probe, Kind::Integer(1))
-        | (Command::Remaining { .. }, Kind::Integer(-2..)) => Some(Meaning::Taken),
+        | (Command::Remaining { .. }, Kind::Integer(-2..)) => Some(Meaning::Other),
         _ => None,
     }
 }
@@ -202,22 +206,22 @@ fn failure(asked: &Command, text: &[u8]) -> Meaning {
         | Command::Release { by_source, .. }
         | Command::Repair { by_source, .. }
         | Command::SetFenced { by_source, .. } => *by_source,
-        // No script, which can be missing.
+        // Not a script, so `NOSCRIPT` is an ordinary error.
         _ => true,
     };
     match word {
         b"BUSY" | b"LOADING" | b"MASTERDOWN" | b"MISCONF" | b"NOAUTH" | b"OOM" | b"READONLY"
             if releases(asked) =>
         {
-            Meaning::PutOff
+            Meaning::Deferred
         }
         b"NOSCRIPT" if !by_source => Meaning::NoScript,
         _ => Meaning::Failed,
     }
 }
 
-/// "set COUNT ID" or "taken ID", or the words of another command for that. The count has 53 bits, and the ID is the
-/// start of the token, if it is known.
+/// Parses `GRANTED COUNT ID` or `REFUSED ID`, where the first word depends on the command. The
+/// count is positive and has at most 53 bits. If `token` is given, the ID must be its prefix.
 fn counted(
     text: &[u8],
     granted: &[u8],
@@ -239,7 +243,8 @@ fn counted(
     fits.then_some(meaning)
 }
 
-/// Whether the server is not to be used much longer: who may release nothing is not to lock.
+/// Returns `true` if an error reply shows the server to be unusable. That includes `NOPERM` for a
+/// release, because a client that cannot release must not acquire.
 fn is_stale(asked: &Command, reply: Reply<'_>) -> bool {
     let (Kind::Error(text) | Kind::BulkError(text)) = reply.kind() else {
         return false;

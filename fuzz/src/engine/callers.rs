@@ -1,4 +1,4 @@
-//! What callers do: they ask for locks, cancel, extend, and let go.
+//! Caller events: acquire, cancel, extend and release.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use quorlock::{
 };
 
 use super::{
-    super::bytes::Bytes, Asked, Cause, Client, EXTENSION_TIMEOUT, Held, NODE_TIMEOUT_MAX, World, ms,
+    super::bytes::Bytes, Cause, Client, EXTENSION_TIMEOUT, NODE_TIMEOUT_MAX, TrackedLock,
+    TrackedRequest, World, ms,
 };
 
 impl World {
@@ -49,8 +50,9 @@ impl World {
         let Spec { min_validity, fencing, node_timeout, .. } = spec;
         let deadline = spec.last_call(self.now);
         let id = self.clients[c].engine.acquire(self.now, spec);
-        let settled_by = self.by(node_timeout * if fencing == Fencing::Off { 1 } else { 2 });
-        self.clients[c].requests.push(Asked {
+        let settled_by =
+            self.deadline_in(node_timeout * if fencing == Fencing::Off { 1 } else { 2 });
+        self.clients[c].requests.push(TrackedRequest {
             id,
             key: resource,
             ttl_ms: ttl.millis(),
@@ -59,9 +61,9 @@ impl World {
             min_validity,
             watched,
             fencing,
-            over: false,
+            finished: false,
         });
-        self.carry(c, Cause::Caller);
+        self.process_output(c, Cause::Caller);
     }
 
     pub(super) fn cancel(&mut self, c: usize, bytes: &mut Bytes<'_>) {
@@ -70,9 +72,9 @@ impl World {
             return;
         }
         let index = bytes.index(requests.len());
-        requests[index].over = true;
+        requests[index].finished = true;
         engine.cancel(self.now, requests[index].id);
-        self.carry(c, Cause::Caller);
+        self.process_output(c, Cause::Caller);
     }
 
     pub(super) fn extend(&mut self, c: usize, bytes: &mut Bytes<'_>) {
@@ -84,15 +86,16 @@ impl World {
         let id = self.clients[c].locks[index].id;
         let result = self.clients[c].engine.extend(self.now, id, ttl, EXTENSION_TIMEOUT);
         if result.is_ok() {
-            // They come one after the other, each with its own time, and one by schedule may be before them.
+            // Extensions run one at a time, each with its own timeout, and a keep-alive extension
+            // may be ahead of them.
             let before = self.clients[c].locks[index].extending.len();
             let time = EXTENSION_TIMEOUT * u32::try_from(before + 1).expect("few");
-            let settled_by = self.by(time + NODE_TIMEOUT_MAX);
+            let settled_by = self.deadline_in(time + NODE_TIMEOUT_MAX);
             let lock = &mut self.clients[c].locks[index];
             assert!(!lock.released, "a lock that was released is extended");
             lock.extending.push_back(settled_by);
         }
-        self.carry(c, Cause::Caller);
+        self.process_output(c, Cause::Caller);
     }
 
     pub(super) fn release(&mut self, c: usize, bytes: &mut Bytes<'_>) {
@@ -101,17 +104,17 @@ impl World {
         }
         let index = bytes.index(self.clients[c].locks.len());
         let reported = bytes.chance();
-        self.let_go(c, index, reported);
+        self.release_lock(c, index, reported);
     }
 
-    pub(super) fn let_go(&mut self, c: usize, index: usize, reported: bool) {
-        let settled_by = self.by(NODE_TIMEOUT_MAX);
+    pub(super) fn release_lock(&mut self, c: usize, index: usize, reported: bool) {
+        let settled_by = self.deadline_in(NODE_TIMEOUT_MAX);
         let Client { engine, locks, .. } = &mut self.clients[c];
         let lock = &mut locks[index];
         if !lock.released {
             lock.released = true;
-            lock.to_report = reported.then_some(settled_by);
-            let Held { ref resource, token, .. } = *lock;
+            lock.report_by = reported.then_some(settled_by);
+            let TrackedLock { ref resource, token, .. } = *lock;
             let node_timeout = EXTENSION_TIMEOUT;
             let own = Ownership {
                 kind: Kind::Exclusive,
@@ -121,7 +124,7 @@ impl World {
                 at_least: Ttl::NONE,
             };
             lock.id = engine.let_go(self.now, lock.id, own, reported);
-            self.carry(c, Cause::Caller);
+            self.process_output(c, Cause::Caller);
         }
     }
 }

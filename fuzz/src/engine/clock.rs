@@ -1,4 +1,4 @@
-//! What the clock does: time passes, and the engines are told, or nobody looks.
+//! Clock events: time passes, with or without the engines handling their timeouts.
 
 use std::time::Duration;
 
@@ -7,23 +7,23 @@ use quorlock::internal::time::Time;
 use super::{Cause, Client, World};
 
 impl World {
-    /// When the first of the engines wants to be told the time.
+    /// Returns the earliest timeout of any engine.
     pub(super) fn next_timeout(&self) -> Option<Time> {
         self.clients.iter().filter_map(|client| client.engine.poll_timeout()).min()
     }
 
-    pub(super) fn pass_to_next(&mut self) {
+    pub(super) fn advance_to_next_timeout(&mut self) {
         if let Some(due) = self.next_timeout() {
             self.now = self.now.max(due);
             (0..self.clients.len()).for_each(|c| self.timeout(c));
         }
     }
 
-    pub(super) fn pass(&mut self, time: Duration) {
+    pub(super) fn advance(&mut self, time: Duration) {
         let end = self.now.after(time);
         for _ in 0..10_000 {
             match self.next_timeout() {
-                Some(due) if due <= end => self.pass_to_next(),
+                Some(due) if due <= end => self.advance_to_next_timeout(),
                 _ => {
                     self.now = self.now.max(end);
                     return;
@@ -33,14 +33,14 @@ impl World {
         panic!("always something due");
     }
 
-    /// Time passes, and no engine is told.
-    pub(super) fn look_away(&mut self, time: Duration) {
+    /// Advances the clock without handling timeouts, as if the clients were paused.
+    pub(super) fn advance_unobserved(&mut self, time: Duration) {
         self.now = self.now.after(time);
-        self.unseen += time;
+        self.unobserved += time;
     }
 
     fn timeout(&mut self, c: usize) {
-        // A connection that cannot be made is due again at once, but once.
+        // A failed connection attempt can be due again immediately, but not indefinitely.
         for _ in 0..8 {
             let engine = &mut self.clients[c].engine;
             if engine.poll_timeout().is_none_or(|due| due > self.now) {
@@ -49,27 +49,28 @@ impl World {
             engine.handle_timeout(self.now);
             let next = engine.poll_timeout();
             assert!(next.is_none_or(|due| due > self.now), "due again at once");
-            self.carry(c, Cause::Timeout);
+            self.process_output(c, Cause::Timeout);
         }
         panic!("due at once for ever");
     }
 
-    /// The engine was told the time, and has nothing more to do at it.
+    /// Asserts that no operation of client `c` is past its deadline. Called after its engine has
+    /// handled all due timeouts.
     fn assert_settled(&self, c: usize) {
         let Client { requests, locks, .. } = &self.clients[c];
-        for asked in requests.iter().filter(|asked| !asked.over) {
-            let late = match asked.deadline {
+        for request in requests.iter().filter(|request| !request.finished) {
+            let late = match request.deadline {
                 Some(deadline) => deadline <= self.now,
-                None => self.is_over(asked.settled_by),
+                None => self.has_passed(request.settled_by),
             };
             assert!(!late, "a request outlives its deadline");
         }
         for lock in locks {
-            let late = lock.to_report.is_some_and(|by| self.is_over(by));
+            let late = lock.report_by.is_some_and(|by| self.has_passed(by));
             assert!(!late, "a release outlives its deadline");
             let first = lock.extending.front().filter(|_| !lock.released);
             assert!(
-                !first.is_some_and(|by| self.is_over(*by)),
+                !first.is_some_and(|by| self.has_passed(*by)),
                 "an extension outlives its deadline"
             );
         }

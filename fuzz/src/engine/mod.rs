@@ -1,27 +1,31 @@
-//! Whatever callers, nodes, connections and the clock do, in whatever order: the engines of some clients keep their
-//! promises.
+//! Fuzzes the engines of several clients with arbitrary sequences of caller, node, connection and
+//! clock events.
 //!
-//! The input is a list of such events. What reached which node, and what was answered to it, is booked outside
-//! of the engines (`wire.rs`, `claims.rs`), and everything that they say is held against that:
+//! An independent oracle (`wire.rs`, `ledger.rs`) records the commands and replies on each
+//! connection, and the engines' output is checked against it:
 //!
-//! - no two hold one lock at one time, as long as no node has lied or lost its keys;
-//! - a lock is only handed out by a quorum of nodes that truly granted this token, with validity left and no
-//!   more than `ttl - elapsed - drift`; so is an extension, to which nodes that came too late to the lock add nothing;
-//! - a fencing token comes only where it was asked for, and from a quorum of nodes that stand for exactly that number
-//!   (rule R in `redlock/rules/fence.rs`); as long as no node has lied, tokens are unique, in the order of their holders,
-//!   and no holder extends its lock once another has a higher one (`fences.rs`);
-//! - there is a vote for each node, and none is granted or refused that was not;
-//! - a reply that fits nothing ends its connection, and nothing else does but silence and a refusal;
-//! - whatever reached a node is undone there once the lock is given up, lost or cancelled;
-//! - each request and each question ends in one event, by its deadline; a lock that was lost stays lost, and none is
-//!   cut short but by its holder;
-//! - once an engine was told the time, nothing more is due at that time.
+//! - A lock never has two holders, unless a node forged a reply or lost its keys.
+//! - A lock or extension is granted only if a quorum of nodes granted its token. Its validity is
+//!   positive and at most `ttl - elapsed - drift`. Nodes that got the lock too late do not count
+//!   towards an extension.
+//! - A fencing token is issued only on request, and only if a quorum supports exactly that number
+//!   (rule R in `redlock/rules/fence.rs`). Unless a node forged a reply, tokens are unique and
+//!   ordered like their holders, and no holder extends its lock after another has received a higher
+//!   token (`fencing.rs`).
+//! - An attempt reports one vote per node, and every grant or refusal matches a reply.
+//! - An invalid reply closes its connection. Otherwise only a timeout or a rejection by the server
+//!   does.
+//! - Once a lock is released, lost or cancelled, every node that was sent the acquire is sent the
+//!   release.
+//! - Every operation ends in exactly one event, by its deadline. A lost lock stays lost, and only
+//!   its holder can shorten a lock.
+//! - After an engine has handled its timeouts, nothing else is due at the same time.
 
 mod callers;
 mod clock;
-mod end;
 mod events;
 mod nodes;
+mod recovery;
 
 use std::{cell::RefCell, collections::VecDeque, rc::Rc, time::Duration};
 
@@ -42,8 +46,8 @@ use quorlock::{
 
 use super::{
     bytes::Bytes,
-    claims::{Allowance, Claims, NODES_MAX},
-    fences::Fences,
+    fencing::FencingHistory,
+    ledger::{DriftAllowance, Ledger, NODES_MAX},
     model::{command::Key, server::Server},
     wire::Wire,
 };
@@ -59,39 +63,39 @@ pub fn check(data: &[u8]) {
 
 struct World {
     now: Time,
-    /// For how long in all no engine was told the time.
-    unseen: Duration,
+    /// The total time that has passed without the engines handling their timeouts.
+    unobserved: Duration,
     drift: Drift,
     servers: Vec<Server>,
     clients: Vec<Client>,
-    fences: Rc<RefCell<Fences>>,
-    /// Whether a node has lost keys: then a lock may have two holders.
-    forgot: bool,
+    fencing_history: Rc<RefCell<FencingHistory>>,
+    /// Whether a node has lost its keys, in which case a lock may have two holders.
+    keys_lost: bool,
 }
 
 struct Client {
     engine: Engine,
-    /// Its connection to each node.
+    /// The client's connection to each node.
     nodes: Vec<Node>,
-    claims: Claims,
-    requests: Vec<Asked>,
-    locks: Vec<Held>,
+    ledger: Ledger,
+    requests: Vec<TrackedRequest>,
+    locks: Vec<TrackedLock>,
 }
 
 struct Node {
     id: NodeId,
     link: Link,
-    /// Whether it has been greeted on this connection.
+    /// Whether the handshake has completed on this connection.
     ready: bool,
     connecting_since: Time,
-    /// Whether an answer of it is waited for.
-    owing: bool,
-    /// At most so many bytes are written to it at a time.
+    /// Whether a command is waiting to be written or to get its reply.
+    awaits_reply: bool,
+    /// The maximum number of bytes that one write accepts.
     window: usize,
     wire: Wire,
-    /// The rest of a reply of which a part has arrived.
+    /// The undelivered rest of a partly delivered reply.
     late: Vec<u8>,
-    /// Whether what arrives, or has arrived in part, is none of its own answers.
+    /// Whether the reply being delivered comes from the fuzz input instead of the server model.
     forged: bool,
 }
 
@@ -102,41 +106,44 @@ enum Link {
     Up,
 }
 
-struct Asked {
+struct TrackedRequest {
     id: RequestId,
     key: Vec<u8>,
     ttl_ms: u64,
     deadline: Option<Time>,
-    settled_by: Bound,
+    settled_by: Deadline,
     min_validity: Duration,
     watched: bool,
     fencing: Fencing,
-    over: bool,
+    finished: bool,
 }
 
-struct Held {
+struct TrackedLock {
     id: LeaseId,
     resource: Vec<u8>,
     token: Token,
     key: Key,
     watched: bool,
     lost: bool,
-    /// Whether it was released, and until when an event is to say so.
+    /// Whether the lock was released. `report_by` is the deadline for the resulting event, if one
+    /// was requested.
     released: bool,
-    to_report: Option<Bound>,
-    /// Extensions that were asked for and not answered.
-    extending: VecDeque<Bound>,
+    report_by: Option<Deadline>,
+    /// The deadlines of the caller's extensions that have not completed yet.
+    extending: VecDeque<Deadline>,
 }
 
-/// By when something is to be settled, but for the time in which nobody looks, and as much again: what is late by then
-/// is waited for once more.
+/// The time by which an operation must finish.
+///
+/// It is extended by twice the unobserved time that passes after it is set, because an engine that
+/// finds a reply overdue after a pause waits for it once more.
 #[derive(Clone, Copy)]
-struct Bound {
+struct Deadline {
     at: Time,
-    unseen: Duration,
+    unobserved: Duration,
 }
 
-/// What was done to an engine, which limits what it may do now.
+/// The last input to an engine, which determines the connections that it may close.
 #[derive(Clone, Copy)]
 enum Cause {
     Caller,
@@ -152,51 +159,52 @@ impl World {
         let (ppm, constant) = if flags & 1 == 0 { (10_000, 2) } else { (0, 0) };
         let constant = Duration::from_millis(constant);
         let drift = Drift::new(ppm, constant);
-        let allowance = Allowance { ppm: ppm.into(), constant };
-        let fences = Rc::new(RefCell::new(Fences::default()));
+        let allowance = DriftAllowance { ppm: ppm.into(), constant };
+        let fencing_history = Rc::new(RefCell::new(FencingHistory::default()));
         let client = |seed: usize| {
             let seed = [flags.wrapping_add(u8::try_from(seed).expect("few clients")); 32];
             let engine =
-                Engine::new(settings(count, flags, drift), greetings(count, flags), seed, now);
+                Engine::new(settings(count, flags, drift), handshakes(count, flags), seed, now);
             Client {
                 nodes: engine.nodes().map(|id| Node::new(id, now)).collect(),
                 engine,
-                claims: Claims::new(count, allowance, flags & 128 != 0, fences.clone()),
+                ledger: Ledger::new(count, allowance, flags & 128 != 0, fencing_history.clone()),
                 requests: Vec::new(),
                 locks: Vec::new(),
             }
         };
         let clients = (0..clients).map(client).collect();
         let servers = (1..=count).map(Server::new).collect();
-        let (unseen, forgot) = (Duration::ZERO, false);
-        let mut world = Self { now, unseen, drift, servers, clients, fences, forgot };
+        let (unobserved, keys_lost) = (Duration::ZERO, false);
+        let mut world =
+            Self { now, unobserved, drift, servers, clients, fencing_history, keys_lost };
         if flags & 64 == 0 {
-            world.live(ms(1));
+            world.run_healthy(ms(1));
         }
         world
     }
 
     fn step(&mut self, bytes: &mut Bytes<'_>) {
         let step = bytes.byte();
-        if step / STEPS == OTHERS {
-            return self.take_by_a_list(bytes);
+        if step / STEPS == EXTERNAL_CLIENT {
+            return self.write_holder_list(bytes);
         }
-        // Which client it happens to.
+        // The client that the event applies to.
         let c = usize::from(step / STEPS) % self.clients.len();
         match step % STEPS {
             0 | 1 => self.acquire(c, bytes),
             2 => self.cancel(c, bytes),
             3 => self.extend(c, bytes),
             4 => self.release(c, bytes),
-            5 => self.pass_to_next(),
-            6 => self.pass(Duration::from_micros(u64::from(bytes.byte()) << bytes.below(10))),
-            7 => self.look_away(ms(u64::from(bytes.byte()))),
+            5 => self.advance_to_next_timeout(),
+            6 => self.advance(Duration::from_micros(u64::from(bytes.byte()) << bytes.below(10))),
+            7 => self.advance_unobserved(ms(u64::from(bytes.byte()))),
             8 | 9 => {
                 let node = self.node(bytes);
                 let count = bytes.below(8);
-                (0..count).for_each(|_| self.answer_rightly(c, node));
+                (0..count).for_each(|_| self.reply_correctly(c, node));
             }
-            10 => self.answer_all(c),
+            10 => self.reply_to_all(c),
             11 | 12 => {
                 let (node, reply) = (self.node(bytes), bytes.pick(REPLIES));
                 let cut = usize::from(bytes.byte());
@@ -210,20 +218,20 @@ impl World {
             }
             14 => {
                 let node = self.node(bytes);
-                self.cut(c, node);
+                self.disconnect(c, node);
             }
             15 => {
                 let (node, window) = (self.node(bytes), bytes.byte());
                 let window = if window > 200 { usize::MAX } else { window.into() };
                 self.clients[c].nodes[node].window = window;
-                self.carry(c, Cause::Caller);
+                self.process_output(c, Cause::Caller);
             }
             16 => {
                 let (node, choice) = (self.node(bytes), bytes.byte());
                 self.servers[node].up = choice & 1 == 0;
                 let run_id = if choice & 2 == 0 { 1 + node } else { 0 };
-                self.run_as(node, run_id);
-                self.connection_goes_on(c, node, choice >> 2);
+                self.set_run_id(node, run_id);
+                self.advance_connect(c, node, choice >> 2);
             }
             17 => {
                 let (node, key) = (self.node(bytes), self.key(bytes));
@@ -233,23 +241,23 @@ impl World {
             19 => {
                 let node = self.node(bytes);
                 self.servers[node].keys.clear();
-                self.forgot = true;
+                self.keys_lost = true;
             }
             _ => {
                 let node = self.node(bytes);
                 let highest = self.servers.iter().map(Server::highest).max().unwrap_or(0);
                 self.servers[node].wipe(highest);
-                self.forgot = true;
+                self.keys_lost = true;
             }
         }
     }
 
-    /// Has this process answer at a node, with the keys that are there.
-    fn run_as(&mut self, node: usize, run_id: usize) {
+    /// Sets the run ID of `node`. A new ID simulates a restart that keeps the keys.
+    fn set_run_id(&mut self, node: usize, run_id: usize) {
         let run_id = run_id.to_string();
         if self.servers[node].run_id != run_id {
             self.servers[node].run_id = run_id;
-            self.clients.iter_mut().for_each(|client| client.claims.restarted(node));
+            self.clients.iter_mut().for_each(|client| client.ledger.restarted(node));
         }
     }
 
@@ -261,12 +269,12 @@ impl World {
         bytes.pick(RESOURCES).to_vec()
     }
 
-    fn by(&self, time: Duration) -> Bound {
-        Bound { at: self.now.after(time), unseen: self.unseen }
+    fn deadline_in(&self, time: Duration) -> Deadline {
+        Deadline { at: self.now.after(time), unobserved: self.unobserved }
     }
 
-    fn is_over(&self, by: Bound) -> bool {
-        by.at.after((self.unseen - by.unseen) * 2) <= self.now
+    fn has_passed(&self, by: Deadline) -> bool {
+        by.at.after((self.unobserved - by.unobserved) * 2) <= self.now
     }
 }
 
@@ -289,7 +297,7 @@ fn settings(count: usize, flags: u8, drift: Drift) -> Settings {
     }
 }
 
-fn greetings(count: usize, flags: u8) -> impl Iterator<Item = Greeting> {
+fn handshakes(count: usize, flags: u8) -> impl Iterator<Item = Greeting> {
     let password = (flags & 8 != 0).then(|| Secret::new(b"hunter2".to_vec()));
     (0..count).map(move |_| Greeting {
         credentials: Credentials { user: None, password: password.clone() },
@@ -311,9 +319,9 @@ impl Node {
             link: Link::Down,
             ready: false,
             connecting_since: now,
-            owing: false,
+            awaits_reply: false,
             window: usize::MAX,
-            wire: Wire::of_known_tokens(),
+            wire: Wire::checking_token_ids(),
             late: Vec::new(),
             forged: false,
         }
@@ -321,7 +329,7 @@ impl Node {
 
     fn hang_up(&mut self) {
         self.link = Link::Down;
-        self.wire = Wire::of_known_tokens();
+        self.wire = Wire::checking_token_ids();
         self.late.clear();
         self.forged = false;
         self.ready = false;
@@ -332,10 +340,11 @@ fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// How many kinds of events there are.
+/// The number of event types.
 const STEPS: u8 = 21;
-/// What a byte says, in place of one of our clients, of an event that is another's doing: the last there is, so 252 and more.
-const OTHERS: u8 = 12;
+/// The value of `step / STEPS` that selects an event from an unmodelled client. It is the highest
+/// possible value, reached by bytes from 252 up.
+const EXTERNAL_CLIENT: u8 = 12;
 const CLIENTS_MAX: usize = 3;
 const NODE_TIMEOUT_MAX: Duration = Duration::from_millis(50);
 const EXTENSION_TIMEOUT: Duration = Duration::from_millis(20);
@@ -343,7 +352,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 
 const RESOURCES: &[&[u8]] = &[b"a", b"b", b"\r\n\0\xff"];
 
-/// Right for some command, and wrong for others.
+/// Replies that are valid for some commands and invalid for others.
 const REPLIES: &[&[u8]] = &[
     b"+OK\r\n",
     b"_\r\n",

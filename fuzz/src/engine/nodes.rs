@@ -1,4 +1,4 @@
-//! What the nodes and their connections do: they answer, rightly or not, and break.
+//! Node and connection events: correct, wrong and forged replies, and disconnects.
 
 use std::{io, time::Duration};
 
@@ -14,7 +14,7 @@ use super::{
 };
 
 impl World {
-    pub(super) fn answer_rightly(&mut self, c: usize, node: usize) {
+    pub(super) fn reply_correctly(&mut self, c: usize, node: usize) {
         let Node { late, wire, .. } = &self.clients[c].nodes[node];
         if !late.is_empty() {
             return self.feed(c, node, b"");
@@ -26,19 +26,19 @@ impl World {
         self.feed(c, node, &reply);
     }
 
-    pub(super) fn answer_all(&mut self, c: usize) {
+    pub(super) fn reply_to_all(&mut self, c: usize) {
         for node in 0..self.servers.len() {
             let is_quiet = |node: &Node| node.wire.front().is_none() && node.late.is_empty();
             let mut answers = 0;
             while !is_quiet(&self.clients[c].nodes[node]) {
                 answers += 1;
                 assert!(answers < 1_000, "never quiet");
-                self.answer_rightly(c, node);
+                self.reply_correctly(c, node);
             }
         }
     }
 
-    /// A reply of which `cut` bytes come now, and the rest with whatever comes next.
+    /// Delivers the first `cut` bytes of a forged reply now, and the rest with the next delivery.
     pub(super) fn reply(&mut self, c: usize, node: usize, reply: &[u8], cut: usize) {
         let (now, later) = reply.split_at(cut.min(reply.len()));
         let link = &mut self.clients[c].nodes[node];
@@ -51,10 +51,11 @@ impl World {
         }
     }
 
-    /// The reply of a lock with a fencing token, though perhaps with a wrong number or to somebody else.
+    /// Forges a reply to a fenced command, possibly with a wrong count or another client's token
+    /// ID.
     pub(super) fn forge(&mut self, c: usize, bytes: &mut Bytes<'_>) {
         let (node, choice, small) = (self.node(bytes), bytes.byte(), bytes.byte());
-        let front = self.clients[c].nodes[node].wire.front().map(Sent::of_one);
+        let front = self.clients[c].nodes[node].wire.front().map(Sent::as_exclusive);
         let proposed = match front {
             Some(Command::Confirm { count, .. }) => *count,
             _ => small.into(),
@@ -83,25 +84,26 @@ impl World {
         self.reply(c, node, &bulk(&text), usize::MAX);
     }
 
-    /// Another client takes what is free, by a list as ours write them, or nearly so.
-    pub(super) fn take_by_a_list(&mut self, bytes: &mut Bytes<'_>) {
+    /// Simulates another client that takes a free key by writing a holder list, which may be
+    /// malformed.
+    pub(super) fn write_holder_list(&mut self, bytes: &mut Bytes<'_>) {
         let (node, key, count) = (self.node(bytes), self.key(bytes), bytes.below(5));
-        let mut list = bytes.pick(HEADS).to_vec();
+        let mut list = bytes.pick(LIST_HEADERS).to_vec();
         let now_ms = self.now.as_nanos() / 1_000_000;
         for _ in 0..count {
-            let (kind, left, token) = (bytes.pick(KINDS), bytes.byte(), bytes.byte());
+            let (kind, left, token) = (bytes.pick(ENTRY_KINDS), bytes.byte(), bytes.byte());
             let ends = match left {
-                250.. => bytes.pick(NO_TIMES).to_owned(),
+                250.. => bytes.pick(INVALID_EXPIRIES).to_owned(),
                 _ => (now_ms + u64::from(left) * 4).to_string(),
             };
-            let (end, times) = (bytes.pick(ENDS), bytes.pick(&[1, 1, 1, 500]));
+            let (end, times) = (bytes.pick(LINE_ENDINGS), bytes.pick(&[1, 1, 1, 500]));
             let line = format!("{kind} {ends} {now_ms} {token:040x}{end}");
             list.extend(line.repeat(times).into_bytes());
         }
         let len = bytes.index(8);
         list.extend_from_slice(bytes.take(len));
         let until = self.now.after(ms(u64::from(bytes.byte()) * 4));
-        // Each client has one of these prefixes.
+        // Write the key under both prefixes that clients can use.
         for key in [&b""[..], b"lock:"].map(|prefix| [prefix, &key].concat()) {
             let server = &mut self.servers[node];
             if server.live(self.now, &key).is_none() {
@@ -115,10 +117,10 @@ impl World {
     }
 
     fn feed(&mut self, c: usize, node: usize, bytes: &[u8]) {
-        // No two things happen at one time, so that it tells which was first.
-        self.look_away(Duration::from_nanos(1));
-        let Self { clients, fences, now, .. } = self;
-        let Client { engine, nodes, claims, .. } = &mut clients[c];
+        // Give every delivery its own timestamp, so that the oracle can order them.
+        self.advance_unobserved(Duration::from_nanos(1));
+        let Self { clients, fencing_history, now, .. } = self;
+        let Client { engine, nodes, ledger, .. } = &mut clients[c];
         let Node { id, link, wire, late, forged, .. } = &mut nodes[node];
         if *link != Link::Up {
             return;
@@ -129,27 +131,29 @@ impl World {
             return;
         }
         let legal = wire.receive(&input, |sent, meaning| {
-            let said = !matches!(meaning, Meaning::Failed | Meaning::NoScript | Meaning::PutOff);
-            fences.borrow_mut().lied_to |= *forged && said && sent.of_one().claim().is_some();
-            claims.answered(*now, node, sent, meaning);
+            let is_decisive =
+                !matches!(meaning, Meaning::Failed | Meaning::NoScript | Meaning::Deferred);
+            fencing_history.borrow_mut().saw_forged_reply |=
+                *forged && is_decisive && sent.as_exclusive().claim().is_some();
+            ledger.answered(*now, node, sent, meaning);
         });
         *forged &= wire.is_mid_reply();
         engine.handle_input(*now, *id, &input);
-        self.carry(c, Cause::Input { node, legal });
+        self.process_output(c, Cause::Input { node, legal });
     }
 
-    pub(super) fn cut(&mut self, c: usize, node: usize) {
-        let Client { engine, nodes, claims, .. } = &mut self.clients[c];
+    pub(super) fn disconnect(&mut self, c: usize, node: usize) {
+        let Client { engine, nodes, ledger, .. } = &mut self.clients[c];
         if nodes[node].link == Link::Down {
             return;
         }
         nodes[node].hang_up();
-        claims.cut(node);
+        ledger.disconnected(node);
         engine.handle_disconnected(self.now, nodes[node].id, NodeError::Closed);
-        self.carry(c, Cause::Caller);
+        self.process_output(c, Cause::Caller);
     }
 
-    pub(super) fn connection_goes_on(&mut self, c: usize, node: usize, choice: u8) {
+    pub(super) fn advance_connect(&mut self, c: usize, node: usize, choice: u8) {
         let Client { engine, nodes, .. } = &mut self.clients[c];
         if nodes[node].link == Link::Connecting {
             match choice % 3 {
@@ -162,7 +166,7 @@ impl World {
                 }
             }
         }
-        self.carry(c, Cause::Caller);
+        self.process_output(c, Cause::Caller);
     }
 
     pub(super) fn connect(&mut self, c: usize, node: usize) {
@@ -172,12 +176,12 @@ impl World {
     }
 }
 
-/// What a list is of, as its first line says: some are of nothing that we know.
-const HEADS: &[&[u8]] =
+/// First lines of a holder list, including unknown and malformed ones.
+const LIST_HEADERS: &[&[u8]] =
     &[b"shared:1\n", b"shared:1\n", b"permits:1\n", b"shared:2\n", b"shared:", b""];
-/// What those in it do, and what nobody does.
-const KINDS: &[&str] = &["r", "w", "p", "", "rr"];
-/// What stands where an end does, and is none.
-const NO_TIMES: &[&str] = &["", "-1", "9x", "99999999999999999999"];
-/// How a line ends, or does not.
-const ENDS: &[&str] = &["\n", "\n", "\n", "", " label\n", "\r\n"];
+/// Entry types in a holder list, including invalid ones.
+const ENTRY_KINDS: &[&str] = &["r", "w", "p", "", "rr"];
+/// Invalid expiry times for an entry.
+const INVALID_EXPIRIES: &[&str] = &["", "-1", "9x", "99999999999999999999"];
+/// Entry terminators, including missing and malformed ones.
+const LINE_ENDINGS: &[&str] = &["\n", "\n", "\n", "", " label\n", "\r\n"];

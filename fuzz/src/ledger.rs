@@ -1,11 +1,12 @@
-//! What became of each token on each node, as the nodes saw it: what a grant is held against.
+//! The engine target's oracle: a record of the commands and replies for each lock token on each
+//! node. Everything that an engine reports is checked against it.
 
 use std::{cell::RefCell, collections::HashMap, rc::Rc, time::Duration};
 
 use quorlock::{Attempt, Fencing, Vote, internal::time::Time};
 
 use super::{
-    fences::{Fences, Taken},
+    fencing::{FencingHistory, IssuedToken},
     model::command::{Command, Key},
     wire::{Meaning, Sent},
 };
@@ -13,143 +14,158 @@ use super::{
 pub const NODES_MAX: usize = 7;
 
 #[derive(Clone, Copy)]
-pub struct Allowance {
+pub struct DriftAllowance {
     pub ppm: u64,
     pub constant: Duration,
 }
 
-pub struct Claims {
+/// The history of every lock token of one client.
+pub struct Ledger {
     pub nodes: usize,
-    pub drift: Allowance,
-    /// Whether locks are put back.
+    pub drift: DriftAllowance,
+    /// Whether the client may restore a lock on nodes that lack it.
     repair: bool,
-    by_key: HashMap<Key, Claim>,
-    /// Those of all clients.
-    fences: Rc<RefCell<Fences>>,
+    by_key: HashMap<Key, TokenHistory>,
+    /// The fencing tokens issued so far, shared by all clients.
+    fencing_history: Rc<RefCell<FencingHistory>>,
 }
 
+/// The history of one lock token on all nodes.
 #[derive(Debug, Default)]
-pub struct Claim {
-    on: [OnNode; NODES_MAX],
-    /// The highest fencing token that others had taken when the first node was asked.
-    above: u64,
-    /// The fencing token that it came to.
+pub struct TokenHistory {
+    on: [NodeHistory; NODES_MAX],
+    /// The highest fencing token issued for the key when the first acquire was sent.
+    highest_before: u64,
+    /// The fencing token that the lock was granted with.
     token: Option<u64>,
-    /// When the latest extension began that was granted.
+    /// The start time of the latest successful extension.
     extended_at: Option<Time>,
 }
 
+/// The history of one lock token on one node.
 #[derive(Debug, Default)]
-struct OnNode {
-    /// When the first byte of a claim was written that has reached the node.
+struct NodeHistory {
+    /// The time at which the first byte of the acquire was written, once all of it has been.
     set_at: Option<Time>,
-    /// When we heard that the node granted it, and where its counter stood then.
+    /// The time at which the node's grant was received. `count` is the fencing counter in that
+    /// grant.
     granted_at: Option<Time>,
     count: Option<u64>,
-    /// What it said when asked to confirm a count, and when it was asked.
+    /// The send time and the returned counter of each confirmation.
     confirmed: Vec<(Time, u64)>,
-    /// Whether it said that the lock was put back, and nothing else since.
+    /// Whether a repair restored the lock on this node.
     repaired: bool,
-    /// Since when it may hold the lock, where it came to it too late to count from the start.
+    /// The time at which the node started holding the lock, if that was too late for it to count
+    /// towards the original quorum.
     joined_at: Option<Time>,
-    /// Whether it once said that the token is not there.
+    /// Whether the node has replied that it does not hold the token.
     denied: bool,
-    /// Whether its counter stood at another number than it was asked to confirm.
+    /// Whether the node's counter differed from the value that it was asked to confirm.
     disputed: bool,
-    /// Whether it was asked to put the lock back.
-    asked_to_repair: bool,
-    /// Whether a claim or a repair has reached it over this connection and is not answered.
+    /// Whether a repair was sent to the node.
+    repair_sent: bool,
+    /// Whether an acquire or repair is awaiting its reply on the current connection.
     setting: bool,
-    /// Whether it answered the claim with an error, and was not asked to put the lock back since.
+    /// Whether the acquire got an error reply and no repair has been sent since.
     never_set: bool,
-    /// Whether a release was begun.
+    /// Whether a release was sent.
     releasing: bool,
-    /// Whether a release was answered for good.
-    undone: bool,
+    /// Whether a release got a final reply, so that it need not be retried.
+    release_done: bool,
     /// Whether a release found the token.
     released: bool,
-    /// When the node was asked for what it granted last, and for how long.
+    /// The send time and TTL in milliseconds of the last command that the node granted.
     held: Option<(Time, u64)>,
-    /// The ttls of extensions that have reached it and were not answered: they may have run, or may yet
-    /// run.
+    /// The TTLs of extensions that were sent and got no reply. They may have run or may still run.
     unanswered: Vec<u64>,
 }
 
-impl Claims {
-    pub fn new(nodes: usize, drift: Allowance, repair: bool, fences: Rc<RefCell<Fences>>) -> Self {
-        Self { nodes, drift, repair, by_key: HashMap::new(), fences }
+impl Ledger {
+    pub fn new(
+        nodes: usize,
+        drift: DriftAllowance,
+        repair: bool,
+        fencing_history: Rc<RefCell<FencingHistory>>,
+    ) -> Self {
+        Self { nodes, drift, repair, by_key: HashMap::new(), fencing_history }
     }
 
     pub fn quorum(&self) -> usize {
         self.nodes / 2 + 1
     }
 
-    /// A whole command has reached a node.
+    /// Records that a complete command was written to `node`, and checks that it is allowed.
     pub fn wrote(&mut self, node: usize, sent: &Sent) {
-        match sent.of_one() {
-            Command::Set { claim, .. } => self.claimed(node, claim, sent.at),
+        match sent.as_exclusive() {
+            Command::Set { claim, .. } => self.record_acquire(node, claim, sent.at),
             Command::SetFenced { claim, counter, .. } => {
-                assert_counts(counter, claim);
-                self.claimed(node, claim, sent.at);
+                assert_counter_key(counter, claim);
+                self.record_acquire(node, claim, sent.at);
             }
             Command::Release { claim, .. } => {
                 self.by_key.entry(claim.clone()).or_default().on[node].releasing = true;
             }
             Command::Confirm { claim, counter, count, .. } => {
-                assert_counts(counter, claim);
-                let on = self.again(node, claim);
-                assert!(on.granted_at.is_some(), "it is to confirm what it has not granted");
+                assert_counter_key(counter, claim);
+                let on = self.active_history(node, claim);
+                assert!(
+                    on.granted_at.is_some(),
+                    "it was asked to confirm a lock that it did not grant"
+                );
                 assert!(on.count <= Some(*count), "{count} is proposed to {on:?}");
             }
             Command::Extend { claim, ttl_ms, .. } => {
-                let on = self.again(node, claim);
+                let on = self.active_history(node, claim);
                 on.unanswered.push(*ttl_ms);
-                let asked = on.set_at.is_some() || on.asked_to_repair;
+                let asked = on.set_at.is_some() || on.repair_sent;
                 assert!(asked, "a node is asked to extend what it never had");
             }
             Command::Repair { claim, fence, .. } => {
-                assert!(self.repair, "a lock is put back, and nobody wished it");
-                fence.iter().for_each(|(counter, _)| assert_counts(counter, claim));
+                assert!(self.repair, "a repair was sent although repair is off");
+                fence.iter().for_each(|(counter, _)| assert_counter_key(counter, claim));
                 let token = self.get(claim).token;
                 assert_eq!(fence.as_ref().map(|(_, count)| *count), token, "{claim:?}");
-                let on = self.again(node, claim);
-                assert!(!on.setting, "a repair behind an unanswered one, or behind the claim");
+                let on = self.active_history(node, claim);
+                assert!(
+                    !on.setting,
+                    "a repair was sent while an acquire or repair was outstanding"
+                );
                 on.setting = true;
-                on.asked_to_repair = true;
+                on.repair_sent = true;
                 on.never_set = false;
             }
             _ => {}
         }
     }
 
-    fn claimed(&mut self, node: usize, key: &Key, at: Time) {
-        let above = self.fences.borrow().highest(&key.key);
-        let claim = Claim { above, ..Claim::default() };
+    fn record_acquire(&mut self, node: usize, key: &Key, at: Time) {
+        let highest_before = self.fencing_history.borrow().highest(&key.key);
+        let claim = TokenHistory { highest_before, ..TokenHistory::default() };
         let on = &mut self.by_key.entry(key.clone()).or_insert(claim).on[node];
         assert!(on.set_at.is_none(), "a token is set twice on one node");
-        assert!(!on.releasing, "a SET behind its own release");
+        assert!(!on.releasing, "an acquire was sent after its release");
         on.set_at = Some(at);
         on.setting = true;
     }
 
-    /// A command after the claim and before the release.
-    fn again(&mut self, node: usize, key: &Key) -> &mut OnNode {
+    /// Returns the node's history for a command that is only allowed between acquire and release.
+    fn active_history(&mut self, node: usize, key: &Key) -> &mut NodeHistory {
         let claim = self.by_key.get_mut(key).expect("a lock that was never set");
         let on = &mut claim.on[node];
-        assert!(!on.releasing, "a command behind the release");
+        assert!(!on.releasing, "a command was sent after the release");
         on
     }
 
-    /// A node's reply has reached us.
+    /// Records the reply of `node` to the command `sent`.
     pub fn answered(&mut self, now: Time, node: usize, sent: &Sent, meaning: Meaning) {
-        let Some(key) = sent.of_one().claim() else {
+        let Some(key) = sent.as_exclusive().claim() else {
             return;
         };
         let claim = self.by_key.get_mut(key).expect("what is answered was written");
         let late = claim.token.is_some();
         let on = &mut claim.on[node];
-        on.setting &= !sent.of_one().sets_the_key();
-        match sent.of_one() {
+        on.setting &= !sent.as_exclusive().sets_the_key();
+        match sent.as_exclusive() {
             Command::Set { ttl_ms, .. } | Command::SetFenced { ttl_ms, .. } => match meaning {
                 Meaning::Granted | Meaning::Counted(_) => {
                     on.granted(now, (sent.at, *ttl_ms), meaning);
@@ -170,7 +186,7 @@ impl Claims {
             Command::Extend { ttl_ms, .. } => {
                 on.answered(*ttl_ms);
                 match meaning {
-                    Meaning::Granted if on.is_mine() => on.held = Some((sent.at, *ttl_ms)),
+                    Meaning::Granted if on.holds_lock() => on.held = Some((sent.at, *ttl_ms)),
                     Meaning::Granted | Meaning::Refused => on.denied = true,
                     _ => {}
                 }
@@ -178,28 +194,28 @@ impl Claims {
             Command::Repair { ttl_ms, .. } => {
                 if meaning == Meaning::Granted {
                     on.held = Some((sent.at, *ttl_ms));
-                    if !on.is_mine() {
+                    if !on.holds_lock() {
                         on.repaired = true;
                         on.joined_at = Some(now);
                         (on.denied, on.disputed) = (false, false);
                     }
                 }
             }
-            _ if matches!(meaning, Meaning::NoScript | Meaning::PutOff) => {}
+            _ if matches!(meaning, Meaning::NoScript | Meaning::Deferred) => {}
             _ => {
-                on.undone = true;
+                on.release_done = true;
                 on.released |= meaning == Meaning::Granted;
             }
         }
     }
 
-    /// A connection is gone, and what was not answered will not be.
-    pub fn cut(&mut self, node: usize) {
+    /// Records that the connection to `node` closed, so its outstanding commands get no reply.
+    pub fn disconnected(&mut self, node: usize) {
         self.by_key.values_mut().for_each(|claim| claim.on[node].setting = false);
     }
 
-    /// Another process answers at the node, with the keys of the one before: what connections took with them does not
-    /// run.
+    /// Records that `node` restarted and kept its keys. Extensions lost with earlier connections
+    /// can no longer run.
     pub fn restarted(&mut self, node: usize) {
         self.by_key.values_mut().for_each(|claim| claim.on[node].unanswered.clear());
     }
@@ -208,31 +224,33 @@ impl Claims {
         self.by_key.contains_key(key)
     }
 
-    pub fn get(&self, key: &Key) -> &Claim {
+    pub fn get(&self, key: &Key) -> &TokenHistory {
         self.by_key.get(key).expect("a lock was granted that no node was asked for")
     }
 
-    /// A lock was granted with a fencing token.
-    pub fn took(&mut self, now: Time, key: &Key, token: u64, fencing: Fencing) {
+    /// Records that a lock was granted with fencing token `token`, and checks that a quorum
+    /// supports that token.
+    pub fn record_fencing_token(&mut self, now: Time, key: &Key, token: u64, fencing: Fencing) {
         let quorum = self.quorum();
         let claim = self.by_key.get_mut(key).expect("a lock that nodes were asked for");
         assert!(claim.token.replace(token).is_none(), "a lock has two fencing tokens");
-        let (instant, standing) = claim.stand_for(token, fencing, quorum);
+        let (instant, supporting) = claim.supporting_nodes(token, fencing, quorum);
         for (node, on) in claim.on.iter_mut().enumerate() {
-            on.joined_at = on.granted_at.filter(|_| !standing.contains(&node));
+            on.joined_at = on.granted_at.filter(|_| !supporting.contains(&node));
         }
-        let above = claim.above;
-        let taken = Taken { by: key.clone(), token, at: now, instant };
-        self.fences.borrow_mut().take(taken, above);
+        let highest_before = claim.highest_before;
+        let issued = IssuedToken { by: key.clone(), token, at: now, instant };
+        self.fencing_history.borrow_mut().take(issued, highest_before);
     }
 
-    /// An extension was granted until then.
+    /// Records an extension that is valid until `until`, and checks that the replies justify it.
     pub fn extended(&mut self, key: &Key, until: Time) {
         let claim = self.get(key);
         let justified = self.justified(claim);
         assert!(justified >= Some(until), "{until:?} is more than {justified:?} of {claim:#?}");
-        // When it began: some node that granted it holds the lock from no earlier than that.
-        let held = claim.on.iter().filter_map(|on| on.held.filter(|_| on.is_mine()));
+        // Infer the extension's start time: it cannot be later than the send time of a command that
+        // a node granted.
+        let held = claim.on.iter().filter_map(|on| on.held.filter(|_| on.holds_lock()));
         let begins = held.filter_map(|(at, ttl_ms)| {
             let begin = until.before(self.validity(ttl_ms));
             (begin <= at).then_some(begin)
@@ -240,74 +258,78 @@ impl Claims {
         let begins: Vec<_> = begins.collect();
         let (first, last) = (begins.iter().min().copied(), begins.iter().max().copied());
         if let (Some(token), Some(first)) = (claim.token, first) {
-            self.fences.borrow().assert_latest(key, token, first);
+            self.fencing_history.borrow().assert_latest(key, token, first);
         }
         let claim = self.by_key.get_mut(key).expect("a lock that nodes were asked for");
         claim.extended_at = claim.extended_at.max(last);
     }
 
-    /// Some attempt on the resource has had these votes.
+    /// Asserts that the grants and refusals in `attempt` match the replies to some attempt on
+    /// `resource`.
     pub fn assert_voted(&self, resource: &[u8], attempt: &Attempt) {
-        let is_said = |vote: &Vote| matches!(vote, Vote::Granted | Vote::Refused);
+        let is_decided = |vote: &Vote| matches!(vote, Vote::Granted | Vote::Refused);
         let mut of_resource = self.by_key.iter().filter(|(key, _)| key.key.ends_with(resource));
         let voted = of_resource.any(|(_, claim)| {
             attempt.votes().enumerate().all(|(node, (_, vote))| claim.has_voted(node, vote))
         });
-        assert!(voted || !attempt.votes().any(|(_, vote)| is_said(vote)), "{attempt}");
+        assert!(voted || !attempt.votes().any(|(_, vote)| is_decided(vote)), "{attempt}");
     }
 
-    /// A quorum of nodes has given a reason to believe that it does not hold the lock.
+    /// Asserts that a quorum of nodes has denied holding the lock or disputed its fencing token.
     pub fn assert_denied(&self, key: &Key) {
         let claim = self.get(key);
         let denied = claim.on.iter().filter(|on| on.has_denied()).count();
         assert!(denied >= self.quorum(), "{denied} nodes deny {claim:#?}");
     }
 
-    /// For how long a lock may be relied on, from when it was begun.
+    /// Returns the validity of a lock with this TTL: the TTL minus the drift allowance.
     fn validity(&self, ttl_ms: u64) -> Duration {
-        // A millisecond is a million nanoseconds: so many parts per million of it are so many nanoseconds.
+        // One part per million of a millisecond is one nanosecond.
         let share = Duration::from_nanos(ttl_ms * self.drift.ppm);
         Duration::from_millis(ttl_ms) - share - self.drift.constant
     }
 
-    /// Until when a quorum holds the lock for all we know: nodes that granted it, never said otherwise, and did not
-    /// come to it too late.
-    pub fn justified(&self, claim: &Claim) -> Option<Time> {
-        let counts = |on: &&OnNode| on.joined_at.is_none_or(|at| claim.extended_at >= Some(at));
+    /// Returns the latest time until which the replies prove that a quorum holds the lock.
+    ///
+    /// A node counts if it granted the lock and has not denied it since. A node that joined late
+    /// counts only for extensions that started after it joined.
+    pub fn justified(&self, claim: &TokenHistory) -> Option<Time> {
+        let counts =
+            |on: &&NodeHistory| on.joined_at.is_none_or(|at| claim.extended_at >= Some(at));
         let counting = claim.on.iter().filter(counts);
         let mut until: Vec<_> = counting.filter_map(|on| self.held_until(on)).collect();
         until.sort_unstable();
         until.iter().rev().nth(self.quorum() - 1).copied()
     }
 
-    fn held_until(&self, on: &OnNode) -> Option<Time> {
-        let (at, ttl_ms) = on.held.filter(|_| on.is_mine())?;
-        // A shorter extension may have run since, or may yet run.
+    fn held_until(&self, on: &NodeHistory) -> Option<Time> {
+        let (at, ttl_ms) = on.held.filter(|_| on.holds_lock())?;
+        // An unacknowledged extension with a shorter TTL may have run, or may still run.
         let least = on.unanswered.iter().fold(ttl_ms, |least, ttl_ms| least.min(*ttl_ms));
         Some(at.after(self.validity(least)))
     }
 
-    /// No node is left with a lock that nobody undid.
-    pub fn assert_all_undone(&self) {
+    /// Asserts that every node on which a lock may have been set has also processed its release.
+    pub fn assert_all_released(&self) {
         for (key, claim) in &self.by_key {
             for (node, on) in claim.on.iter().enumerate() {
                 let token = key.token.escape_ascii();
-                let asked = on.set_at.is_some() || on.asked_to_repair;
-                let left = asked && !on.undone && !on.never_set;
+                let asked = on.set_at.is_some() || on.repair_sent;
+                let left = asked && !on.release_done && !on.never_set;
                 assert!(!left, "{token} was left behind on node {node}");
             }
         }
     }
 }
 
-impl Claim {
-    /// For how long a node granted the token, if it did.
+impl TokenHistory {
+    /// Returns the TTL in milliseconds of the node's latest grant, if it granted the acquire.
     pub fn granted_ms(&self, node: usize) -> Option<u64> {
         let on = &self.on[node];
         on.held.filter(|_| on.granted_at.is_some()).map(|(_, ttl_ms)| ttl_ms)
     }
 
-    /// Whether the node has said what is taken for its vote.
+    /// Returns `true` if the node's replies are consistent with `vote`.
     pub fn has_voted(&self, node: usize, vote: &Vote) -> bool {
         match vote {
             Vote::Granted => self.on[node].granted_at.is_some(),
@@ -320,32 +342,39 @@ impl Claim {
         self.on.iter().filter(|on| on.released).count()
     }
 
-    /// Rule R: the nodes on which the key held the lock while the counter stood at exactly the fencing token; a quorum
-    /// of them. Of a token that was confirmed also a moment at which the lock was on all of a quorum: all had granted
-    /// it before, and confirmed it after.
-    fn stand_for(&self, token: u64, fencing: Fencing, quorum: usize) -> (Option<Time>, Vec<usize>) {
-        let nodes = |stands: &dyn Fn(&OnNode) -> bool| -> Vec<usize> {
-            (0..NODES_MAX).filter(|node| stands(&self.on[*node])).collect()
+    /// Checks rule R: on a quorum of nodes, the key held the lock while the counter was exactly
+    /// `token`.
+    ///
+    /// Returns those nodes and, for a confirmed token, an instant at which a whole quorum held the
+    /// lock: each had granted it before that instant and confirmed it afterwards.
+    fn supporting_nodes(
+        &self,
+        token: u64,
+        fencing: Fencing,
+        quorum: usize,
+    ) -> (Option<Time>, Vec<usize>) {
+        let nodes = |supports: &dyn Fn(&NodeHistory) -> bool| -> Vec<usize> {
+            (0..NODES_MAX).filter(|node| supports(&self.on[*node])).collect()
         };
         let confirmed = self.on.iter().flat_map(|on| &on.confirmed);
         let moments = confirmed.filter(|(_, count)| *count == token).map(|(at, _)| *at);
         let rounds = moments.map(|moment| {
             let later = |answer: &(Time, u64)| answer.0 >= moment && answer.1 == token;
-            let stands = |on: &OnNode| {
+            let supports = |on: &NodeHistory| {
                 on.granted_at.is_some_and(|at| at <= moment) && on.confirmed.iter().any(later)
             };
-            (Some(moment), nodes(&stands))
+            (Some(moment), nodes(&supports))
         });
         let at_once = (None, nodes(&|on| on.count == Some(token)));
         let at_once = Some(at_once).filter(|_| fencing == Fencing::OneRoundTrip);
         let ways: Vec<_> = rounds.chain(at_once).filter(|way| way.1.len() >= quorum).collect();
-        assert!(!ways.is_empty(), "no quorum stands for {token} of {self:#?}");
+        assert!(!ways.is_empty(), "no quorum supports {token} of {self:#?}");
         let moment = ways.iter().find_map(|way| way.0);
         (moment, ways.into_iter().flat_map(|way| way.1).collect())
     }
 }
 
-impl OnNode {
+impl NodeHistory {
     fn granted(&mut self, now: Time, held: (Time, u64), meaning: Meaning) {
         self.granted_at = Some(now);
         self.held = Some(held);
@@ -354,25 +383,25 @@ impl OnNode {
         }
     }
 
-    /// An extension was answered.
+    /// Records the reply to an extension with this TTL.
     fn answered(&mut self, ttl_ms: u64) {
-        // One that is not there was forgotten with another process of the server.
+        // The entry is missing if a restart cleared the list.
         if let Some(place) = self.unanswered.iter().position(|other| *other == ttl_ms) {
             self.unanswered.remove(place);
         }
     }
 
-    /// Whether it has given a reason to believe that it does not hold the lock.
+    /// Returns `true` if the node denied holding the lock or disputed its fencing token.
     fn has_denied(&self) -> bool {
         self.denied || self.disputed
     }
 
-    /// Whether it holds the lock, as far as it has said.
-    fn is_mine(&self) -> bool {
+    /// Returns `true` if the node granted or restored the lock and has not denied it since.
+    fn holds_lock(&self) -> bool {
         (self.granted_at.is_some() || self.repaired) && !self.denied
     }
 }
 
-fn assert_counts(counter: &[u8], claim: &Key) {
+fn assert_counter_key(counter: &[u8], claim: &Key) {
     assert_eq!(counter, [&claim.key, &b":fencing-counter"[..]].concat(), "another lock's counter");
 }

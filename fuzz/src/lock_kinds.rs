@@ -1,5 +1,5 @@
-//! What is said of locks that several have, or that are on several resources: written apart from the session that reads it, as
-//! `wire.rs` is.
+//! Interprets the scripts and replies of shared, semaphore and multi-resource locks. Like
+//! `wire.rs`, it is written independently of the session that it checks.
 
 use quorlock::internal::{resp::decode::Kind, script::Script};
 
@@ -11,8 +11,9 @@ use super::{
     wire::Meaning,
 };
 
-/// What one who waits to write asks, as he would if nobody read.
-pub fn alone(asked: &Command) -> Option<Command> {
+/// Returns the exclusive-lock command that a waiting writer's script is equivalent to if there are
+/// no readers.
+pub fn exclusive_equivalent(asked: &Command) -> Option<Command> {
     let Command::Together(Call { script, keys, counters, token, rest, by_source }) = asked else {
         return None;
     };
@@ -36,8 +37,8 @@ pub fn releases(call: &Call) -> bool {
     matches!(call.script, Script::ReleaseAll | Script::ReleaseListed)
 }
 
-/// `None` for a reply that is none to this.
-pub fn meaning(call: &Call, reply: Kind<'_>, knows_tokens: bool) -> Option<Meaning> {
+/// Interprets the reply to `call`, or returns `None` if it is not a valid reply to that script.
+pub fn meaning(call: &Call, reply: Kind<'_>, checks_token_ids: bool) -> Option<Meaning> {
     let is_extension = matches!(call.script, Script::ExtendAll | Script::ExtendListed);
     let is_repair = matches!(call.script, Script::Repair | Script::RepairListed);
     match reply {
@@ -49,22 +50,22 @@ pub fn meaning(call: &Call, reply: Kind<'_>, knows_tokens: bool) -> Option<Meani
         Kind::Integer(0 | -1) if releases(call) => Some(Meaning::Refused),
         Kind::Bulk(text) if !is_extension && !is_repair && !releases(call) => {
             let words: Vec<_> = std::str::from_utf8(text).ok()?.split(' ').collect();
-            in_words(call, &words, knows_tokens)
+            text_meaning(call, &words, checks_token_ids)
         }
         _ => None,
     }
 }
 
-fn in_words(call: &Call, words: &[&str], knows_tokens: bool) -> Option<Meaning> {
+fn text_meaning(call: &Call, words: &[&str], checks_token_ids: bool) -> Option<Meaning> {
     use Script::{Confirm, ConfirmShared, ExtendPermit, Permit};
-    let is_id = |id: &str| id.len() == ID_LEN && (!knows_tokens || call.token.starts_with(id));
-    // A lock that is not counted has no number, which is 0.
+    let is_id = |id: &str| id.len() == ID_LEN && (!checks_token_ids || call.token.starts_with(id));
+    // A lock without a fencing counter reports the count 0.
     let counts = u64::from(!call.counters.is_empty())..1 << 53;
     match (call.script, words) {
         (ExtendPermit | Permit, ["in", round, id, others @ ..]) if is_id(id) => {
-            let is_all_right = others.iter().all(|other| is_other(other));
+            let are_valid = others.iter().all(|other| is_other_entry(other));
             let round = number(round)?.try_into().ok()?;
-            is_all_right.then_some(Meaning::Entered(round, others.len()))
+            are_valid.then_some(Meaning::Entered(round, others.len()))
         }
         (Permit, ["set" | "count", ..]) => None,
         (Confirm | ConfirmShared, ["count", count, id]) if is_id(id) => {
@@ -82,14 +83,14 @@ fn in_words(call: &Call, words: &[&str], knows_tokens: bool) -> Option<Meaning> 
     }
 }
 
-/// What is taken is a small number, if it is said.
+/// Parses the tail of a refusal, which is empty or one number that fits in a `u16`.
 fn refused(what: &[&str]) -> Option<Meaning> {
     let is_small = |what: &&str| number(what).is_some_and(|what| u16::try_from(what).is_ok());
     (what.len() < 2 && what.iter().all(is_small)).then_some(Meaning::Refused)
 }
 
-/// "WAITED:TOKEN".
-fn is_other(word: &str) -> bool {
+/// Returns `true` if `word` is another client's entry, in the form `WAITED:TOKEN`.
+fn is_other_entry(word: &str) -> bool {
     let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     word.split_once(':').is_some_and(|(waited, token)| {
         number(waited).is_some() && token.len() == 40 && token.bytes().all(is_digit)
