@@ -1,8 +1,8 @@
-//! A pair of acquire and release under criterion, for comparing one version of the code with another: the floor and
-//! each front end, for several N, over TCP and Unix sockets.
+//! Measures an acquire and release with criterion, for comparing versions of the code. Covers the
+//! baseline and each locker API with 1, 3 and 5 nodes, over TCP and Unix sockets.
 //!
-//! `cargo bench --bench acquire`. One after another; for ratios that can be relied on see `latency`, in which all take
-//! turns.
+//! Run with `cargo bench --bench acquire`. The cases run one after another. For reliable ratios
+//! between them, use the `latency` benchmark, which interleaves them.
 
 mod support;
 
@@ -11,8 +11,8 @@ use std::{error::Error, time::Duration};
 use criterion::{BenchmarkId, Criterion};
 use quorlock::{LocalLocker, Locker, testing::Servers};
 use support::{
+    baseline::{Baseline, Variant},
     contenders::{Blocking, Contender, Future, Local},
-    floor::{Floor, How},
 };
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -23,9 +23,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     for nodes in [1, 3, 5] {
         let servers = Servers::start(nodes)?;
         for (transport, urls) in [("tcp", servers.tcp_urls()), ("unix", servers.unix_urls())] {
-            let local = LocalLocker::connect(&urls)?; // Loads the scripts that the floor uses too.
+            let local = LocalLocker::connect(&urls)?; // Loads the baseline's release script.
             let contenders: [(&str, Box<dyn Contender>); 4] = [
-                ("floor", Box::new(Floor::connect(&urls, "floor", How::Plain)?)),
+                ("floor", Box::new(Baseline::connect(&urls, "floor", Variant::Plain)?)),
                 ("local", Box::new(Local::new(local))),
                 ("blocking", Box::new(Blocking::new(Locker::connect(&urls)?))),
                 ("future", Box::new(Future::new(Locker::connect(&urls)?))),

@@ -1,8 +1,9 @@
-//! What does it cost that a node is a cluster? A lock on one node that is a cluster of three masters, in turns with one on a
-//! plain server, and with servers in cluster mode that are named as any.
+//! Measures the overhead of using a Redis Cluster as a node. Compares a single-node lock on a plain
+//! server, on a cluster master addressed directly, and on clusters of one and three masters, in
+//! interleaved rounds.
 //!
-//! `cargo bench --bench cluster [ROUNDS]`.
-#![allow(clippy::as_conversions, clippy::unwrap_used)] // figures to print
+//! Run with `cargo bench --bench cluster [ROUNDS]`.
+#![allow(clippy::as_conversions, clippy::unwrap_used)] // Casts only compute printed statistics.
 
 #[path = "../tests/support/mod.rs"]
 mod fixtures;
@@ -14,28 +15,28 @@ use fixtures::cluster::Cluster;
 use quorlock::{Builder, testing::Server};
 use support::{
     contenders::{Blocking, Contender, Local},
-    figure,
+    numeric_arg,
     report::Section,
     rounds::{Contenders, measure, tabulate},
 };
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// Has somebody to measure at a node.
+/// A function that connects a contender to the node at a URL.
 type Connect = fn(&str) -> Result<Box<dyn Contender>>;
 
-fn patient(url: &str) -> Builder {
+fn tolerant_builder(url: &str) -> Builder {
     Builder::new().node(url).node_timeout(Duration::from_secs(10))
 }
 
 fn main() -> Result<()> {
-    let rounds = figure(0, 20_000, 20);
+    let rounds = numeric_arg(0, 20_000, 20);
     let mut section =
         Section::new("cluster", "What does a cluster cost?", "cargo bench --bench cluster");
-    section.say(format!(
+    section.paragraph(format!(
         "One node alone, {rounds} rounds of everyone in random order; in brackets the ratio to the plain server's."
     ));
-    // Each has a server of its own, as the one that is asked more often answers faster.
+    // Each contender gets its own server, because a server that is used more often replies faster.
     let plain = [Server::start()?, Server::start()?];
     let clusters = [1, 1, 3].map(|masters| Cluster::start(masters, &[]));
     let urls = [
@@ -45,8 +46,10 @@ fn main() -> Result<()> {
         ("cluster of one master", clusters[1].url_by(&[0])),
         ("cluster of three masters", clusters[2].url()),
     ];
-    let local: Connect = |url| Ok(Box::new(Local::new(patient(url).connect_local()?)) as _);
-    let blocking: Connect = |url| Ok(Box::new(Blocking::new(patient(url).connect()?)) as _);
+    let local: Connect =
+        |url| Ok(Box::new(Local::new(tolerant_builder(url).connect_local()?)) as _);
+    let blocking: Connect =
+        |url| Ok(Box::new(Blocking::new(tolerant_builder(url).connect()?)) as _);
     let ways: [(&str, Connect); 2] = [("N = 1, LocalLocker", local), ("N = 1, Locker", blocking)];
     for (name, connect) in ways {
         let contenders = urls.iter().map(|(name, url)| Ok((*name, connect(url)?)));

@@ -1,8 +1,8 @@
-//! What does the protocol itself cost? A whole attempt and its release without I/O: commands built and queued,
-//! replies decoded, credited and counted, timers set and cleared.
+//! Measures the CPU cost of the protocol without I/O. One iteration is an acquire and a release:
+//! encoding and queueing commands, decoding replies, counting votes, and updating timers.
 //!
-//! `cargo bench --bench engine`.
-#![allow(clippy::as_conversions)] // figures to print
+//! Run with `cargo bench --bench engine`.
+#![allow(clippy::as_conversions)] // Casts only compute printed statistics.
 
 mod support;
 #[path = "../tests/engine/world/mod.rs"]
@@ -32,24 +32,25 @@ fn main() -> Result<(), Box<dyn Error>> {
     if support::is_test() { Ok(()) } else { report() }
 }
 
-/// An acquire that all nodes grant, and its release.
+/// Runs an acquire that all nodes grant, and its release.
 fn pair(world: &mut World) {
     let World { engine, now, .. } = world;
     engine.acquire(*now, black_box(spec("orders/42")));
-    answer(world, b"+OK\r\n");
+    reply_from_all(world, b"+OK\r\n");
     let Some(Event::Acquired { grant, .. }) = world.engine.poll_event() else {
         panic!("not acquired");
     };
     assert!(!grant.valid_until.since(world.now).is_zero());
     world.engine.release(world.now, grant.lease, true);
-    answer(world, b":1\r\n");
+    reply_from_all(world, b":1\r\n");
     let Some(Event::Released { result: Ok(()), .. }) = world.engine.poll_event() else {
         panic!("not released");
     };
 }
 
-/// What a driver does in a turn, but for the system calls.
-fn answer(world: &mut World, reply: &[u8]) {
+/// Drains every node's output and feeds it `reply`, like one driver iteration without the system
+/// calls.
+fn reply_from_all(world: &mut World, reply: &[u8]) {
     let World { engine, now, .. } = world;
     for node in engine.nodes() {
         let len = black_box(engine.outgoing(node)).len();
@@ -67,7 +68,7 @@ fn answer(world: &mut World, reply: &[u8]) {
 fn report() -> Result<(), Box<dyn Error>> {
     let question = "What does the protocol itself cost, without I/O?";
     let mut section = Section::new("engine", question, "cargo bench --bench engine");
-    section.say("An acquire that all nodes grant and its release, from the command's bytes to the settled event.");
+    section.paragraph("An acquire that all nodes grant and its release, from the command's bytes to the settled event.");
     let mut rows = Vec::new();
     for nodes in NODES {
         let nanos = estimates::median_nanos("engine", &nodes.to_string())?;

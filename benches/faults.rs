@@ -1,10 +1,10 @@
-//! What does one bad node cost? The medians of acquire and release with one node of five stopped, silent,
-//! slow or down, as ratios to five healthy nodes in the same run.
+//! Measures acquire and release latency with one of five nodes stopped, silent, slow or down,
+//! relative to five healthy nodes.
 //!
-//! `cargo bench --bench faults [ROUNDS]`. Healthy and faulty rounds alternate, so that whatever else the
-//! machine does falls on both. Two groups of five servers and, where a fault needs one, a proxy share its
-//! cores.
-#![allow(clippy::as_conversions)] // figures to print
+//! Run with `cargo bench --bench faults [ROUNDS]`. Healthy and faulty rounds alternate, so
+//! background load affects both equally. Both groups of servers, and a proxy if the fault needs
+//! one, share the machine's cores.
+#![allow(clippy::as_conversions)] // Casts only compute printed statistics.
 
 mod support;
 
@@ -22,19 +22,20 @@ use quorlock::{
 };
 use support::{
     report::Section,
-    samples::{Samples, compared},
+    samples::{Samples, format_with_ratio},
 };
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// The nodes to connect to before the fault, and the proxy that the fault needs.
+/// The URLs to connect to and, if the fault needs one, a proxy with the plan to apply after
+/// connecting.
 type Broken = (Vec<String>, Option<(Proxy, Plan)>);
 
 fn main() -> Result<()> {
-    let rounds = support::figure(0, 5_000, 50);
+    let rounds = support::numeric_arg(0, 5_000, 50);
     let question = "What does one bad node of five cost?";
     let mut section = Section::new("faults", question, "cargo bench --bench faults");
-    section.say(format!(
+    section.paragraph(format!(
         "`LocalLocker`, {rounds} rounds on each of two groups of five servers, in turns; in brackets the ratio to \
          the group in which all is well."
     ));
@@ -86,8 +87,8 @@ fn measure(
     let mut row = vec![name.to_string()];
     for (with, without) in [(with.acquire, without.acquire), (with.release, without.release)] {
         let (with, without) = (with.sorted(), without.sorted());
-        row.push(compared(with.median(), without.median()));
-        row.push(compared(with.p99(), without.p99()));
+        row.push(format_with_ratio(with.median(), without.median()));
+        row.push(format_with_ratio(with.p99(), without.p99()));
     }
     Ok(row)
 }

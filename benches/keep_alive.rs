@@ -1,7 +1,8 @@
-//! Ten thousand kept-alive locks in one process: are any lost, and what do they cost?
+//! Holds ten thousand locks with keep-alive in one process, and measures memory, CPU and the number
+//! of lost locks.
 //!
-//! `cargo bench --bench keep_alive [LOCKS] [SECONDS]`, on five local servers.
-#![allow(clippy::as_conversions)] // figures to print
+//! Run with `cargo bench --bench keep_alive [LOCKS] [SECONDS]`; it starts five servers.
+#![allow(clippy::as_conversions)] // Casts only compute printed statistics.
 
 mod support;
 
@@ -17,8 +18,8 @@ use support::{
 };
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let locks: u64 = support::figure(0, 10_000, 200);
-    let seconds = support::figure(1, 60, 5);
+    let locks: u64 = support::numeric_arg(0, 10_000, 200);
+    let seconds = support::numeric_arg(1, 60, 5);
     let ttl = Duration::from_secs(10);
     let servers = Servers::start(5)?;
     let locker = Locker::builder().nodes(servers.tcp_urls()).connect()?;
@@ -42,7 +43,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     locker.close(Duration::from_secs(10))?;
     let question = format!("What do {locks} kept-alive locks cost?");
     let mut section = Section::new("keep_alive", &question, "cargo bench --bench keep_alive");
-    section.say(format!(
+    section.paragraph(format!(
         "Through one `Locker` on five servers, with a ttl of {ttl:?}: taken in {taken:.1?}, kept for {held:.1?}, \
          released in {:.1?}.",
         started.elapsed(),
@@ -56,7 +57,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         ("client CPU", format!("{share:.1} % of a core")),
         ("client CPU an extension", format!("{:.1?}", cpu.div_f64(extensions))),
     ];
-    let rows = figures.map(|(what, figure)| vec![what.to_string(), figure]);
+    let rows = figures.map(|(what, numeric_arg)| vec![what.to_string(), numeric_arg]);
     section.table(&["", "figure"], &rows);
     section.finish()?;
     if lost > 0 { Err(format!("{lost} locks were lost").into()) } else { Ok(()) }

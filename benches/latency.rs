@@ -1,9 +1,10 @@
-//! How far above the floor is a lock? Acquire and release through each front end beside the bare loop of
-//! `support/floor.rs`, for several N, over TCP and Unix sockets.
+//! Measures acquire and release latency of each locker API against the baseline in
+//! `support/baseline.rs`, with 1, 3 and 5 nodes, over TCP and Unix sockets.
 //!
-//! `cargo bench --bench latency [ROUNDS]`. In each round everyone takes and releases one lock, in a new random
-//! order: whatever else the machine does, and whatever one leaves behind for the next, falls on all.
-#![allow(clippy::as_conversions)] // figures to print
+//! Run with `cargo bench --bench latency [ROUNDS]`. In each round, every contender acquires and
+//! releases one lock in a new random order, so background load and cache effects affect all
+//! equally.
+#![allow(clippy::as_conversions)] // Casts only compute printed statistics.
 
 mod support;
 
@@ -11,8 +12,8 @@ use std::{error::Error, fmt, time::Duration};
 
 use quorlock::{Builder, Fencing, LocalLocker, Locker, testing::Servers};
 use support::{
+    baseline::{Baseline, Variant},
     contenders::{Blocking, Future, Local},
-    floor::{Floor, How},
     report::{Plot, Section},
     rounds::{Contenders, Run, measure, tabulate},
     samples::micros,
@@ -21,13 +22,13 @@ use support::{
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 fn main() -> Result<()> {
-    let rounds = support::figure(0, 5_000, 50);
+    let rounds = support::numeric_arg(0, 5_000, 50);
     let mut section = Section::new(
         "latency",
         "How far above the floor is a lock?",
         "cargo bench --bench latency",
     );
-    section.say(format!(
+    section.paragraph(format!(
         "The floor writes prepared bytes to N sockets and reads until a majority has answered. One caller, \
          {rounds} rounds of everyone in random order; in brackets the ratio to the floor of the same rounds."
     ));
@@ -41,15 +42,19 @@ fn main() -> Result<()> {
             }
         }
     }
-    section.say(
+    section.paragraph(
         "What was tried beside: sleeping with a deadline, as a lock must; `TCP_QUICKACK` after every read; and \
          spinning, which is `Builder::spin`. It pays where cores are idle, and costs where servers need them.",
     );
     for (transport, nodes) in [(Transport::Tcp, 5), (Transport::Unix, 1)] {
         let (name, servers) = (format!("N = {nodes}, {transport}"), Servers::start(nodes)?);
-        tabulate(&mut section, &name, &measure(tried(&transport.urls(&servers))?, rounds)?);
+        tabulate(
+            &mut section,
+            &name,
+            &measure(tuning_variants(&transport.urls(&servers))?, rounds)?,
+        );
     }
-    section.say(
+    section.paragraph(
         "What a fencing token costs: its script on the servers, and a second round trip where it is confirmed.",
     );
     let (name, servers) = ("N = 5, TCP", Servers::start(5)?);
@@ -82,24 +87,24 @@ impl Transport {
 }
 
 fn front_ends(urls: &[String]) -> Result<Contenders> {
-    let local = LocalLocker::connect(urls)?; // Loads the scripts that the floor uses too.
+    let local = LocalLocker::connect(urls)?; // Loads the baseline's release script.
     Ok(vec![
-        ("floor", Box::new(Floor::connect(urls, "floor", How::Plain)?)),
-        ("floor again (noise)", Box::new(Floor::connect(urls, "again", How::Plain)?)),
+        ("floor", Box::new(Baseline::connect(urls, "floor", Variant::Plain)?)),
+        ("floor again (noise)", Box::new(Baseline::connect(urls, "again", Variant::Plain)?)),
         ("LocalLocker", Box::new(Local::new(local))),
         ("Locker, blocking", Box::new(Blocking::new(Locker::connect(urls)?))),
         ("Locker, future", Box::new(Future::new(Locker::connect(urls)?))),
     ])
 }
 
-fn tried(urls: &[String]) -> Result<Contenders> {
+fn tuning_variants(urls: &[String]) -> Result<Contenders> {
     let local = LocalLocker::connect(urls)?;
     let spinning = || Builder::new().nodes(urls).spin(SPIN);
     Ok(vec![
-        ("floor", Box::new(Floor::connect(urls, "floor", How::Plain)?)),
-        ("floor, deadline", Box::new(Floor::connect(urls, "timed", How::Timed)?)),
-        ("floor, TCP_QUICKACK", Box::new(Floor::connect(urls, "quick", How::QuickAck)?)),
-        ("floor, spinning", Box::new(Floor::connect(urls, "spinning", How::Spinning)?)),
+        ("floor", Box::new(Baseline::connect(urls, "floor", Variant::Plain)?)),
+        ("floor, deadline", Box::new(Baseline::connect(urls, "timed", Variant::Timed)?)),
+        ("floor, TCP_QUICKACK", Box::new(Baseline::connect(urls, "quick", Variant::QuickAck)?)),
+        ("floor, spinning", Box::new(Baseline::connect(urls, "spinning", Variant::Spinning)?)),
         ("LocalLocker", Box::new(Local::new(local))),
         ("LocalLocker, spinning", Box::new(Local::new(spinning().connect_local()?))),
         ("Locker, spinning", Box::new(Blocking::new(spinning().connect()?))),
@@ -111,14 +116,14 @@ fn fenced(urls: &[String]) -> Result<Contenders> {
         |fencing| Ok::<_, Box<dyn Error>>(Local::fenced(LocalLocker::connect(urls)?, fencing));
     let plain = local(Fencing::Off)?;
     Ok(vec![
-        ("floor", Box::new(Floor::connect(urls, "floor", How::Plain)?)),
+        ("floor", Box::new(Baseline::connect(urls, "floor", Variant::Plain)?)),
         ("LocalLocker", Box::new(plain)),
         ("LocalLocker, OneRoundTrip", Box::new(local(Fencing::OneRoundTrip)?)),
         ("LocalLocker, Confirmed", Box::new(local(Fencing::Confirmed)?)),
     ])
 }
 
-/// Longer than a round trip on one machine.
+/// The spin duration, which exceeds a loopback round trip.
 const SPIN: Duration = Duration::from_micros(500);
 
 fn plot(section: &mut Section, name: &str, runs: &[Run]) -> Result<()> {

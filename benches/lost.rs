@@ -1,8 +1,8 @@
-//! How late is the lost signal when nobody answers? Every node is paused, and many kept-alive locks with
-//! validities of their own run out: in threads that wait, and in one that asks.
+//! Measures how long after a lock's expiry a waiting thread receives the lost signal. All nodes are
+//! paused while many kept-alive locks with different TTLs expire.
 //!
-//! `cargo bench --bench lost [LOCKS]`.
-#![allow(clippy::as_conversions)] // figures to print
+//! Run with `cargo bench --bench lost [LOCKS]`.
+#![allow(clippy::as_conversions)] // Casts only compute printed statistics.
 
 mod support;
 
@@ -18,7 +18,7 @@ use support::{
 };
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let locks = support::figure(0, 400, 50);
+    let locks = support::numeric_arg(0, 400, 50);
     let servers = Servers::start(5)?;
     let locker = Locker::connect(servers.tcp_urls())?;
     let mut late = Samples::default();
@@ -30,7 +30,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             let request = locker.lock(&resource).ttl(ttl);
             let guard = request.keep_alive(KeepAlive::default()).try_acquire()?;
             waits.push(scope.spawn(move || {
-                // Extensions end when the nodes do; from then on the end of the validity is known.
+                // Wait for the nodes to be paused. After that, the validity no longer changes.
                 std::thread::sleep(Duration::from_millis(250));
                 let end = Instant::now() + guard.validity();
                 let reason = guard.lost_signal().wait();
@@ -49,7 +49,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     })?;
     let question = "How late is the lost signal when no node answers?";
     let mut section = Section::new("lost", question, "cargo bench --bench lost");
-    section.say(format!(
+    section.paragraph(format!(
         "{locks} kept-alive locks with every node paused; from the end of a lock's validity to the moment at which \
          a thread that waits for the signal is told."
     ));

@@ -1,8 +1,9 @@
-//! How far above the floor is a lock for a task? Acquire and release by a task on a tokio runtime, beside the bare loop of
-//! `support/task_floor.rs` in the same task: with `Builder::runtime`, and without it.
+//! Measures acquire and release latency from a tokio task, with and without `Builder::runtime`,
+//! against the baseline in `support/task_baseline.rs`.
 //!
-//! `cargo bench --bench runtime --features tokio [ROUNDS]`, in rounds as `latency` has them.
-#![allow(clippy::as_conversions)] // figures to print
+//! Run with `cargo bench --bench runtime --features tokio [ROUNDS]`. Rounds are interleaved as in
+//! the `latency` benchmark.
+#![allow(clippy::as_conversions)] // Casts only compute printed statistics.
 
 mod support;
 
@@ -12,25 +13,25 @@ use quorlock::{LocalLocker, LockGuard, Locker, testing::Servers};
 use support::{
     report::Section,
     rounds::{Run, Task, measure_tasks, tabulate},
-    task_floor::TaskFloor,
+    task_baseline::TaskBaseline,
 };
 use tokio::runtime::{Builder, Handle};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 fn main() -> Result<()> {
-    let rounds = support::figure(0, 5_000, 50);
+    let rounds = support::numeric_arg(0, 5_000, 50);
     let question = "How far above the floor is a lock for a task?";
     let command = "cargo bench --bench runtime --features tokio";
     let mut section = Section::new("runtime", question, command);
-    section.say(format!(
+    section.paragraph(format!(
         "The floor is the same bare loop as a task, over the runtime's own sockets. One task on a tokio runtime, {rounds} \
          rounds of everyone in random order; in brackets the ratio to the floor of the same rounds."
     ));
     for nodes in [3, 5] {
         let servers = Servers::start(nodes)?;
         let urls = servers.tcp_urls();
-        drop(LocalLocker::connect(&urls)?); // Loads the script that the floor uses too.
+        drop(LocalLocker::connect(&urls)?); // Loads the baseline's release script.
         for (threads, mut builder) in [
             ("two workers", Builder::new_multi_thread()),
             ("one thread", Builder::new_current_thread()),
@@ -50,28 +51,28 @@ async fn measure(urls: &[String], rounds: usize) -> Result<Vec<Run>> {
     let builder = || Locker::builder().nodes(urls);
     let inside = builder().runtime(Handle::current()).connect_async().await?;
     let outside = builder().connect_async().await?;
-    let floor = TaskFloor::connect(urls, "floor").await?;
-    let again = TaskFloor::connect(urls, "again").await?;
+    let baseline = TaskBaseline::connect(urls, "floor").await?;
+    let again = TaskBaseline::connect(urls, "again").await?;
     let contenders = vec![
-        ("floor", Contender::Floor(floor)),
-        ("floor again (noise)", Contender::Floor(again)),
+        ("floor", Contender::Baseline(baseline)),
+        ("floor again (noise)", Contender::Baseline(again)),
         ("Locker, Builder::runtime", Contender::Locker(inside, "inside", None)),
         ("Locker", Contender::Locker(outside, "outside", None)),
     ];
     measure_tasks(contenders, rounds).await
 }
 
-#[allow(clippy::large_enum_variant)] // there are four of them
+#[allow(clippy::large_enum_variant)] // Only four values exist.
 enum Contender {
-    Floor(TaskFloor),
-    /// With its own resource, and the lock on it.
+    Baseline(TaskBaseline),
+    /// A locker, the resource that it locks, and the guard while the lock is held.
     Locker(Locker, &'static str, Option<LockGuard>),
 }
 
 impl Task for Contender {
     async fn acquire(&mut self) -> Result<()> {
         match self {
-            Self::Floor(floor) => floor.acquire().await?,
+            Self::Baseline(baseline) => baseline.acquire().await?,
             Self::Locker(locker, resource, guard) => {
                 *guard = Some(locker.lock(*resource).try_acquire_async().await?);
             }
@@ -81,7 +82,7 @@ impl Task for Contender {
 
     async fn release(&mut self) -> Result<()> {
         match self {
-            Self::Floor(floor) => floor.release().await?,
+            Self::Baseline(baseline) => baseline.release().await?,
             Self::Locker(_, _, guard) => {
                 guard.take().ok_or("not acquired")?.release_async().await?
             }

@@ -1,9 +1,9 @@
-//! What does it cost to be watched? Acquire and release with the features `metrics` and `tracing` built in: while nobody
-//! listens, with a recorder, and with a subscriber.
+//! Measures the overhead of the `metrics` and `tracing` features: with nothing installed, with a
+//! metrics recorder, and with a tracing subscriber.
 //!
-//! `cargo bench --bench telemetry --features metrics,tracing [ROUNDS]`, in rounds as `latency` has them, whose figures are
-//! those without the features.
-#![allow(clippy::as_conversions)] // figures to print
+//! Run with `cargo bench --bench telemetry --features metrics,tracing [ROUNDS]`. Rounds are
+//! interleaved as in the `latency` benchmark, which gives the figures without these features.
+#![allow(clippy::as_conversions)] // Casts only compute printed statistics.
 
 mod support;
 
@@ -13,8 +13,8 @@ use metrics::with_local_recorder;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
 use quorlock::{LocalLocker, testing::Servers};
 use support::{
+    baseline::{Baseline, Variant},
     contenders::{Contender, Local},
-    floor::{Floor, How},
     report::Section,
     rounds::{Contenders, measure, tabulate},
 };
@@ -27,11 +27,11 @@ use tracing::{
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 fn main() -> Result<()> {
-    let rounds = support::figure(0, 5_000, 50);
+    let rounds = support::numeric_arg(0, 5_000, 50);
     let question = "What does it cost to be watched?";
     let command = "cargo bench --bench telemetry --features metrics,tracing";
     let mut section = Section::new("telemetry", question, command);
-    section.say(format!(
+    section.paragraph(format!(
         "`LocalLocker` with both features built in, whose figures without them are under the first question. {rounds} rounds of \
          everyone in random order; in brackets the ratio to the floor of the same rounds. The recorder is that of \
          metrics-exporter-prometheus; the subscriber takes every span and event, and keeps nothing."
@@ -39,26 +39,31 @@ fn main() -> Result<()> {
     let servers = Servers::start(5)?;
     let urls = servers.tcp_urls();
     let locker = || Ok::<_, Box<dyn Error>>(Local::new(LocalLocker::connect(&urls)?));
-    let floor = || Ok::<_, Box<dyn Error>>(Box::new(Floor::connect(&urls, "floor", How::Plain)?));
+    let baseline =
+        || Ok::<_, Box<dyn Error>>(Box::new(Baseline::connect(&urls, "floor", Variant::Plain)?));
     let contenders: Contenders = vec![
-        ("floor", floor()?),
+        ("floor", baseline()?),
         ("nobody listens", Box::new(locker()?)),
-        ("a recorder", Box::new(Heard(locker()?, PrometheusBuilder::new().build_recorder()))),
+        (
+            "a recorder",
+            Box::new(Instrumented(locker()?, PrometheusBuilder::new().build_recorder())),
+        ),
     ];
     tabulate(&mut section, "metrics, N = 5", &measure(contenders, rounds)?);
-    // Apart, as one that is there for a thread has all others look for theirs.
+    // Measure tracing separately: once any thread has a subscriber, every call site has to look for
+    // one.
     let contenders: Contenders = vec![
-        ("floor", floor()?),
-        ("a subscriber", Box::new(Heard(locker()?, Dispatch::new(Deaf)))),
+        ("floor", baseline()?),
+        ("a subscriber", Box::new(Instrumented(locker()?, Dispatch::new(NoopSubscriber)))),
     ];
     tabulate(&mut section, "traces, N = 5", &measure(contenders, rounds)?);
     section.finish()
 }
 
-/// A contender, and who hears of it.
-struct Heard<Ear>(Local, Ear);
+/// A contender that runs with a metrics recorder or tracing subscriber installed.
+struct Instrumented<Sink>(Local, Sink);
 
-impl Contender for Heard<PrometheusRecorder> {
+impl Contender for Instrumented<PrometheusRecorder> {
     fn acquire(&mut self) -> Result<()> {
         with_local_recorder(&self.1, || self.0.acquire())
     }
@@ -68,7 +73,7 @@ impl Contender for Heard<PrometheusRecorder> {
     }
 }
 
-impl Contender for Heard<Dispatch> {
+impl Contender for Instrumented<Dispatch> {
     fn acquire(&mut self) -> Result<()> {
         with_default(&self.1, || self.0.acquire())
     }
@@ -78,9 +83,9 @@ impl Contender for Heard<Dispatch> {
     }
 }
 
-struct Deaf;
+struct NoopSubscriber;
 
-impl Subscriber for Deaf {
+impl Subscriber for NoopSubscriber {
     fn enabled(&self, _: &Metadata<'_>) -> bool {
         true
     }

@@ -1,9 +1,9 @@
-//! How much does one locker do for many callers? Pairs of acquire and release per second, and client CPU for
-//! each, beside a bare loop that keeps as many locks going (`support/pipelined.rs`).
+//! Measures acquire/release pairs per second and client CPU per pair for many callers of one
+//! `Locker`, against the baseline in `support/pipelined.rs`.
 //!
-//! `cargo bench --bench throughput [SECONDS]`, five servers. In turns of half a second, so that whatever else the
-//! machine does falls on all.
-#![allow(clippy::as_conversions)] // figures to print
+//! Run with `cargo bench --bench throughput [SECONDS]`; it starts five servers. The contenders
+//! alternate every half second, so background load affects all equally.
+#![allow(clippy::as_conversions)] // Casts only compute printed statistics.
 
 mod support;
 
@@ -27,14 +27,14 @@ use tokio::runtime::Runtime;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-const TURN: Duration = Duration::from_millis(500);
+const SLICE: Duration = Duration::from_millis(500);
 const TTL: Duration = Duration::from_secs(30);
 
 fn main() -> Result<()> {
-    let seconds = support::figure(0, 10, 1);
+    let seconds = support::numeric_arg(0, 10, 1);
     let question = "How much does one locker do for many callers?";
     let mut section = Section::new("throughput", question, "cargo bench --bench throughput");
-    section.say(format!(
+    section.paragraph(format!(
         "Pairs of acquire and release per second, and client CPU a pair, on five servers that share the cores; \
          {seconds} s each, in turns. The floor is one loop with prepared bytes that keeps as many locks going."
     ));
@@ -43,9 +43,9 @@ fn main() -> Result<()> {
     for callers in [1, 16, 64, 256] {
         let servers = Servers::start(5)?;
         let urls = servers.tcp_urls();
-        // Loads the script that the floor uses too.
+        // Loads the release script that the baseline needs.
         drop(LocalLocker::connect(&urls)?);
-        let mut floor = Pipelined::connect(&urls, callers)?;
+        let mut baseline = Pipelined::connect(&urls, callers)?;
         let locker = Locker::connect(&urls)?;
         let mut all = [
             ("floor", Pairs::default()),
@@ -53,16 +53,16 @@ fn main() -> Result<()> {
             ("threads", Pairs::default()),
         ];
         for _ in 0..2 * seconds {
-            all[0].1.add(measured(|| floor.run(TURN))?);
+            all[0].1.add(measured(|| baseline.run(SLICE))?);
             all[1].1.add(measured(|| tasks(&runtime, &locker, callers))?);
             all[2].1.add(measured(|| threads(&locker, callers))?);
         }
-        let least = all[0].1.rate();
+        let baseline_rate = all[0].1.rate();
         for (name, total) in &all {
             rows.push(vec![
                 format!("{callers} {name}"),
                 format!("{:.0}", total.rate()),
-                format!("{:.2}x", total.rate() / least),
+                format!("{:.2}x", total.rate() / baseline_rate),
                 format!("{:.2} µs", total.cost()),
             ]);
         }
@@ -93,7 +93,7 @@ fn tasks(runtime: &Runtime, locker: &Locker, callers: usize) -> Result<u64> {
             })
         })
         .collect();
-    thread::sleep(TURN);
+    thread::sleep(SLICE);
     stop.store(true, Ordering::Relaxed);
     let mut pairs = 0;
     for task in tasks {
@@ -117,7 +117,7 @@ fn threads(locker: &Locker, callers: usize) -> Result<u64> {
         };
         let threads: Vec<_> =
             (0..callers).map(|caller| scope.spawn(move || work(caller))).collect();
-        thread::sleep(TURN);
+        thread::sleep(SLICE);
         stop.store(true, Ordering::Relaxed);
         let mut pairs = 0;
         for thread in threads {

@@ -1,8 +1,9 @@
-//! What does it cost to share? Locks that are shared, on several resources, and permits, beside a plain one. And how long does a
-//! writer wait for readers who never all leave?
+//! Measures shared, multi-resource and semaphore locks against a plain lock, and how long a writer
+//! waits under a continuous stream of readers.
 //!
-//! `cargo bench --bench together [ROUNDS] [WRITERS]`, in rounds as `latency` has them.
-#![allow(clippy::as_conversions)] // figures to print
+//! Run with `cargo bench --bench together [ROUNDS] [WRITERS]`. Rounds are interleaved as in the
+//! `latency` benchmark.
+#![allow(clippy::as_conversions)] // Casts only compute printed statistics.
 
 mod support;
 
@@ -25,14 +26,14 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 type Request = fn(&LocalLocker) -> LockRequest<'static, LocalLocker>;
 
-/// Takes what it is made to ask for.
-struct Asking {
+/// A contender that acquires the lock that `request` describes.
+struct RequestContender {
     locker: LocalLocker,
     request: Request,
     guard: Option<LocalGuard>,
 }
 
-impl Contender for Asking {
+impl Contender for RequestContender {
     fn acquire(&mut self) -> Result<()> {
         self.guard = Some((self.request)(&self.locker).try_acquire()?);
         Ok(())
@@ -44,10 +45,10 @@ impl Contender for Asking {
 }
 
 fn main() -> Result<()> {
-    let rounds = support::figure(0, 5_000, 50);
+    let rounds = support::numeric_arg(0, 5_000, 50);
     let question = "What does it cost to share?";
     let mut section = Section::new("together", question, "cargo bench --bench together");
-    section.say(format!(
+    section.paragraph(format!(
         "`LocalLocker`, {rounds} rounds of everyone in random order; in brackets the ratio to a plain lock in the same rounds. \
          Scripts stand where that has a `SET`, and five servers run them in turns on two cores. Readers and permits are asked for \
          alone, and beside others who have them."
@@ -58,7 +59,7 @@ fn main() -> Result<()> {
     let read = |_| others.lock("read by ten").shared().try_acquire();
     let readers = (0..10).map(read).collect::<std::result::Result<Vec<_>, _>>()?;
     let permit = others.semaphore("one is had", 3).try_acquire()?;
-    let asking: [(_, Request); 7] = [
+    let requests: [(_, Request); 7] = [
         ("a lock", |locker| locker.lock("plain")),
         ("shared", |locker| locker.lock("read").shared()),
         ("shared with ten", |locker| locker.lock("read by ten").shared()),
@@ -68,20 +69,20 @@ fn main() -> Result<()> {
         ("a permit beside another", |locker| locker.semaphore("one is had", 3)),
     ];
     let mut contenders = Contenders::new();
-    for (name, request) in asking {
+    for (name, request) in requests {
         let locker = LocalLocker::connect(&urls)?;
-        contenders.push((name, Box::new(Asking { locker, request, guard: None })));
+        contenders.push((name, Box::new(RequestContender { locker, request, guard: None })));
     }
     tabulate(&mut section, "N = 5, TCP", &measure(contenders, rounds)?);
     drop((readers, permit));
 
-    let writers = support::figure(1, 1_000, 20);
+    let writers = support::numeric_arg(1, 1_000, 20);
     let (waits, reads) = write_among_readers(&urls, writers)?;
-    section.say(format!(
+    section.paragraph(format!(
         "{READERS} readers in {LOCKERS} lockers read again and again, for {HOLDS:?} each. A writer comes {writers} times: how long \
          he waits, and how often a reader came in meanwhile."
     ));
-    let most = HOLDS + 3 * PAUSE_MAX;
+    let most = HOLDS + 3 * RETRY_DELAY_MAX;
     let within = format!("within {most:?}, which is a reader's time and three pauses");
     let waits = waits.sorted();
     let millis = |time| format!("{:.0} ms", micros(time) / 1000.0);
@@ -101,17 +102,18 @@ fn main() -> Result<()> {
 const READERS: usize = 100;
 const LOCKERS: usize = 4;
 const HOLDS: Duration = Duration::from_millis(20);
-/// Of the retry policy that all have who set none.
-const PAUSE_MAX: Duration = Duration::from_millis(250);
+/// The maximum delay of the default retry policy.
+const RETRY_DELAY_MAX: Duration = Duration::from_millis(250);
 
 fn write_among_readers(urls: &[String], writers: usize) -> Result<(Samples, usize)> {
     let connect = || Locker::builder().nodes(urls).node_timeout(Duration::from_secs(1)).connect();
     let lockers = (0..LOCKERS).map(|_| connect()).collect::<std::result::Result<Vec<_>, _>>()?;
     let (writer, is_over, reads) = (connect()?, AtomicBool::new(false), AtomicUsize::new(0));
-    let ask = |locker: &Locker| locker.lock("read and written").timeout(Duration::from_secs(60));
+    let request =
+        |locker: &Locker| locker.lock("read and written").timeout(Duration::from_secs(60));
     let read = |locker: &Locker| {
         while !is_over.load(SeqCst) {
-            let reader = ask(locker).shared().acquire().expect("acquires");
+            let reader = request(locker).shared().acquire().expect("acquires");
             thread::sleep(HOLDS);
             drop(reader);
             reads.fetch_add(1, SeqCst);
@@ -125,7 +127,7 @@ fn write_among_readers(urls: &[String], writers: usize) -> Result<(Samples, usiz
         for _ in 0..writers {
             thread::sleep(HOLDS);
             let begun = Instant::now();
-            drop(ask(&writer).acquire().expect("acquires"));
+            drop(request(&writer).acquire().expect("acquires"));
             waits.add(begun.elapsed());
         }
         is_over.store(true, SeqCst);

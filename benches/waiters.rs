@@ -1,9 +1,9 @@
-//! How a contended lock goes from hand to hand.
+//! Measures the handoff latency of a contended lock, with and without invalidation notifications.
 //!
-//! `cargo bench --bench waiters [WAITERS]`: that many waiters in four processes on one resource, each holding
-//! it for a millisecond; then one holder and one waiter in another process, 5 ms away each way. Both with the
-//! nodes' notifications and without.
-#![allow(clippy::as_conversions)] // figures to print
+//! Run with `cargo bench --bench waiters [WAITERS]`. First, that many waiters in four processes
+//! each hold one resource for a millisecond. Then one holder and one waiter use separate lockers,
+//! with a 10 ms delay to every node.
+#![allow(clippy::as_conversions)] // Casts only compute printed statistics.
 
 mod support;
 
@@ -33,10 +33,10 @@ fn main() -> Result<()> {
     if let Ok(urls) = std::env::var("QUORLOCK_BENCH_URLS") {
         return wait_in_child(&urls);
     }
-    let waiters = support::figure(0, 1000, 100);
+    let waiters = support::numeric_arg(0, 1000, 100);
     let question = "How does a contended lock go from hand to hand?";
     let mut section = Section::new("waiters", question, "cargo bench --bench waiters");
-    section.say(format!(
+    section.paragraph(format!(
         "{waiters} waiters in {PROCESSES} processes on one resource, each holding it for a millisecond: from a release \
          to the next acquire, in round trips of an uncontended acquire. Far away: one holder and one waiter in another \
          locker, every node 10 ms away."
@@ -60,7 +60,7 @@ fn main() -> Result<()> {
     section.finish()
 }
 
-/// Waiters in several processes.
+/// Measures handoffs among `waiters` waiters in several processes, and returns the table cells.
 fn many(waiters: usize, tracking: bool) -> Result<Vec<String>> {
     let servers = Servers::start(5)?;
     let trip = round_trip(&servers)?;
@@ -82,7 +82,7 @@ fn many(waiters: usize, tracking: bool) -> Result<Vec<String>> {
                 .spawn()
         })
         .collect::<std::io::Result<_>>()?;
-    // When each holder had the lock and when it let go, by one clock for all.
+    // The start and end of each hold, on a clock that all processes share.
     let mut holds: Vec<(u64, u64)> = Vec::new();
     for mut child in children {
         let lines = BufReader::new(child.stdout.take().ok_or("no stdout")?).lines();
@@ -103,14 +103,14 @@ fn many(waiters: usize, tracking: bool) -> Result<Vec<String>> {
         return Err(format!("{} of {waiters} served, {overlaps} overlaps", holds.len()).into());
     }
     Ok(vec![
-        trips_of(gaps[gaps.len() / 2], trip),
-        trips_of(gaps[gaps.len() * 99 / 100], trip),
+        format_in_trips(gaps[gaps.len() / 2], trip),
+        format_in_trips(gaps[gaps.len() * 99 / 100], trip),
         ((commands(&servers)? - before) / hand_overs).to_string(),
     ])
 }
 
-/// A time, and how many round trips it is.
-fn trips_of(time: Duration, trip: Duration) -> String {
+/// Formats `time` together with its length in round trips.
+fn format_in_trips(time: Duration, trip: Duration) -> String {
     format!("{time:.1?} ({:.1} trips)", time.as_secs_f64() / trip.as_secs_f64())
 }
 
@@ -140,7 +140,7 @@ fn wait_in_child(urls: &str) -> Result<()> {
     Ok(())
 }
 
-/// A median acquire of a free lock.
+/// Returns the median latency of an uncontended acquire.
 fn round_trip(servers: &Servers) -> Result<Duration> {
     let locker = Locker::connect(servers.tcp_urls())?;
     let mut trips = Vec::new();
@@ -153,7 +153,8 @@ fn round_trip(servers: &Servers) -> Result<Duration> {
     Ok(trips[trips.len() / 2])
 }
 
-/// One holder and one waiter, with nodes that are far away.
+/// Measures handoffs from one holder to one waiter over high-latency links, and returns the table
+/// cells.
 fn far(tracking: bool) -> Result<Vec<String>> {
     const ROUNDS: usize = 40;
     let servers = Servers::start(5)?;
@@ -190,5 +191,5 @@ fn far(tracking: bool) -> Result<Vec<String>> {
     times.sort_unstable();
     trips.sort_unstable();
     let trip = trips[ROUNDS / 2];
-    Ok(vec![trips_of(times[ROUNDS / 2], trip), trips_of(times[ROUNDS - 1], trip)])
+    Ok(vec![format_in_trips(times[ROUNDS / 2], trip), format_in_trips(times[ROUNDS - 1], trip)])
 }

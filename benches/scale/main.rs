@@ -1,11 +1,13 @@
-//! How far it goes: memory for each lock held, work for each server as groups are added, where one group ends,
-//! and how long a contended lock takes from hand to hand.
+//! Measures scalability: memory per held lock, load per server as groups are added, the capacity of
+//! one group, and handoff latency with many waiters.
 //!
-//! `cargo bench --bench scale [PART]... [pairs=N] [locks=N] [hand_overs=N]`, where a part is `memory`, `groups`,
-//! `load` or `waiters`; all of them by default, in this order. Callers are tasks of one tokio runtime. Servers
-//! and callers share the machine's cores, so pairs per second say what this machine does with all of them on it;
-//! the CPU time of each server does not depend on that, and is what a group's end is computed from.
-#![allow(clippy::as_conversions)] // figures to print
+//! Run with `cargo bench --bench scale [PART]... [pairs=N] [locks=N] [hand_overs=N]`. A part is
+//! `memory`, `groups`, `load` or `waiters`; by default all run, in that order.
+//!
+//! Callers are tasks on one tokio runtime. They share the machine's cores with the servers, so
+//! pairs per second only describe this machine. A group's capacity is computed from each server's
+//! CPU time instead.
+#![allow(clippy::as_conversions)] // Casts only compute printed statistics.
 
 mod memory;
 mod pairs;
@@ -23,7 +25,7 @@ use waiters::waiters;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// Longer than any part takes.
+/// The TTL of all locks, longer than any part runs.
 const TTL: Duration = Duration::from_secs(60 * 60);
 
 const PARTS: [&str; 4] = ["memory", "groups", "load", "waiters"];
@@ -44,7 +46,7 @@ fn main() -> Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let runs = |part: &str| parts.is_empty() || parts.iter().any(|asked| asked == part);
     let mut section = Section::new("scale", "How far does it go?", "cargo bench --bench scale");
-    // First: memory that an earlier part has freed would be used again, and not be counted.
+    // Measure memory first: memory freed by an earlier part would be reused and not counted.
     if runs("memory") {
         memory(&runtime, &mut section, locks)?;
     }

@@ -1,4 +1,4 @@
-//! What a lock that is held takes of memory.
+//! Measures the memory per held lock, in the client and on the servers.
 
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ use crate::{
     support::{report::Section, usage::resident},
 };
 
-/// Many locks held through one locker.
+/// Holds `locks` locks through one locker and reports the growth in memory.
 pub(crate) fn memory(runtime: &Runtime, section: &mut Section, locks: u64) -> Result<()> {
     let servers = Servers::start(3)?;
     let locker = settings().nodes(servers.tcp_urls()).connect()?;
     await_nodes(|| locker.stats())?;
-    // What the first locks bring into memory is not theirs.
+    // Warm up, so that one-time allocations are not attributed to the locks.
     drop(runtime.block_on(hold(&locker, "first", 1_000))?);
     eventually("the servers are empty", || holds_on_all(&servers, 0))?;
     let (before, usage) = (resident()?, usages(&servers)?);
@@ -30,7 +30,7 @@ pub(crate) fn memory(runtime: &Runtime, section: &mut Section, locks: u64) -> Re
     if valid != locks {
         return Err(format!("{valid} of {locks} locks are valid").into());
     }
-    section.say(format!(
+    section.paragraph(format!(
         "Memory for {locks} locks held through one `Locker` on three servers, with resources of some 11 bytes. The \
          client's is what its process grew by, guards included; a server's is its `used_memory`."
     ));

@@ -1,4 +1,5 @@
-//! Pairs of acquire and release, as groups are added, and where one group ends.
+//! Measures the load per server as groups are added, and the capacity of one group. The unit of
+//! work is a pair: one acquire and its release.
 
 use std::{
     sync::{
@@ -20,29 +21,29 @@ use crate::{
     support::{report::Section, usage::process_cpu},
 };
 
-/// The same work over more and more groups.
+/// Runs the same number of pairs over one, two and four groups, and reports the load per server.
 pub(crate) fn groups(runtime: &Runtime, section: &mut Section, pairs: u64) -> Result<()> {
     let mut rows = Vec::new();
     let mut alone = None;
     for (count, callers) in [(1, 64), (2, 64), (4, 64), (2, 128), (4, 256)] {
         let (used, client) = spread(runtime, count, callers, pairs)?;
-        let each = Share::of(&used);
+        let each = ServerLoad::of(&used);
         let alone = *alone.get_or_insert(each);
         let all: f64 = used.iter().map(|usage| usage.cpu).sum();
         rows.push(vec![
             format!("{count}"),
             format!("{}", used.len()),
             format!("{callers}"),
-            format!("{:.0} ({:.0})", each.commands, each.commands_most),
+            format!("{:.0} ({:.0})", each.commands, each.commands_max),
             format!("{:.2}", each.commands / alone.commands),
-            format!("{:.0} ms ({:.0} ms)", 1e3 * each.cpu, 1e3 * each.cpu_most),
+            format!("{:.0} ms ({:.0} ms)", 1e3 * each.cpu, 1e3 * each.cpu_max),
             format!("{:.2}", each.cpu / alone.cpu),
             micros(each.cpu / each.commands),
             micros(all / pairs as f64),
             micros(client.as_secs_f64() / pairs as f64),
         ]);
     }
-    section.say(format!(
+    section.paragraph(format!(
         "{pairs} pairs of acquire and release through one `ShardedLocker`, each on a resource of its own, over \
          one, two and four groups of three servers: what one server had to do, on average (at most), and that as \
          a share of what it had to do in the first row. A server's commands fall with the groups exactly as the \
@@ -66,7 +67,8 @@ pub(crate) fn groups(runtime: &Runtime, section: &mut Section, pairs: u64) -> Re
     Ok(())
 }
 
-/// What each server used, and the client's CPU.
+/// Runs `pairs` pairs over `count` groups, and returns each server's usage and the client's CPU
+/// time.
 pub(crate) fn spread(
     runtime: &Runtime,
     count: usize,
@@ -82,9 +84,9 @@ pub(crate) fn spread(
     let locker = builder.connect()?;
     await_nodes(|| locker.stats())?;
     let before: Vec<_> = groups.iter().map(|group| usages(group)).collect::<Result<_>>()?;
-    let of_it = locker.clone();
+    let handle = locker.clone();
     let run =
-        drive(runtime, callers, pairs, move |resource| of_it.lock(resource).try_acquire_async())?;
+        drive(runtime, callers, pairs, move |resource| handle.lock(resource).try_acquire_async())?;
     let mut used = Vec::new();
     for ((name, servers), before) in names.iter().zip(&groups).zip(&before) {
         let stats = locker.group_stats(name).ok_or("a closed group")?;
@@ -95,16 +97,16 @@ pub(crate) fn spread(
     Ok((used, run.cpu))
 }
 
-/// What a server did, on average and at most.
+/// The mean and maximum load per server.
 #[derive(Clone, Copy)]
-struct Share {
+struct ServerLoad {
     commands: f64,
-    commands_most: f64,
+    commands_max: f64,
     cpu: f64,
-    cpu_most: f64,
+    cpu_max: f64,
 }
 
-impl Share {
+impl ServerLoad {
     fn of(used: &[Usage]) -> Self {
         let mean =
             |of: &dyn Fn(&Usage) -> f64| used.iter().map(of).sum::<f64>() / used.len() as f64;
@@ -112,14 +114,14 @@ impl Share {
         let (commands, cpu) = (|usage: &Usage| usage.sent as f64, |usage: &Usage| usage.cpu);
         Self {
             commands: mean(&commands),
-            commands_most: most(&commands),
+            commands_max: most(&commands),
             cpu: mean(&cpu),
-            cpu_most: most(&cpu),
+            cpu_max: most(&cpu),
         }
     }
 }
 
-/// One group: more and more nodes, and more and more callers.
+/// Measures one group with increasing numbers of nodes and callers.
 pub(crate) fn load(runtime: &Runtime, section: &mut Section, pairs: u64) -> Result<()> {
     let mut rows = Vec::new();
     let mut of_three = None;
@@ -129,19 +131,19 @@ pub(crate) fn load(runtime: &Runtime, section: &mut Section, pairs: u64) -> Resu
             let locker = settings().nodes(servers.tcp_urls()).connect()?;
             await_nodes(|| locker.stats())?;
             let before = usages(&servers)?;
-            let of_it = locker.clone();
+            let handle = locker.clone();
             let run = drive(runtime, callers, pairs, move |resource| {
-                of_it.lock(resource).try_acquire_async()
+                handle.lock(resource).try_acquire_async()
             })?;
-            let share = Share::of(&settle(&servers, &before, pairs)?);
+            let share = ServerLoad::of(&settle(&servers, &before, pairs)?);
             check_acquired(locker.stats(), pairs)?;
             locker.close(Duration::from_secs(10))?;
-            let a_pair = |seconds: f64| seconds / pairs as f64;
+            let per_pair = |seconds: f64| seconds / pairs as f64;
             let (client, driver) = (run.cpu.as_secs_f64(), run.drivers.as_secs_f64());
             let cpu = PairCpu {
-                client: a_pair(client),
-                driver: a_pair(driver),
-                server: a_pair(share.cpu_most),
+                client: per_pair(client),
+                driver: per_pair(driver),
+                server: per_pair(share.cpu_max),
             };
             if (nodes, callers) == (3, 64) {
                 of_three = Some(cpu);
@@ -152,12 +154,12 @@ pub(crate) fn load(runtime: &Runtime, section: &mut Section, pairs: u64) -> Resu
                 format!("{:.0}", pairs as f64 / run.wall.as_secs_f64()),
                 micros(cpu.client),
                 micros(cpu.driver),
-                format!("{} ({})", micros(a_pair(share.cpu)), micros(cpu.server)),
+                format!("{} ({})", micros(per_pair(share.cpu)), micros(cpu.server)),
                 format!("{:.0}", 1.0 / cpu.server),
             ]);
         }
     }
-    section.say(format!(
+    section.paragraph(format!(
         "{pairs} pairs of acquire and release through one `Locker`, each on a resource of its own. A server's CPU \
          for one pair, on average (of the busiest), says where a group ends: at so many pairs per second the \
          busiest server's core is full. It is the rows with many callers that say so: with few, each command \
@@ -174,25 +176,25 @@ pub(crate) fn load(runtime: &Runtime, section: &mut Section, pairs: u64) -> Resu
     ];
     section.table(&columns, &rows);
     if let Some(cpu) = of_three {
-        plan(section, cpu);
+        extrapolate(section, cpu);
     }
     Ok(())
 }
 
-/// What one pair takes, in seconds.
+/// The CPU time per pair, in seconds.
 #[derive(Clone, Copy)]
 struct PairCpu {
     client: f64,
     driver: f64,
-    /// Of the busiest one.
+    /// The CPU time of the busiest server.
     server: f64,
 }
 
-/// On paper: what more groups of three would do, each with its servers' cores half full.
-fn plan(section: &mut Section, cpu: PairCpu) {
-    let of_a_group = 0.5 / cpu.server;
+/// Reports the extrapolated throughput of several three-node groups with their servers at 50% CPU.
+fn extrapolate(section: &mut Section, cpu: PairCpu) {
+    let per_group = 0.5 / cpu.server;
     let row = |groups: u32| {
-        let pairs = f64::from(groups) * of_a_group;
+        let pairs = f64::from(groups) * per_group;
         vec![
             format!("{groups}"),
             format!("{}", 3 * groups),
@@ -202,12 +204,12 @@ fn plan(section: &mut Section, cpu: PairCpu) {
             format!("{}", 3 * groups),
         ]
     };
-    section.say(format!(
+    section.paragraph(format!(
         "On paper, not measured: groups of three servers on a core of their own, half full, at the CPU that 64 \
          callers took above. All clients together need so many cores. A process has a thread for each group and a \
          connection to each server; if one process did it all, each of its driver threads would be busy for {:.0} % \
          of the time, however many groups there are.",
-        100.0 * of_a_group * cpu.driver,
+        100.0 * per_group * cpu.driver,
     ));
     let columns = [
         "groups",
@@ -220,16 +222,16 @@ fn plan(section: &mut Section, cpu: PairCpu) {
     section.table(&columns, &[1, 2, 4, 8, 16, 32].map(row));
 }
 
-/// What driving took.
+/// The time that one call of [`drive`] took.
 struct Run {
     wall: Duration,
-    /// Of this process.
+    /// The CPU time of this process.
     cpu: Duration,
-    /// Of the lockers' threads in it.
+    /// The part of `cpu` that the lockers' background threads used.
     drivers: Duration,
 }
 
-/// Callers that acquire and release until so many pairs are done, one resource for each pair.
+/// Runs `callers` tasks until they have completed `pairs` pairs, each on a new resource.
 fn drive(
     runtime: &Runtime,
     callers: u64,
@@ -253,7 +255,7 @@ fn drive(
                     if !guard.is_valid() || guard.attempt().granted() < guard.attempt().quorum() {
                         return Err(format!("not a lock: {guard:?}"));
                     }
-                    // An error if it was not ours on a quorum until now.
+                    // The release fails unless a quorum still held the lock.
                     guard.release_async().await.map_err(|error| error.to_string())?;
                     done += 1;
                 }
@@ -272,7 +274,8 @@ fn drive(
     }
 }
 
-/// What servers used for so many pairs, once each of them has run a `SET` and a release for each.
+/// Waits until every server has run both commands of every pair, and returns the usage since
+/// `before`.
 fn settle(servers: &[Server], before: &[Usage], pairs: u64) -> Result<Vec<Usage>> {
     let used = || -> Result<Vec<Usage>> {
         Ok(usages(servers)?.iter().zip(before).map(|(now, before)| now.since(before)).collect())

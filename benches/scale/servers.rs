@@ -1,4 +1,4 @@
-//! What the parts share: lockers with every node connected, and what servers and lockers have used.
+//! Helpers for the `scale` benchmark: locker setup, and resource usage of servers and lockers.
 
 use std::{
     collections::HashMap,
@@ -12,26 +12,27 @@ use quorlock::{
 
 use crate::{Result, TTL};
 
-/// No node is slow here, only the machine may be busy.
+/// Returns a builder with a long node timeout, so that a busy machine does not cause failures.
 pub(crate) fn settings() -> Builder {
     Builder::new().ttl(TTL).node_timeout(Duration::from_secs(10))
 }
 
-/// A quorum is enough to connect; the work of a node is counted only if it gets all of it.
+/// Waits until every node is connected. Connecting only waits for a quorum, and a late node would
+/// miss some of the measured commands.
 pub(crate) fn await_nodes(stats: impl Fn() -> Option<Stats>) -> Result<()> {
     eventually("every node is connected", || {
         Ok(stats().ok_or("the locker is closed")?.nodes.iter().all(|node| node.ready))
     })
 }
 
-/// What a server has used so far.
+/// The resources that a server has used so far.
 #[derive(Clone, Copy)]
 pub(crate) struct Usage {
-    /// Commands that lockers have sent: those inside scripts are not among them.
+    /// The number of `SET`, `EVALSHA` and `EVAL` calls.
     pub(crate) sent: u64,
-    /// In seconds.
+    /// The CPU time in seconds.
     pub(crate) cpu: f64,
-    /// In bytes.
+    /// The memory in use, in bytes.
     pub(crate) memory: u64,
 }
 
@@ -42,7 +43,7 @@ impl Usage {
         };
         let fields: HashMap<_, _> = info.lines().filter_map(|line| line.split_once(':')).collect();
         let field = |name: &str| fields.get(name).ok_or_else(|| format!("no {name} in INFO"));
-        // A command that never ran has no line.
+        // `INFO` has no line for a command that never ran.
         let calls = |command: &str| -> Result<u64> {
             let Some(line) = fields.get(&*format!("cmdstat_{command}")) else {
                 return Ok(0);
@@ -82,7 +83,7 @@ pub(crate) fn eventually(what: &str, mut done: impl FnMut() -> Result<bool>) -> 
     Ok(())
 }
 
-/// Of the threads that drive lockers, as far as they run.
+/// Returns the total CPU time of the lockers' background threads that are still running.
 pub(crate) fn drivers_cpu() -> Result<Duration> {
     let mut nanos = 0;
     for task in std::fs::read_dir("/proc/self/task")? {

@@ -1,4 +1,4 @@
-//! How long a contended lock takes from hand to hand.
+//! Measures handoff latency as the number of waiters grows.
 
 use std::{error::Error, time::Duration};
 
@@ -11,7 +11,7 @@ use crate::{
     support::report::Section,
 };
 
-/// One lock that many wait for.
+/// Measures handoffs of one lock among up to 1000 waiters, in one or two lockers.
 pub(crate) fn waiters(runtime: &Runtime, section: &mut Section, hand_overs: usize) -> Result<()> {
     let servers = Servers::start(3)?;
     let mut rows = Vec::new();
@@ -47,7 +47,7 @@ pub(crate) fn waiters(runtime: &Runtime, section: &mut Section, hand_overs: usiz
             }
         }
     }
-    section.say(
+    section.paragraph(
         "One lock on three servers, and tasks that wait for it in line: from the moment a holder begins to let go \
          until the next one has it, and beside it the median acquire of a free lock. With two lockers the waiters \
          are spread over them, and a single waiter is not in the holder's.",
@@ -58,18 +58,18 @@ pub(crate) fn waiters(runtime: &Runtime, section: &mut Section, hand_overs: usiz
     Ok(())
 }
 
-/// One holder, and waiters of which each gets the lock once and lets it go at once. Returns how long nobody had
-/// it between two of them.
+/// Passes the lock from one holder through `waiting` waiters, each of which releases it at once.
+/// Returns the gaps between consecutive holds.
 async fn hand_over(lockers: &[Locker], waiting: usize) -> Result<Vec<Duration>> {
-    const PATIENCE: Duration = Duration::from_secs(120);
+    const TIMEOUT: Duration = Duration::from_secs(120);
     let nanos = || clock::now().as_nanos();
-    let first = lockers[0].lock("contended").timeout(PATIENCE).acquire_async().await?;
+    let first = lockers[0].lock("contended").timeout(TIMEOUT).acquire_async().await?;
     let mut holds = vec![(0, 0)];
     let tasks: Vec<_> = (1..=waiting)
         .map(|i| {
             let locker = &lockers[i % lockers.len()];
-            // In line from here on.
-            let acquire = locker.lock("contended").timeout(PATIENCE).acquire_async();
+            // The request joins the queue here, before it is first polled.
+            let acquire = locker.lock("contended").timeout(TIMEOUT).acquire_async();
             tokio::spawn(async move {
                 let guard = acquire.await?;
                 let from = nanos();
@@ -82,7 +82,7 @@ async fn hand_over(lockers: &[Locker], waiting: usize) -> Result<Vec<Duration>> 
             })
         })
         .collect();
-    // Until each locker has asked, was refused, and waits to be told.
+    // Give each locker time to find the lock taken and start waiting for a notification.
     tokio::time::sleep(Duration::from_millis(50)).await;
     holds[0].1 = nanos();
     drop(first);

@@ -1,4 +1,4 @@
-//! The ways to take a lock, behind one face, so that they can take turns.
+//! A common interface for the locker APIs and the baseline, so that benchmarks can interleave them.
 
 use std::{
     error::Error,
@@ -10,17 +10,17 @@ use std::{
 
 use quorlock::{Fencing, LocalGuard, LocalLocker, LockGuard, Locker};
 
-use super::floor::Floor;
+use super::baseline::Baseline;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// Acquires and releases in turns, one lock at a time.
+/// A client that alternately acquires and releases one lock.
 pub trait Contender {
     fn acquire(&mut self) -> Result<()>;
     fn release(&mut self) -> Result<()>;
 }
 
-impl Contender for Floor {
+impl Contender for Baseline {
     fn acquire(&mut self) -> Result<()> {
         Ok(self.acquire()?)
     }
@@ -48,7 +48,7 @@ impl Local {
 
 impl Contender for Local {
     fn acquire(&mut self) -> Result<()> {
-        // Each on a resource of its own: they take turns.
+        // Use one resource per fencing mode, because these contenders run in the same rounds.
         let resource = match self.fencing {
             Fencing::Off => "local",
             Fencing::OneRoundTrip => "once",
@@ -85,7 +85,7 @@ impl Contender for Blocking {
     }
 }
 
-/// Futures, on the simplest executor there is.
+/// A contender that uses the async API on a minimal executor.
 pub struct Future {
     locker: Locker,
     guard: Option<LockGuard>,

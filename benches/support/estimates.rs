@@ -1,8 +1,8 @@
-//! What criterion has just measured, read back from where it keeps it.
+//! Reads criterion's results back from its output directory.
 
 use std::{error::Error, fs};
 
-/// The median time of one iteration, in nanoseconds.
+/// Returns the median time of one iteration, in nanoseconds.
 pub fn median_nanos(group: &str, function: &str) -> Result<f64, Box<dyn Error>> {
     let path = format!("target/criterion/{group}/{function}/new/estimates.json");
     let text = fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?;

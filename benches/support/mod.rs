@@ -1,27 +1,28 @@
-//! What the benches share: whom to compare with, what is measured, and the page that it is written to.
-#![allow(clippy::as_conversions)] // figures to print
-#![allow(dead_code, unreachable_pub)] // every bench uses its own part
+//! Code that the benchmarks share: baselines, measurement loops, statistics and report output.
+#![allow(clippy::as_conversions)] // Casts only compute printed statistics.
+#![allow(dead_code, unreachable_pub)] // Each benchmark uses a different subset.
 
+pub mod baseline;
 pub mod contenders;
 pub mod estimates;
-pub mod floor;
 pub mod pipelined;
 pub mod report;
 pub mod rounds;
 pub mod samples;
-#[cfg(feature = "tls-ring")]
-pub mod secured;
 #[cfg(feature = "tokio")]
-pub mod task_floor;
+pub mod task_baseline;
+#[cfg(feature = "tls-ring")]
+pub mod tls;
 pub mod usage;
 
-/// A figure from the command line, else `default`; or `few`, where it only has to be seen that all works.
-pub fn figure<T: std::str::FromStr>(place: usize, default: T, few: T) -> T {
-    let given = std::env::args().filter_map(|arg| arg.parse().ok()).nth(place);
-    given.unwrap_or_else(|| if is_test() { few } else { default })
+/// Returns the numeric command-line argument at `index`. If there is none, returns `default`, or
+/// `smoke_test` when running with `--test`.
+pub fn numeric_arg<T: std::str::FromStr>(index: usize, default: T, smoke_test: T) -> T {
+    let given = std::env::args().filter_map(|arg| arg.parse().ok()).nth(index);
+    given.unwrap_or_else(|| if is_test() { smoke_test } else { default })
 }
 
-/// What criterion takes too: nothing is measured.
+/// Returns `true` if `--test` was passed. As in criterion, it only checks that the benchmark runs.
 pub fn is_test() -> bool {
     std::env::args().any(|arg| arg == "--test")
 }

@@ -1,5 +1,5 @@
-//! The floor for many callers: one loop keeps many locks going over one connection to each node, with prepared
-//! bytes. What is to be sent after one turn leaves in one write to each node. Nothing else is done.
+//! The baseline for many callers: one loop that cycles many locks with pre-encoded commands over
+//! one connection per node. Each iteration sends all pending commands in one write per node.
 
 use std::{
     collections::VecDeque,
@@ -24,22 +24,23 @@ pub struct Pipelined {
 struct Node {
     stream: net::TcpStream,
     out: Vec<u8>,
-    /// Which lock each reply to come is for, and the round it was asked in.
-    asked: VecDeque<(usize, u64)>,
+    /// The lock and round of each outstanding reply, in order.
+    expected: VecDeque<(usize, u64)>,
     input: Vec<u8>,
 }
 
-/// A caller that takes and releases its own lock again and again.
+/// A simulated caller that repeatedly acquires and releases its own lock.
 struct Lock {
     acquire: Vec<u8>,
     release: Vec<u8>,
-    /// Counts what was sent: even while acquiring, odd while releasing.
+    /// The number of completed commands: even while acquiring, odd while releasing.
     round: u64,
     missing: usize,
 }
 
 impl Pipelined {
-    /// `urls` as `redis://host:port`. The scripts must be loaded.
+    /// Connects to `urls`, each of the form `redis://host:port`. The release script must already be
+    /// loaded.
     pub fn connect(urls: &[String], callers: usize) -> Result<Self> {
         let poll = Poll::new()?;
         let mut nodes = Vec::new();
@@ -52,7 +53,7 @@ impl Pipelined {
             nodes.push(Node {
                 stream,
                 out: vec![],
-                asked: VecDeque::new(),
+                expected: VecDeque::new(),
                 input: vec![0; 1 << 16],
             });
         }
@@ -60,7 +61,8 @@ impl Pipelined {
         Ok(Self { poll, events: Events::with_capacity(16), nodes, locks, pairs: 0 })
     }
 
-    /// Keeps all locks going for a while, ends with all released, and says how many pairs that made.
+    /// Cycles all locks for `time`, finishes with all of them released, and returns the number of
+    /// pairs.
     pub fn run(&mut self, time: Duration) -> Result<u64> {
         let end = Instant::now() + time;
         self.pairs = 0;
@@ -74,9 +76,9 @@ impl Pipelined {
             }
             self.poll.poll(&mut self.events, None)?;
             let ready: Vec<_> = self.events.iter().map(|event| event.token().0).collect();
-            let going = Instant::now() < end;
+            let keep_going = Instant::now() < end;
             for node in ready {
-                idle += self.read(node, going)?;
+                idle += self.read(node, keep_going)?;
             }
         }
         Ok(self.pairs)
@@ -89,12 +91,12 @@ impl Pipelined {
         *missing = majority;
         for node in &mut self.nodes {
             node.out.extend_from_slice(command);
-            node.asked.push_back((lock, *round));
+            node.expected.push_back((lock, *round));
         }
     }
 
-    /// Says how many callers have stopped.
-    fn read(&mut self, node: usize, going: bool) -> Result<usize> {
+    /// Processes the replies from `node`, and returns the number of callers that have finished.
+    fn read(&mut self, node: usize, keep_going: bool) -> Result<usize> {
         let Node { stream, input, .. } = &mut self.nodes[node];
         let len = match stream.read(input) {
             Ok(len) => len,
@@ -103,8 +105,9 @@ impl Pipelined {
         };
         let (mut at, mut stopped) = (0, 0);
         while at < len {
-            // A reply that is cut would be seen here as one that is wrong; loopback does not cut so few bytes.
-            let (lock, round) = self.nodes[node].asked.pop_front().ok_or("a reply too many")?;
+            // A reply split across reads would fail the assertion, but loopback does not split so
+            // few bytes.
+            let (lock, round) = self.nodes[node].expected.pop_front().ok_or("a reply too many")?;
             let wanted: &[u8] = if round % 2 == 0 { b"+OK\r\n" } else { b":1\r\n" };
             let got = &self.nodes[node].input[at..len];
             assert!(
@@ -119,7 +122,7 @@ impl Pipelined {
                 if settled.missing == 0 {
                     settled.round += 1;
                     self.pairs += round % 2;
-                    if going || round % 2 == 0 {
+                    if keep_going || round % 2 == 0 {
                         self.send(lock);
                     } else {
                         stopped += 1;

@@ -1,5 +1,5 @@
-//! A benchmark's part of BENCHMARKS.md: printed as it is measured, and kept under target/bench for
-//! `scripts/bench.sh` to put together.
+//! Report output. Each benchmark prints its section of BENCHMARKS.md as it runs, and saves it under
+//! target/bench for `scripts/bench.sh` to assemble.
 
 use std::{error::Error, fmt::Display, fmt::Write, fs, path::Path};
 
@@ -7,14 +7,14 @@ use plotters::prelude::*;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// Text and tables in Markdown, and plots.
+/// One benchmark's section of the report: Markdown text, tables and links to plots.
 #[derive(Debug)]
 pub struct Section {
     name: String,
     text: String,
 }
 
-/// Lines over a logarithmic x axis.
+/// A line chart with a logarithmic x axis.
 #[derive(Debug)]
 pub struct Plot<'a> {
     pub title: &'a str,
@@ -24,20 +24,22 @@ pub struct Plot<'a> {
 }
 
 impl Section {
-    /// `name` is the file's, `question` the heading, `command` what measures it again.
+    /// Starts a section. `name` is the file name, `question` the heading, and `command` the command
+    /// that reproduces the measurement.
     pub fn new(name: &str, question: &str, command: &str) -> Self {
         let mut section = Self { name: name.into(), text: String::new() };
-        section.say(format!("## {question}\n\n`{command}`"));
+        section.paragraph(format!("## {question}\n\n`{command}`"));
         section
     }
 
-    /// A paragraph.
-    pub fn say(&mut self, text: impl Display) {
+    /// Prints a paragraph and appends it to the section.
+    pub fn paragraph(&mut self, text: impl Display) {
         println!("{text}\n");
         let _ = writeln!(self.text, "{text}\n");
     }
 
-    /// The first column is left-aligned, the others are figures.
+    /// Appends a table whose first column is left-aligned and whose other columns are
+    /// right-aligned.
     pub fn table(&mut self, columns: &[&str], rows: &[Vec<String>]) {
         let width = |i: usize| {
             let cells = rows.iter().filter_map(|row| row.get(i)).map(|cell| cell.chars().count());
@@ -58,19 +60,19 @@ impl Section {
         let rules: Vec<String> = columns.iter().enumerate().map(rule).collect();
         let mut lines = vec![line(columns.to_vec()), line(rules.iter().map(|r| &**r).collect())];
         lines.extend(rows.iter().map(|row| line(row.iter().map(|cell| &**cell).collect())));
-        self.say(lines.join("\n"));
+        self.paragraph(lines.join("\n"));
     }
 
-    /// Drawn to docs/bench, with a link to it.
+    /// Draws `plot` as an SVG file in docs/bench and appends a link to it.
     pub fn plot(&mut self, name: &str, plot: &Plot<'_>) -> Result<()> {
         let path = format!("docs/bench/{name}.svg");
         fs::create_dir_all("docs/bench")?;
         plot.draw(Path::new(&path))?;
-        self.say(format!("![{}]({path})", plot.title));
+        self.paragraph(format!("![{}]({path})", plot.title));
         Ok(())
     }
 
-    /// Keeps it for BENCHMARKS.md.
+    /// Saves the section under target/bench.
     pub fn finish(self) -> Result<()> {
         fs::create_dir_all("target/bench")?;
         fs::write(format!("target/bench/{}.md", self.name), self.text)?;
@@ -93,7 +95,7 @@ impl Plot<'_> {
             .margin(12)
             .x_label_area_size(40)
             .y_label_area_size(70)
-            // The names of the lines stand to the right of them.
+            // Extend the x axis to leave room for the legend.
             .build_cartesian_2d(
                 (left..right * (right / left).powf(0.6)).log_scale(),
                 0.0..top * 1.05,

@@ -1,5 +1,5 @@
-//! Rounds in which everyone takes and releases one lock, in a new random order: whatever else the machine does, and
-//! whatever one leaves behind for the next, falls on all.
+//! Interleaved measurement. In each round, every contender acquires and releases one lock in a new
+//! random order, so background load and cache effects affect all equally.
 
 use std::{
     error::Error,
@@ -11,14 +11,14 @@ use std::{
 use super::{
     contenders::Contender,
     report::Section,
-    samples::{Samples, Sorted, compared},
+    samples::{Samples, Sorted, format_with_ratio},
 };
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 pub type Contenders = Vec<(&'static str, Box<dyn Contender>)>;
 
-/// A contender, or one that waits as a task does.
+/// The async counterpart of [`Contender`].
 pub trait Task {
     async fn acquire(&mut self) -> Result<()>;
     async fn release(&mut self) -> Result<()>;
@@ -43,27 +43,27 @@ pub struct Run {
 pub fn measure(contenders: Contenders, rounds: usize) -> Result<Vec<Run>> {
     match pin!(measure_tasks(contenders, rounds)).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(runs) => runs,
-        Poll::Pending => unreachable!("they wait in system calls"),
+        Poll::Pending => unreachable!("blocking contenders never yield"),
     }
 }
 
-/// The same within a task.
+/// Measures async contenders for `rounds` rounds after a warm-up, and returns their latencies.
 pub async fn measure_tasks<T: Task>(
     mut contenders: Vec<(&'static str, T)>,
     rounds: usize,
 ) -> Result<Vec<Run>> {
     let mut samples = vec![(Samples::default(), Samples::default()); contenders.len()];
     let mut order: Vec<usize> = (0..contenders.len()).collect();
-    let mut dice = Dice(0x9e37_79b9_7f4a_7c15);
+    let mut rng = Rng(0x9e37_79b9_7f4a_7c15);
     for round in 0..rounds + rounds / 10 {
-        dice.shuffle(&mut order);
+        rng.shuffle(&mut order);
         for &i in &order {
             let started = Instant::now();
             contenders[i].1.acquire().await?;
             let held = Instant::now();
             contenders[i].1.release().await?;
             let released = Instant::now();
-            // The first tenth warms up.
+            // The first `rounds / 10` rounds are the warm-up.
             if round >= rounds / 10 {
                 samples[i].0.add(held - started);
                 samples[i].1.add(released - held);
@@ -80,26 +80,26 @@ pub async fn measure_tasks<T: Task>(
 }
 
 pub fn tabulate(section: &mut Section, name: &str, runs: &[Run]) {
-    let floor = &runs[0];
+    let baseline = &runs[0];
     let rows: Vec<_> = runs
         .iter()
         .map(|run| {
             vec![
                 run.name.to_string(),
-                compared(run.acquire.median(), floor.acquire.median()),
-                compared(run.acquire.p99(), floor.acquire.p99()),
-                compared(run.release.median(), floor.release.median()),
-                compared(run.release.p99(), floor.release.p99()),
+                format_with_ratio(run.acquire.median(), baseline.acquire.median()),
+                format_with_ratio(run.acquire.p99(), baseline.acquire.p99()),
+                format_with_ratio(run.release.median(), baseline.release.median()),
+                format_with_ratio(run.release.p99(), baseline.release.p99()),
             ]
         })
         .collect();
     section.table(&[name, "acquire, median", "p99", "release, median", "p99"], &rows);
 }
 
-/// Random enough for an order.
-struct Dice(u64);
+/// A xorshift generator for shuffling the order.
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn shuffle(&mut self, order: &mut [usize]) {
         for i in (1..order.len()).rev() {
             self.0 ^= self.0 << 13;

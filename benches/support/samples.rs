@@ -1,8 +1,8 @@
-//! What was measured, in order, and what is said of it.
+//! Latency samples, percentiles and their formatting.
 
 use std::time::Duration;
 
-/// Times of the same thing, done again and again.
+/// The durations of repeated runs of one operation.
 #[derive(Clone, Debug, Default)]
 pub struct Samples(Vec<Duration>);
 
@@ -26,7 +26,7 @@ impl Samples {
     }
 }
 
-/// At least one time, the shortest first.
+/// A non-empty list of samples in ascending order.
 #[derive(Clone, Debug)]
 pub struct Sorted(Vec<Duration>);
 
@@ -44,12 +44,12 @@ impl Sorted {
         self.0[(last as f64 * percent / 100.0).round() as usize]
     }
 
-    /// How many are no longer than that.
-    pub fn within(&self, most: Duration) -> usize {
-        self.0.partition_point(|time| *time <= most)
+    /// Returns the number of samples that do not exceed `limit`.
+    pub fn within(&self, limit: Duration) -> usize {
+        self.0.partition_point(|time| *time <= limit)
     }
 
-    /// Microseconds against percent, for a plot.
+    /// Returns the cumulative distribution as (microseconds, percent) points for a plot.
     pub fn curve(&self) -> Vec<(f64, f64)> {
         let percents = (1..=99).map(f64::from).chain([99.5, 99.9]);
         percents.map(|percent| (micros(self.at(percent)), percent)).collect()
@@ -64,7 +64,7 @@ pub fn ratio(time: Duration, to: Duration) -> f64 {
     time.as_secs_f64() / to.as_secs_f64()
 }
 
-/// A time and how it compares: `106.2 µs (1.04x)`.
-pub fn compared(time: Duration, to: Duration) -> String {
+/// Formats `time` with its ratio to `to`, for example `106.2 µs (1.04x)`.
+pub fn format_with_ratio(time: Duration, to: Duration) -> String {
     format!("{:.1} µs ({:.2}x)", micros(time), ratio(time, to))
 }

@@ -1,10 +1,10 @@
-//! What it takes: a process' time and memory, and that of many pairs of acquire and release.
+//! The CPU time and memory of this process, and throughput totals.
 
 use std::{error::Error, time::Duration};
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// Pairs that were made, how long that took, and the client's CPU in it.
+/// A number of acquire/release pairs, with the wall time and client CPU time that they took.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Pairs {
     pub count: u64,
@@ -19,24 +19,24 @@ impl Pairs {
         self.cpu += other.cpu;
     }
 
-    /// Pairs a second.
+    /// Returns the pairs per second.
     pub fn rate(&self) -> f64 {
         self.count as f64 / self.wall.as_secs_f64()
     }
 
-    /// Microseconds of client CPU a pair.
+    /// Returns the client CPU time per pair, in microseconds.
     pub fn cost(&self) -> f64 {
         self.cpu.as_secs_f64() * 1e6 / self.count as f64
     }
 }
 
-/// Of this process alone: the servers' CPU is not in it.
+/// Returns the CPU time of this process, which excludes the servers.
 pub fn process_cpu() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// What this process has in memory, in bytes.
+/// Returns the resident memory of this process, in bytes.
 pub fn resident() -> Result<u64, Box<dyn Error>> {
     let statm = std::fs::read_to_string("/proc/self/statm")?;
     let pages: u64 = statm.split(' ').nth(1).ok_or("no statm")?.parse()?;

@@ -1,7 +1,8 @@
-//! What does reading a reply cost, and building a command? Beside the redis crate's parser and redis-protocol, on
-//! the replies that a lock client sees.
+//! Compares RESP decoding and command encoding with the `redis` and `redis-protocol` crates, on the
+//! replies that a lock client receives.
 //!
-//! `cargo bench --manifest-path benches/peers/Cargo.toml --bench resp`, from the root of the checkout.
+//! Run from the repository root with
+//! `cargo bench --manifest-path benches/peers/Cargo.toml --bench resp`.
 
 #[path = "../../support/mod.rs"]
 mod support;
@@ -22,7 +23,7 @@ use quorlock::{
 use redis_protocol::{resp2, resp3};
 use support::{estimates, report::Section};
 
-/// What is read, how many replies it is, and which version of the protocol does not have it.
+/// An input to decode, the number of replies in it, and the parser that cannot decode it, if any.
 struct Sample {
     name: &'static str,
     bytes: Vec<u8>,
@@ -53,7 +54,8 @@ fn samples() -> Vec<Sample> {
 const PARSERS: [&str; 4] = ["quorlock", "redis", "redis-protocol RESP2", "redis-protocol RESP3"];
 
 fn main() -> Result<(), Box<dyn Error>> {
-    // Of the checkout, where the other sections are. Cargo starts benchmarks in their package's folder.
+    // Cargo runs benchmarks in their package's directory, but reports belong under the repository
+    // root.
     std::env::set_current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))?;
     let mut criterion = Criterion::default()
         .output_directory(Path::new("target/criterion"))
@@ -97,7 +99,7 @@ fn ours(decoder: &mut Decoder, bytes: &[u8]) -> usize {
     replies
 }
 
-/// One value at a time: where each ends is told to it.
+/// Parses with the `redis` crate, which takes one value at a time and so is given pre-split input.
 fn redis_crate(bytes: &[u8], replies: usize) -> usize {
     let pieces = bytes.chunks(bytes.len() / replies);
     pieces.fold(0, |count, piece| {
@@ -126,7 +128,7 @@ fn protocol_3(bytes: &[u8]) -> usize {
     replies
 }
 
-/// `SET resource token NX PX ttl`.
+/// Benchmarks the encoding of `SET resource token NX PX ttl`.
 fn commands(criterion: &mut Criterion) {
     let token = TokenSource::new([7; 32]).token();
     let ttl = Ttl::parse(Duration::from_secs(30), Drift::default()).expect("in range");
@@ -168,7 +170,7 @@ fn report() -> Result<(), Box<dyn Error>> {
     let question = "What does reading a reply cost, and building a command?";
     let command = "cargo bench --manifest-path benches/peers/Cargo.toml --bench resp";
     let mut section = Section::new("resp", question, command);
-    section.say("Nanoseconds a reply, and in brackets multiples of ours. Replies are those that a lock client sees.");
+    section.paragraph("Nanoseconds a reply, and in brackets multiples of ours. Replies are those that a lock client sees.");
     let mut rows = Vec::new();
     for Sample { name, replies, unknown_to, bytes } in samples() {
         let nanos = |parser: &str| -> Result<f64, Box<dyn Error>> {

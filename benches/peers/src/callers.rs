@@ -1,4 +1,5 @@
-//! Many callers on one client: how many pairs a second, and what does each cost the client?
+//! Compares libraries by throughput and client CPU per acquire/release pair, with many callers
+//! sharing one client.
 
 use std::time::Duration;
 
@@ -15,14 +16,14 @@ pub fn measure(scale: u32) -> Result<()> {
     let command = "cargo run --release --manifest-path benches/peers/Cargo.toml -- callers";
     let question = "How much does one client do for many callers, beside other libraries?";
     let mut section = Section::new("peers-callers", question, command);
-    section.say(
+    section.paragraph(
         "Callers on distinct resources, through one client in its own process, on five servers that share the cores; \
          in turns of a second. In brackets multiples of `Locker`'s.",
     );
-    let turns = (5 * scale).div_ceil(100);
+    let rounds = (5 * scale).div_ceil(100);
     let mut lines: Vec<(String, Vec<(f64, f64)>)> = Vec::new();
     for callers in [1, 16, 64, 256] {
-        let rows = with(callers, turns, &mut lines)?;
+        let rows = measure_callers(callers, rounds, &mut lines)?;
         let columns = [&format!("{callers} callers"), "pairs/s", "client CPU a pair"];
         section.table(&columns.map(|column: &str| column), &rows);
     }
@@ -37,21 +38,21 @@ struct Total {
     failed: Option<String>,
 }
 
-fn with(
+fn measure_callers(
     callers: usize,
-    turns: u32,
+    rounds: u32,
     lines: &mut Vec<(String, Vec<(f64, f64)>)>,
 ) -> Result<Vec<Vec<String>>> {
     let servers = Servers::start(5)?;
     let urls = servers.tcp_urls();
     let mut peers = Vec::new();
     for (name, kind) in ALL {
-        // That one is for a single caller.
+        // `LocalLocker` supports only one caller.
         if kind != Kind::Rust("quorlock-local") && kind.missing().is_none() {
             peers.push((Peer::start(name, kind, &urls)?, Total::default()));
         }
     }
-    for _ in 0..turns {
+    for _ in 0..rounds {
         for (peer, total) in &mut peers {
             if total.failed.is_some() {
                 continue;

@@ -1,10 +1,11 @@
-//! The side of the process that does the work: a line asks, a line or more answer.
+//! The child process that runs one library. It reads requests from stdin, one per line, and writes
+//! the results to stdout.
 //!
-//! | asked | answered |
+//! | Request | Response |
 //! | --- | --- |
 //! | `pair RESOURCE` | `ok ACQUIRE_NS RELEASE_NS`, or `failed REASON` |
 //! | `many CALLERS MILLIS` | `ok PAIRS WALL_NS CPU_NS`, or `failed REASON` |
-//! | `turns RESOURCE MILLIS` | a line `FROM_NS TO_NS` for each hold, by the system's monotonic clock; then `ok` |
+//! | `turns RESOURCE MILLIS` | `FROM_NS TO_NS` (monotonic clock) for each hold, then `ok` |
 
 use std::{
     io::{BufRead, Write},
@@ -16,7 +17,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::{Result, clients::Client};
 
-/// How long each holder keeps a contended lock.
+/// The time for which each holder keeps a contended lock.
 pub const HOLD: Duration = Duration::from_millis(5);
 
 pub fn serve(client: Box<dyn Client>) -> Result<()> {

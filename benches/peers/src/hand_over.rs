@@ -1,4 +1,5 @@
-//! Two clients of a kind want the same lock: how long is nobody's between a release and the next acquire?
+//! Compares libraries by handoff latency: the time from a release to the next acquire when two
+//! processes compete for one lock.
 
 use std::time::Duration;
 
@@ -17,14 +18,14 @@ pub fn measure(scale: u32) -> Result<()> {
     let question = "How long is a contended lock nobody's, beside other libraries?";
     let mut section = Section::new("peers-hand-over", question, command);
     let time = (Duration::from_secs(8) * scale / 100).max(Duration::from_secs(1));
-    section.say(format!(
+    section.paragraph(format!(
         "Two clients of a kind in two processes take turns on one resource for {time:?}, each holding it for {HOLD:?} and \
          waiting for it as the library waits. From the moment at which one begins to release until the other has it; \
          a client that takes it again itself does not count."
     ));
     let mut rows = Vec::new();
     for (name, kind) in ALL {
-        // That one does not hear of a release: waiting is what `Locker` is for.
+        // `LocalLocker` is not notified of releases; `Locker` is the API for waiting.
         if kind != Kind::Rust("quorlock-local") && kind.missing().is_none() {
             rows.push(row(name, kind, time)?);
         }
@@ -42,9 +43,9 @@ fn row(name: &'static str, kind: Kind, time: Duration) -> Result<Vec<String>> {
         peer.take_turns("contended", time);
     }
     let mut holds = Vec::new();
-    for (who, peer) in pair.iter_mut().enumerate() {
+    for (index, peer) in pair.iter_mut().enumerate() {
         match peer.holds(time + Duration::from_secs(30)) {
-            Ok(his) => holds.extend(his.into_iter().map(|(from, to)| (from, to, who))),
+            Ok(own) => holds.extend(own.into_iter().map(|(from, to)| (from, to, index))),
             Err(failure) => {
                 let mut row = vec![name.to_string(), failure.to_string()];
                 row.resize(6, String::new());

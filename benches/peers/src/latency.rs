@@ -1,4 +1,5 @@
-//! One caller: how long does an acquire take, and a release, with all nodes well and with one that is not?
+//! Compares libraries by acquire and release latency for one caller, with healthy, slow and failed
+//! nodes.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +15,7 @@ use crate::{
     samples::{Samples, Sorted, micros, ratio},
 };
 
-/// What is wrong, and how it is brought about once everyone is connected and warm.
+/// The fault to inject after all clients have connected and warmed up.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Scenario {
     Healthy,
@@ -32,14 +33,14 @@ const SCENARIOS: [(Scenario, &str); 5] = [
     (Scenario::AllFar, "all five answer 1 ms late"),
 ];
 
-/// Whoever takes longer for one pair is taken to hang.
-const PATIENCE: Duration = Duration::from_secs(4);
+/// The time after which a client that has not finished one pair is considered hung.
+const TIMEOUT: Duration = Duration::from_secs(4);
 
 pub fn measure(scale: u32) -> Result<()> {
     let command = "cargo run --release --manifest-path benches/peers/Cargo.toml -- latency";
     let question = "How long does a lock take, beside other libraries?";
     let mut section = Section::new("peers-latency", question, command);
-    section.say(
+    section.paragraph(
         "One caller takes and releases a lock, everyone in turns on the same five servers, each library with its own \
          defaults and a single attempt. In brackets the median as a multiple of `LocalLocker`'s. Each client measures \
          itself in its own process.",
@@ -47,9 +48,9 @@ pub fn measure(scale: u32) -> Result<()> {
     let missing: Vec<_> =
         ALL.iter().filter_map(|(name, kind)| Some((name, kind.missing()?))).collect();
     for (name, reason) in missing {
-        section.say(format!("Not measured: {name} ({reason})."));
+        section.paragraph(format!("Not measured: {name} ({reason})."));
     }
-    section.say(
+    section.paragraph(
         "Not measured: redlock-cpp, which no package registry has, and whose source cannot be had where this was run.",
     );
     for (scenario, name) in SCENARIOS {
@@ -66,7 +67,7 @@ struct Run {
     name: &'static str,
     times: Option<(Sorted, Sorted)>,
     failed: usize,
-    /// Why it was not gone on with.
+    /// The reason why the client was dropped from the measurement, if it was.
     gone: Option<String>,
 }
 
@@ -99,11 +100,12 @@ fn run(scenario: Scenario, time: Duration) -> Result<Vec<Run>> {
             }
         }
     }
-    in_turns(&mut peers, time)
+    interleave(&mut peers, time)
 }
 
-/// Rounds of everyone who has not had his share of the time yet: who takes long has fewer rounds.
-fn in_turns(peers: &mut [Peer], time: Duration) -> Result<Vec<Run>> {
+/// Measures the peers in interleaved rounds until each has used its share of `time`. Slower peers
+/// complete fewer rounds.
+fn interleave(peers: &mut [Peer], time: Duration) -> Result<Vec<Run>> {
     struct Tally {
         acquire: Samples,
         release: Samples,
@@ -121,7 +123,8 @@ fn in_turns(peers: &mut [Peer], time: Duration) -> Result<Vec<Run>> {
     let mut tallies: Vec<_> = peers.iter().map(|_| tally()).collect();
     let share = time / u32::try_from(peers.len())?;
     for round in 0.. {
-        // Each round begins with another one, and every other one goes backwards: nobody always follows the same.
+        // Rotate the order, and reverse it every other round, so that no peer always follows the
+        // same one.
         let mut asked: Vec<_> = (0..peers.len()).map(|i| (i + round / 2) % peers.len()).collect();
         if round % 2 == 1 {
             asked.reverse();
@@ -134,7 +137,7 @@ fn in_turns(peers: &mut [Peer], time: Duration) -> Result<Vec<Run>> {
             }
             busy = true;
             let asked = Instant::now();
-            match peers[i].pair(&format!("latency-{i}"), PATIENCE) {
+            match peers[i].pair(&format!("latency-{i}"), TIMEOUT) {
                 Ok((acquire, release)) => {
                     tally.acquire.add(acquire);
                     tally.release.add(release);

@@ -1,11 +1,18 @@
-//! quorlock beside other lock libraries: the same servers, the same work, in turns.
+//! Compares quorlock with other lock libraries, using the same servers and workloads in interleaved
+//! rounds.
 //!
-//! `cargo run --release --manifest-path benches/peers/Cargo.toml -- [latency|callers|hand-over]… [scale=N]`, from the
-//! root of the checkout. Each library runs in a process of its own that measures itself and is told what to do over
-//! its standard input: so a library that hangs can be ended, each one's CPU is known, and those of other
-//! languages take part. `scripts/peers.sh` installs the latter; what is not there is left out, and said to be.
+//! Run from the repository root:
 //!
-//! `scale` is in percent; 100, the default, takes some eight minutes.
+//! ```text
+//! cargo run --release --manifest-path benches/peers/Cargo.toml -- [PART]... [scale=N]
+//! ```
+//!
+//! A part is `latency`, `callers` or `hand-over`. `scale` is a percentage of the default duration,
+//! which is about eight minutes.
+//!
+//! Each library runs in its own process, which takes requests on stdin and times itself. That
+//! allows killing a library that hangs, measuring CPU per library, and including libraries in other
+//! languages. `scripts/peers.sh` installs those; missing ones are skipped and listed in the report.
 
 mod callers;
 mod child;

@@ -1,4 +1,5 @@
-//! The side of the process that asks: every library as a child process that can be ended.
+//! The parent's side of the benchmark: starts each library as a child process and sends it
+//! requests.
 
 use std::{
     fmt,
@@ -12,17 +13,17 @@ use std::{
 
 use crate::{Result, usage::Pairs};
 
-/// A library, and how to start a process that speaks for it.
+/// A library under comparison, identified by how its process is started.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Kind {
-    /// This very program, told which client to be.
+    /// This executable, with the name of the client to run.
     Rust(&'static str),
-    /// A script under `target/peers`, told which client to be.
+    /// A Node.js script under `target/peers`.
     Node,
     Python(&'static str),
 }
 
-/// Every library, ours first: the others are compared with it.
+/// All libraries. quorlock comes first, because the others are compared with it.
 pub const ALL: [(&str, Kind); 8] = [
     ("quorlock LocalLocker", Kind::Rust("quorlock-local")),
     ("quorlock Locker", Kind::Rust("quorlock")),
@@ -41,12 +42,12 @@ pub struct Peer {
     lines: Receiver<String>,
 }
 
-/// Why there is no answer.
+/// The reason why a request produced no measurement.
 #[derive(Debug)]
 pub enum Failure {
-    /// It said so.
+    /// The child reported an error.
     Failed(String),
-    /// It said nothing for too long, or died.
+    /// The child timed out, exited or sent a malformed response.
     Gone(String),
 }
 
@@ -73,7 +74,7 @@ impl Kind {
         Ok(command)
     }
 
-    /// Why it cannot be measured here, if it cannot.
+    /// Returns the reason why this library cannot be measured on this machine, if there is one.
     pub fn missing(self) -> Option<&'static str> {
         let needed = match self {
             Self::Rust(_) => return None,
@@ -85,7 +86,7 @@ impl Kind {
 }
 
 impl Peer {
-    /// Started, connected and warm.
+    /// Starts the child process, waits for it to connect, and warms it up.
     pub fn start(name: &'static str, kind: Kind, urls: &[String]) -> Result<Self> {
         let mut child = kind.command()?.arg(urls.join(",")).spawn()?;
         let stdin = child.stdin.take().ok_or("no stdin")?;
@@ -99,10 +100,10 @@ impl Peer {
             }
         });
         let mut peer = Self { name, child, stdin, lines };
-        let said =
+        let first_line =
             peer.line(Duration::from_secs(20)).map_err(|failure| format!("{name}: {failure}"))?;
-        if said != "ready" {
-            return Err(format!("{name} is not ready: {said}").into());
+        if first_line != "ready" {
+            return Err(format!("{name} is not ready: {first_line}").into());
         }
         for _ in 0..20 {
             peer.pair("warm-up", Duration::from_secs(5))
@@ -111,14 +112,14 @@ impl Peer {
         Ok(peer)
     }
 
-    /// How long acquiring and releasing took.
+    /// Runs one acquire and release, and returns the duration of each.
     pub fn pair(
         &mut self,
         resource: &str,
-        patience: Duration,
+        timeout: Duration,
     ) -> std::result::Result<(Duration, Duration), Failure> {
-        self.ask(&format!("pair {resource}"));
-        let numbers = numbers(&self.line(patience)?)?;
+        self.send(&format!("pair {resource}"));
+        let numbers = numbers(&self.line(timeout)?)?;
         match numbers[..] {
             [acquire, release] => {
                 Ok((Duration::from_nanos(acquire), Duration::from_nanos(release)))
@@ -127,9 +128,10 @@ impl Peer {
         }
     }
 
-    /// Pairs, and the wall time and CPU time that they took.
+    /// Runs `callers` concurrent callers for `time`, and returns the pairs completed with their
+    /// wall and CPU time.
     pub fn many(&mut self, callers: usize, time: Duration) -> std::result::Result<Pairs, Failure> {
-        self.ask(&format!("many {callers} {}", time.as_millis()));
+        self.send(&format!("many {callers} {}", time.as_millis()));
         let numbers = numbers(&self.line(time + Duration::from_secs(20))?)?;
         match numbers[..] {
             [count, wall, cpu] => {
@@ -140,16 +142,16 @@ impl Peer {
         }
     }
 
-    /// Starts taking turns on a contended lock. [`Self::holds`] has the outcome.
+    /// Makes the child compete for `resource` for `time`. Collect the result with [`Self::holds`].
     pub fn take_turns(&mut self, resource: &str, time: Duration) {
-        self.ask(&format!("turns {resource} {}", time.as_millis()));
+        self.send(&format!("turns {resource} {}", time.as_millis()));
     }
 
-    /// When it had the lock.
-    pub fn holds(&mut self, patience: Duration) -> std::result::Result<Vec<(u64, u64)>, Failure> {
+    /// Returns the start and end of each hold, in nanoseconds of the monotonic clock.
+    pub fn holds(&mut self, timeout: Duration) -> std::result::Result<Vec<(u64, u64)>, Failure> {
         let mut holds = Vec::new();
         loop {
-            let line = self.line(patience)?;
+            let line = self.line(timeout)?;
             if line == "ok" {
                 return Ok(holds);
             }
@@ -160,14 +162,14 @@ impl Peer {
         }
     }
 
-    fn ask(&mut self, line: &str) {
-        // Whoever is gone does not answer, which is noticed.
+    fn send(&mut self, line: &str) {
+        // If the child has exited, reading its response reports that.
         let _ = writeln!(self.stdin, "{line}");
     }
 
-    fn line(&self, patience: Duration) -> std::result::Result<String, Failure> {
-        self.lines.recv_timeout(patience).map_err(|error| match error {
-            RecvTimeoutError::Timeout => Failure::Gone(format!("no answer in {patience:?}")),
+    fn line(&self, timeout: Duration) -> std::result::Result<String, Failure> {
+        self.lines.recv_timeout(timeout).map_err(|error| match error {
+            RecvTimeoutError::Timeout => Failure::Gone(format!("no answer in {timeout:?}")),
             RecvTimeoutError::Disconnected => Failure::Gone("it has ended".into()),
         })
     }

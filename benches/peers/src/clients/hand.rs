@@ -1,5 +1,5 @@
-//! What many write by hand: the redis crate, one multiplexed connection to each node, all asked at once and all
-//! waited for.
+//! A typical hand-written Redlock client on the `redis` crate: one multiplexed connection per node.
+//! It sends to all nodes concurrently and waits for every reply.
 
 use std::time::{Duration, Instant};
 
@@ -33,7 +33,7 @@ impl Hand {
 }
 
 impl Nodes {
-    /// The token, if a majority has granted it.
+    /// Returns the token if a majority of the nodes granted the lock.
     async fn acquire(&self, resource: &str) -> Option<String> {
         let token = random_token();
         let set = self.0.iter().cloned().map(|mut node| {
@@ -100,7 +100,8 @@ impl Client for Hand {
     }
 }
 
-/// As unguessable as a counter and a clock make it, which is enough here, and cheaper than what others do.
+/// Returns a unique token made of the PID and a counter. It is predictable, which is fine for a
+/// benchmark, and cheaper than the random tokens of the other libraries.
 fn random_token() -> String {
     use std::sync::atomic::{AtomicU64, Ordering};
     static COUNT: AtomicU64 = AtomicU64::new(0);

@@ -1,4 +1,4 @@
-//! quorlock in the caller's thread.
+//! The adapter for quorlock's `LocalLocker`, which does its I/O on the calling thread.
 
 use std::time::Duration;
 

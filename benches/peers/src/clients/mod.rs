@@ -1,4 +1,4 @@
-//! The libraries that are written in Rust, behind one face.
+//! A common interface for the Rust lock libraries under comparison.
 
 mod hand;
 mod local;
@@ -10,25 +10,26 @@ use std::time::Duration;
 
 use crate::Result;
 
-/// As long as no run takes.
+/// The TTL of all locks, long enough that none expires while held.
 pub const TTL: Duration = Duration::from_secs(30);
 
-/// Gives the lock back.
+/// A closure that releases the lock.
 pub type Release<'a> = Box<dyn FnOnce() -> Result<()> + 'a>;
 
 pub trait Client {
-    /// One attempt.
+    /// Makes one attempt to acquire the lock.
     fn try_acquire<'a>(&'a self, resource: &str) -> Result<Release<'a>>;
 
-    /// Waits as the library waits.
+    /// Acquires the lock, waiting with the library's own retry strategy.
     fn acquire<'a>(&'a self, resource: &str) -> Result<Release<'a>>;
 
-    /// Pairs that so many callers at a time make in a while, each with a resource of its own. None if the library
-    /// is for one caller.
+    /// Runs `callers` concurrent callers for `time`, each on its own resource, and returns the
+    /// number of acquire/release pairs. Returns `None` if the library supports only one caller.
     fn many(&self, callers: usize, time: Duration) -> Option<Result<u64>>;
 }
 
-/// What one of many callers locks. No other process's: what one leaves behind is not to stand in another's way.
+/// Returns the resource name for one of many callers. It includes the PID, so that keys left by one
+/// process cannot block another.
 fn many(caller: usize) -> String {
     format!("many-{}-{caller}", std::process::id())
 }

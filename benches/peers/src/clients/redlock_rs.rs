@@ -1,4 +1,5 @@
-//! The redlock crate: blocking, one node after the other, with new connections each time.
+//! The adapter for the `redlock` crate, which is blocking, contacts the nodes in sequence and
+//! reconnects for every operation.
 
 use std::{
     thread,
@@ -12,7 +13,7 @@ use crate::Result;
 
 pub struct Redlock {
     once: RedLock,
-    patient: RedLock,
+    retrying: RedLock,
 }
 
 impl Redlock {
@@ -20,7 +21,7 @@ impl Redlock {
         let new = || RedLock::new(urls.iter().map(String::as_str).collect::<Vec<_>>());
         let mut once = new();
         once.set_retry(1, 0);
-        Self { once, patient: new() }
+        Self { once, retrying: new() }
     }
 }
 
@@ -35,7 +36,7 @@ impl Client for Redlock {
     }
 
     fn acquire<'a>(&'a self, resource: &str) -> Result<Release<'a>> {
-        let guard = self.patient.acquire(resource.as_bytes(), TTL.as_millis() as usize)?;
+        let guard = self.retrying.acquire(resource.as_bytes(), TTL.as_millis() as usize)?;
         Ok(Box::new(move || {
             drop(guard);
             Ok(())

@@ -1,4 +1,5 @@
-//! rslock on tokio. It knows no single attempt that says why it failed; a retry count of one comes closest.
+//! The adapter for `rslock` on tokio. It has no single-attempt API, so a retry count of one is used
+//! instead.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +11,7 @@ use crate::Result;
 
 pub struct Rslock {
     once: LockManager,
-    patient: LockManager,
+    retrying: LockManager,
     runtime: Runtime,
 }
 
@@ -19,10 +20,10 @@ impl Rslock {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
         let mut once = LockManager::new(urls.to_vec());
         once.set_retry(1, Duration::ZERO);
-        let mut patient = LockManager::new(urls.to_vec());
-        // Its own delay, and no end.
-        patient.set_retry(u32::MAX, Duration::from_millis(200));
-        Ok(Self { once, patient, runtime })
+        let mut retrying = LockManager::new(urls.to_vec());
+        // The library's default delay, with unlimited retries.
+        retrying.set_retry(u32::MAX, Duration::from_millis(200));
+        Ok(Self { once, retrying, runtime })
     }
 
     fn lock<'a>(&'a self, manager: &'a LockManager, resource: &str) -> Result<Release<'a>> {
@@ -41,7 +42,7 @@ impl Client for Rslock {
     }
 
     fn acquire<'a>(&'a self, resource: &str) -> Result<Release<'a>> {
-        self.lock(&self.patient, resource)
+        self.lock(&self.retrying, resource)
     }
 
     fn many(&self, callers: usize, time: Duration) -> Option<Result<u64>> {

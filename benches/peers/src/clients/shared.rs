@@ -1,4 +1,4 @@
-//! quorlock for a whole service: calls that block, and tasks.
+//! The adapter for quorlock's `Locker`, with blocking calls for one caller and tasks for many.
 
 use std::time::{Duration, Instant};
 

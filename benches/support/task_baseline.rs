@@ -1,4 +1,4 @@
-//! The floor of `floor.rs` as a task: the same bytes, over the sockets of a tokio runtime.
+//! The async counterpart of `baseline.rs`: the same commands over tokio sockets.
 
 use std::{
     error::Error,
@@ -14,13 +14,13 @@ use tokio::{
 };
 
 use super::{
-    floor::{DELETED, Floor, GRANTED},
+    baseline::{Baseline, DELETED, GRANTED},
     rounds::Task,
 };
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-pub struct TaskFloor {
+pub struct TaskBaseline {
     nodes: Vec<Node>,
     acquire: Vec<u8>,
     release: Vec<u8>,
@@ -28,26 +28,26 @@ pub struct TaskFloor {
 
 struct Node {
     stream: TcpStream,
-    /// Bytes of replies that were asked for and have not come.
-    owed: usize,
-    /// Whether it is still to answer what was sent last.
-    asked: bool,
+    /// The number of reply bytes that have not arrived yet.
+    outstanding_bytes: usize,
+    /// Whether the reply to the latest command is still outstanding.
+    awaits_reply: bool,
 }
 
-impl TaskFloor {
+impl TaskBaseline {
     pub async fn connect(urls: &[String], resource: &str) -> Result<Self> {
         let mut nodes = Vec::new();
         for url in urls {
             let stream = TcpStream::connect(url.trim_start_matches("redis://")).await?;
             stream.set_nodelay(true)?;
             stream.writable().await?;
-            nodes.push(Node { stream, owed: 0, asked: false });
+            nodes.push(Node { stream, outstanding_bytes: 0, awaits_reply: false });
         }
-        let [acquire, release] = Floor::commands(resource);
+        let [acquire, release] = Baseline::commands(resource);
         Ok(Self { nodes, acquire, release })
     }
 
-    /// What is not read when a majority is there is read with the next reply.
+    /// Reads until a majority has replied `wanted`. Late replies are consumed by the next call.
     async fn majority(&mut self, wanted: &[u8]) -> Result<()> {
         let mut missing = self.nodes.len() / 2 + 1;
         poll_fn(|context| {
@@ -65,8 +65,8 @@ impl TaskFloor {
     }
 }
 
-impl Task for TaskFloor {
-    /// Until a majority has granted it.
+impl Task for TaskBaseline {
+    /// Sends the acquire and waits until a majority has granted it.
     async fn acquire(&mut self) -> Result<()> {
         for node in &mut self.nodes {
             node.send(&self.acquire, GRANTED)?;
@@ -74,7 +74,7 @@ impl Task for TaskFloor {
         self.majority(GRANTED).await
     }
 
-    /// Until a majority has deleted it.
+    /// Sends the release and waits until a majority has deleted the key.
     async fn release(&mut self) -> Result<()> {
         for node in &mut self.nodes {
             node.send(&self.release, DELETED)?;
@@ -87,25 +87,29 @@ impl Node {
     fn send(&mut self, bytes: &[u8], reply: &[u8]) -> io::Result<()> {
         let written = self.stream.try_write(bytes)?;
         assert_eq!(written, bytes.len(), "the system takes a small command whole");
-        self.owed += reply.len();
-        self.asked = true;
+        self.outstanding_bytes += reply.len();
+        self.awaits_reply = true;
         Ok(())
     }
 
-    /// Whether it has answered what was sent last, and as `wanted`.
+    /// Reads the available bytes, and returns `true` if they complete the reply to the latest
+    /// command. Panics if that reply is not `wanted`.
     fn receive(&mut self, wanted: &[u8], context: &mut Context<'_>) -> Poll<io::Result<bool>> {
-        if self.owed == 0 {
+        if self.outstanding_bytes == 0 {
             return Poll::Pending;
         }
         let mut buffer = [0; 4096];
         let mut buffer = ReadBuf::new(&mut buffer);
         ready!(Pin::new(&mut self.stream).poll_read(context, &mut buffer))?;
         let read = buffer.filled();
-        assert!(!read.is_empty() && read.len() <= self.owed, "a reply that nothing was asked for");
-        self.owed -= read.len();
-        let answered = self.asked && self.owed == 0;
+        assert!(
+            !read.is_empty() && read.len() <= self.outstanding_bytes,
+            "a reply that nothing was asked for"
+        );
+        self.outstanding_bytes -= read.len();
+        let answered = self.awaits_reply && self.outstanding_bytes == 0;
         if answered {
-            self.asked = false;
+            self.awaits_reply = false;
             assert!(read.ends_with(wanted), "not the reply that was wanted");
         }
         Poll::Ready(Ok(answered))

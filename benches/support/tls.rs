@@ -1,4 +1,4 @@
-//! A socket with TLS around it and nothing else, by the library that the lockers use.
+//! A minimal rustls stream for the TLS baseline, and a measurement of handshake CPU time.
 
 use std::{
     error::Error,
@@ -19,32 +19,32 @@ use rustls::{
     pki_types::{CertificateDer, ServerName, pem::PemObject},
 };
 
-use super::{floor::Stream, samples::Samples};
+use super::{baseline::Stream, samples::Samples};
 
-pub struct Secured {
+pub struct TlsStream {
     session: ClientConnection,
     socket: mio::net::TcpStream,
 }
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// To a `rediss://` URL whose certificate is from the authority in a file.
+/// Connects to a `rediss://` URL, trusting the CA certificate in the file `ca`.
 pub fn connect(url: &str, ca: &Path) -> Result<Box<dyn Stream>> {
     let mut session = session(&config(ca)?)?;
     let mut socket = TcpStream::connect(url.trim_start_matches("rediss://"))?;
     session.complete_io(&mut socket)?;
     socket.set_nodelay(true)?;
     socket.set_nonblocking(true)?;
-    Ok(Box::new(Secured { session, socket: mio::net::TcpStream::from_std(socket) }))
+    Ok(Box::new(TlsStream { session, socket: mio::net::TcpStream::from_std(socket) }))
 }
 
-/// For how long a client computes in a handshake: in a full one, and where it resumes the session of the one before.
-pub fn computing(url: &str, ca: &Path) -> Result<[Duration; 2]> {
+/// Returns the client's median computation time for a full handshake and for a resumed one.
+pub fn handshake_cpu(url: &str, ca: &Path) -> Result<[Duration; 2]> {
     let mut samples = [Samples::default(), Samples::default()];
     for _ in 0..HANDSHAKES {
         let config = config(ca)?;
         for samples in &mut samples {
-            samples.add(shake_hands(&config, url)?);
+            samples.add(handshake(&config, url)?);
         }
     }
     Ok(samples.map(|samples| samples.sorted().median()))
@@ -52,7 +52,7 @@ pub fn computing(url: &str, ca: &Path) -> Result<[Duration; 2]> {
 
 const HANDSHAKES: usize = 200;
 
-fn shake_hands(config: &Arc<ClientConfig>, url: &str) -> Result<Duration> {
+fn handshake(config: &Arc<ClientConfig>, url: &str) -> Result<Duration> {
     let mut socket = TcpStream::connect(url.trim_start_matches("rediss://"))?;
     let mut started = Instant::now();
     let mut session = session(config)?;
@@ -70,7 +70,7 @@ fn shake_hands(config: &Arc<ClientConfig>, url: &str) -> Result<Duration> {
         session.process_new_packets()?;
     }
     computed += started.elapsed();
-    // What the next one resumes comes with the first answer.
+    // The session ticket for the next handshake arrives with the first reply.
     let mut stream = rustls::Stream::new(&mut session, &mut socket);
     stream.write_all(b"PING\r\n")?;
     stream.read_exact(&mut [0; 7])?;
@@ -85,14 +85,14 @@ fn config(ca: &Path) -> Result<Arc<ClientConfig>> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(ca)?)?;
     let kx_groups = vec![kx_group::X25519];
-    #[allow(deprecated)] // for having nothing against quantum computers
+    #[allow(deprecated)] // This provider has no post-quantum key exchange.
     let provider = CryptoProvider { kx_groups, ..ring::default_provider() };
     let builder = ClientConfig::builder_with_provider(provider.into());
     let builder = builder.with_safe_default_protocol_versions()?.with_root_certificates(roots);
     Ok(Arc::new(builder.with_no_client_auth()))
 }
 
-impl Read for Secured {
+impl Read for TlsStream {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         self.session.read_tls(&mut self.socket)?;
         self.session.process_new_packets().map_err(io::Error::other)?;
@@ -100,7 +100,7 @@ impl Read for Secured {
     }
 }
 
-impl Write for Secured {
+impl Write for TlsStream {
     fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
         self.session.writer().write_all(buf)?;
         self.flush()?;
@@ -112,7 +112,7 @@ impl Write for Secured {
     }
 }
 
-impl Source for Secured {
+impl Source for TlsStream {
     fn register(&mut self, to: &Registry, token: Token, interest: Interest) -> io::Result<()> {
         self.socket.register(to, token, interest)
     }
@@ -126,7 +126,7 @@ impl Source for Secured {
     }
 }
 
-impl Stream for Secured {
+impl Stream for TlsStream {
     fn acknowledge(&self) -> io::Result<()> {
         Stream::acknowledge(&self.socket)
     }

@@ -1,5 +1,6 @@
-//! The floor: prepared bytes go out to N sockets, and replies are read until a majority has come. Nothing else
-//! is done, so nothing that does the same by the same means can be faster.
+//! The baseline, which reports call the "floor": it writes pre-encoded commands to N sockets and
+//! reads until a majority has replied. It does nothing else, so it is a lower bound for a client
+//! that uses the same system calls.
 
 use std::{
     error::Error,
@@ -13,38 +14,38 @@ use mio::{Events, Interest, Poll, Token, event::Source};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-pub struct Floor {
+pub struct Baseline {
     poll: Poll,
     events: Events,
     nodes: Vec<Node>,
     acquire: Vec<u8>,
     release: Vec<u8>,
-    how: How,
+    variant: Variant,
 }
 
-/// What might be done on top.
+/// An optional change to how the baseline waits for replies.
 #[derive(Clone, Copy, Eq, PartialEq)]
-pub enum How {
-    /// Nothing.
+pub enum Variant {
+    /// Blocks without a timeout.
     Plain,
-    /// Acknowledge what was read at once.
+    /// Sets `TCP_QUICKACK` after every read.
     QuickAck,
-    /// Do not sleep.
+    /// Polls without blocking.
     Spinning,
-    /// Sleep until a deadline at the latest.
+    /// Blocks with a timeout, as a real client must.
     Timed,
 }
 
 struct Node {
     stream: Box<dyn Stream>,
-    /// Bytes of replies that were asked for and have not come.
-    owed: usize,
-    /// Whether it is still to answer what was sent last.
-    asked: bool,
+    /// The number of reply bytes that have not arrived yet.
+    outstanding_bytes: usize,
+    /// Whether the reply to the latest command is still outstanding.
+    awaits_reply: bool,
 }
 
 pub trait Stream: Read + Write + Source {
-    /// Now, not with the next command.
+    /// Sends the TCP acknowledgement now instead of with the next command.
     fn acknowledge(&self) -> io::Result<()>;
 }
 
@@ -60,39 +61,40 @@ impl Stream for mio::net::UnixStream {
     }
 }
 
-/// What the servers answer to the two commands when all is well.
+/// The reply to a successful acquire.
 pub const GRANTED: &[u8] = b"+OK\r\n";
+/// The reply to a successful release.
 pub const DELETED: &[u8] = b":1\r\n";
 
-impl Floor {
-    /// `urls` as our own lockers take them: `redis://host:port` or `unix:/path`.
-    pub fn connect(urls: &[String], resource: &str, how: How) -> Result<Self> {
-        Self::on(urls.iter().map(|url| connect(url)).collect::<io::Result<_>>()?, resource, how)
+impl Baseline {
+    /// Connects to `urls`, each of the form `redis://host:port` or `unix:/path`.
+    pub fn connect(urls: &[String], resource: &str, variant: Variant) -> Result<Self> {
+        Self::on(urls.iter().map(|url| connect(url)).collect::<io::Result<_>>()?, resource, variant)
     }
 
-    pub fn on(streams: Vec<Box<dyn Stream>>, resource: &str, how: How) -> Result<Self> {
+    pub fn on(streams: Vec<Box<dyn Stream>>, resource: &str, variant: Variant) -> Result<Self> {
         let poll = Poll::new()?;
         let mut nodes = Vec::new();
         for (i, mut stream) in streams.into_iter().enumerate() {
             poll.registry().register(&mut *stream, Token(i), Interest::READABLE)?;
-            nodes.push(Node { stream, owed: 0, asked: false });
+            nodes.push(Node { stream, outstanding_bytes: 0, awaits_reply: false });
         }
         let [acquire, release] = Self::commands(resource);
-        Ok(Self { poll, events: Events::with_capacity(16), nodes, acquire, release, how })
+        Ok(Self { poll, events: Events::with_capacity(16), nodes, acquire, release, variant })
     }
 
-    /// To acquire and to release it.
+    /// Returns the encoded acquire and release commands for `resource`.
     pub fn commands(resource: &str) -> [Vec<u8>; 2] {
         let token = [b'f'; 40];
         let (mut acquire, mut release) = (Vec::new(), Vec::new());
         command(&mut acquire, &[b"SET", resource.as_bytes(), &token, b"NX", b"PX", b"30000"]);
-        // The release that our own lockers send. They have loaded it into the servers.
+        // This is quorlock's own release script, so a locker must have loaded it into the servers.
         let digest = quorlock::internal::script::Script::Release.digest();
         command(&mut release, &[b"EVALSHA", digest, b"1", resource.as_bytes(), &token]);
         [acquire, release]
     }
 
-    /// Until a majority has granted it.
+    /// Sends the acquire and waits until a majority has granted it.
     pub fn acquire(&mut self) -> io::Result<()> {
         for node in &mut self.nodes {
             node.send(&self.acquire, GRANTED)?;
@@ -100,7 +102,7 @@ impl Floor {
         self.majority(GRANTED)
     }
 
-    /// Until a majority has deleted it.
+    /// Sends the release and waits until a majority has deleted the key.
     pub fn release(&mut self) -> io::Result<()> {
         for node in &mut self.nodes {
             node.send(&self.release, DELETED)?;
@@ -108,20 +110,20 @@ impl Floor {
         self.majority(DELETED)
     }
 
-    /// What is not read when a majority is there is read with the next reply.
+    /// Reads until a majority has replied `wanted`. Late replies are consumed by the next call.
     fn majority(&mut self, wanted: &[u8]) -> io::Result<()> {
         let mut missing = self.nodes.len() / 2 + 1;
-        let timeout = match self.how {
-            How::Plain | How::QuickAck => None,
-            How::Spinning => Some(Duration::ZERO),
-            How::Timed => Some(Duration::from_millis(50)),
+        let timeout = match self.variant {
+            Variant::Plain | Variant::QuickAck => None,
+            Variant::Spinning => Some(Duration::ZERO),
+            Variant::Timed => Some(Duration::from_millis(50)),
         };
         loop {
             self.poll.poll(&mut self.events, timeout)?;
             for event in &self.events {
                 let node = &mut self.nodes[event.token().0];
                 let answered = node.receive(wanted)?;
-                if self.how == How::QuickAck {
+                if self.variant == Variant::QuickAck {
                     node.stream.acknowledge()?;
                 }
                 if answered {
@@ -139,12 +141,13 @@ impl Node {
     fn send(&mut self, bytes: &[u8], reply: &[u8]) -> io::Result<()> {
         let written = self.stream.write(bytes)?;
         assert_eq!(written, bytes.len(), "the system takes a small command whole");
-        self.owed += reply.len();
-        self.asked = true;
+        self.outstanding_bytes += reply.len();
+        self.awaits_reply = true;
         Ok(())
     }
 
-    /// Whether it has answered what was sent last, and as `wanted`.
+    /// Reads the available bytes, and returns `true` if they complete the reply to the latest
+    /// command. Panics if that reply is not `wanted`.
     fn receive(&mut self, wanted: &[u8]) -> io::Result<bool> {
         let mut buffer = [0; 4096];
         let len = match self.stream.read(&mut buffer) {
@@ -152,11 +155,11 @@ impl Node {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
             Err(error) => return Err(error),
         };
-        assert!(len <= self.owed, "a reply that nothing was asked for");
-        self.owed -= len;
-        let answered = self.asked && self.owed == 0;
+        assert!(len <= self.outstanding_bytes, "a reply that nothing was asked for");
+        self.outstanding_bytes -= len;
+        let answered = self.awaits_reply && self.outstanding_bytes == 0;
         if answered {
-            self.asked = false;
+            self.awaits_reply = false;
             assert!(buffer[..len].ends_with(wanted), "not the reply that was wanted");
         }
         Ok(answered)
