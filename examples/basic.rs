@@ -1,7 +1,10 @@
-//! The smallest program that uses a lock.
+//! Acquires, extends and releases a lock.
 //!
-//! Give it your nodes, or it starts three servers of its own:
-//! `cargo run --features testing --example basic -- redis://10.0.0.1 redis://10.0.0.2 redis://10.0.0.3`
+//! Pass your node URLs as arguments, or none to start three local servers:
+//!
+//! ```text
+//! cargo run --features testing --example basic -- redis://host1 redis://host2 redis://host3
+//! ```
 
 use std::{error::Error, time::Duration};
 

@@ -1,6 +1,7 @@
-//! Work that takes longer than the ttl: the locker keeps the lock alive, and the work ends when it is lost.
+//! Work that outlasts the TTL: the locker keeps extending the lock, and the work stops if the lock
+//! is lost.
 //!
-//! Starts three servers of its own, and stops two of them in the middle:
+//! The example starts three local servers and pauses two of them partway through. Run it with
 //! `cargo run --features testing --example keep_alive`.
 
 use std::{
@@ -14,7 +15,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let servers = Servers::start(3)?;
     let locker = Locker::connect(servers.tcp_urls())?;
     let ttl = Duration::from_millis(400);
-    // However long the work hangs, others get their turn after a minute.
+    // Limit the hold to a minute, so that work that hangs cannot block other clients forever.
     let keep_alive = KeepAlive::default().at_most(Duration::from_secs(60));
     let request = locker.lock("nightly").ttl(ttl).timeout(Duration::from_secs(10));
     let guard = request.keep_alive(keep_alive).acquire()?;
@@ -22,7 +23,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     let started = Instant::now();
     for step in 1.. {
-        // A step of the work, which looks up from it now and then.
+        // Stands in for one step of the work. Check for a lost lock between steps.
         if let Some(reason) = lost.wait_until(Instant::now() + Duration::from_millis(200)) {
             println!("step {step}: stopping after {:.1?}: {reason}", started.elapsed());
             break;

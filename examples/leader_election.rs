@@ -1,6 +1,8 @@
-//! Three candidates, each a process, and one leader. When it is killed the next one takes over, as soon as its lock has expired.
+//! Leader election among three processes. When the leader is killed, another candidate takes over
+//! as soon as the lock expires.
 //!
-//! Starts three servers of its own: `cargo run --features testing --example leader_election`.
+//! The example starts three local servers. Run it with
+//! `cargo run --features testing --example leader_election`.
 
 use std::{
     collections::HashMap,
@@ -45,19 +47,20 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// What a service does.
+/// Campaigns for leadership in a loop, as each instance of a service would.
 fn campaign(name: String, nodes: impl Iterator<Item = String>) -> Result<(), Box<dyn Error>> {
     let locker = Builder::new().nodes(nodes).label(&name).connect()?;
     let leader = locker.lock("scheduler").ttl(TTL).campaign()?;
     loop {
         let term = leader.elected(Duration::MAX)?;
         println!("{name} leads, with the fencing token {}", term.fencing_token());
-        // Here is the work, for as long as it leads.
+        // A real service would do the leader's work here, until the lost signal fires.
         println!("{name} leads no longer: {}", term.lost_signal().wait());
     }
 }
 
-/// Who leads, as anybody can see: the label of whom a majority of the nodes names.
+/// Returns the current leader's name: the label that a majority of the nodes report. Any client can
+/// query this.
 fn leader(nodes: &[String]) -> Result<Option<String>, ConfigError> {
     let mut votes = HashMap::new();
     for node in Builder::new().nodes(nodes).status("scheduler")? {
@@ -71,9 +74,9 @@ fn leader(nodes: &[String]) -> Result<Option<String>, ConfigError> {
 struct Candidate(Child);
 
 impl Drop for Candidate {
-    /// As by `kill -9`.
+    /// Kills the process with `SIGKILL`, so that it cannot release the lock.
     fn drop(&mut self) {
-        // Fails only where it has ended by itself.
+        // Errors only mean that the process has already exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

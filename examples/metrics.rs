@@ -1,7 +1,8 @@
-//! A service whose locks are on a dashboard: jobs that want the same few locks, and a page for Prometheus.
+//! Exports lock metrics to Prometheus while several threads compete for a few locks.
 //!
-//! Starts three servers of its own: `cargo run --features testing,metrics --example metrics`. It ends after five seconds, or
-//! serves the page at an address that it is given, as `127.0.0.1:9184`, until it is interrupted.
+//! The example starts three local servers. Run it with
+//! `cargo run --features testing,metrics --example metrics`. It prints the metrics after five
+//! seconds or, given an address such as `127.0.0.1:9184`, serves them there until interrupted.
 
 use std::{
     error::Error,
@@ -15,11 +16,12 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use quorlock::{Locker, testing::Servers};
 
 fn main() -> Result<(), Box<dyn Error>> {
-    // Before the locker, which describes its metrics to whoever is there.
+    // Install the recorder first, because the locker describes its metrics when it is created.
     let page = PrometheusBuilder::new().set_buckets(&SECONDS)?.install_recorder()?;
 
     let servers = Servers::start(3)?;
-    // A few labels for many resources: each is a series of its own, for as long as the process runs.
+    // Map the resources to a few labels. Every distinct label is a time series that lasts as long
+    // as the process.
     let kind = |resource: &[u8]| {
         let kind = resource.split(|byte| *byte == b'/').next()?;
         Some(String::from_utf8_lossy(kind).into_owned())
@@ -42,14 +44,14 @@ fn work(locker: &Locker) {
     for job in 0.. {
         let resource = format!("orders/{}", job % 3);
         let Ok(guard) = locker.lock(&resource).timeout(Duration::from_millis(50)).acquire() else {
-            continue; // That is counted too.
+            continue; // Failed acquires appear in the metrics too.
         };
         thread::sleep(Duration::from_millis(10)); // The job.
         drop(guard);
     }
 }
 
-/// What any web server does with this page.
+/// Serves the metrics over HTTP. A real service would add a route to its web server.
 fn serve(listener: &TcpListener, page: &PrometheusHandle) -> Result<(), Box<dyn Error>> {
     for stream in listener.incoming() {
         if let Err(error) = answer(stream?, page) {
@@ -60,12 +62,12 @@ fn serve(listener: &TcpListener, page: &PrometheusHandle) -> Result<(), Box<dyn 
 }
 
 fn answer(mut stream: TcpStream, page: &PrometheusHandle) -> io::Result<()> {
-    let _ = stream.read(&mut [0; 4096])?; // Whatever it asks for.
+    let _ = stream.read(&mut [0; 4096])?; // Every request gets the same response.
     let text = page.render();
     page.run_upkeep();
     write!(stream, "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\n")?;
     write!(stream, "Content-Length: {}\r\n\r\n{text}", text.len())
 }
 
-/// From a round trip in one place to a long wait.
+/// Histogram buckets in seconds, from a local round trip to a long wait.
 const SECONDS: [f64; 9] = [0.0002, 0.0005, 0.001, 0.005, 0.02, 0.1, 0.5, 5.0, 60.0];

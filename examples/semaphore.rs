@@ -1,11 +1,15 @@
-//! So many at a time, and no more. Of all imports, on whichever host, three run at a time: each has a permit. Of two graphics cards
-//! everybody wants any: each is a slot with a number.
+//! Limits concurrency across hosts in two ways: a semaphore lets three imports run at a time, and
+//! numbered slots assign one of two graphics cards to each client.
 //!
-//! Permits are for up to 100, take one round trip, or two where others are there, and are all alike. A slot is a lock of its own: it says
-//! which one it is, can have a fencing token, so that whoever comes late is refused, and clients of other libraries can take it by
-//! its name. But slots are tried one after another, and there are no more than 16.
+//! A semaphore has up to 100 interchangeable permits. Acquiring one takes one round trip, or two if
+//! other clients are present.
 //!
-//! Starts three servers of its own: `cargo run --features testing --example semaphore`.
+//! Each slot is an ordinary lock. It has a number, supports fencing tokens, and can be locked by
+//! name from other Redlock libraries. However, slots are tried one after another, and there can be
+//! at most 16.
+//!
+//! The example starts three local servers. Run it with
+//! `cargo run --features testing --example semaphore`.
 
 use std::{error::Error, pin::pin, time::Duration};
 
@@ -20,7 +24,7 @@ async fn import(locker: &Locker) -> Result<LockGuard, AcquireError> {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let servers = Servers::start(3)?;
-    // As if on two hosts.
+    // Two lockers stand in for two hosts.
     let (ann, bob) =
         (Locker::connect(servers.patient_urls())?, Locker::connect(servers.patient_urls())?);
     let (first, _second, _third) = (import(&ann).await?, import(&bob).await?, import(&ann).await?);
@@ -37,7 +41,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let card = |locker: &Locker| locker.slots("card", 2).fencing(Fencing::Confirmed);
     let cards = [card(&ann).acquire_async().await?, card(&bob).acquire_async().await?];
-    let [anns, bobs] = cards.each_ref().map(|card| card.slot().expect("it is one"));
+    let [anns, bobs] = cards.each_ref().map(|card| card.slot().expect("the guard is for a slot"));
     println!("ann has card {anns}, and bob card {bobs}");
     if anns == bobs {
         return Err("they have the same".into());

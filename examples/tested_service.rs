@@ -1,11 +1,13 @@
-//! A service, and the tests of what it does where somebody else has its lock, where there is no quorum, and where the lock
-//! is lost. None of them needs a server: `cargo test --features testing --example tested_service`.
+//! Shows how to test code that uses locks against contention, a missing quorum and a lost lock.
+//!
+//! The tests use in-process nodes and need no server. Run them with
+//! `cargo test --features testing --example tested_service`.
 
 use std::error::Error;
 
 use quorlock::{AcquireError, KeepAlive, Locker, testing::Cluster};
 
-/// Sends invoices for as long as this process is the one that does. Says how many.
+/// Sends invoices for as long as this process holds the lock, and returns how many it sent.
 fn send_invoices(locker: &Locker, mut send: impl FnMut(u32)) -> Result<usize, AcquireError> {
     let guard = locker.lock("invoices").keep_alive(KeepAlive::default()).try_acquire()?;
     Ok((1..=9).take_while(|_| guard.is_valid()).map(&mut send).count())

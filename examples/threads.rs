@@ -1,6 +1,7 @@
-//! Worker threads that share one locker: each order is worked on by one of them at a time.
+//! Worker threads that share one locker, so that only one thread works on each order at a time.
 //!
-//! Starts three servers of its own: `cargo run --features testing --example threads`.
+//! The example starts three local servers. Run it with
+//! `cargo run --features testing --example threads`.
 
 use std::{
     error::Error,
@@ -37,7 +38,7 @@ fn main() -> Result<(), Box<dyn Error>> {
                     thread::sleep(Duration::from_millis(2)); // The work.
                     others.fetch_sub(1, Ordering::SeqCst);
                     worked.fetch_add(1, Ordering::SeqCst);
-                    drop(guard); // Waits for nobody.
+                    drop(guard); // Releases the lock without blocking.
                 }
             });
         }

@@ -1,6 +1,7 @@
-//! A locker among tasks: hundreds of locks at a time, and an acquire that is given up.
+//! Uses a locker from tokio tasks: holds hundreds of locks at once, and cancels a pending acquire.
 //!
-//! Starts three servers of its own: `cargo run --features testing --example tokio`.
+//! The example starts three local servers. Run it with
+//! `cargo run --features testing --example tokio`.
 
 use std::{error::Error, time::Duration};
 
@@ -26,7 +27,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let results = tasks.join_all().await;
     println!("{} jobs done", results.iter().filter(|result| result.is_ok()).count());
 
-    // Dropping the future is all it takes to cancel: nothing is left on any node.
+    // Dropping the future cancels the acquire and leaves nothing on the nodes.
     let guard = locker.lock("report").try_acquire_async().await?;
     let waiting = locker.lock("report").timeout(Duration::from_secs(60)).acquire_async();
     match timeout(Duration::from_millis(100), waiting).await {

@@ -1,5 +1,5 @@
-//! Money that goes from one account to another. Both are locked, or none, so that nobody has to mind an order, and one fencing token
-//! stands for both.
+//! Transfers money between two accounts. Both are locked together or not at all, so there is no
+//! lock order to get wrong, and one fencing token covers both.
 
 use std::time::Duration;
 
@@ -8,7 +8,8 @@ use rusqlite::{Connection, TransactionBehavior, params};
 
 use crate::Result;
 
-/// Says whether it was moved: not if there is too little, or somebody else has had one of the accounts since they were locked.
+/// Transfers `amount` under a lock on both accounts. Returns `false` if the balance is too low or a
+/// later lock holder has already changed either account.
 pub fn transfer(
     locker: &Locker,
     database: &mut Connection,
@@ -18,11 +19,11 @@ pub fn transfer(
     let accounts = [from, to].map(|account| format!("accounts/{account}"));
     let request = locker.lock_all(&accounts).timeout(Duration::from_secs(60));
     let guard = request.keep_alive(KeepAlive::default()).fencing(Fencing::Confirmed).acquire()?;
-    // Here one may take one's time, and look at both.
+    // Slow work that reads both accounts would go here.
     book(database, guard.fencing_token().ok_or("no token")?, [from, to], amount)
 }
 
-/// With the token of a lock on both.
+/// Records the transfer in one transaction. `fence` must come from a lock on both accounts.
 pub fn book(
     database: &mut Connection,
     fence: FencingToken,
@@ -33,7 +34,7 @@ pub fn book(
     let change = database.transaction_with_behavior(TransactionBehavior::Immediate)?;
     let taken = change.execute(TAKE, params![fence, amount, from])?;
     let given = change.execute(GIVE, params![fence, amount, to])?;
-    // Else the end of the transaction takes back what was done.
+    // Without a commit, dropping the transaction rolls it back.
     if taken + given == 2 {
         change.commit()?;
     }

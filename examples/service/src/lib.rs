@@ -1,4 +1,5 @@
-//! A service that has orders to ship, and runs on many machines. Each file is a recipe.
+//! An example order-shipping service that runs on many machines. Each module is a recipe for one
+//! locking task.
 
 pub mod accounts;
 pub mod migration;

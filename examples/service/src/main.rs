@@ -1,21 +1,22 @@
-//! The service as a process, which ends when it is told to by `SIGTERM`.
+//! Runs the web service until it receives `SIGTERM`.
 //!
 //! ```console
-//! $ cargo run -- redis://10.0.0.1 redis://10.0.0.2 redis://10.0.0.3    # or on servers of its own
+//! $ cargo run -- redis://10.0.0.1 redis://10.0.0.2 redis://10.0.0.3    # no URLs: local servers
 //! listens at 127.0.0.1:3000
 //! $ curl -X POST 127.0.0.1:3000/orders/42/ship
 //! order 42 is shipped
 //! ```
 //!
-//! Kubernetes kills a process that is there `terminationGracePeriodSeconds` after it was to end. In that time go the pause
-//! before the signal, in which the last clients learn that this instance is leaving, and the 20 s and 2 s that `serve` takes at most:
+//! Kubernetes kills a pod `terminationGracePeriodSeconds` after its termination starts. That period
+//! must cover the `preStop` sleep, during which traffic moves away from this instance, and the
+//! shutdown in `serve`: up to 20 s to finish requests and 2 s to release locks.
 //!
 //! ```yaml
 //! spec:
 //!   terminationGracePeriodSeconds: 30
 //!   containers:
 //!     - name: service
-//!       # Not through a shell, which would keep the signal to itself.
+//!       # Do not start it through a shell, which would not forward the signal.
 //!       command: [/service, "redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"]
 //!       env: [{name: ADDRESS, value: "0.0.0.0:3000"}]
 //!       lifecycle:

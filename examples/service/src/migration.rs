@@ -1,4 +1,5 @@
-//! Migration at deploy: all instances start at once, one of them changes the tables, and the others go on when it has.
+//! Schema migration during a deployment. All instances start at once; one migrates while the others
+//! wait for it.
 
 use std::time::Duration;
 
@@ -7,7 +8,8 @@ use rusqlite::{Connection, TransactionBehavior};
 
 use crate::Result;
 
-/// For each instance to call before it serves. Returns how many steps were left to this one.
+/// Applies any pending migration steps, and returns how many this instance applied. Every instance
+/// calls this before it starts serving.
 pub fn migrate(locker: &Locker, database: &mut Connection) -> Result<usize> {
     let request = locker.lock("orders/migration").timeout(Duration::from_secs(600));
     let guard = request.keep_alive(KeepAlive::default()).acquire()?;
@@ -15,12 +17,15 @@ pub fn migrate(locker: &Locker, database: &mut Connection) -> Result<usize> {
     while take_step(database)? {
         steps += 1;
     }
-    drop(guard); // Lost or not: each step was a transaction.
+    drop(guard); // Losing the lock is harmless, because each step is a transaction.
     Ok(steps)
 }
 
-/// A step and the note that it was taken are one transaction. So whoever comes after a crash goes on where that was, and one who
-/// was paused for longer than the lock lasts takes no step twice.
+/// Applies the next step, or returns `false` if none is left.
+///
+/// The step and the new schema version are committed in one transaction. After a crash the next
+/// instance continues from there, and an instance that was paused past the lock's expiry cannot
+/// repeat a step.
 fn take_step(database: &mut Connection) -> Result<bool> {
     let change = database.transaction_with_behavior(TransactionBehavior::Immediate)?;
     let taken: u16 = change.pragma_query_value(None, "user_version", |row| row.get(0))?;

@@ -1,19 +1,24 @@
-//! Settings that all instances read together, and that one at a time changes. The row remembers two fencing tokens: the highest of one who
-//! had the lock alone, and the highest of one who has read. Those who read at a time may have several numbers, so that none of them is
-//! held to the others'.
+//! Settings that many instances read under a shared lock and one at a time changes under an
+//! exclusive lock.
+//!
+//! The row stores two fencing tokens: the highest of any writer and the highest of any reader.
+//! Concurrent readers can have different tokens, so a reader is only checked against writers, while
+//! a writer is checked against both.
 
 use quorlock::FencingToken;
 use rusqlite::{Connection, OptionalExtension, params};
 
 use crate::Result;
 
-/// With the token of a lock that is shared. `None` if somebody has changed them since.
+/// Reads the settings with the token of a shared lock. Returns `None` if a later writer has changed
+/// them.
 pub fn read(database: &Connection, fence: FencingToken) -> Result<Option<String>> {
     let fence = i64::try_from(fence.get())?;
     Ok(database.query_row(READ, [fence], |row| row.get("value")).optional()?)
 }
 
-/// With the token of one who has the lock alone. Says whether it was done: not if somebody has read or changed them since.
+/// Changes the settings with the token of an exclusive lock. Returns `false` if a later holder has
+/// read or changed them.
 pub fn change(database: &Connection, fence: FencingToken, value: &str) -> Result<bool> {
     let fence = i64::try_from(fence.get())?;
     Ok(database.execute(CHANGE, params![fence, value])? == 1)

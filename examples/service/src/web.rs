@@ -1,4 +1,5 @@
-//! A web server that works under locks, for clients that hang up, and that ends in good order.
+//! A web server whose handlers take locks. It copes with clients that disconnect, and shuts down
+//! gracefully.
 
 use std::{future::Future, time::Duration};
 
@@ -17,12 +18,12 @@ use crate::Result;
 #[derive(Clone)]
 struct Service {
     locker: Locker,
-    /// What is under way, also where the client is gone.
+    /// The shipments in progress, including those whose client has disconnected.
     shipments: TaskTracker,
 }
 
-/// Serves until `stop`. Then no more requests are taken, those that are here have this grace to be answered, and all locks are
-/// released.
+/// Serves requests until `stop` completes. Then stops accepting requests, gives those in progress
+/// up to `grace` to finish, and releases all locks.
 pub async fn serve(
     listener: TcpListener,
     locker: Locker,
@@ -45,18 +46,22 @@ pub async fn serve(
         Ok(served) => served??,
         Err(_) => eprintln!("some orders take too long, and are given up"),
     }
-    // That ends what is still under way with its lock.
+    // Closing the locker also cancels any work that still runs under one of its locks.
     Ok(locker.close_async(Duration::from_secs(2)).await?)
 }
 
-/// If the client hangs up, axum drops this future. As long as it waits for the lock, that gives up its place in line.
+/// Ships an order under its lock.
+///
+/// axum drops this future if the client disconnects. If it is still waiting for the lock, that
+/// removes it from the queue.
 async fn ship(State(service): State<Service>, Path(id): Path<String>) -> (StatusCode, String) {
-    let request = service.locker.lock(format!("orders/{id}")).timeout(PATIENCE);
+    let request = service.locker.lock(format!("orders/{id}")).timeout(LOCK_TIMEOUT);
     let guard = match request.keep_alive(KeepAlive::default()).acquire_async().await {
         Ok(guard) => guard,
         Err(error) => return (StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
     };
-    // What is begun is to be finished, so it is a task of its own, which has the lock.
+    // A shipment must finish even if the client disconnects, so it runs in its own task, which owns
+    // the guard.
     let shipment = service.shipments.spawn(guard.run(hand_to_carrier(id)));
     match shipment.await {
         Ok(Ok(receipt)) => (StatusCode::OK, receipt),
@@ -65,7 +70,7 @@ async fn ship(State(service): State<Service>, Path(id): Path<String>) -> (Status
     }
 }
 
-/// Stands for what takes its time.
+/// Stands in for slow work.
 async fn hand_to_carrier(id: String) -> String {
     println!("order {id} is on its way");
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -73,5 +78,6 @@ async fn hand_to_carrier(id: String) -> String {
     format!("order {id} is shipped\n")
 }
 
-/// Less than the grace, so that who waits when the service is stopped is answered too.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// The time to wait for a lock. It is shorter than the shutdown grace period, so a request that is
+/// waiting at shutdown still gets a response.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,7 +1,11 @@
-//! Workers that share jobs. Whoever has the lock does the job, and the database refuses one who has lost it and does not know.
+//! Workers that share jobs. The lock holder does the job, and the database uses fencing tokens to
+//! reject a worker that has lost the lock without noticing.
 //!
-//! Ann is stopped in the middle of hers, as on a machine that is suspended. Bob does it in her place. Then she goes on. Starts three
-//! servers of its own, and makes a database: `cargo run --bin worker -- orders.db`.
+//! Worker Ann is stopped in the middle of a job, as if her machine were suspended. Worker Bob does
+//! the job instead, and Ann's write is rejected when she resumes.
+//!
+//! The example starts three local servers and creates a database. Run it with
+//! `cargo run --bin worker -- orders.db`.
 
 use std::{env, process::Command, time::Duration};
 
@@ -10,7 +14,7 @@ use rusqlite::Connection;
 use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, waitpid};
 use service::{Result, migration::migrate, orders::Orders};
 
-/// What each worker does with an order. Returns whether it was this one who has shipped it.
+/// Ships an order under its lock. Returns `true` if this worker shipped it.
 fn ship(locker: &Locker, orders: &mut impl Orders, id: &str, work: fn() -> String) -> Result<bool> {
     let request = locker.lock(format!("orders/{id}")).timeout(Duration::from_secs(60));
     let request = request.ttl(Duration::from_secs(2)).keep_alive(KeepAlive::default());
@@ -39,7 +43,7 @@ fn main() -> Result<()> {
 
     let mut ann = Command::new(env::current_exe()?).arg(path).args(servers.tcp_urls()).spawn()?;
     let pid = Pid::from_child(&ann);
-    waitpid(Some(pid), WaitOptions::UNTRACED)?; // until she is stopped
+    waitpid(Some(pid), WaitOptions::UNTRACED)?; // Wait until Ann has stopped.
     let shipped = ship(&bob, &mut database, "42", || "shipped by bob".into());
     kill_process(pid, Signal::CONT)?;
     if !ann.wait()?.success() || !shipped? {
@@ -50,7 +54,7 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// A process of her own.
+/// Runs worker Ann, in a child process that stops itself while it holds the lock.
 fn ann(locker: &Locker, database: &mut Connection) -> Result<()> {
     let work = || {
         println!("ann has the lock, and is stopped");

@@ -1,4 +1,4 @@
-//! Orders in files of their own, with the token in the first line.
+//! An order store with one file per order. The first line holds the highest fencing token seen.
 
 use std::{
     fs::{self, File},
@@ -11,7 +11,8 @@ use quorlock::FencingToken;
 use super::Orders;
 use crate::Result;
 
-/// A folder of orders, on one machine or a file system whose locks hold on all that share it.
+/// A directory of orders. It must be on a local file system, or on a shared one with working file
+/// locks.
 pub struct Files(pub PathBuf);
 
 impl Orders for Files {
@@ -26,7 +27,8 @@ impl Orders for Files {
 
 impl Files {
     fn change(&self, id: &str, fence: FencingToken, to: Option<&str>) -> Result<Option<String>> {
-        // The system keeps others out between the look and the change, and for as long as this process is paused there.
+        // The file lock makes the check and the update atomic, even if this process is paused
+        // between them.
         let alone = File::create(self.0.with_extension("lock"))?;
         alone.lock()?;
         let path = self.0.join(id);
@@ -36,7 +38,8 @@ impl Files {
             return Ok(None);
         }
         let state = to.unwrap_or(state);
-        // A crash leaves the file as it was or as it is to be, and nothing in between.
+        // Write a new file and rename it, so that a crash leaves either the old or the new
+        // contents.
         let next = self.0.with_extension("next");
         let mut file = File::create(&next)?;
         write!(file, "{fence}\n{state}")?;

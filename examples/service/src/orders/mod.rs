@@ -1,5 +1,5 @@
-//! Where orders are kept. Each store remembers the highest fencing token that an order was touched with, and refuses all below: they
-//! are those of holders who have lost the lock and may not know.
+//! Order stores that enforce fencing tokens. Each store remembers the highest token used on an
+//! order and rejects lower ones, which come from holders that have lost the lock.
 
 mod files;
 mod sql;
@@ -10,9 +10,10 @@ pub use self::files::Files;
 use crate::Result;
 
 pub trait Orders {
-    /// The order's state. Whoever had the lock before can write no more. `None` if somebody has had it since.
+    /// Returns the order's state and records `fence`, so that earlier holders can no longer write.
+    /// Returns `None` if a later holder has already accessed the order.
     fn read(&mut self, id: &str, fence: FencingToken) -> Result<Option<String>>;
 
-    /// Whether it was written: not if somebody has had the lock since.
+    /// Writes the order's state. Returns `false` if a later holder has already accessed the order.
     fn write(&mut self, id: &str, fence: FencingToken, state: &str) -> Result<bool>;
 }

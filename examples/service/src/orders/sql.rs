@@ -1,4 +1,4 @@
-//! Orders in a table, of PostgreSQL or SQLite.
+//! An order store in a PostgreSQL or SQLite table.
 
 use quorlock::FencingToken;
 use rusqlite::{OptionalExtension, params};
@@ -6,7 +6,7 @@ use rusqlite::{OptionalExtension, params};
 use super::Orders;
 use crate::Result;
 
-// One statement each, so that nobody comes between the look and the change.
+// Each operation is a single statement, so the token check and the update are atomic.
 const READ: &str = "UPDATE orders SET fence = $1 WHERE id = $2 AND fence <= $1 RETURNING state;";
 const WRITE: &str = "UPDATE orders SET fence = $1, state = $2 WHERE id = $3 AND fence <= $1;";
 
@@ -32,7 +32,7 @@ impl Orders for rusqlite::Connection {
     }
 }
 
-/// As a `BIGINT` has it.
+/// Converts a fencing token to a `BIGINT` value.
 fn number(fence: FencingToken) -> Result<i64> {
     Ok(fence.get().try_into()?)
 }

@@ -1,4 +1,4 @@
-//! Money that is moved by many at a time, and by one who comes late.
+//! Tests transfers with concurrent clients and with a stale fencing token.
 
 use std::thread;
 
@@ -16,7 +16,7 @@ fn balances(database: &Connection) -> [i64; 3] {
 }
 
 #[test]
-fn no_money_is_lost_and_nobody_waits_for_who_waits() {
+fn concurrent_transfers_preserve_the_total_without_deadlock() {
     let path = folder("accounts").join("accounts.db");
     let mut database = Connection::open(&path).unwrap();
     let table =
@@ -28,7 +28,7 @@ fn no_money_is_lost_and_nobody_waits_for_who_waits() {
 
     let late = lockers[0].lock_all(["accounts/1", "accounts/2"]).fencing(Fencing::Confirmed);
     let late = late.acquire().unwrap().fencing_token().unwrap();
-    // Each in another order.
+    // These lock orders would deadlock if the accounts were locked one at a time.
     thread::scope(|scope| {
         for (pair, locker) in
             [["1", "2"], ["2", "3"], ["3", "1"], ["2", "1"]].into_iter().zip(lockers.iter().cycle())

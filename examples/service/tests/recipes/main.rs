@@ -1,4 +1,4 @@
-//! What the recipes promise, on real servers and databases.
+//! Tests the recipes against real servers and databases.
 
 mod accounts;
 mod migration;
@@ -15,7 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// A folder of a test's own, empty.
+/// Returns an empty directory for the test named `test`.
 fn folder(test: &str) -> PathBuf {
     let path = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(test);
     let _ = fs::remove_dir_all(&path);

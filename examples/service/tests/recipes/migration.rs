@@ -1,4 +1,4 @@
-//! Many instances that start at once.
+//! Tests migration with several instances that start at once.
 
 use std::{thread, time::Duration};
 
@@ -9,10 +9,10 @@ use service::migration::migrate;
 use crate::{eventually, folder};
 
 #[test]
-fn one_instance_migrates_and_the_others_go_on_when_it_has() {
+fn one_instance_migrates_while_the_others_wait() {
     let servers = Servers::start(3).unwrap();
     let path = folder("migration").join("orders.db");
-    // Somebody is at it already.
+    // Hold the lock, so that all instances have to wait for it.
     let first = Locker::connect(servers.tcp_urls()).unwrap();
     let guard = first.lock("orders/migration").ttl(Duration::from_secs(600)).acquire().unwrap();
 
@@ -20,7 +20,7 @@ fn one_instance_migrates_and_the_others_go_on_when_it_has() {
     let instance = |locker| {
         let mut database = Connection::open(&path).unwrap();
         let steps = migrate(locker, &mut database).unwrap();
-        // The last step is taken, whoever has done it.
+        // The last step must have been applied, by this instance or another.
         let orders = database.query_row("SELECT count(fence) FROM orders", (), |row| row.get(0));
         assert_eq!(orders, Ok(0));
         steps

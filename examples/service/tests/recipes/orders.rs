@@ -1,4 +1,4 @@
-//! Each store, with writers who come late and many at a time.
+//! Tests each order store with stale and concurrent writers.
 
 use std::{fs, thread};
 
@@ -34,7 +34,7 @@ fn postgresql() {
     check(|| server.connect());
 }
 
-/// The late write is there before the other one is committed, and waits for it.
+/// A stale write that arrives before a newer write commits must wait for it and then be rejected.
 #[test]
 fn postgresql_compares_with_what_is_committed_meanwhile() {
     let Some(server) = Postgres::start() else { return };
@@ -57,7 +57,7 @@ fn check<O: Orders + Send>(open: impl Fn() -> O) {
     let (mut ann, mut bob) = (open(), open());
     let [anns, bobs] = [1, 2].map(FencingToken::from);
     assert_eq!(ann.read("late", anns).unwrap().unwrap(), "open");
-    // Here she is paused, and the lock goes to him.
+    // Ann is paused here, and the lock passes to Bob.
     assert_eq!(bob.read("late", bobs).unwrap().unwrap(), "open");
     assert!(!ann.write("late", anns, "ann's").unwrap(), "what he has read would be out of date");
     assert!(bob.write("late", bobs, "bob's").unwrap());
@@ -65,7 +65,7 @@ fn check<O: Orders + Send>(open: impl Fn() -> O) {
     assert_eq!(ann.read("late", anns).unwrap(), None);
     assert_eq!(bob.read("late", bobs).unwrap().unwrap(), "bob's");
 
-    // Each time the last word is that of the highest token, whoever comes first.
+    // The write with the highest token wins, whatever order the writes arrive in.
     let mut writers = [(); 4].map(|()| open());
     for round in (10..).step_by(writers.len()).take(50) {
         thread::scope(|scope| {

@@ -1,4 +1,4 @@
-//! A PostgreSQL server of a test's own, where there is one to start.
+//! A temporary PostgreSQL server for one test.
 
 use std::{
     fs,
@@ -18,7 +18,7 @@ pub struct Postgres {
 }
 
 impl Postgres {
-    /// `None` if there is no program for it, which is said.
+    /// Starts a server. If PostgreSQL is not installed, prints a notice and returns `None`.
     pub fn start() -> Option<Self> {
         let is_there =
             Command::new("sh").args(["-c", &format!("{FIND} command -v initdb")]).output();
@@ -28,12 +28,12 @@ impl Postgres {
         }
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        // The path of a socket has to be short.
+        // Use the system's temporary directory, because a Unix socket path must be short.
         let folder = std::env::temp_dir().join(format!("orders-{}-{number}", std::process::id()));
         fs::create_dir(&folder).unwrap();
         let mut shell = Command::new("sh");
         shell.args(["-c", &format!("{FIND} {SERVE}")]).current_dir(&folder).stdin(Stdio::piped());
-        // It refuses to run as root.
+        // PostgreSQL refuses to run as root.
         if rustix::process::getuid().is_root() {
             chown(&folder, Some(NOBODY), Some(NOBODY)).unwrap();
             shell.uid(NOBODY).gid(NOBODY);
@@ -61,10 +61,10 @@ impl Drop for Postgres {
     }
 }
 
-/// Debian has it in no path.
+/// A shell command that adds Debian's PostgreSQL directory to `PATH`.
 const FIND: &str = "PATH=$PATH:$(echo /usr/lib/postgresql/*/bin | tr ' ' ':');";
 
-/// The server ends with its input, and so with the test, in whatever way that ends.
+/// A shell script that runs the server until stdin closes, so that it stops however the test ends.
 const SERVE: &str = "
     initdb --pgdata=data --auth=trust --username=postgres --no-sync >log 2>&1 || cat log
     postgres -D data -k \"$PWD\" -c listen_addresses= -c fsync=off >>log 2>&1 &

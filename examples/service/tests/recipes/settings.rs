@@ -1,11 +1,11 @@
-//! Settings, with readers and writers who come late.
+//! Tests the settings recipe with stale readers and writers.
 
 use quorlock::{Fencing, LockRequest, Locker, testing::Servers};
 use rusqlite::Connection;
 use service::settings::{change, read};
 
 #[test]
-fn who_reads_is_held_to_those_who_write_and_who_writes_to_all() {
+fn readers_are_fenced_by_writers_and_writers_by_both() {
     let database = Connection::open_in_memory().unwrap();
     let table =
         "CREATE TABLE settings (value TEXT, fence BIGINT DEFAULT 0, reader BIGINT DEFAULT 0);
@@ -17,7 +17,7 @@ fn who_reads_is_held_to_those_who_write_and_who_writes_to_all() {
     let take = |request: LockRequest<'_, Locker>| request.acquire().unwrap();
     let token = |request| take(request).fencing_token().unwrap();
 
-    // She is paused, and loses the lock to those who read.
+    // Ann is paused after getting this token, and the lock passes to two readers.
     let anns = token(alone());
     let readers = [take(alone().shared()), take(alone().shared())];
     let [bobs, carls] = readers.each_ref().map(|reader| reader.fencing_token().unwrap());

@@ -1,4 +1,4 @@
-//! Clients that hang up, and a service that is told to end.
+//! Tests client disconnects and graceful shutdown.
 
 use std::{
     future::pending,
@@ -32,7 +32,7 @@ fn listen(runtime: &Runtime) -> (TcpListener, String) {
 }
 
 #[test]
-fn a_client_that_hangs_up_waits_no_longer() {
+fn client_disconnect_cancels_the_wait() {
     let servers = Servers::start(3).unwrap();
     let [ours, others] = [(); 2].map(|()| Locker::connect(servers.tcp_urls()).unwrap());
     let request = others.lock("orders/42").ttl(Duration::from_secs(600));
@@ -52,7 +52,7 @@ fn a_client_that_hangs_up_waits_no_longer() {
 }
 
 #[test]
-fn what_takes_longer_than_the_grace_ends_with_its_lock() {
+fn shutdown_releases_locks_after_the_grace_period() {
     let servers = Servers::start(3).unwrap();
     let locker = Locker::connect(servers.tcp_urls()).unwrap();
     let runtime = Runtime::new().unwrap();
@@ -67,21 +67,21 @@ fn what_takes_longer_than_the_grace_ends_with_its_lock() {
 }
 
 #[test]
-fn what_is_begun_is_finished_though_the_client_or_the_service_is_to_go() {
+fn shipments_finish_despite_disconnect_or_sigterm() {
     let servers = Servers::start(3).unwrap();
     let mut service = Command::new(env!("CARGO_BIN_EXE_service"));
     service.args(servers.tcp_urls()).env("ADDRESS", "127.0.0.1:0").stdout(Stdio::piped());
     let mut service = Service(service.spawn().unwrap());
-    let mut said = BufReader::new(service.0.stdout.take().unwrap()).lines().map(Result::unwrap);
-    let address = said.next().unwrap().replace("listens at ", "");
+    let mut lines = BufReader::new(service.0.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let address = lines.next().unwrap().replace("listens at ", "");
 
     let client = ship(&address);
-    assert_eq!(said.next().unwrap(), "order 42 is on its way");
+    assert_eq!(lines.next().unwrap(), "order 42 is on its way");
     drop(client);
-    // This one waits for the same lock.
+    // The second request waits for the same lock.
     let mut client = ship(&address);
-    assert_eq!(said.next().unwrap(), "order 42 is shipped");
-    assert_eq!(said.next().unwrap(), "order 42 is on its way");
+    assert_eq!(lines.next().unwrap(), "order 42 is shipped");
+    assert_eq!(lines.next().unwrap(), "order 42 is on its way");
     kill_process(Pid::from_child(&service.0), Signal::TERM).unwrap();
     let mut answer = String::new();
     client.read_to_string(&mut answer).unwrap();
@@ -91,14 +91,14 @@ fn what_is_begun_is_finished_though_the_client_or_the_service_is_to_go() {
     assert_eq!(keys(&servers), 0);
 }
 
-/// How many locks are held, or left behind.
+/// Returns the total number of keys on all servers.
 fn keys(servers: &Servers) -> i64 {
     let count =
         |answer| if let Answer::Integer(keys) = answer { keys } else { panic!("{answer:?}") };
     servers.iter().map(|server| count(server.command(&["DBSIZE"]).unwrap())).sum()
 }
 
-/// A process that does not outlive a test that fails.
+/// A child process that is killed on drop, so that it does not outlive a failed test.
 struct Service(Child);
 
 impl Drop for Service {

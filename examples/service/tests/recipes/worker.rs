@@ -1,4 +1,4 @@
-//! A worker that is paused, as the example has it.
+//! Runs the `worker` example and checks that the paused worker's write is rejected.
 
 use std::process::Command;
 
