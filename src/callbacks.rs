@@ -1,5 +1,8 @@
-//! Calling what is not ours. To wake a task runs what its executor likes, and to tell a subscriber what that likes: both are
-//! done with nothing of ours locked. One that panics ends nobody but its owner.
+//! Calls into user code: task wakers, tracing subscribers and metrics recorders.
+//!
+//! A waker or subscriber can run arbitrary code, including calls back into the locker, so these
+//! calls are deferred until the event loop's core is unlocked. Panics in user code are caught, so
+//! that they cannot affect other callers.
 
 use std::{
     cell::{Cell, RefCell},
@@ -12,41 +15,42 @@ use std::{
 use std::{sync::Arc, task::Wake};
 
 thread_local! {
-    static HELD_BACK: HeldBack = const { HeldBack::new() };
+    static DEFERRED: Deferred = const { Deferred::new() };
 }
 
-/// Those of the tasks that this thread has answered while it had the core.
-struct HeldBack {
-    is_on: Cell<bool>,
-    /// How many wait below on the stack until those whom they wake are done.
+/// The wakeups that one thread has postponed while it has the event loop's core locked.
+struct Deferred {
+    is_deferring: Cell<bool>,
+    /// Number of nested [`defer_wakeups`] calls on this thread's stack that are delivering wakeups.
     depth: Cell<u8>,
     wakers: RefCell<VecDeque<Waker>>,
 }
 
-/// Does work that does not panic, and only then wakes the tasks that it has answered.
-pub(crate) fn holding_back<T>(work: impl FnOnce() -> T) -> T {
-    // They fail only where the thread is at its end, and then nothing is held back.
-    let _ = HELD_BACK.try_with(|held_back| held_back.is_on.set(true));
-    let done = work();
-    let _ = HELD_BACK.try_with(|held_back| held_back.is_on.set(false));
-    // Whoever is woken may come back here, and wake the next one. Below a few of them there is somebody who will.
-    let depth = HELD_BACK.try_with(|held_back| held_back.depth.get()).unwrap_or(DEPTH_MAX);
-    if depth < DEPTH_MAX {
-        let _ = HELD_BACK.try_with(|held_back| held_back.depth.set(depth + 1));
-        while let Ok(Some(waker)) = HELD_BACK.try_with(HeldBack::next) {
+/// Runs `work`, postponing its calls to [`wake`] until it returns. `work` must not panic.
+pub(crate) fn defer_wakeups<T>(work: impl FnOnce() -> T) -> T {
+    // `try_with` fails only while the thread is exiting. Wakeups are then delivered immediately.
+    let _ = DEFERRED.try_with(|deferred| deferred.is_deferring.set(true));
+    let result = work();
+    let _ = DEFERRED.try_with(|deferred| deferred.is_deferring.set(false));
+    // A waker may re-enter this function and wake another task. At the depth limit, leave the queue
+    // to an outer call, which bounds the stack.
+    let depth = DEFERRED.try_with(|deferred| deferred.depth.get()).unwrap_or(MAX_DEPTH);
+    if depth < MAX_DEPTH {
+        let _ = DEFERRED.try_with(|deferred| deferred.depth.set(depth + 1));
+        while let Ok(Some(waker)) = DEFERRED.try_with(Deferred::next) {
             wake(waker);
         }
-        let _ = HELD_BACK.try_with(|held_back| held_back.depth.set(depth));
+        let _ = DEFERRED.try_with(|deferred| deferred.depth.set(depth));
     }
-    done
+    result
 }
 
-/// Wakes a task, at once or when this thread holds back no longer.
+/// Wakes a task: immediately, or after the enclosing [`defer_wakeups`] if there is one.
 pub(crate) fn wake(waker: Waker) {
     let mut waker = Some(waker);
-    let _ = HELD_BACK.try_with(|held_back| {
-        if held_back.is_on.get() {
-            held_back.wakers.borrow_mut().extend(waker.take());
+    let _ = DEFERRED.try_with(|deferred| {
+        if deferred.is_deferring.get() {
+            deferred.wakers.borrow_mut().extend(waker.take());
         }
     });
     if let Some(waker) = waker {
@@ -54,8 +58,9 @@ pub(crate) fn wake(waker: Waker) {
     }
 }
 
-/// Calls this as a task is woken, and in order with tasks.
+/// Runs `call` when [`wake`] would wake a task, in order with the task wakeups.
 #[cfg(feature = "tracing")]
+// @rename call_deferred
 pub(crate) fn later(call: impl Fn() + Send + Sync + 'static) {
     struct Call<F>(F);
     impl<F: Fn() + Send + Sync + 'static> Wake for Call<F> {
@@ -66,16 +71,21 @@ pub(crate) fn later(call: impl Fn() + Send + Sync + 'static) {
     wake(Arc::new(Call(call)).into());
 }
 
-/// Calls this at once, and is none the worse if it panics.
+/// Runs `call` immediately and discards any panic.
+// @rename ignore_panic
 pub(crate) fn contained(call: impl FnOnce()) {
     if let Err(panic) = catch_unwind(AssertUnwindSafe(call)) {
-        mem::forget(panic); // Its drop might panic in turn.
+        mem::forget(panic); // Dropping the payload could panic again.
     }
 }
 
-impl HeldBack {
+impl Deferred {
     const fn new() -> Self {
-        Self { is_on: Cell::new(false), depth: Cell::new(0), wakers: RefCell::new(VecDeque::new()) }
+        Self {
+            is_deferring: Cell::new(false),
+            depth: Cell::new(0),
+            wakers: RefCell::new(VecDeque::new()),
+        }
     }
 
     fn next(&self) -> Option<Waker> {
@@ -83,8 +93,8 @@ impl HeldBack {
     }
 }
 
-/// A thread's stack has room for far more.
-const DEPTH_MAX: u8 = 8;
+/// Maximum nesting of wakeup delivery. A thread's stack has room for far more.
+const MAX_DEPTH: u8 = 8;
 
 #[cfg(test)]
 mod tests {
@@ -98,19 +108,20 @@ mod tests {
 
     use super::*;
 
-    /// Each that is woken answers the next one, as leaders do that are lost together.
+    /// A waker that triggers another wakeup each time it is woken, like leaders that lose their
+    /// locks together.
     struct Chain(AtomicUsize);
 
     impl Wake for Chain {
         fn wake(self: Arc<Self>) {
             if self.0.fetch_sub(1, Ordering::Relaxed) > 1 {
-                holding_back(|| wake(self.into()));
+                defer_wakeups(|| wake(self.into()));
             }
         }
     }
 
     #[test]
-    fn a_hundred_thousand_wake_one_another_on_one_stack() {
+    fn chained_wakeups_do_not_overflow_the_stack() {
         let chain = Arc::new(Chain(AtomicUsize::new(100_000)));
         wake(chain.clone().into());
         assert_eq!(chain.0.load(Ordering::Relaxed), 0);

@@ -1,4 +1,4 @@
-//! The one clock.
+//! The monotonic clock used for all validity and timeout calculations.
 
 #[cfg(test)]
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,8 +8,8 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::types::time::Time;
 
-/// The time now, by a clock that never jumps and goes on while the machine is suspended, as the servers'
-/// clocks do.
+/// Returns the current time. The clock is monotonic and, on Linux and macOS, keeps counting while
+/// the machine is suspended, as the servers' clocks do.
 pub fn now() -> Time {
     let now = clock_gettime(CLOCK);
     let secs = u64::try_from(now.tv_sec).unwrap_or(0);
@@ -20,14 +20,15 @@ pub fn now() -> Time {
     now
 }
 
-/// How long to sleep at a time for what is due after `time`. The system counts a sleep by a clock that
-/// stands still while the machine is suspended: without a bound, whatever is due would come as late as the
-/// rest of the sleep is long.
+/// Limits a sleep to one second.
+///
+/// The operating system does not count suspended time towards a sleep. Without a limit, a deadline
+/// that passes during a suspend would be noticed only after the rest of the sleep.
 pub(crate) fn nap(time: Duration) -> Duration {
     time.min(Duration::from_secs(1))
 }
 
-/// The same for what is due at that time.
+/// Returns how long to sleep for a deadline: the time until `due`, but at most one second.
 pub(crate) fn nap_until(due: Time) -> Duration {
     nap(due.since(now()))
 }
@@ -35,18 +36,18 @@ pub(crate) fn nap_until(due: Time) -> Duration {
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const CLOCK: ClockId = ClockId::Boottime;
 
-/// Counts suspended time on macOS; elsewhere the best there is.
+/// Counts suspended time on macOS. Other systems offer no better clock.
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 const CLOCK: ClockId = ClockId::Monotonic;
 
-/// For how long the tests in this process have it that the machine was suspended.
+/// Simulated suspend time, which unit tests add to the clock of the whole process.
 #[cfg(test)]
 pub(crate) static SUSPENDED_SECS: AtomicU64 = AtomicU64::new(0);
 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn it_does_not_go_back() {
+    fn clock_is_monotonic() {
         let mut last = super::now();
         for _ in 0..1000 {
             let now = super::now();

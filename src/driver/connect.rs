@@ -1,4 +1,4 @@
-//! From a configuration to a driver that has a quorum of nodes.
+//! Builds a [`Driver`] from a configuration and waits for a quorum of nodes to connect.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -7,8 +7,8 @@ use smallvec::SmallVec;
 use super::{
     Driver, clock,
     clusters::{Clusters, endpoint},
-    files::{Login, clients},
-    link::Place,
+    files::{PasswordFile, tls_clients},
+    link::LinkConfig,
     sentinels,
 };
 use crate::{
@@ -26,7 +26,7 @@ use crate::{
 /// The nodes' names, in the configured order.
 pub(crate) type Names = Arc<[Box<str>]>;
 
-/// Also gives the nodes' names.
+/// Creates a driver and blocks until a quorum of nodes is ready. Also returns the nodes' names.
 pub(crate) fn quorum(config: &Config) -> Result<(Driver, Names), ConnectError> {
     let started = clock::now();
     let (mut driver, names) = driver(config, started)?;
@@ -39,69 +39,74 @@ pub(crate) fn quorum(config: &Config) -> Result<(Driver, Names), ConnectError> {
     }
 }
 
-/// A wait for a quorum of ready nodes, and for those that are a little slower: they would otherwise miss the first
-/// locks.
+/// A wait for a quorum of ready nodes, followed by a short grace period for slower nodes, which
+/// would otherwise miss the first locks.
 #[derive(Debug)]
+// @rename QuorumWait
 pub(crate) struct Quorum {
     started: Time,
-    /// When to stop waiting.
+    /// Time at which to stop waiting. Shortened to the end of the grace period once there is a
+    /// quorum.
     pub(crate) deadline: Time,
-    /// For how long to wait for the others, which is never longer than the quorum took.
-    others: Duration,
-    is_there: bool,
+    /// Upper limit of the grace period, which is also never longer than the quorum took to connect.
+    grace: Duration,
+    has_quorum: bool,
 }
 
-/// What became of each node, by its name, if there is no quorum.
+/// The result of waiting for a quorum. The error has each node's name and connection outcome.
+// @rename ConnectResult
 pub(crate) type Connected = Result<(), (Names, Vec<Vote>)>;
 
 impl Quorum {
-    pub(crate) fn new(started: Time, deadline: Time, others: Duration) -> Self {
-        Self { started, deadline, others, is_there: false }
+    pub(crate) fn new(started: Time, deadline: Time, grace: Duration) -> Self {
+        Self { started, deadline, grace, has_quorum: false }
     }
 
-    /// Says how it ended, if it is over. It is so early where too many nodes need a person's help.
-    pub(crate) fn look(&mut self, now: Time, engine: &Engine) -> Option<Connected> {
-        if !self.is_there {
+    /// Returns the result if the wait has ended. It fails before the deadline if permanent errors,
+    /// such as a wrong password, rule out a quorum.
+    pub(crate) fn check(&mut self, now: Time, engine: &Engine) -> Option<Connected> {
+        if !self.has_quorum {
             match engine.connections() {
                 (Verdict::Won, _) => {}
                 (Verdict::Open, _) if now < self.deadline => return None,
                 (_, votes) => return Some(Err((engine.names(), votes))),
             }
-            self.is_there = true;
-            let others = now.since(self.started).min(self.others);
-            self.deadline = self.deadline.min(now.after(others));
+            self.has_quorum = true;
+            let grace = now.since(self.started).min(self.grace);
+            self.deadline = self.deadline.min(now.after(grace));
         }
         (now >= self.deadline || !engine.is_connecting()).then_some(Ok(()))
     }
 }
 
 impl Driver {
-    /// Turns until a quorum of nodes is ready, and as long again for the others.
+    /// Runs the event loop until a quorum of nodes is ready, then for at most as long again for the
+    /// other nodes.
     pub(crate) fn await_quorum(&mut self, started: Time, deadline: Time) -> Connected {
         let mut quorum = Quorum::new(started, deadline, Duration::MAX);
         loop {
             self.turn(Some(quorum.deadline));
-            if let Some(result) = quorum.look(clock::now(), self.engine()) {
+            if let Some(result) = quorum.check(clock::now(), self.engine()) {
                 return result;
             }
         }
     }
 }
 
-/// Not connected to anybody yet.
+/// Creates a driver that is not connected yet. Also returns the nodes' names.
 pub(crate) fn driver(config: &Config, now: Time) -> Result<(Driver, Names), ConnectError> {
     let names: Names = config.nodes.iter().map(|node| node.name().into()).collect();
-    let place = |(node, tls): (&NodeConfig, _)| {
-        Ok(Place {
+    let link_config = |(node, tls): (&NodeConfig, _)| {
+        Ok(LinkConfig {
             address: node.address().clone(),
             tls,
-            login: Login::of(node),
-            standing: sentinels::watch(node, config.connect_timeout_of(node))?,
+            password_file: PasswordFile::of(node),
+            master_state: sentinels::start_monitor(node, config.connect_timeout_of(node))?,
         })
     };
     let io = |error| ConnectError::Io(Arc::new(error));
-    let places = config.nodes.iter().zip(clients(config)?).map(place);
-    let places = places.collect::<io::Result<Vec<_>>>().map_err(io)?;
+    let link_configs = config.nodes.iter().zip(tls_clients(config)?).map(link_config);
+    let link_configs = link_configs.collect::<io::Result<Vec<_>>>().map_err(io)?;
     let mut seed = [0; 32];
     getrandom::fill(&mut seed).map_err(|error| io(error.into()))?;
     let settings = Settings {
@@ -126,20 +131,21 @@ pub(crate) fn driver(config: &Config, now: Time) -> Result<(Driver, Names), Conn
     for (node, timeout) in engine.nodes().zip(timeouts.clone()) {
         engine.set_connect_timeout(node, timeout);
     }
-    // Of a name's addresses all are tried within the shortest.
+    // All addresses of a host name are tried within the shortest connect timeout of any node.
     let shortest = timeouts.min().unwrap_or_default();
     let mut clusters = Clusters::default();
-    for ((id, node), place) in engine.nodes().zip(&config.nodes).zip(&places) {
+    for ((id, node), link_config) in engine.nodes().zip(&config.nodes).zip(&link_configs) {
         if let Address::Cluster(seeds) = node.address() {
             let key = nobodys_key.clone();
-            clusters.add(id, Cluster::new(cluster(node, config, seeds, key)), place.clone());
+            clusters.add(id, Cluster::new(cluster(node, config, seeds, key)), link_config.clone());
         }
     }
-    let driver = Driver::new(engine, places, clusters, shortest, config.spin).map_err(io)?;
+    let driver = Driver::new(engine, link_configs, clusters, shortest, config.spin).map_err(io)?;
     Ok((driver, names))
 }
 
-/// What a locker says to a node.
+/// Returns the handshake configuration that a locker uses for `node`.
+// @rename handshake_config
 pub(super) fn greeting(node: &NodeConfig, config: &Config, nobodys_key: Box<[u8]>) -> Greeting {
     Greeting {
         marker: node.fails_over().then(|| [&config.key_prefix, MARKER].concat().into()),
@@ -150,7 +156,7 @@ pub(super) fn greeting(node: &NodeConfig, config: &Config, nobodys_key: Box<[u8]
     }
 }
 
-/// What a node is told that is a cluster.
+/// Returns the router settings for a node that is a cluster.
 fn cluster(
     node: &NodeConfig,
     config: &Config,
@@ -166,7 +172,9 @@ fn cluster(
     }
 }
 
-/// As unlikely to be there as a token that is drawn twice, and under the prefix, where the user has rights.
+/// Generates a key on which the handshake can test ACL permissions. It is as random as a token, so
+/// it does not exist, and it is under the key prefix, where the user's permissions apply.
+// @rename probe_key
 pub(super) fn nobodys_key(config: &Config) -> io::Result<Box<[u8]>> {
     let mut random = [0; Token::BYTES];
     getrandom::fill(&mut random)?;
@@ -174,13 +182,14 @@ pub(super) fn nobodys_key(config: &Config) -> io::Result<Box<[u8]>> {
     Ok([&config.key_prefix, &b"nobody/"[..], name.as_bytes()].concat().into())
 }
 
-/// After `elapsed` of the time that there was.
+/// Builds the error for a wait that ended without a quorum after `elapsed` of the allowed
+/// `timeout`.
 pub(crate) fn no_quorum(
     elapsed: Duration,
     timeout: Duration,
     (names, votes): (Names, Vec<Vote>),
 ) -> ConnectError {
-    // That there will be no quorum may be known long before.
+    // The wait can fail early, in which case the pending nodes have not timed out.
     let pending = if elapsed < timeout { NodeError::Connecting } else { NodeError::Timeout };
     let votes: SmallVec<_> = votes
         .into_iter()

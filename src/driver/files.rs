@@ -1,7 +1,8 @@
-//! What is in files: passwords and certificates. They are read at each connect, so that one that was changed there needs
-//! no restart.
+//! Reads password and certificate files. They are read again for each connection attempt, so
+//! changing them needs no restart.
 //!
-//! Never by whoever drives: a file on a mount that has died blocks for as long as it likes, and cannot be given up.
+//! The event loop never reads them itself, because a read from a dead network mount can block
+//! indefinitely and cannot be cancelled.
 
 use std::{
     fs, io,
@@ -22,58 +23,61 @@ use crate::{
     redlock::util::nodes::NodeId,
 };
 
-/// An event loop's way to the files.
+/// Reads files on helper threads for an event loop.
 #[derive(Debug)]
-pub(super) struct Reader {
+pub(super) struct FileReader {
     waker: Arc<Waker>,
-    answers: (Sender<Contents>, Receiver<Contents>),
+    results: (Sender<FileContents>, Receiver<FileContents>),
 }
 
-/// What was in a node's files.
+/// The result of reading one node's password and certificate files.
 #[derive(Debug)]
-pub(super) struct Contents {
+pub(super) struct FileContents {
     pub(super) node: NodeId,
     pub(super) credentials: Option<Result<Credentials, NodeError>>,
     pub(super) tls: Option<Client>,
 }
 
-impl Reader {
-    /// `waker` is woken for each answer.
+impl FileReader {
+    /// Creates a reader that wakes `waker` whenever a read finishes.
     pub(super) fn new(waker: Arc<Waker>) -> Self {
-        Self { waker, answers: channel() }
+        Self { waker, results: channel() }
     }
 
-    /// Begins to read. What comes of it comes by [`poll`](Self::poll), perhaps never.
+    /// Starts to read a node's files on a new thread. [`poll`](Self::poll) returns the result,
+    /// unless the read blocks for ever.
     pub(super) fn read(
         &self,
         node: NodeId,
-        login: Option<Login>,
+        password_file: Option<PasswordFile>,
         mut tls: Option<Client>,
     ) -> io::Result<()> {
-        let (answers, waker) = (self.answers.0.clone(), self.waker.clone());
+        let (results, waker) = (self.results.0.clone(), self.waker.clone());
         let read = move || {
-            let credentials = login.map(|login| login.credentials());
-            tls.iter_mut().for_each(Client::renew);
-            // Neither fails but for a locker that is gone.
-            let _ = answers.send(Contents { node, credentials, tls });
+            let credentials = password_file.map(|password_file| password_file.credentials());
+            tls.iter_mut().for_each(Client::reload);
+            // These fail only if the event loop no longer exists.
+            let _ = results.send(FileContents { node, credentials, tls });
             let _ = waker.wake();
         };
         thread::Builder::new().name("quorlock-read".into()).spawn(read).map(drop)
     }
 
-    pub(super) fn poll(&self) -> Option<Contents> {
-        self.answers.1.try_recv().ok()
+    pub(super) fn poll(&self) -> Option<FileContents> {
+        self.results.1.try_recv().ok()
     }
 }
 
-/// Why there is no connection yet where they are still being read.
+/// Returns the error for a connection attempt that timed out while its files were being read.
+// @rename read_timeout_error
 pub(super) fn unread() -> NodeError {
     let text = "the files with its password or certificates were not read in time";
     io::Error::new(io::ErrorKind::TimedOut, text).into()
 }
 
-/// What each node's connections are to be secured with, if they are. Waits for files no longer than for a connect.
-pub(super) fn clients(config: &Config) -> Result<Vec<Option<Client>>, ConnectError> {
+/// Builds the TLS client for each node that uses TLS. Waits for certificate files for at most the
+/// connect timeout.
+pub(super) fn tls_clients(config: &Config) -> Result<Vec<Option<Client>>, ConnectError> {
     let load = |nodes: &[NodeConfig]| {
         let client = |node: &NodeConfig| {
             node.tls.as_ref().map(|tls| Client::new(tls, node.address())).transpose()
@@ -84,29 +88,31 @@ pub(super) fn clients(config: &Config) -> Result<Vec<Option<Client>>, ConnectErr
     if !config.nodes.iter().any(has_files) {
         return Ok(load(&config.nodes)?);
     }
-    let (answers, loaded) = channel();
+    let (results, loaded) = channel();
     let nodes = config.nodes.clone();
-    let read = move || drop(answers.send(load(&nodes)));
+    let read = move || drop(results.send(load(&nodes)));
     let thread = thread::Builder::new().name("quorlock-read".into()).spawn(read);
     thread.map_err(|error| ConnectError::Io(error.into()))?;
     let late = |_| ConfigError::setting("tls", "its files were not read in time".into());
     Ok(loaded.recv_timeout(config.connect_timeout()).map_err(late)??)
 }
 
-/// What to log in to a node with, now. For a thread that may wait for it.
+/// Returns a node's current credentials, reading its password file if it has one. This can block
+/// indefinitely.
 pub(super) fn credentials(node: &NodeConfig) -> Result<Credentials, NodeError> {
-    let login = Login::of(node);
-    login.map_or_else(|| Ok(node.credentials.clone()), |login| login.credentials())
+    let password_file = PasswordFile::of(node);
+    password_file
+        .map_or_else(|| Ok(node.credentials.clone()), |password_file| password_file.credentials())
 }
 
 /// Credentials whose password is in a file.
 #[derive(Clone, Debug)]
-pub(super) struct Login {
+pub(super) struct PasswordFile {
     user: Option<Secret>,
     file: PathBuf,
 }
 
-impl Login {
+impl PasswordFile {
     pub(super) fn of(node: &NodeConfig) -> Option<Self> {
         let file = node.password_file.clone()?;
         Some(Self { user: node.credentials.user.clone(), file })
@@ -118,7 +124,7 @@ impl Login {
             io::Error::new(error.kind(), format!("the password file {path}: {error}"))
         };
         let mut password = fs::read(&self.file).map_err(fails)?;
-        // Editors and `echo` put it there.
+        // Editors and `echo` append a line ending.
         while password.last().is_some_and(|byte| b"\r\n".contains(byte)) {
             password.pop();
         }

@@ -1,16 +1,16 @@
-//! One node as sockets: the connection that there is, or the connects that may become it.
+//! The connection state of one server, from reading its password file to an open transport.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use mio::{Registry, Token, Waker};
 
 use super::{
-    files::{Login, unread},
-    line::Line,
+    files::{PasswordFile, unread},
     race::Race,
-    sentinels::{Known, Master, Standing},
+    sentinels::{Master, MasterState, MasterStatus},
     socket::{Socket, Target},
     tls::Client,
+    transport::Transport,
 };
 use crate::{
     config::{Address, Host},
@@ -19,68 +19,75 @@ use crate::{
     types::time::Time,
 };
 
-/// Where a node is, and what it takes to be connected to it.
+/// The address of a server and everything else needed to connect to it.
 #[derive(Clone, Debug)]
-pub(super) struct Place {
+pub(super) struct LinkConfig {
     pub(super) address: Address,
-    /// What its connections are secured with, if they are.
+    /// The TLS client, if connections are encrypted.
     pub(super) tls: Option<Client>,
-    /// Where its password is, if that is in a file.
-    pub(super) login: Option<Login>,
-    /// Which server that is, if sentinels know it.
-    pub(super) standing: Option<Standing>,
+    /// The password file, if the password is read from one.
+    pub(super) password_file: Option<PasswordFile>,
+    /// The master that the sentinels report, if the node is managed by Sentinel.
+    pub(super) master_state: Option<MasterState>,
 }
 
+/// The connection to one server, or the attempt to establish it.
 #[derive(Debug)]
 pub(super) struct Link {
-    /// Of a node that fails over, its master's once that is known.
+    /// The address to connect to. For a Sentinel node, this becomes the master's address once that
+    /// is known.
     pub(super) address: Address,
-    pub(super) standing: Option<Standing>,
-    /// The master that it leads to.
+    pub(super) master_state: Option<MasterState>,
+    /// The Sentinel master that the latest connection attempt chose.
     master: Option<Master>,
     pub(super) state: State,
     pub(super) tls: Option<Client>,
-    pub(super) login: Option<Login>,
-    /// Whether its files are being read, for this connect or for one before.
+    pub(super) password_file: Option<PasswordFile>,
+    /// `true` while a thread is reading this link's files, for the current connection attempt or an
+    /// earlier one.
     pub(super) is_being_read: bool,
-    /// Whether there is anything to connect with but what is in the files now.
+    /// `true` if credentials are available without waiting for a read: the password file was read
+    /// before, or there is none.
     pub(super) was_read: bool,
     node: NodeId,
-    /// Counts the sockets, so that an event for an old one is not taken for a new one's.
+    /// Number of sockets created so far. It is part of each mio token, so that an event for an old
+    /// socket is not applied to a new one.
     sockets: usize,
-    /// How often a connection ended unheard: a name's addresses take turns to be the first. One that takes connections
-    /// and says nothing must not keep the others from being tried.
+    /// Number of connections that closed before any data arrived. It rotates the order of a host's
+    /// addresses, so that one that accepts connections but never replies cannot shut out the
+    /// others.
     failures: usize,
 }
 
+/// The stage of a link's connection. Stages that do not apply to a link are skipped.
 #[derive(Debug)]
 pub(super) enum State {
     Closed,
-    /// Its files are being read.
-    Reading,
-    /// Its sentinels are being asked for its master.
-    Asking,
-    /// Its name is being looked up.
+    /// Waiting for the password or certificate files to be read.
+    ReadingFiles,
+    /// Waiting for the sentinels to report a master.
+    AwaitingMaster,
+    /// Waiting for the host name to be resolved.
     Resolving,
     Connecting(Race),
-    /// Connected, and shaking hands.
-    Securing(Line),
-    Open(Line),
+    /// Connected, with the TLS handshake in progress.
+    TlsHandshake(Transport),
+    Open(Transport),
 }
 
 impl Link {
-    /// `waker` is woken when its sentinels name another master.
-    pub(super) fn new(node: NodeId, place: Place, waker: &Arc<Waker>) -> Self {
-        let Place { address, tls, login, standing } = place;
-        standing.iter().for_each(|standing| standing.tell(waker.clone()));
+    /// Creates a closed link. For a Sentinel node, `waker` is woken whenever the master changes.
+    pub(super) fn new(node: NodeId, link_config: LinkConfig, waker: &Arc<Waker>) -> Self {
+        let LinkConfig { address, tls, password_file, master_state } = link_config;
+        master_state.iter().for_each(|master_state| master_state.subscribe(waker.clone()));
         Self {
             address,
-            standing,
+            master_state,
             master: None,
             state: State::Closed,
             tls,
-            was_read: login.is_none(),
-            login,
+            was_read: password_file.is_none(),
+            password_file,
             is_being_read: false,
             node,
             sockets: 0,
@@ -92,29 +99,31 @@ impl Link {
         self.node
     }
 
-    /// From the next connect on it leads there.
-    pub(super) fn lead_to(&mut self, address: Address) -> Result<(), NodeError> {
+    /// Sets the address, and the expected TLS server name, for future connections.
+    pub(super) fn set_address(&mut self, address: Address) -> Result<(), NodeError> {
         if let Some(tls) = &mut self.tls {
-            let expected = tls.expect(&address);
+            let expected = tls.set_address(&address);
             expected.map_err(|error| NodeError::Config(error.to_string().into()))?;
         }
         self.address = address;
         Ok(())
     }
 
-    /// Whether to connect with what is in its files now. Those that an earlier connect has waited for in vain are as good as
-    /// gone: what was in them before has to do.
+    /// Returns `true` if a connection attempt should wait for the link's files to be read. If an
+    /// earlier read is still blocked, the attempt uses the previous contents instead, provided
+    /// there are any.
     pub(super) fn wants_files(&self) -> bool {
-        let has_files = self.login.is_some() || self.tls.as_ref().is_some_and(Client::has_files);
+        let has_files =
+            self.password_file.is_some() || self.tls.as_ref().is_some_and(Client::has_files);
         has_files && !(self.is_being_read && self.was_read)
     }
 
-    /// Whether connecting waits for what is in its files.
+    /// Returns `true` if the connection attempt is waiting for files to be read.
     pub(super) fn is_reading(&self) -> bool {
-        matches!(self.state, State::Reading)
+        matches!(self.state, State::ReadingFiles)
     }
 
-    /// Why certificates that may have been renewed are not in use, if they are not.
+    /// Returns the reason why possibly renewed certificates are not in use, if there is one.
     pub(super) fn stale_certificates(&self) -> Option<Arc<str>> {
         let tls = self.tls.as_ref()?;
         if tls.has_files() && self.is_being_read && !self.is_reading() {
@@ -123,37 +132,40 @@ impl Link {
         tls.stale().cloned()
     }
 
-    /// Turns to the server that its sentinels name, if it has any. Says whether that is another one than before; `None` if
-    /// they have not named one yet.
-    pub(super) fn follow(&mut self) -> Result<Option<bool>, NodeError> {
-        let Some(standing) = &self.standing else {
+    /// Points the link at the master that its sentinels report, and asks them again. Returns
+    /// whether the address changed, or `None` if no master is known yet. Without sentinels it
+    /// returns `Some(false)`.
+    pub(super) fn follow_master(&mut self) -> Result<Option<bool>, NodeError> {
+        let Some(master_state) = &self.master_state else {
             return Ok(Some(false));
         };
-        let Some(master) = standing.ask() else {
+        let Some(master) = master_state.refresh() else {
             return Ok(None);
         };
-        let is_known = self.address == master.address;
-        // Also where it is the one before: what was in files may have come since, for another one.
+        let is_same = self.address == master.address;
+        // Do this even if the address is unchanged: reading the files may have replaced the TLS
+        // client with one that expects another server.
         if let Some(tls) = &mut self.tls {
-            let expected = tls.expect(&master.address);
+            let expected = tls.set_address(&master.address);
             expected.map_err(|error| NodeError::Config(error.to_string().into()))?;
         }
         self.address.clone_from(&master.address);
         self.master = Some(master);
-        Ok(Some(!is_known))
+        Ok(Some(!is_same))
     }
 
-    /// Why the server that it leads to is not to be used any more, if so.
-    pub(super) fn is_left(&self) -> Option<NodeError> {
+    /// Returns the error with which to disconnect if the link is using a Sentinel master that is no
+    /// longer trusted.
+    pub(super) fn untrusted_master_error(&self) -> Option<NodeError> {
         let is_trusted = self.master.as_ref()?.is_trusted();
-        (!is_trusted && !matches!(self.state, State::Closed)).then(|| self.unled())
+        (!is_trusted && !matches!(self.state, State::Closed)).then(|| self.no_master_error())
     }
 
-    /// Why there is no server to connect to, or another one.
-    fn unled(&self) -> NodeError {
-        let text = match self.standing.as_ref().map(Standing::known) {
-            Some(Known::Nobody(why) | Known::Nothing(Some(why))) => return why,
-            Some(Known::Master(Master { address, .. })) if address != self.address => {
+    /// Returns an error that explains why the sentinels provide no master, or a different one.
+    fn no_master_error(&self) -> NodeError {
+        let text = match self.master_state.as_ref().map(MasterState::status) {
+            Some(MasterStatus::Unavailable(why) | MasterStatus::Pending(Some(why))) => return why,
+            Some(MasterStatus::Master(Master { address, .. })) if address != self.address => {
                 format!("its sentinels name {address} as the master now")
             }
             _ => "its sentinels have not answered in time".into(),
@@ -161,7 +173,7 @@ impl Link {
         io::Error::other(text).into()
     }
 
-    /// Whether it waits for this host's addresses.
+    /// Returns `true` if the link is waiting for `host` to be resolved.
     pub(super) fn is_resolving(&self, host: &str) -> bool {
         let Address::Tcp { host: Host::Name(name), .. } = &self.address else {
             return false;
@@ -169,7 +181,7 @@ impl Link {
         matches!(self.state, State::Resolving) && **name == *host
     }
 
-    /// Has these addresses tried, whose port is the node's.
+    /// Starts a connection attempt to the resolved `addresses`, using the link's port.
     pub(super) fn resolved(
         &mut self,
         mut addresses: Vec<SocketAddr>,
@@ -187,12 +199,12 @@ impl Link {
         self.race(addresses.into_iter().map(Target::Tcp).collect(), now, timeout);
     }
 
-    /// Has these tried, all of them within `timeout`.
+    /// Prepares a connection attempt that tries all `targets` within `timeout`.
     pub(super) fn race(&mut self, targets: Vec<Target>, now: Time, timeout: Duration) {
         self.state = State::Connecting(Race::new(&self.address, targets, now, timeout));
     }
 
-    /// When the next address is to be tried, if there is one.
+    /// Returns the time at which to try the next address, if any is left.
     pub(super) fn next_at(&self) -> Option<Time> {
         match &self.state {
             State::Connecting(race) => race.next_at(),
@@ -200,7 +212,7 @@ impl Link {
         }
     }
 
-    /// Tries the addresses that are due. Fails if that was the last of them.
+    /// Starts to connect to the addresses that are due. Fails if every address has failed.
     pub(super) fn connect(&mut self, now: Time, registry: &Registry) -> io::Result<()> {
         let State::Connecting(race) = &mut self.state else {
             return Ok(());
@@ -212,7 +224,8 @@ impl Link {
         })
     }
 
-    /// After an event for a socket that was connecting: whether it is the connection from now on, open or to be secured.
+    /// Handles an event for a connecting socket. Returns `true` if that socket has connected and is
+    /// now the link's transport, which may still need a TLS handshake.
     pub(super) fn finish_connect(&mut self, token: Token, registry: &Registry) -> bool {
         let State::Connecting(race) = &mut self.state else {
             return false;
@@ -221,63 +234,72 @@ impl Link {
             return false;
         };
         self.close(registry);
-        let line = Line::new(socket);
-        self.state = if self.tls.is_some() { State::Securing(line) } else { State::Open(line) };
+        let transport = Transport::new(socket);
+        self.state = if self.tls.is_some() {
+            State::TlsHandshake(transport)
+        } else {
+            State::Open(transport)
+        };
         true
     }
 
-    /// Whether the event is for a connection that is being secured.
-    pub(super) fn is_securing(&self, token: Token) -> bool {
-        matches!(&self.state, State::Securing(line) if line.socket.token() == token)
+    /// Returns `true` if `token` belongs to a connection whose TLS handshake is in progress.
+    pub(super) fn is_in_tls_handshake(&self, token: Token) -> bool {
+        matches!(&self.state, State::TlsHandshake(transport) if transport.socket.token() == token)
     }
 
-    /// Goes on with the handshake, and says whether the connection is open now.
-    pub(super) fn secure(&mut self, registry: &Registry) -> io::Result<bool> {
-        let (State::Securing(line), Some(client)) = (&mut self.state, &mut self.tls) else {
+    /// Advances the TLS handshake. Returns `true` if it has finished and the link is open.
+    pub(super) fn advance_tls(&mut self, registry: &Registry) -> io::Result<bool> {
+        let (State::TlsHandshake(transport), Some(client)) = (&mut self.state, &mut self.tls)
+        else {
             return Ok(false);
         };
-        line.socket.drained();
-        let channel = match &mut line.tls {
+        transport.socket.on_writable();
+        let channel = match &mut transport.tls {
             Some(channel) => channel,
             none => none.insert(client.channel()?),
         };
-        let is_through = channel.shake_hands(&mut line.socket, registry)?;
-        if is_through {
-            if let State::Securing(line) = std::mem::replace(&mut self.state, State::Closed) {
-                self.state = State::Open(line);
+        let is_done = channel.handshake(&mut transport.socket, registry)?;
+        if is_done {
+            if let State::TlsHandshake(transport) =
+                std::mem::replace(&mut self.state, State::Closed)
+            {
+                self.state = State::Open(transport);
             }
         }
-        Ok(is_through)
+        Ok(is_done)
     }
 
-    /// The connection, if the event is for that.
-    pub(super) fn line(&mut self, token: Token) -> Option<&mut Line> {
+    /// Returns the open transport if `token` belongs to it.
+    pub(super) fn transport(&mut self, token: Token) -> Option<&mut Transport> {
         match &mut self.state {
-            State::Open(line) if line.socket.token() == token => Some(line),
+            State::Open(transport) if transport.socket.token() == token => Some(transport),
             _ => None,
         }
     }
 
-    /// Says what it may mean that nothing has come, if that means more than that.
+    /// Closes the link. If it was waiting for files, sentinels or the first TLS reply, returns an
+    /// error that explains this better than a plain timeout.
     pub(super) fn close(&mut self, registry: &Registry) -> Option<NodeError> {
         match std::mem::replace(&mut self.state, State::Closed) {
             State::Closed | State::Resolving => {}
-            State::Asking => return Some(self.unled()),
-            State::Reading => return Some(unread()),
+            State::AwaitingMaster => return Some(self.no_master_error()),
+            State::ReadingFiles => return Some(unread()),
             State::Connecting(race) => race.close(registry),
-            State::Securing(line) => {
+            State::TlsHandshake(transport) => {
                 self.failures += 1;
-                line.socket.close(registry);
-                return line.tls.and_then(|tls| tls.silence());
+                transport.socket.close(registry);
+                return transport.tls.and_then(|tls| tls.timeout_error());
             }
-            State::Open(line) => {
-                self.failures += usize::from(!line.heard);
-                line.socket.close(registry);
+            State::Open(transport) => {
+                self.failures += usize::from(!transport.has_received);
+                transport.socket.close(registry);
             }
         }
         None
     }
 }
 
-/// Tokens hold a node in the low bits and the number of its socket above.
+/// Number of low bits of a mio token that hold the link's index. The higher bits hold the socket's
+/// sequence number.
 pub(super) const NODE_BITS: u32 = 12;

@@ -1,11 +1,13 @@
-//! The only code with I/O: it moves bytes between N sockets and the engine, and tells it the time.
+//! All of the crate's network I/O: moves bytes between the sockets and the engine, and supplies the
+//! time.
 //!
-//! A turn of the loop does what the engine wants done (close, connect, write), sleeps until something comes
-//! or is due, reads what came, and only then tells of the time: an answer that has come is not late.
+//! An iteration of the event loop closes, connects and writes as the engine requests, sleeps until
+//! an event arrives or a deadline passes, reads, and only then handles timeouts. A reply that has
+//! arrived is therefore never counted as late.
 //!
-//! What comes in has one way into the engine, [`Driver::take_in`], and what goes out, [`Driver::flush`],
-//! never feeds it. So events are made in one place only, and are looked at before anybody sleeps, or
-//! writes what follows from them.
+//! Input reaches the engine only through [`Driver::handle_io_event`] and
+//! [`Driver::handle_timeouts`]; [`Driver::flush`] never feeds it. The engine's events can thus be
+//! handled before the thread sleeps or writes the commands that follow from them.
 
 #[doc(hidden)]
 pub mod clock;
@@ -13,28 +15,28 @@ mod clusters;
 pub(crate) mod connect;
 mod files;
 pub(crate) mod inspect;
-mod line;
 mod link;
 mod network;
+mod poller;
 mod race;
 mod resolve;
 pub(crate) mod sentinels;
 mod socket;
 mod tls;
-mod watch;
+mod transport;
 
 use std::{io, mem, time::Duration};
 
 pub use self::network::IoCounts;
-#[cfg(feature = "testing")]
-pub(crate) use self::socket::near;
 #[cfg(feature = "tokio")]
-pub(crate) use self::watch::Arrivals;
-pub(crate) use self::watch::{Alarm, Watch};
+pub(crate) use self::poller::RuntimePoller;
+pub(crate) use self::poller::{Poller, PollerWaker};
+#[cfg(feature = "testing")]
+pub(crate) use self::socket::in_process as near;
 use self::{
     clusters::Clusters,
-    link::Place,
-    network::{Arrival, Network},
+    link::LinkConfig,
+    network::{IoEvent, Network},
 };
 use crate::{
     config::Credentials,
@@ -46,45 +48,51 @@ use crate::{
     types::{stats::Stats, time::Time},
 };
 
+/// An engine together with the connections to its nodes. It has no thread of its own and does I/O
+/// only when called.
 #[derive(Debug)]
 pub(crate) struct Driver {
     engine: Engine,
     network: Network,
-    /// What is behind nodes that are clusters.
+    /// Routers for the nodes that are clusters.
     clusters: Clusters,
-    /// As whoever watches is told of them.
+    /// Per-node tracing and metrics.
     nodes: Nodes,
-    /// How long to look for replies before sleeping.
+    /// How long to busy-poll for replies before sleeping.
     spin: Duration,
-    looked_at: Time,
+    /// Time at which timeouts were last checked.
+    checked_at: Time,
+    /// ID of the process that created the driver, used to detect `fork`.
     process: u32,
 }
 
 impl Driver {
-    /// `places` are those of the engine's nodes, in order.
+    /// Creates a driver. `link_configs` has one entry for each of the engine's nodes, in the same
+    /// order.
     fn new(
         mut engine: Engine,
-        places: Vec<Place>,
+        link_configs: Vec<LinkConfig>,
         clusters: Clusters,
         connect_timeout: Duration,
         spin: Duration,
     ) -> io::Result<Self> {
-        let network = Network::new(engine.nodes().zip(places), connect_timeout)?;
+        let network = Network::new(engine.nodes().zip(link_configs), connect_timeout)?;
         if telemetry::IS_BUILT_IN {
             engine.tell_attempts();
         }
         let nodes = Nodes::new(&engine.counts().nodes);
-        let (looked_at, process) = (clock::now(), std::process::id());
-        Ok(Self { engine, network, clusters, nodes, spin, looked_at, process })
+        let (checked_at, process) = (clock::now(), std::process::id());
+        Ok(Self { engine, network, clusters, nodes, spin, checked_at, process })
     }
 
-    /// From now on a node, or all of them, know us by these.
+    /// Sets the credentials of the node at the given index, or of all nodes if `node` is `None`.
+    /// They replace any password file.
     pub(crate) fn set_credentials(&mut self, node: Option<usize>, credentials: &Credentials) {
-        let is_meant = |id: &NodeId| node.is_none_or(|node| node == id.index());
-        for id in self.engine.nodes().filter(is_meant) {
-            match self.clusters.of(id) {
-                Some(behind) => behind.set_credentials(credentials, &mut self.network),
-                None => self.network.forget_login(id),
+        let is_selected = |id: &NodeId| node.is_none_or(|node| node == id.index());
+        for id in self.engine.nodes().filter(is_selected) {
+            match self.clusters.get_mut(id) {
+                Some(cluster_node) => cluster_node.set_credentials(credentials, &mut self.network),
+                None => self.network.forget_password_file(id),
             }
             self.engine.set_credentials(clock::now(), id, credentials.clone());
         }
@@ -97,39 +105,47 @@ impl Driver {
         }
         self.engine.expedite_releases(now, deadline);
         for node in self.engine.nodes().filter(|node| !self.engine.has_claim(*node)) {
-            if let Some(behind) = self.clusters.of(node) {
-                behind.cluster.replace_if_idle(now, deadline);
+            if let Some(cluster_node) = self.clusters.get_mut(node) {
+                cluster_node.router.replace_if_idle(now, deadline);
             }
         }
     }
 
-    /// Whether this is a copy in a forked child: its sockets are its parent's, and so would be its tokens.
+    /// Returns `true` if this driver was inherited across `fork`. Such a copy shares its parent's
+    /// sockets and would generate the same tokens.
+    // @rename is_inherited
     pub(crate) fn is_foreign(&self) -> bool {
         std::process::id() != self.process
     }
 
-    /// In a forked child: there is nothing to tell of its parent's nodes, nor may anybody be called who was busy when it
-    /// forked.
+    /// Discards the per-node telemetry in a forked child without running its destructors. The nodes
+    /// belong to the parent, and a subscriber may have been locked at the time of the fork.
+    // @rename forget_telemetry
     pub(crate) fn keep_quiet(&mut self) {
         mem::forget(mem::take(&mut self.nodes));
     }
 
-    /// A place to sleep until something comes, for those who turn the loop in turns and leave it alone meanwhile.
-    pub(crate) fn watch(&self) -> io::Result<Watch> {
-        self.network.watch()
+    /// Creates a poller on which a thread can wait for socket events without holding the driver.
+    pub(crate) fn poller(&self) -> io::Result<Poller> {
+        self.network.poller()
     }
 
-    /// The same for a task in a runtime.
+    /// Creates a poller through which a task in `runtime` can wait for socket events.
     #[cfg(feature = "tokio")]
-    pub(crate) fn arrivals(&self, runtime: &tokio::runtime::Handle) -> io::Result<Arrivals> {
-        self.network.arrivals(runtime)
+    pub(crate) fn runtime_poller(
+        &self,
+        runtime: &tokio::runtime::Handle,
+    ) -> io::Result<RuntimePoller> {
+        self.network.runtime_poller(runtime)
     }
 
     pub(crate) fn engine(&mut self) -> &mut Engine {
         &mut self.engine
     }
 
-    pub(crate) fn is_spreading(&self) -> bool {
+    /// Returns `true` if a kept-alive lock is being repaired on a node that lacks it, and the next
+    /// step needs the loop to run or a reply to be read.
+    pub(crate) fn has_repair_step(&self) -> bool {
         self.engine.is_spreading()
     }
 
@@ -141,9 +157,10 @@ impl Driver {
         let mut stats = self.engine.stats();
         let (now, nodes) = (clock::now(), self.engine.nodes());
         for (node, id) in stats.nodes.iter_mut().zip(nodes) {
-            if let Some(behind) = self.clusters.get(id) {
-                (node.stays_away, node.restarts) = behind.restarts(now, self.engine.forgotten());
-                node.stale_certificates = behind.stale_certificates(&self.network);
+            if let Some(cluster_node) = self.clusters.get(id) {
+                (node.stays_away, node.restarts) =
+                    cluster_node.restarts(now, self.engine.forgotten());
+                node.stale_certificates = cluster_node.stale_certificates(&self.network);
             } else {
                 node.stays_away = self.engine.stays_away(now, id);
                 node.stale_certificates = self.network.stale_certificates(id);
@@ -153,18 +170,19 @@ impl Driver {
         stats
     }
 
-    /// Comes back to a loop that was not turned for a while. What happened meanwhile (a server that was
-    /// restarted, or closed an idle connection) is taken in first, so that no command is lost to it.
+    /// Polls the sockets if the loop has not run recently. This detects connections that closed
+    /// meanwhile, through a restart or an idle timeout, before a command is written to them.
     pub(crate) fn resume(&mut self) {
         let now = clock::now();
-        if now.since(self.looked_at) > GLANCE {
+        if now.since(self.checked_at) > MAX_POLL_AGE {
             self.turn(Some(now));
         }
     }
 
-    /// Turns until an event that is `wanted` comes, and sees to it that what follows from it is on its way.
+    /// Runs the event loop until the engine produces an event that `wanted` accepts, then writes
+    /// any pending commands and returns that event. Other engine events are discarded.
     ///
-    /// What else has come by then is left for the next turn: it is read while that one's replies are under way.
+    /// Remaining input is left for the next call, which reads it while waiting for its own replies.
     pub(crate) fn run(&mut self, mut wanted: impl FnMut(&Event) -> bool) -> Event {
         loop {
             while let Some(event) = self.engine.poll_event() {
@@ -180,79 +198,84 @@ impl Driver {
         }
     }
 
-    /// Takes in one thing that has come, or what is due. There may be events then. Says whether there was anything.
+    /// Does one step of pending work without blocking: handles an I/O event, polls for more, or
+    /// handles timeouts. Returns `false` if there was nothing to do. The engine may have new events
+    /// afterwards.
     pub(crate) fn advance(&mut self) -> bool {
         match self.network.next() {
-            Some(arrival) => {
-                self.take_in(arrival);
+            Some(event) => {
+                self.handle_io_event(event);
                 true
             }
-            None if self.network.has_come() => {
-                self.glance();
+            None if self.network.has_pending() => {
+                self.poll_now();
                 true
             }
-            None => self.look_at_the_clock(),
+            None => self.handle_timeouts(),
         }
     }
 
-    /// Asks what has come. For whoever was woken by a [`Watch`].
-    pub(crate) fn glance(&mut self) {
+    /// Collects socket events without blocking, typically after a [`Poller`] has woken up.
+    pub(crate) fn poll_now(&mut self) {
         self.network.wait(Some(Duration::ZERO));
     }
 
-    /// When something is due, whether or not anything comes: long ago if something has.
+    /// Returns the time by which the loop must run again. It is in the past if I/O events are
+    /// pending.
     pub(crate) fn due(&self) -> Option<Time> {
-        debug_assert!(!self.engine.has_events(), "an event is slept on");
-        if self.network.has_come() {
+        debug_assert!(!self.engine.has_events(), "engine events must be handled before sleeping");
+        if self.network.has_pending() {
             return Some(Time::from_nanos(0));
         }
         let others = self.network.timeout().into_iter().chain(self.clusters.timeout());
         self.engine.poll_timeout().into_iter().chain(others).min()
     }
 
-    /// One turn. Sleeps until `until` at the latest. Whoever calls it looks at the events before the next one.
+    /// Runs one iteration of the event loop, sleeping until `until` at the latest. The caller must
+    /// handle the engine's events before the next iteration.
+    // @rename run_once
     pub(crate) fn turn(&mut self, until: Option<Time>) {
         self.flush();
         self.wait(until);
-        self.take_in_all();
-        self.look_at_the_clock();
+        self.handle_io_events();
+        self.handle_timeouts();
     }
 
-    /// Closes, connects and writes as the engine wants it, as far as that goes without waiting. What fails of it comes
-    /// in like everything else.
+    /// Closes, connects and writes as the engine requests, without blocking. Failures are queued as
+    /// I/O events.
     pub(crate) fn flush(&mut self) {
-        self.close_given_up();
+        self.close_abandoned();
         if telemetry::IS_BUILT_IN {
             while let Some(node) = self.engine.poll_change() {
                 self.nodes.changed(node.index(), &self.stats().nodes[node.index()]);
             }
         }
         while let Some(node) = self.engine.poll_connect() {
-            match self.clusters.of(node) {
-                Some(behind) => behind.cluster.open(clock::now()),
+            match self.clusters.get_mut(node) {
+                Some(cluster_node) => cluster_node.router.open(clock::now()),
                 None => self.network.open(node),
             }
         }
         for node in self.engine.nodes() {
             let outgoing = self.engine.outgoing(node);
             if !outgoing.is_empty() {
-                let written = match self.clusters.of(node) {
-                    Some(behind) => {
-                        behind.cluster.write(clock::now(), outgoing, self.engine.forgotten())
+                let written = match self.clusters.get_mut(node) {
+                    Some(cluster_node) => {
+                        cluster_node.router.write(clock::now(), outgoing, self.engine.forgotten())
                     }
                     None => self.network.write(node, outgoing),
                 };
                 self.engine.wrote(node, written);
             }
         }
-        self.clusters.flush(self.looked_at, &mut self.network);
+        self.clusters.flush(self.checked_at, &mut self.network);
     }
 
-    /// Drops the sockets of the nodes that the engine wants nothing more of.
-    fn close_given_up(&mut self) {
+    /// Closes the connections that the engine has abandoned.
+    fn close_abandoned(&mut self) {
         while let Some(node) = self.engine.poll_close() {
-            let why = match self.clusters.of(node) {
-                Some(behind) => behind.close(clock::now(), &mut self.network),
+            let why = match self.clusters.get_mut(node) {
+                Some(cluster_node) => cluster_node.close(clock::now(), &mut self.network),
                 None => self.network.close(node),
             };
             if let Some(why) = why {
@@ -261,100 +284,106 @@ impl Driver {
         }
     }
 
-    fn take_in_all(&mut self) {
-        while let Some(arrival) = self.network.next() {
-            self.take_in(arrival);
+    fn handle_io_events(&mut self) {
+        while let Some(event) = self.network.next() {
+            self.handle_io_event(event);
         }
     }
 
-    /// The only way into the engine for what comes from the nodes. There may be events then.
-    fn take_in(&mut self, arrival: Arrival) {
+    /// Passes one I/O event to the engine, which may produce engine events. All input from the
+    /// nodes takes this path.
+    fn handle_io_event(&mut self, event: IoEvent) {
         let now = clock::now();
-        if let Some(node) = self.clusters.whose(arrival.node()) {
-            self.clusters.take_in(now, arrival, &mut self.network, &mut self.engine);
-            self.note_round_trip(node);
-            return self.close_given_up();
+        if let Some(node) = self.clusters.node_of(event.node()) {
+            self.clusters.handle_io_event(now, event, &mut self.network, &mut self.engine);
+            self.record_round_trip(node);
+            return self.close_abandoned();
         }
-        match arrival {
-            Arrival::Read(node, credentials) => {
+        match event {
+            IoEvent::FilesRead(node, credentials) => {
                 if let Some(credentials) = credentials {
                     self.engine.set_credentials(now, node, credentials);
                 }
-                // Else the connect that wanted them is over, and they are for the next.
+                // If the connection attempt has already ended, the next one uses the file contents.
                 if self.network.is_reading(node) {
                     self.engine.handle_resolved(now, node);
-                    self.network.go_on(node);
+                    self.network.continue_connect(node);
                 }
             }
-            Arrival::Led(node, master) => self.engine.led_by(node, &master),
-            Arrival::Resolved(node) => self.engine.handle_resolved(now, node),
-            Arrival::Connected(node) => {
+            IoEvent::MasterChanged(node, master) => self.engine.led_by(node, &master),
+            IoEvent::Resolved(node) => self.engine.handle_resolved(now, node),
+            IoEvent::Connected(node) => {
                 self.engine.set_tenure(node, self.network.tenure(node));
                 self.engine.handle_connected(now, node);
             }
-            Arrival::Input(node, len) => {
+            IoEvent::Input(node, len) => {
                 self.engine.handle_input(now, node, self.network.input(len));
-                self.note_round_trip(node);
+                self.record_round_trip(node);
             }
-            Arrival::Disconnected(node, error) => self.engine.handle_disconnected(now, node, error),
-            Arrival::Told(_) => {}
+            IoEvent::Disconnected(node, error) => self.engine.handle_disconnected(now, node, error),
+            IoEvent::RouterOutput(_) => {}
         }
-        // Nothing more is read from them.
-        self.close_given_up();
+        // Close now, so that nothing more is read from a connection that the engine has abandoned.
+        self.close_abandoned();
     }
 
-    fn note_round_trip(&mut self, node: NodeId) {
+    fn record_round_trip(&mut self, node: NodeId) {
         if let Some(time) = self.engine.round_trip(node) {
             self.nodes.answered(node.index(), time);
         }
     }
 
-    /// Only when nothing that has come is unread: an answer in a buffer is not late. Says whether anything was due; if
-    /// so there may be events.
-    fn look_at_the_clock(&mut self) -> bool {
-        self.network.connect_on();
-        if !self.is_something_due() {
+    /// Handles expired timers. Returns `true` if any were due, in which case the engine may have
+    /// new events.
+    ///
+    /// Call this only after all pending input has been handled, so that a buffered reply is not
+    /// counted as late.
+    fn handle_timeouts(&mut self) -> bool {
+        self.network.connect_due();
+        if !self.is_timer_due() {
             return false;
         }
-        // Reading the last answers may have taken so long that others have come.
+        // More replies may have arrived while the previous ones were being handled.
         self.network.wait(Some(Duration::ZERO));
-        self.network.hurry();
-        self.take_in_all();
-        if self.is_something_due() {
-            self.engine.handle_timeout(self.looked_at);
-            self.close_given_up();
+        self.network.unthrottle_handshakes();
+        self.handle_io_events();
+        if self.is_timer_due() {
+            self.engine.handle_timeout(self.checked_at);
+            self.close_abandoned();
         }
         true
     }
 
-    fn is_something_due(&mut self) -> bool {
-        self.looked_at = clock::now();
-        self.engine.poll_timeout().is_some_and(|due| due <= self.looked_at)
+    fn is_timer_due(&mut self) -> bool {
+        self.checked_at = clock::now();
+        self.engine.poll_timeout().is_some_and(|due| due <= self.checked_at)
     }
 
-    /// Waits until something comes or is due.
+    /// Blocks until a socket event arrives, the next deadline passes or `until` is reached.
     fn wait(&mut self, until: Option<Time>) {
         self.spin(until, || false);
         let due = self.due().into_iter().chain(until).min();
         self.network.wait(due.map(clock::nap_until));
     }
 
-    /// Looks again and again before that, for as long as it is set to, if a reply is under way: whoever waits is then awake
-    /// when it comes, or when `is_wanted`.
-    pub(crate) fn spin(&mut self, until: Option<Time>, is_wanted: impl Fn() -> bool) {
+    /// Busy-polls the sockets for the configured spin time if a reply is outstanding, which saves a
+    /// wakeup when it arrives. Stops early at a socket event, a deadline, `until`, or when
+    /// `should_stop` returns `true`.
+    pub(crate) fn spin(&mut self, until: Option<Time>, should_stop: impl Fn() -> bool) {
         if self.spin.is_zero() || !self.engine.is_awaiting() {
             return;
         }
-        let enough = clock::now().after(self.spin);
-        let end = self.due().into_iter().chain(until).fold(enough, Time::min);
-        while !self.network.has_come() && !is_wanted() && clock::now() < end {
+        let spin_end = clock::now().after(self.spin);
+        let end = self.due().into_iter().chain(until).fold(spin_end, Time::min);
+        while !self.network.has_pending() && !should_stop() && clock::now() < end {
             self.network.wait(Some(Duration::ZERO));
         }
     }
 }
 
-/// After this long without looking, look before writing. A look costs a fraction of a microsecond.
-const GLANCE: Duration = Duration::from_millis(5);
+/// Idle time after which [`Driver::resume`] polls the sockets. A poll costs a fraction of a
+/// microsecond.
+const MAX_POLL_AGE: Duration = Duration::from_millis(5);
 
 #[cfg(test)]
 mod tests {
@@ -381,7 +410,7 @@ mod tests {
         Builder::new().node("redis://a").parse().unwrap().parse_ttl(ttl).unwrap()
     }
 
-    /// Begins an attempt, as the thread of a `Locker` does.
+    /// Starts an acquire attempt, as the event loop of a `Locker` does.
     fn acquire(driver: &mut Driver) {
         let spec = Spec {
             kind: Kind::Exclusive,
@@ -400,9 +429,9 @@ mod tests {
         driver.engine().acquire(clock::now(), spec);
     }
 
-    /// From a file that says it once, and blocks whoever reads it again.
+    /// The password file is a FIFO that is written once, so any second read blocks.
     #[test]
-    fn a_password_that_is_read_late_is_for_the_next_connect() {
+    fn password_read_late_is_used_for_the_next_connect() {
         let server = Server::start().unwrap();
         server.command(&["CONFIG", "SET", "requirepass", "secret"]).unwrap();
         let pipe = server.socket_path().with_file_name("pipe");
@@ -414,16 +443,17 @@ mod tests {
             driver.turn(None);
         }
         fs::write(&pipe, "secret").unwrap();
-        while !driver.network.has_come() {
-            driver.glance();
+        while !driver.network.has_pending() {
+            driver.poll_now();
         }
-        // Before the next connect begins.
-        driver.take_in_all();
+        // Handle the file contents before the next connection attempt starts.
+        driver.handle_io_events();
         let now = clock::now();
         driver.await_quorum(now, now.after(TTL)).unwrap();
     }
 
-    /// Until the system has closed its sockets too, which may be a little later.
+    /// Kills the server and waits until the kernel has closed its sockets, which can take a little
+    /// longer.
     fn kill(server: &mut Server) {
         server.kill().unwrap();
         let path = server.socket_path().display().to_string();
@@ -442,9 +472,9 @@ mod tests {
     }
 
     #[test]
-    fn a_connect_that_fails_at_once_is_told_before_anybody_sleeps() {
+    fn immediate_connect_failure_is_reported_without_sleeping() {
         let mut driver = driver(["unix:/no/such/socket"]);
-        // Once, and from then on there is a pause before the next try.
+        // Fail once, so that the node is in backoff.
         while driver.engine().stats().nodes[0].last_error.is_none() {
             driver.turn(None);
         }
@@ -455,11 +485,12 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_fails_at_once_is_told_before_anybody_sleeps() {
+    fn immediate_write_failure_is_reported_without_sleeping() {
         let mut servers = Servers::start(1).unwrap();
         let link = std::env::temp_dir().join(format!("quorlock-driver-{}", std::process::id()));
         let mut driver = driver([format!("unix:{}", link.display())]);
-        // A node that was out of reach is not connected to again at once.
+        // Fail once first, so that the node backs off instead of reconnecting immediately after the
+        // kill.
         while driver.engine().stats().nodes[0].last_error.is_none() {
             driver.turn(None);
         }
@@ -475,9 +506,9 @@ mod tests {
         assert_eq!(driver.counts().sleeps, before);
     }
 
-    /// Two extensions, of which the first one fails as it is written, and the next one shortens the lock.
+    /// The first of two extensions fails while it is written, and the second shortens the lock.
     #[test]
-    fn an_earlier_end_is_told_before_it_is_written() {
+    fn shortened_validity_is_reported_before_the_extension_is_written() {
         let mut servers = Servers::start(3).unwrap();
         let mut driver = driver(servers.unix_urls());
         let now = clock::now();
@@ -498,6 +529,6 @@ mod tests {
         assert!(matches!(event, Event::Extended { result: Err(_), .. }), "{event:?}");
         let event = next_event(&mut driver);
         assert!(matches!(event, Event::Shortened { .. }), "{event:?}");
-        assert!(driver.engine().is_sending(), "not a byte of it is written");
+        assert!(driver.engine().is_sending(), "the shorter extension must not be written yet");
     }
 }

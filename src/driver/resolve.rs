@@ -1,7 +1,8 @@
-//! Name resolution off the loop: `getaddrinfo` blocks for as long as it likes, and cannot be ended.
+//! Resolves host names on helper threads, because `getaddrinfo` can block indefinitely and cannot
+//! be cancelled.
 //!
-//! Invariant: in a process at most one thread looks up a name. Whoever has given up and asks again is answered by the
-//! lookup that there is, and so is another locker.
+//! Invariant: at most one thread in the process looks up a given name. Retries and other lockers
+//! share the lookup in progress.
 
 use std::{
     io,
@@ -19,38 +20,39 @@ use mio::Waker;
 use super::clock;
 use crate::{error::NodeError, types::time::Time};
 
-/// A host and its addresses, without ports.
+/// A host name and the result of looking it up. The addresses have no port yet.
 pub(super) type Resolved = (Arc<str>, Result<Vec<SocketAddr>, NodeError>);
 
-/// An event loop's way to the lookups.
+/// A non-blocking host name resolver for one event loop.
 #[derive(Debug)]
 pub(super) struct Resolver {
     waker: Arc<Waker>,
-    answers: (Sender<Resolved>, Receiver<Resolved>),
+    results: (Sender<Resolved>, Receiver<Resolved>),
 }
 
 impl Resolver {
-    /// `waker` is woken for each answer.
+    /// Creates a resolver that wakes `waker` whenever a lookup finishes.
     pub(super) fn new(waker: Arc<Waker>) -> Self {
-        Self { waker, answers: channel() }
+        Self { waker, results: channel() }
     }
 
-    /// Looks a host up. Where the answer is not known yet it comes by [`poll`](Self::poll).
+    /// Returns the cached addresses of `host`. Otherwise returns `None`, and [`poll`](Self::poll)
+    /// delivers the result later.
     pub(super) fn resolve(&self, host: &str) -> io::Result<Option<Vec<SocketAddr>>> {
-        ask(host, &self.answers.0, Some(&self.waker))
+        subscribe(host, &self.results.0, Some(&self.waker))
     }
 
     pub(super) fn poll(&self) -> Option<Resolved> {
-        self.answers.1.try_recv().ok()
+        self.results.1.try_recv().ok()
     }
 }
 
-/// The same for a thread that may wait for it, at most so long.
+/// Resolves `host`, blocking for at most `timeout`.
 pub(super) fn resolve_within(timeout: Duration, host: &str) -> Result<Vec<SocketAddr>, NodeError> {
-    let (sender, answers) = channel();
-    match ask(host, &sender, None)? {
+    let (sender, results) = channel();
+    match subscribe(host, &sender, None)? {
         Some(addresses) => Ok(addresses),
-        None => answers.recv_timeout(timeout).map_err(|_| NodeError::Timeout)?.1,
+        None => results.recv_timeout(timeout).map_err(|_| NodeError::Timeout)?.1,
     }
 }
 
@@ -60,40 +62,45 @@ struct Lookup {
 }
 
 enum State {
-    UnderWay(Vec<Asker>),
-    Answered { addresses: Vec<SocketAddr>, good_until: Time },
+    InProgress(Vec<Subscriber>),
+    Cached { addresses: Vec<SocketAddr>, expires_at: Time },
 }
 
-struct Asker {
-    answers: Sender<Resolved>,
+struct Subscriber {
+    results: Sender<Resolved>,
     waker: Option<Arc<Waker>>,
 }
 
-/// Gives the addresses if they are known, and else has them sent.
-fn ask(
+/// Returns the cached addresses of `host`. Otherwise subscribes `results` to its lookup, starting
+/// one if necessary.
+fn subscribe(
     host: &str,
-    answers: &Sender<Resolved>,
+    results: &Sender<Resolved>,
     waker: Option<&Arc<Waker>>,
 ) -> io::Result<Option<Vec<SocketAddr>>> {
-    let asker = || Asker { answers: answers.clone(), waker: waker.cloned() };
+    let subscriber = || Subscriber { results: results.clone(), waker: waker.cloned() };
     let (_, lookups) = &mut *lookups();
     match lookups.iter_mut().find(|lookup| *lookup.host == *host).map(|lookup| &mut lookup.state) {
-        Some(State::Answered { addresses, .. }) => return Ok(Some(addresses.clone())),
-        Some(State::UnderWay(askers)) => {
-            // A loop that has given up and asks again is in it already.
-            let is_known = |of: &Asker| {
-                of.waker.as_ref().zip(waker).is_some_and(|(of, waker)| Arc::ptr_eq(of, waker))
+        Some(State::Cached { addresses, .. }) => return Ok(Some(addresses.clone())),
+        Some(State::InProgress(subscribers)) => {
+            // An event loop that timed out and retries is already subscribed.
+            let is_known = |other: &Subscriber| {
+                other
+                    .waker
+                    .as_ref()
+                    .zip(waker)
+                    .is_some_and(|(other, waker)| Arc::ptr_eq(other, waker))
             };
-            if !askers.iter().any(is_known) {
-                askers.push(asker());
+            if !subscribers.iter().any(is_known) {
+                subscribers.push(subscriber());
             }
         }
         None => {
             let host: Arc<str> = host.into();
-            let asked = host.clone();
+            let name = host.clone();
             let thread = thread::Builder::new().name("quorlock-resolve".into());
-            thread.spawn(move || look_up(&asked))?;
-            lookups.push(Lookup { host, state: State::UnderWay(vec![asker()]) });
+            thread.spawn(move || look_up(&name))?;
+            lookups.push(Lookup { host, state: State::InProgress(vec![subscriber()]) });
         }
     }
     Ok(None)
@@ -106,24 +113,24 @@ fn look_up(host: &Arc<str>) {
     let now = clock::now();
     let mut shared = lookups();
     let lookups = &mut shared.1;
-    let place = lookups.iter().position(|lookup| lookup.host == *host);
-    let lookup = place.map(|place| lookups.swap_remove(place));
+    let index = lookups.iter().position(|lookup| lookup.host == *host);
+    let lookup = index.map(|index| lookups.swap_remove(index));
     if let Ok(addresses) = addresses.clone() {
-        let good_until = now.after(now.since(started).saturating_mul(KEPT));
-        lookups
-            .push(Lookup { host: host.clone(), state: State::Answered { addresses, good_until } });
+        let expires_at = now.after(now.since(started).saturating_mul(CACHE_FACTOR));
+        lookups.push(Lookup { host: host.clone(), state: State::Cached { addresses, expires_at } });
     }
     drop(shared);
-    if let Some(Lookup { state: State::UnderWay(askers), .. }) = lookup {
-        for Asker { answers, waker } in askers {
-            // Neither fails but for a locker that is gone.
-            let _ = answers.send((host.clone(), addresses.clone()));
+    if let Some(Lookup { state: State::InProgress(subscribers), .. }) = lookup {
+        for Subscriber { results, waker } in subscribers {
+            // These fail only if the subscriber no longer exists.
+            let _ = results.send((host.clone(), addresses.clone()));
             let _ = waker.map(|waker| waker.wake());
         }
     }
 }
 
-/// The lookups of this process, which comes with them: a fork has none of its parent's threads.
+/// Locks the process-wide lookup table and removes expired entries. The table stores the process ID
+/// and is cleared after `fork`, because a child has none of its parent's lookup threads.
 fn lookups() -> MutexGuard<'static, (u32, Vec<Lookup>)> {
     static LOOKUPS: Mutex<(u32, Vec<Lookup>)> = Mutex::new((0, Vec::new()));
     let mut lookups = LOOKUPS.lock().unwrap_or_else(PoisonError::into_inner);
@@ -132,13 +139,14 @@ fn lookups() -> MutexGuard<'static, (u32, Vec<Lookup>)> {
     }
     let now = clock::now();
     lookups.1.retain(|lookup| match lookup.state {
-        State::Answered { good_until, .. } => now < good_until,
-        State::UnderWay(_) => true,
+        State::Cached { expires_at, .. } => now < expires_at,
+        State::InProgress(_) => true,
     });
     lookups
 }
 
-/// For how many times as long as it took an answer is good. One that took seconds is still there for whoever gave up
-/// and pauses, as pauses are no longer than the time that was spent before; one that took a millisecond is old by the
-/// next connect, so that a name that has moved is followed.
-const KEPT: u32 = 4;
+/// A result is cached for this many times the duration of its lookup. A slow result is thus still
+/// there when a client that timed out retries, because its backoff is no longer than the time
+/// already spent. A fast result has expired by the next connection attempt, so DNS changes are
+/// followed.
+const CACHE_FACTOR: u32 = 4;

@@ -1,5 +1,5 @@
-//! Who waits for what no event tells of: until releases are answered, and which ones those still are, or until nodes are
-//! connected.
+//! Waits for conditions that the engine reports no event for: all pending releases being confirmed,
+//! or a quorum of nodes being connected. The core checks them on each iteration.
 
 use std::mem;
 
@@ -16,26 +16,29 @@ use crate::{
     types::time::Time,
 };
 
+/// The flushes and quorum waits that are in progress.
 #[derive(Default)]
 pub(super) struct Flushes {
-    releases: Vec<Waiting>,
+    releases: Vec<ActiveFlush>,
     nodes: Vec<(Quorum, Promise<Connected>)>,
 }
 
-pub(super) struct Waiting {
+/// A flush in progress, with the releases that it waits for.
+pub(super) struct ActiveFlush {
     flush: Flush,
-    /// Those that may not be answered yet. Only the last is looked at before it is over.
+    /// Releases that may still be unconfirmed. Until the flush ends, only the last entry is
+    /// checked.
     releases: Vec<LeaseId>,
 }
 
 impl Flushes {
-    /// Has it wait for the releases that are under way.
+    /// Starts a flush that waits for the releases that are pending now.
     pub(super) fn begin(&mut self, flush: Flush, engine: &Engine) {
         if flush.close {
-            // Nobody is to wait for a locker that is closed.
+            // The locker is closing, so fail the waits for a quorum.
             self.nodes.clear();
         }
-        self.releases.push(Waiting { flush, releases: engine.releases().collect() });
+        self.releases.push(ActiveFlush { flush, releases: engine.releases().collect() });
     }
 
     pub(super) fn await_nodes(&mut self, quorum: Quorum, answer: Promise<Connected>) {
@@ -46,45 +49,46 @@ impl Flushes {
         self.releases.is_empty() && self.nodes.is_empty()
     }
 
-    /// When the first of them stops waiting.
+    /// Returns the earliest deadline of any wait.
     pub(super) fn deadline(&self) -> Option<Time> {
         let nodes = self.nodes.iter().map(|(quorum, _)| quorum.deadline);
-        self.releases.iter().map(|waiting| waiting.flush.deadline).chain(nodes).min()
+        self.releases.iter().map(|active| active.flush.deadline).chain(nodes).min()
     }
 
-    /// Answers those whose nodes are connected, and takes out those whose releases are answered; and in both cases those
-    /// that have waited for too long.
-    pub(super) fn take_ended(&mut self, now: Time, engine: &Engine) -> Vec<Waiting> {
+    /// Completes the quorum waits that have ended, and removes and returns the flushes that have
+    /// ended. A wait ends when its condition holds or its deadline passes.
+    pub(super) fn take_ended(&mut self, now: Time, engine: &Engine) -> Vec<ActiveFlush> {
         for (mut quorum, answer) in mem::take(&mut self.nodes) {
-            match quorum.look(now, engine) {
+            match quorum.check(now, engine) {
                 Some(connected) => answer.complete(connected),
                 None => self.nodes.push((quorum, answer)),
             }
         }
-        self.releases.iter_mut().for_each(|waiting| waiting.look_at(engine));
-        let is_over =
-            |waiting: &Waiting| waiting.releases.is_empty() || waiting.flush.deadline <= now;
-        let (over, under_way) = mem::take(&mut self.releases).into_iter().partition(is_over);
-        self.releases = under_way;
-        over
+        self.releases.iter_mut().for_each(|active| active.remove_confirmed(engine));
+        let is_done =
+            |active: &ActiveFlush| active.releases.is_empty() || active.flush.deadline <= now;
+        let (ended, running) = mem::take(&mut self.releases).into_iter().partition(is_done);
+        self.releases = running;
+        ended
     }
 }
 
-impl Waiting {
-    /// Tells how many releases are not answered by all nodes.
+impl ActiveFlush {
+    /// Completes the flush with the number of releases that some node has not confirmed.
     pub(super) fn end(self, engine: &Engine) {
         let unconfirmed = self.releases.iter().filter(|id| !engine.owed_by(**id).is_empty());
         self.flush.answer.complete(unconfirmed.count());
     }
 
-    /// Takes off what has been answered. In all it looks at each release once or twice, however often it is called.
-    fn look_at(&mut self, engine: &Engine) {
-        let away = match self.flush.wait_for {
+    /// Removes confirmed releases from the end of the list. It stops at the first unconfirmed one,
+    /// so repeated calls do not rescan the list.
+    fn remove_confirmed(&mut self, engine: &Engine) {
+        let disconnected = match self.flush.wait_for {
             WaitFor::All => NodeSet::default(),
             WaitFor::Connected => engine.away(),
         };
-        let is_over = |id: &LeaseId| engine.owed_by(*id).without(away).is_empty();
-        while self.releases.last().is_some_and(is_over) {
+        let is_done = |id: &LeaseId| engine.owed_by(*id).without(disconnected).is_empty();
+        while self.releases.last().is_some_and(is_done) {
             self.releases.pop();
         }
     }

@@ -1,4 +1,4 @@
-//! What lockers, guards and futures hold on to: the way to whoever drives. The last one to go closes the locker.
+//! The entry point to a locker's event loop.
 
 use std::{
     fmt, io,
@@ -10,11 +10,11 @@ use std::{
 };
 
 #[cfg(feature = "tokio")]
-use super::drive::in_runtime;
+use super::event_loop::runtime_task;
 use super::{
     completion::{Completion, Promise},
     core::Core,
-    drive::Drive,
+    event_loop::EventLoop,
     message::{Flush, Message, WaitFor},
 };
 use crate::{
@@ -23,55 +23,66 @@ use crate::{
     types::time::Time,
 };
 
+/// A connection to a locker's event loop and background thread, shared by the locker, its guards
+/// and its futures. Dropping it closes the locker.
 pub(crate) struct Handle {
     config: Config,
-    /// What nodes are logged in to with since that was changed, by their places.
+    /// Credentials set since connecting, by node index. `None` if the configured ones still apply.
     credentials: Mutex<Vec<Option<Credentials>>>,
-    pub(super) drive: Arc<Drive>,
+    pub(super) event_loop: Arc<EventLoop>,
+    /// ID of the background thread.
     thread: ThreadId,
-    /// Taken by whoever waits for the thread's end.
+    /// Join handle of the background thread, taken by the first caller that joins it.
     join: Mutex<Option<JoinHandle<()>>>,
-    /// In a child of a fork there is no thread, and a lock may be held by nobody.
+    /// ID of the process that started the locker. A forked child has no background thread, and may
+    /// have inherited mutexes in a locked state.
     process: u32,
 }
 
-/// Who is going to wait for an answer.
+/// How a caller waits for the result of its message.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
+// @rename CallerKind
 pub(crate) enum Asker {
-    /// This one, which does nothing else until it has it.
+    /// The calling thread blocks until the result is ready, so it can run the event loop meanwhile.
+    // @rename Blocking
     Thread,
+    /// The caller polls a future.
     Task,
-    /// As a task, and on its own behalf, whatever the thread is at.
+    /// The caller polls a future whose tracing span is independent of the calling thread's current
+    /// span.
+    // @rename Detached
     Apart,
 }
 
-/// A flush that is under way and not waited for yet.
+/// A flush that has been started and can be waited for or awaited.
 #[derive(Debug)]
+// @rename PendingFlush
 pub(crate) struct Flushing {
     deadline: Time,
     answer: Arc<Completion<usize>>,
 }
 
 impl Handle {
-    /// Starts the thread.
+    /// Starts the background thread and, if a runtime is configured, the runtime task.
     pub(crate) fn start(config: Config, driver: Driver) -> io::Result<Arc<Self>> {
-        let (chair, watch) = (driver.watch()?, driver.watch()?);
-        // It fails where the runtime has ended, and then there is the thread.
+        let (caller_poller, poller) = (driver.poller()?, driver.poller()?);
+        // This fails if the runtime has shut down. The background thread then does all the work.
         #[cfg(feature = "tokio")]
-        let arrivals = config.runtime.as_ref().and_then(|runtime| driver.arrivals(&runtime.0).ok());
+        let runtime_poller =
+            config.runtime.as_ref().and_then(|runtime| driver.runtime_poller(&runtime.0).ok());
         let core = Core::new(driver, config.release_timeout());
-        let drive = Arc::new(Drive::new(core, chair, &watch)?);
-        let stand_by = drive.clone();
+        let event_loop = Arc::new(EventLoop::new(core, caller_poller, &poller)?);
+        let background = event_loop.clone();
         let thread = thread::Builder::new().name("quorlock".into());
-        let join = thread.spawn(move || stand_by.stand_by(watch))?;
+        let join = thread.spawn(move || background.run_background(poller))?;
         #[cfg(feature = "tokio")]
-        if let (Some(runtime), Some(arrivals)) = (&config.runtime, arrivals) {
-            in_runtime::spawn(drive.clone(), arrivals, &runtime.0);
+        if let (Some(runtime), Some(runtime_poller)) = (&config.runtime, runtime_poller) {
+            runtime_task::spawn(event_loop.clone(), runtime_poller, &runtime.0);
         }
         Ok(Arc::new(Self {
             credentials: Mutex::new(vec![None; config.nodes.len()]),
             config,
-            drive,
+            event_loop,
             thread: join.thread().id(),
             join: Mutex::new(Some(join)),
             process: std::process::id(),
@@ -82,7 +93,8 @@ impl Handle {
         &self.config
     }
 
-    /// With the credentials of now.
+    /// Returns the configuration with any credentials that were set after connecting.
+    // @rename current_config
     pub(crate) fn config_of_now(&self) -> Config {
         let mut config = self.config.clone();
         let changed = self.credentials.lock().unwrap_or_else(PoisonError::into_inner);
@@ -94,38 +106,46 @@ impl Handle {
         config
     }
 
-    /// Logs in anew, to one node or to all.
+    /// Logs in with new credentials on the node at the given index, or on all nodes if `node` is
+    /// `None`.
     pub(crate) fn set_credentials(&self, node: Option<usize>, credentials: Credentials) {
         let mut changed = self.credentials.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_meant = |place| node.is_none_or(|node| node == place);
-        for (_, of) in changed.iter_mut().enumerate().filter(|(place, _)| is_meant(*place)) {
-            *of = Some(credentials.clone());
+        let is_selected = |index| node.is_none_or(|node| node == index);
+        for (_, slot) in changed.iter_mut().enumerate().filter(|(index, _)| is_selected(*index)) {
+            *slot = Some(credentials.clone());
         }
         self.send(Message::Credentials { node, credentials });
     }
 
-    /// Whether this is a copy in a forked child.
+    /// Returns `true` if this handle was inherited across `fork`.
+    // @rename is_inherited
     pub(crate) fn is_foreign(&self) -> bool {
         std::process::id() != self.process
     }
 
-    /// Whoever waits for an answer is told if there will be none.
+    /// Sends a message without running the event loop. If the locker is closed or was inherited
+    /// across `fork`, the message is dropped, which wakes its caller without a result.
     pub(crate) fn send(&self, message: Message) {
         if !self.is_foreign() {
-            self.drive.send(message);
+            self.event_loop.send(message);
         }
     }
 
-    /// The same for a message with an answer. A thread that is going to wait for it may do so here already: it turns
-    /// the loop meanwhile, if nobody else does.
-    pub(crate) fn ask<T>(&self, message: Message, answer: &Completion<T>, by: Asker) {
-        match by {
+    /// Sends a message whose result will arrive in `answer`, and runs the event loop if it is free.
+    ///
+    /// For a blocking caller this may block until the result is ready. It can also return earlier,
+    /// so the caller must still wait on `answer`.
+    // @rename request
+    pub(crate) fn ask<T>(&self, message: Message, answer: &Completion<T>, caller: Asker) {
+        match caller {
             _ if self.is_foreign() => {}
-            Asker::Thread => self.drive.call(message, || answer.is_over()),
-            Asker::Task | Asker::Apart => self.drive.pass(message),
+            Asker::Thread => self.event_loop.send_blocking(message, || answer.is_done()),
+            Asker::Task | Asker::Apart => self.event_loop.send_async(message),
         }
     }
 
+    /// Starts to wait, for at most `timeout`, until the nodes have confirmed all pending releases.
+    /// If `close` is set, this also closes the locker.
     pub(crate) fn begin_flush(
         &self,
         close: bool,
@@ -138,25 +158,27 @@ impl Handle {
         Flushing { deadline, answer }
     }
 
-    /// `None` if the locker was closed before.
-    pub(crate) fn end_flush(&self, flushing: &Flushing) -> Option<usize> {
-        let unconfirmed = flushing.answer.wait();
-        self.join_if_over();
+    /// Blocks until a flush ends and returns the number of locks with unconfirmed releases, or
+    /// `None` if the locker was already closed.
+    pub(crate) fn end_flush(&self, flush: &Flushing) -> Option<usize> {
+        let unconfirmed = flush.answer.wait();
+        self.join_if_closed();
         unconfirmed
     }
 
-    /// The same for whoever does not need the answer, and must not wait for a thread that is late with it.
-    pub(super) fn linger(&self, flushing: &Flushing) {
-        let left = flushing.deadline.since(clock::now());
-        flushing.answer.wait_for(left.saturating_add(ANSWER_SLACK));
-        self.join_if_over();
+    /// Blocks until a flush ends, and discards its result. Stops waiting shortly after the flush's
+    /// deadline, in case the event loop has stalled.
+    pub(super) fn linger(&self, flush: &Flushing) {
+        let remaining = flush.deadline.since(clock::now());
+        flush.answer.wait_for(remaining.saturating_add(RESULT_GRACE));
+        self.join_if_closed();
     }
 
-    fn join_if_over(&self) {
-        if self.is_foreign() || !self.drive.inbox.is_closed() {
+    fn join_if_closed(&self) {
+        if self.is_foreign() || !self.event_loop.inbox.is_closed() {
             return;
         }
-        // The thread has nothing more to do.
+        // The locker is closed, so the background thread is about to exit.
         let join = self.join.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(join) = join {
             let _ = join.join();
@@ -167,14 +189,14 @@ impl Handle {
 impl Drop for Handle {
     fn drop(&mut self) {
         let closing = self.begin_flush(true, WaitFor::Connected, self.config.linger);
-        // The locker's own thread sees to it, and cannot wait for itself.
+        // The background thread performs the close, so it must not wait for it.
         if thread::current().id() != self.thread {
             self.linger(&closing);
         }
     }
 }
 
-/// As [`Handle::end_flush`], for a task, which does not wait for the thread's end.
+/// Resolves to the result of [`Handle::end_flush`], without joining the background thread.
 impl Future for Flushing {
     type Output = Option<usize>;
 
@@ -189,5 +211,5 @@ impl fmt::Debug for Handle {
     }
 }
 
-/// How late the thread may be to answer.
-const ANSWER_SLACK: Duration = Duration::from_millis(100);
+/// Extra time after a flush's deadline for the event loop to deliver the result.
+const RESULT_GRACE: Duration = Duration::from_millis(100);

@@ -1,8 +1,7 @@
-//! A held lock, as its guard, its signals and whoever drives share it: what it is called, until when it may be relied on, why
-//! no longer, how its extensions go, and what becomes of its release.
+//! The state of a held lock that its guard, its loss signals and the event loop share.
 //!
-//! Invariant: validity and loss are read from it without asking anybody, so that a driver that is late, or gone,
-//! cannot make a lock look alive.
+//! Invariant: validity and loss are computed from this state and the clock alone, so a stalled or
+//! dead event loop cannot make a lock look valid.
 
 use std::{
     fmt, mem,
@@ -23,12 +22,14 @@ use crate::{
     types::time::Time,
 };
 
-/// By default it is lost.
+/// The shared state of a held lock: its resource, validity, loss reason, extension history and
+/// release result. The default value is an expired lock.
 #[derive(Default)]
 pub(crate) struct Held {
     resource: Vec<u8>,
-    /// In the clock's nanoseconds. Only ever read as a promise: it is lowered before, and raised after, the
-    /// nodes agree.
+    /// End of the validity in clock nanoseconds, or zero once the lock has ended. It never
+    /// overstates: it is lowered before a shorter TTL is sent, and raised only after a quorum has
+    /// confirmed a longer one.
     valid_until: AtomicU64,
     end: Mutex<End>,
     ended: Condvar,
@@ -36,41 +37,44 @@ pub(crate) struct Held {
     released: Completion<Released>,
 }
 
-/// What the nodes say to its release.
+/// The result of releasing a lock.
 pub(crate) type Released = Result<(), ReleaseError>;
 
-/// Whoever is to be told that.
+/// The promise through which the core delivers the result of a release.
 pub(crate) type Releaser = Promise<Released, Held>;
 
-/// How they go, as far as nodes have answered.
+/// The outcome of a lock's most recent extensions.
 #[derive(Clone, Default)]
 pub(crate) struct Extensions {
-    /// When a quorum last granted one.
+    /// Time at which a quorum last granted an extension.
     pub(crate) granted_at: Option<Time>,
-    /// What the nodes have said to the latest one, if it failed.
+    /// The nodes' votes on the latest extension, if it failed.
     pub(crate) failed: Option<Box<Attempt>>,
 }
 
+/// The reason why a lock ended, if it has, and the threads and tasks waiting for that.
 #[derive(Default)]
 struct End {
     reason: Option<LostReason>,
-    /// How many threads sleep until it has ended.
+    /// Number of threads blocked until the lock ends.
     sleepers: usize,
-    /// One for each future that was polled and is not dropped.
+    /// One entry for each live future that has been polled.
     wakers: Slab<Option<Waker>>,
 }
 
-/// Where a future's waker is.
+/// The key under which a future's waker is registered with a [`Held`].
 pub(crate) type WakerId = Id<Option<Waker>>;
 
 impl Held {
-    /// One that nobody here relies on.
+    /// Creates an already expired state that only carries a resource name, for use in a release
+    /// message.
+    // @rename untracked
     pub(crate) fn elsewhere(resource: &[u8]) -> Arc<Self> {
         Arc::new(Self { resource: resource.into(), ..Self::default() })
     }
 
-    /// Stands for this lock, whatever it has stood for before.
-    pub(super) fn begin(&mut self, resource: &[u8], valid_until: Time) {
+    /// Reinitializes a pooled value for a new lock, reusing the name's buffer.
+    pub(super) fn reset(&mut self, resource: &[u8], valid_until: Time) {
         let mut name = mem::take(&mut self.resource);
         name.clear();
         name.extend_from_slice(resource);
@@ -86,16 +90,17 @@ impl Held {
         &self.released
     }
 
-    /// Zero once it is lost, for whatever reason.
+    /// Returns the remaining validity, which is zero once the lock has ended for any reason.
     pub(crate) fn validity(&self) -> Duration {
         self.valid_until().since(clock::now())
     }
 
+    /// Returns why the lock ended, or `None` if it is still valid.
     pub(crate) fn reason(&self) -> Option<LostReason> {
-        self.ended(&mut self.lock())
+        self.check_ended(&mut self.lock())
     }
 
-    /// By whoever drives, who knows.
+    /// Sets the end of the validity as computed by the engine, unless the lock has already ended.
     pub(crate) fn set_valid_until(&self, until: Time) {
         let end = self.lock();
         if end.reason.is_none() {
@@ -103,7 +108,7 @@ impl Held {
         }
     }
 
-    /// An extension is through, by which the lock is valid until then, or lost.
+    /// Records the result of an extension, which may move the end of the validity or end the lock.
     pub(crate) fn extended(&self, result: &Result<Time, ExtendError>) {
         match result {
             Ok(until) => self.set_valid_until(*until),
@@ -113,7 +118,7 @@ impl Held {
         match result {
             Ok(_) => *extensions = Extensions { granted_at: Some(clock::now()), failed: None },
             Err(error) => {
-                // One that was not asked says no more than that the lock is over.
+                // An extension that was never sent has no votes to record.
                 if let Some(attempt) = error.attempt() {
                     extensions.failed = Some(Box::new(attempt.clone()));
                 }
@@ -125,7 +130,8 @@ impl Held {
         self.extensions.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Ends it, unless it has ended before.
+    /// Ends the lock and wakes all waiting threads and tasks. If it has already ended, the first
+    /// reason is kept.
     pub(crate) fn end(&self, reason: LostReason) {
         let mut end = self.lock();
         if end.reason.is_none() {
@@ -133,39 +139,41 @@ impl Held {
             self.valid_until.store(0, Ordering::SeqCst);
         }
         let wakers: Vec<_> = end.wakers.iter_mut().filter_map(Option::take).collect();
-        let is_slept_on = end.sleepers > 0;
+        let has_sleepers = end.sleepers > 0;
         drop(end);
-        if is_slept_on {
+        if has_sleepers {
             self.ended.notify_all();
         }
         wakers.into_iter().for_each(wake);
     }
 
-    /// One wait, for an end or until something changes.
+    /// Blocks until the lock ends, for at most one second and not past `deadline`. Returns `None`
+    /// if the lock is still valid, so callers must loop.
     pub(crate) fn wait(&self, deadline: Option<Instant>) -> Option<LostReason> {
         let mut end = self.lock();
-        if let Some(reason) = self.ended(&mut end) {
+        if let Some(reason) = self.check_ended(&mut end) {
             return Some(reason);
         }
-        let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
-        // By our own clock, should whoever drives be late.
-        let timeout = clock::nap(self.validity().min(left.unwrap_or(Duration::MAX)));
+        let remaining = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+        // Wake at the end of the validity even if the event loop is stalled.
+        let timeout = clock::nap(self.validity().min(remaining.unwrap_or(Duration::MAX)));
         end.sleepers += 1;
         let result = self.ended.wait_timeout(end, timeout);
         let (mut end, _) = result.unwrap_or_else(PoisonError::into_inner);
         end.sleepers -= 1;
-        self.ended(&mut end)
+        self.check_ended(&mut end)
     }
 
-    /// Woken by whoever drives alone: whoever polls has no clock of ours.
-    #[allow(clippy::needless_pass_by_ref_mut)] // as `Future::poll` has it
+    /// Polls for the end of the lock and registers the task's waker under `waker_id`. The task has
+    /// no timer of its own, so on expiry it relies on the event loop to wake it.
+    #[allow(clippy::needless_pass_by_ref_mut)] // matches `Future::poll`
     pub(crate) fn poll(
         &self,
         waker_id: &mut Option<WakerId>,
         context: &mut Context<'_>,
     ) -> Poll<LostReason> {
         let mut end = self.lock();
-        if let Some(reason) = self.ended(&mut end) {
+        if let Some(reason) = self.check_ended(&mut end) {
             return Poll::Ready(reason);
         }
         let waker_id = *waker_id.get_or_insert_with(|| end.wakers.claim().0);
@@ -176,12 +184,15 @@ impl Held {
             return Poll::Pending;
         }
         let earlier = waker.replace(context.waker().clone());
-        // A waker's drop may be a task's, and that may hold another future for this lock.
+        // Drop the old waker after unlocking. That may drop a task that holds another future for
+        // this lock.
         drop(end);
         drop(earlier);
         Poll::Pending
     }
 
+    /// Unregisters the waker of a dropped future.
+    // @rename remove_waker
     pub(crate) fn forget(&self, waker_id: WakerId) {
         let mut end = self.lock();
         let waker = end.wakers.get_mut(waker_id).and_then(Option::take);
@@ -190,8 +201,8 @@ impl Held {
         drop(waker);
     }
 
-    /// A validity that has passed has ended it, whether or not anybody has said so.
-    fn ended(&self, end: &mut End) -> Option<LostReason> {
+    /// Returns why the lock ended, first marking it as expired if its validity has run out.
+    fn check_ended(&self, end: &mut End) -> Option<LostReason> {
         if end.reason.is_none() && self.validity().is_zero() {
             end.reason = Some(LostReason::Expired);
             self.valid_until.store(0, Ordering::SeqCst);

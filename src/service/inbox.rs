@@ -1,5 +1,9 @@
-//! What callers want, in order, for whoever drives ([`Seat`]), who is woken for it only if it sleeps: what comes while
-//! it turns costs no system call, and leaves together.
+//! The thread-safe message queue of a locker.
+//!
+//! [`Inbox`] puts [`LoopOwnership`] behind a mutex and performs the wakeups that its methods
+//! return, after unlocking. The loop's owner is woken only if it is asleep, so a message that
+//! arrives during an iteration costs no system call. The methods without documentation forward to
+//! those of the same name on [`LoopOwnership`].
 
 use std::{
     collections::VecDeque,
@@ -10,148 +14,156 @@ use std::{
 
 use super::{
     message::Message,
-    seat::{Duty, Pause, Seat, Wake},
+    ownership::{Action, CallerStep, LoopOwnership, Wake},
 };
 use crate::{
-    driver::{Alarm, Watch},
+    driver::{Poller, PollerWaker},
     types::time::Time,
 };
 
+/// A locker's message queue and loop ownership, with the means to wake each kind of owner.
 pub(super) struct Inbox {
-    seat: Mutex<Seat<Message, Watch>>,
-    /// What ends the sleep of a caller that drives, and of the stand-by.
-    caller: Alarm,
-    stand_by: Alarm,
-    /// Of the task in a runtime, once it has been there.
+    ownership: Mutex<LoopOwnership<Message, Poller>>,
+    /// Wakes the caller that owns the loop.
+    caller: PollerWaker,
+    /// Wakes the background thread.
+    background: PollerWaker,
+    /// Wakes the runtime task. Set when that task is first polled.
     runtime: OnceLock<Waker>,
 }
 
 impl Inbox {
-    /// A caller who drives sleeps in `chair`.
-    pub(super) fn new(chair: Watch, stand_by: Alarm) -> io::Result<Self> {
-        let caller = chair.alarm()?;
-        let seat = Mutex::new(Seat::new(chair));
-        Ok(Self { seat, caller, stand_by, runtime: OnceLock::new() })
+    /// Creates an inbox that lends `caller_poller` to owning callers and wakes the background
+    /// thread through `background`.
+    pub(super) fn new(caller_poller: Poller, background: PollerWaker) -> io::Result<Self> {
+        let caller = caller_poller.waker()?;
+        let ownership = Mutex::new(LoopOwnership::new(caller_poller));
+        Ok(Self { ownership, caller, background, runtime: OnceLock::new() })
     }
 
-    /// Drops the message if nobody will read it.
+    /// Queues a message, or drops it if the locker is closed.
     pub(super) fn send(&self, message: Message) {
-        // One that comes back is dropped with nothing locked.
-        let put = self.seat().put(message);
-        if let Ok(wake) = put {
+        // Bind the result so that a rejected message is dropped after the mutex is unlocked.
+        let enqueued = self.ownership().enqueue(message);
+        if let Ok(wake) = enqueued {
             self.wake(wake);
         }
     }
 
-    pub(super) fn visited(&self, is_due: bool, is_awaited: bool) {
-        let wake = self.seat().visited(is_due, is_awaited);
+    pub(super) fn after_inline(&self, is_due_earlier: bool, is_awaited: bool) {
+        let wake = self.ownership().after_inline(is_due_earlier, is_awaited);
         self.wake(wake);
     }
 
-    /// The same for a caller who can drive, and must if it gets the chair.
-    pub(super) fn send_to_drive(&self, message: Message) -> Option<Watch> {
-        let come = self.seat().come(message);
-        self.sit_down(come)
+    /// Queues a blocking caller's message. If this returns the poller, the caller owns the loop and
+    /// must run it and then call [`release`](Self::release).
+    pub(super) fn send_blocking(&self, message: Message) -> Option<Poller> {
+        let enqueued = self.ownership().enqueue_blocking(message);
+        self.finish_enqueue(enqueued)
     }
 
-    /// The same for one who can drive for a turn.
-    pub(super) fn send_to_pass(&self, message: Message) -> Option<Watch> {
-        let come = self.seat().pass(message);
-        self.sit_down(come)
+    /// Queues the message of a new future. If this returns the poller, the caller must run one
+    /// iteration and then call [`release`](Self::release).
+    pub(super) fn send_async(&self, message: Message) -> Option<Poller> {
+        let enqueued = self.ownership().enqueue_async(message);
+        self.finish_enqueue(enqueued)
     }
 
-    /// A message that comes back is dropped with nothing locked.
-    fn sit_down(&self, come: Result<(Option<Watch>, Wake), Message>) -> Option<Watch> {
-        let (chair, wake) = come.ok()?;
+    /// Performs the wakeups for a queued message, or drops a rejected one. The ownership mutex must
+    /// be unlocked.
+    fn finish_enqueue(&self, enqueued: Result<(Option<Poller>, Wake), Message>) -> Option<Poller> {
+        let (caller_poller, wake) = enqueued.ok()?;
         self.wake(wake);
-        chair
+        caller_poller
     }
 
-    /// Swaps what has come for an empty buffer.
-    pub(super) fn take(&self, buffer: &mut VecDeque<Message>) {
-        self.seat().take(buffer);
+    /// Moves the queued messages into `buffer`, which must be empty.
+    pub(super) fn take_messages(&self, buffer: &mut VecDeque<Message>) {
+        self.ownership().take_messages(buffer);
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.seat().is_empty()
+        self.ownership().is_empty()
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        self.seat().is_closed()
+        self.ownership().is_closed()
     }
 
-    /// Takes no more messages, and drops those that were not read, which tells those who wait for an answer.
+    /// Rejects all further messages and drops those still queued, which wakes their callers without
+    /// a result.
     pub(super) fn close(&self) {
-        let unread = self.seat().close();
-        self.wake(Wake { caller: true, stand_by: true, runtime: true, on_arrival: false });
+        let unread = self.ownership().close();
+        self.wake(Wake { caller: true, background: true, runtime: true, watch_sockets: false });
         drop(unread);
     }
 
-    pub(super) fn pause(&self) -> Pause {
-        self.seat().pause()
+    pub(super) fn caller_next_step(&self) -> CallerStep {
+        self.ownership().caller_next_step()
     }
 
-    pub(super) fn leave(&self, chair: Watch, others_wait: bool, due: Option<Time>) {
-        let wake = self.seat().leave(chair, others_wait, due);
+    pub(super) fn release(&self, caller_poller: Poller, others_wait: bool, due: Option<Time>) {
+        let wake = self.ownership().release(caller_poller, others_wait, due);
         self.wake(wake);
     }
 
-    pub(super) fn stand_by(&self, somebody_waits: bool, until: Time) -> bool {
-        self.seat().stand_by(somebody_waits, until)
+    pub(super) fn background_try_poll(&self, is_awaited: bool, until: Time) -> bool {
+        self.ownership().background_try_poll(is_awaited, until)
     }
 
-    pub(super) fn rest(&self, until: Time) -> bool {
-        self.seat().rest(until)
+    pub(super) fn background_try_monitor(&self, until: Time) -> bool {
+        self.ownership().background_try_monitor(until)
     }
 
-    pub(super) fn look(&self) -> Duty {
-        let duty = self.seat().look();
-        if let Duty::Turn(wake) = duty {
+    pub(super) fn background_check(&self) -> Action {
+        let action = self.ownership().background_check();
+        if let Action::Run(wake) = action {
             self.wake(wake);
         }
-        duty
+        action
     }
 
     fn wake(&self, wake: Wake) {
         if wake.caller {
-            self.caller.ring();
+            self.caller.wake();
         }
-        if wake.stand_by {
-            self.stand_by.ring();
+        if wake.background {
+            self.background.wake();
         }
-        if wake.on_arrival {
-            self.stand_by.listen();
+        if wake.watch_sockets {
+            self.background.watch_sockets();
         }
         if let Some(runtime) = self.runtime.get().filter(|_| wake.runtime) {
             runtime.wake_by_ref();
         }
     }
 
-    /// Held for a few instructions, none of which panics.
-    fn seat(&self) -> MutexGuard<'_, Seat<Message, Watch>> {
-        self.seat.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Locks the ownership state. Each critical section is a few instructions and cannot panic.
+    fn ownership(&self) -> MutexGuard<'_, LoopOwnership<Message, Poller>> {
+        self.ownership.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 #[cfg(feature = "tokio")]
 impl Inbox {
-    /// The task in a runtime is awake, and is woken by this from now on.
-    pub(super) fn look_in_runtime(&self, waker: &Waker) -> Duty {
+    /// Decides what the runtime task does after it has been polled. The first call registers the
+    /// task and its `waker`.
+    pub(super) fn runtime_check(&self, waker: &Waker) -> Action {
         self.runtime.get_or_init(|| {
-            self.seat().enter_runtime();
+            self.ownership().attach_runtime();
             waker.clone()
         });
-        self.seat().look_in_runtime()
+        self.ownership().runtime_check()
     }
 
-    /// Says whether it may sleep.
-    pub(super) fn rest_in_runtime(&self, others_wait: bool) -> bool {
-        let rest = self.seat().rest_in_runtime(others_wait);
-        rest.map(|wake| self.wake(wake)).is_some()
+    /// Returns `true` if the runtime task may go idle, or `false` if it must run another iteration.
+    pub(super) fn runtime_try_idle(&self, others_wait: bool) -> bool {
+        let idle = self.ownership().runtime_try_idle(others_wait);
+        idle.map(|wake| self.wake(wake)).is_some()
     }
 
-    pub(super) fn leave_runtime(&self) {
-        let wake = self.seat().leave_runtime();
+    pub(super) fn detach_runtime(&self) {
+        let wake = self.ownership().detach_runtime();
         self.wake(wake);
     }
 }

@@ -1,18 +1,79 @@
-//! What is behind a `Locker`: the engine, what callers send it and what it answers, and who turns it, a caller or the
-//! locker's own thread. It hands out grants and knows neither guards nor futures: those are made where the answer is
-//! taken.
+//! The machinery behind a `Locker`: one event loop that many threads and tasks share.
+//!
+//! Callers send a [`Message`] and wait on a [`Completion`] for its result. Guards and futures are
+//! built from those results in `crate::locker`; this module knows neither.
+//!
+//! # Threading model
+//!
+//! ```text
+//! callers --Message--> Inbox (mutex) --> Core (mutex) <--> Driver: engine and sockets
+//!    ^                                     |
+//!    +---------- Completion, Held ---------+
+//! ```
+//!
+//! The [`Core`](core::Core) holds the engine, the sockets and the table of waiting callers. One
+//! *iteration* of the event loop locks the core, reads replies, handles queued messages and writes
+//! the resulting commands. Messages that arrive during an iteration are handled together by the
+//! next, so they share one write per node.
+//!
+//! No thread is dedicated to the loop, because a round trip through another thread costs more than
+//! running the loop on the calling thread. Instead, the loop has at most one *owner* at a time,
+//! which is responsible for running iterations:
+//!
+//! - A **blocking caller** that finds the loop free owns it until its own result is ready, and
+//!   serves all other callers meanwhile. If the loop is not free, it waits on its completion.
+//! - A **caller that creates a future** owns a free loop for a single iteration, which writes its
+//!   commands. If callers have recently overlapped, it only queues its message, so that writes are
+//!   batched.
+//! - The **background thread**, one per locker, owns the loop whenever work remains and no caller
+//!   owns it: pending futures, releases from dropped guards, timers. While callers run the loop, it
+//!   ignores the sockets and checks on them every millisecond. It takes over once the loop has been
+//!   unused for a whole interval, or if one caller has kept it for about six.
+//! - The **runtime task**, which exists only with `Builder::runtime`, runs the loop inside a tokio
+//!   runtime in place of the background thread while callers are waiting. The background thread
+//!   takes over if the task makes no progress for an interval.
+//!
+//! Ownership decides who must run the loop and who must be woken. It is not what makes access
+//! exclusive; the core's mutex does that. An owner sleeps on a separate
+//! [`Poller`](crate::driver::Poller) with the core unlocked, so ownership can be taken from a
+//! sleeping owner without its cooperation. A preempted owner may still run one more iteration,
+//! after which it wakes the background thread to deal with anything that it left unfinished.
+//!
+//! Two operations need no I/O: joining an existing local wait queue, and handing a lock to the next
+//! local waiter. If the core is unlocked, the caller handles these *inline*, without becoming the
+//! owner.
+//!
+//! # Invariants
+//!
+//! - No wakeup is lost. The message queue and the ownership state share one mutex, so an owner that
+//!   sleeps or releases the loop has either seen every message or is woken for it.
+//! - No thread sleeps or wakes a caller's task with the core locked (see [`crate::callbacks`]), so
+//!   the core is held for one iteration at a time.
+//! - The inbox may be locked while the core is locked, never the other way round.
+//! - Every wait ends. Dropping a message or a [`Promise`] wakes its caller without a result.
+//! - A granted lock is either delivered to its caller or released.
+//! - Guards read validity and loss from [`Held`] and the clock, so a stalled loop cannot make a
+//!   lock look valid.
+//! - A panic in an iteration closes the locker and does not unwind into the thread that ran it.
+//!
+//! # Reading order
+//!
+//! [`ownership`] is the protocol as a pure state machine, and its tests explore the interleavings
+//! of a model of the threads. [`inbox`] adds the mutex and performs the wakeups. [`event_loop`] has
+//! the code that each kind of owner runs, and [`core`](self::core) has the iteration itself.
+//! [`Handle`] is the entry point for the rest of the crate.
 
 mod completion;
 mod core;
-mod drive;
+mod event_loop;
 mod exit;
 mod flushes;
 mod handle;
 mod held;
-mod holder;
 mod inbox;
 mod message;
-mod seat;
+mod ownership;
+mod pool;
 
 pub(crate) use self::{
     completion::{Completion, Promise},

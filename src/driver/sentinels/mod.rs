@@ -1,21 +1,23 @@
-//! Asks the sentinels of a node who its master is: at each connect, every few seconds, and when one says that it has changed.
+//! Tracks the master of a node that is managed by Redis Sentinel.
 //!
-//! In a thread of its own, as a loop that nobody turns would hear of nothing. It sleeps but for that, and ends with the last one
-//! who wants to know. All sentinels are asked at once, over connections that stay, so that one that is silent costs nobody time.
+//! Each such node has a monitor thread, because the locker's own event loop may not run for a long
+//! time. The thread queries the sentinels on each connection attempt, every two seconds, and when
+//! one announces a failover. It queries all of them in parallel over persistent connections, so an
+//! unresponsive minority causes no delay. It exits when the last [`MasterState`] is dropped.
 
 mod census;
-mod standing;
+mod master_state;
 
 use std::{borrow::Cow, io, thread, time::Duration};
 
 pub(crate) use self::census::Census;
-use self::standing::Report;
-pub(super) use self::standing::{Known, Master, Standing};
+use self::master_state::MasterPublisher;
+pub(super) use self::master_state::{Master, MasterState, MasterStatus};
 use super::{
     clock,
-    files::Login,
-    link::Place,
-    network::{Arrival, Network},
+    files::PasswordFile,
+    link::LinkConfig,
+    network::{IoEvent, Network},
     tls::Client,
 };
 use crate::{
@@ -24,39 +26,45 @@ use crate::{
     redlock::{
         rules::{master::Words, restart::LEFT_WITHIN},
         util::nodes::NodeId,
-        wire::failover::sentinel::{Details, Place as Told, Sentinel, Word},
+        wire::failover::sentinel::{Details, Place as HostPort, Sentinel, Word},
     },
     types::time::Time,
 };
 
-/// Begins to ask who is the master of a node, if sentinels know that. Each is given so long to answer.
-pub(super) fn watch(node: &NodeConfig, timeout: Duration) -> io::Result<Option<Standing>> {
+/// Starts the monitor thread for `node`, or returns `None` if the node has no sentinels. Each
+/// sentinel has `timeout` to reply.
+pub(super) fn start_monitor(
+    node: &NodeConfig,
+    timeout: Duration,
+) -> io::Result<Option<MasterState>> {
     let sentinels = node.sentinels();
     if sentinels.is_empty() {
         return Ok(None);
     }
-    let standing = Standing::new();
-    let (report, node) = (standing.report(), node.clone());
-    let ask = move || {
-        while report.is_wanted().is_some() {
-            match Scout::new(&node, &sentinels, timeout) {
-                Ok(scout) => return scout.run(&report),
-                Err(error) => report.found(Err(error)),
+    let master_state = MasterState::new();
+    let (publisher, node) = (master_state.publisher(), node.clone());
+    let run = move || {
+        while publisher.take_refresh_request().is_some() {
+            match SentinelMonitor::new(&node, &sentinels, timeout) {
+                Ok(monitor) => return monitor.run(&publisher),
+                Err(error) => publisher.publish(Err(error)),
             }
-            thread::sleep(EVERY);
+            thread::sleep(QUERY_INTERVAL);
         }
     };
-    thread::Builder::new().name("quorlock-sentinel".into()).spawn(ask)?;
-    Ok(Some(standing))
+    thread::Builder::new().name("quorlock-sentinel".into()).spawn(run)?;
+    Ok(Some(master_state))
 }
 
-/// The node as it stands now, for a thread that may wait for it: with its master's address, if sentinels know that.
+/// Returns the configuration of `node` with its current master's address, blocking for at most
+/// `timeout` to query the sentinels. A node without sentinels is returned unchanged.
+// @rename resolve_master
 pub(super) fn led(node: &NodeConfig, timeout: Duration) -> Result<Cow<'_, NodeConfig>, NodeError> {
     let until = clock::now().after(timeout);
-    let Some(standing) = watch(node, timeout)? else {
+    let Some(master_state) = start_monitor(node, timeout)? else {
         return Ok(Cow::Borrowed(node));
     };
-    let master = standing.wait(until)?;
+    let master = master_state.wait(until)?;
     let mut node = node.led_by(master.address);
     node.tenure = master.tenure;
     Ok(Cow::Owned(node))
@@ -66,42 +74,44 @@ pub(super) fn led(node: &NodeConfig, timeout: Duration) -> Result<Cow<'_, NodeCo
 pub(crate) fn start_census(node: &NodeConfig, timeout: Duration) -> impl FnOnce() -> Census {
     let deadline = clock::now().after(timeout);
     let monitors: Vec<_> =
-        (0..CENSUS_CONNECTIONS).filter_map(|_| watch(node, timeout).ok()?).collect();
+        (0..CENSUS_CONNECTIONS).filter_map(|_| start_monitor(node, timeout).ok()?).collect();
     move || {
         let parts = monitors.iter().map(|monitor| monitor.wait_for_census(deadline));
         parts.fold(Census::default(), Census::merge)
     }
 }
 
-/// Connections per address. A random balancer sends all four to one of three sentinels 1 time in 27.
+/// Connections per address. A random balancer sends all four to one of three sentinels 1 time in
+/// 27.
 const CENSUS_CONNECTIONS: usize = 4;
 
-struct Scout {
+/// The event loop of a monitor thread, which queries the sentinels of one node.
+struct SentinelMonitor {
     service: Box<str>,
     network: Network,
     peers: Vec<Peer>,
-    words: Words<Address>,
-    /// How long each may take to answer, and to be connected to.
+    reports: Words<Address>,
+    /// Time that each sentinel has to accept a connection and reply.
     timeout: Duration,
-    /// When all are asked again.
+    /// Time of the next round of queries.
     next_at: Time,
 }
 
-/// One sentinel.
+/// The monitor's connection to one sentinel.
 struct Peer {
     name: Box<str>,
     node: NodeId,
     sentinel: Sentinel,
     is_connected: bool,
-    /// Details from its last reply on this connection, if that reply named a master.
+    /// Details from the sentinel's last reply on this connection, if that reply named a master.
     details: Option<Details>,
-    /// Until when it is to have answered, if it was asked.
+    /// Deadline for the reply to the outstanding query, if there is one.
     deadline: Option<Time>,
-    /// Why it has not, the last time.
+    /// The reason why the last query failed, if it did.
     error: Option<NodeError>,
 }
 
-impl Scout {
+impl SentinelMonitor {
     fn new(
         node: &NodeConfig,
         sentinels: &[NodeConfig],
@@ -109,15 +119,15 @@ impl Scout {
     ) -> Result<Self, NodeError> {
         let service = node.name().rsplit('/').next().unwrap_or_default();
         let ids = NodeId::all(u8::try_from(sentinels.len()).unwrap_or(u8::MAX));
-        let mut places = Vec::new();
+        let mut link_configs = Vec::new();
         for sentinel in sentinels {
             let client = |tls| Client::new(tls, sentinel.address());
             let client = sentinel.tls.as_ref().map(client).transpose();
-            places.push(Place {
+            link_configs.push(LinkConfig {
                 address: sentinel.address().clone(),
                 tls: client.map_err(|error| NodeError::Config(error.to_string().into()))?,
-                login: Login::of(sentinel),
-                standing: None,
+                password_file: PasswordFile::of(sentinel),
+                master_state: None,
             });
         }
         let peer = |(sentinel, node): (&NodeConfig, NodeId)| Peer {
@@ -131,41 +141,41 @@ impl Scout {
         };
         Ok(Self {
             service: service.into(),
-            network: Network::new(ids.clone().zip(places), timeout)?,
+            network: Network::new(ids.clone().zip(link_configs), timeout)?,
             peers: sentinels.iter().zip(ids).map(peer).collect(),
-            words: Words::of(sentinels.len()),
+            reports: Words::of(sentinels.len()),
             timeout,
             next_at: clock::now(),
         })
     }
 
-    fn run(mut self, report: &Report) {
-        report.set_scout(self.network.waker());
-        while let Some(is_wanted) = report.is_wanted() {
+    fn run(mut self, publisher: &MasterPublisher) {
+        publisher.set_monitor_waker(self.network.waker());
+        while let Some(is_requested) = publisher.take_refresh_request() {
             let now = clock::now();
-            if is_wanted || now >= self.next_at {
-                self.ask_all(now);
+            if is_requested || now >= self.next_at {
+                self.query_all(now);
             }
-            self.give_up_late(now);
-            self.network.connect_on();
+            self.expire_queries(now);
+            self.network.connect_due();
             for Peer { node, sentinel, .. } in &mut self.peers {
                 sentinel.wrote(self.network.write(*node, sentinel.outgoing()));
             }
-            report.set_census(self.census());
-            if let Some(found) = self.found(now) {
-                report.found(found);
+            publisher.set_census(self.census());
+            if let Some(verdict) = self.verdict(now) {
+                publisher.publish(verdict);
             }
             let deadlines = self.peers.iter().filter_map(|peer| peer.deadline);
             let due = deadlines.chain(self.network.timeout()).fold(self.next_at, Time::min);
             self.network.wait(Some(clock::nap(due.since(clock::now()))));
-            while let Some(arrival) = self.network.next() {
-                self.take_in(arrival);
+            while let Some(event) = self.network.next() {
+                self.handle_io_event(event);
             }
         }
     }
 
-    fn ask_all(&mut self, now: Time) {
-        self.next_at = now.after(EVERY);
+    fn query_all(&mut self, now: Time) {
+        self.next_at = now.after(QUERY_INTERVAL);
         for peer in self.peers.iter_mut().filter(|peer| peer.deadline.is_none()) {
             peer.deadline = Some(now.after(self.timeout));
             if peer.is_connected {
@@ -176,7 +186,7 @@ impl Scout {
         }
     }
 
-    fn give_up_late(&mut self, now: Time) {
+    fn expire_queries(&mut self, now: Time) {
         for peer in &mut self.peers {
             if peer.deadline.is_some_and(|deadline| deadline <= now) {
                 let why = self.network.close(peer.node);
@@ -185,47 +195,47 @@ impl Scout {
         }
     }
 
-    fn take_in(&mut self, arrival: Arrival) {
+    fn handle_io_event(&mut self, event: IoEvent) {
         let now = clock::now();
-        match arrival {
-            Arrival::Read(node, credentials) => {
+        match event {
+            IoEvent::FilesRead(node, credentials) => {
                 let sentinel = &mut self.peers[node.index()].sentinel;
                 credentials.into_iter().for_each(|it| sentinel.set_credentials(it));
                 if self.network.is_reading(node) {
-                    self.network.go_on(node);
+                    self.network.continue_connect(node);
                 }
             }
-            Arrival::Led(..) | Arrival::Resolved(_) | Arrival::Told(_) => {}
-            Arrival::Connected(node) => {
+            IoEvent::MasterChanged(..) | IoEvent::Resolved(_) | IoEvent::RouterOutput(_) => {}
+            IoEvent::Connected(node) => {
                 let peer = &mut self.peers[node.index()];
                 peer.is_connected = true;
                 peer.sentinel.greet();
                 peer.query(now);
             }
-            Arrival::Input(node, len) => {
-                if let Err(error) = self.hear(now, node, len) {
+            IoEvent::Input(node, len) => {
+                if let Err(error) = self.handle_input(now, node, len) {
                     self.network.close(node);
                     self.peers[node.index()].failed(error);
                 }
             }
-            Arrival::Disconnected(node, error) => self.peers[node.index()].failed(error),
+            IoEvent::Disconnected(node, error) => self.peers[node.index()].failed(error),
         }
     }
 
-    fn hear(&mut self, now: Time, node: NodeId, len: usize) -> Result<(), NodeError> {
+    fn handle_input(&mut self, now: Time, node: NodeId, len: usize) -> Result<(), NodeError> {
         let peer = &mut self.peers[node.index()];
         peer.sentinel.feed(self.network.input(len))?;
-        while let Some(word) = peer.sentinel.hear()? {
-            match word {
+        while let Some(message) = peer.sentinel.hear()? {
+            match message {
                 Word::Master { master, asked_at } => {
-                    let address = |(host, port): Told| {
+                    let address = |(host, port): HostPort| {
                         Address::told(&host, port).ok_or(ProtocolError::UnexpectedReply)
                     };
                     let details = peer.sentinel.details();
                     let tenure = master.as_ref().map_or(Duration::ZERO, |it| details.tenure_of(it));
                     peer.details = master.is_some().then(|| details.clone());
                     let master = master.map(address).transpose()?;
-                    self.words.heard(node.index(), master, asked_at, tenure);
+                    self.reports.heard(node.index(), master, asked_at, tenure);
                     (peer.deadline, peer.error) = (None, None);
                 }
                 Word::Switched => self.next_at = now,
@@ -243,21 +253,23 @@ impl Scout {
         }
     }
 
-    /// What they say together, once that is known.
-    fn found(&self, now: Time) -> Option<Result<(&Address, Time, Duration), NodeError>> {
-        let master = self.words.master(LEFT_WITHIN).filter(|(_, until)| now < *until);
+    /// Returns the master that a majority reports, with the end of its trust period and its tenure,
+    /// or an error if there is no such majority. Returns `None` while outstanding replies could
+    /// still decide.
+    fn verdict(&self, now: Time) -> Option<Result<(&Address, Time, Duration), NodeError>> {
+        let master = self.reports.master(LEFT_WITHIN).filter(|(_, until)| now < *until);
         if let Some((master, until)) = master {
-            return Some(Ok((master, until, self.words.tenure(master, now, LEFT_WITHIN))));
+            return Some(Ok((master, until, self.reports.tenure(master, now, LEFT_WITHIN))));
         }
         let open = self.peers.iter().filter(|peer| peer.deadline.is_some()).count();
-        let said = self.peers.iter().filter(|peer| peer.has_said()).count();
-        (open == 0 || open + said <= self.peers.len() / 2).then(|| Err(self.why()))
+        let replied = self.peers.iter().filter(|peer| peer.has_replied()).count();
+        (open == 0 || open + replied <= self.peers.len() / 2).then(|| Err(self.no_master_error()))
     }
 
-    /// Why they name no master.
-    fn why(&self) -> NodeError {
-        let Self { service, peers, words, .. } = self;
-        if words.is_unknown() {
+    /// Returns an error that explains why no master has a majority.
+    fn no_master_error(&self) -> NodeError {
+        let Self { service, peers, reports, .. } = self;
+        if reports.is_unknown() {
             return NodeError::Config(format!("its sentinels know no {service}").into());
         }
         let errors = || peers.iter().filter_map(|peer| Some((&peer.name, peer.error.as_ref()?)));
@@ -278,7 +290,7 @@ impl Peer {
         self.sentinel.ask(now);
     }
 
-    fn has_said(&self) -> bool {
+    fn has_replied(&self) -> bool {
         self.deadline.is_none() && self.error.is_none()
     }
 
@@ -288,5 +300,6 @@ impl Peer {
     }
 }
 
-/// Two of three words may be lost before a master is no longer trusted.
-const EVERY: Duration = Duration::from_secs(2);
+/// Interval between rounds of queries. A reply is trusted for five seconds (`LEFT_WITHIN`), so the
+/// master stays trusted if one round is lost.
+const QUERY_INTERVAL: Duration = Duration::from_secs(2);

@@ -1,7 +1,7 @@
-//! A non-blocking stream to one node, TCP or Unix.
+//! A non-blocking TCP or Unix stream to one server.
 
 #[cfg(feature = "testing")]
-pub(crate) mod near;
+pub(crate) mod in_process;
 
 use std::{
     io::{self, Read, Write},
@@ -16,15 +16,16 @@ use mio::{Interest, Registry, Token, event::Source, net::TcpStream};
 use rustix::net::sockopt;
 
 #[cfg(feature = "testing")]
-use self::near::UnixStream;
+use self::in_process::UnixStream;
 
-/// Where a stream can lead.
+/// The address of a TCP or Unix socket.
 #[derive(Clone, Debug)]
 pub(crate) enum Target {
     Tcp(SocketAddr),
     Unix(PathBuf),
 }
 
+/// A non-blocking stream that keeps its mio registration in step with its state.
 #[derive(Debug)]
 pub(crate) struct Socket {
     stream: Stream,
@@ -40,19 +41,19 @@ enum Stream {
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum State {
-    /// Writability says that it is connected, or not.
+    /// Waiting for a writable event, which signals that the connection has succeeded or failed.
     Connecting,
-    /// The system took all it was given. Only readability is asked for: writability would wake us each time
-    /// the peer has read something.
+    /// The last write was accepted in full. Only readability is polled, because writability would
+    /// wake the loop whenever the peer reads.
     Open,
-    /// The system takes no more until an event says so.
+    /// The send buffer is full. Writes must wait for a writable event.
     Full,
-    /// It does again, and is still asked about.
+    /// Writable again after being full, and still registered for writable events.
     Drained,
 }
 
 impl Socket {
-    /// Starts to connect.
+    /// Starts a non-blocking connect and registers the socket under `token`.
     pub(crate) fn connect(target: &Target, registry: &Registry, token: Token) -> io::Result<Self> {
         let mut stream = match target {
             Target::Tcp(address) => Stream::Tcp(TcpStream::connect(*address)?),
@@ -66,7 +67,8 @@ impl Socket {
         self.token
     }
 
-    /// After an event while connecting: whether it is connected now.
+    /// Checks a connecting socket after an event, and configures it if it has connected. Returns
+    /// `false` if it is still connecting.
     pub(crate) fn finish_connect(&mut self, registry: &Registry) -> io::Result<bool> {
         let connected = match &self.stream {
             Stream::Tcp(stream) => {
@@ -82,21 +84,21 @@ impl Socket {
             Err(error) => return Err(error),
         }
         if let Stream::Tcp(stream) = &self.stream {
-            // Every command is complete in its write; waiting for more to come would only delay it.
+            // Commands are written whole, so Nagle's algorithm would only delay them.
             stream.set_nodelay(true)?;
             keep_alive(stream)?;
         }
-        self.become_(State::Open, registry)?;
+        self.set_state(State::Open, registry)?;
         Ok(true)
     }
 
-    /// Whether a write is worth the system call.
-    pub(crate) fn takes_more(&self) -> bool {
+    /// Returns `true` if the socket is connected and its send buffer is not known to be full.
+    pub(crate) fn is_writable(&self) -> bool {
         matches!(self.state, State::Open | State::Drained)
     }
 
-    /// An event says that it can be written to.
-    pub(crate) fn drained(&mut self) {
+    /// Records a writable event.
+    pub(crate) fn on_writable(&mut self) {
         if self.state == State::Full {
             self.state = State::Drained;
         }
@@ -109,8 +111,9 @@ impl Socket {
         }
     }
 
-    /// Writes what the system takes, which may be nothing; then an event tells when to go on. Also says how much is
-    /// written where something fails after that: the peer will read it.
+    /// Writes as much as the socket accepts, which may be nothing; a writable event follows a
+    /// partial write. Returns the number of bytes written even with an error, because the peer will
+    /// still receive them.
     pub(crate) fn write(&mut self, bytes: &[u8], registry: &Registry) -> (usize, io::Result<()>) {
         let written = match &mut self.stream {
             Stream::Tcp(stream) => stream.write(bytes),
@@ -122,22 +125,22 @@ impl Socket {
             Err(error) => return (0, Err(error)),
         };
         let state = if written < bytes.len() { State::Full } else { State::Open };
-        let told = if state == self.state { Ok(()) } else { self.become_(state, registry) };
-        (written, told)
+        let result = if state == self.state { Ok(()) } else { self.set_state(state, registry) };
+        (written, result)
     }
 
-    /// Whether there is something to read of which no event will tell.
+    /// Returns `true` if an in-process node has replies to read. Those produce no socket event.
     #[cfg(feature = "testing")]
-    pub(crate) fn has_answered(&self) -> bool {
-        matches!(&self.stream, Stream::Unix(stream) if stream.has_answered())
+    pub(crate) fn has_replies(&self) -> bool {
+        matches!(&self.stream, Stream::Unix(stream) if stream.has_replies())
     }
 
     pub(crate) fn close(mut self, registry: &Registry) {
-        // Closing takes it out of the poll too; this covers systems where it does not.
+        // Closing a socket usually deregisters it, but not on every system.
         let _ = registry.deregister(self.stream.source());
     }
 
-    fn become_(&mut self, state: State, registry: &Registry) -> io::Result<()> {
+    fn set_state(&mut self, state: State, registry: &Registry) -> io::Result<()> {
         let interest = match state {
             State::Connecting => Interest::WRITABLE,
             State::Open => Interest::READABLE,
@@ -158,9 +161,9 @@ impl Stream {
     }
 }
 
-/// Has the system notice a peer that vanished while nothing was asked of it, within three quarters of a
-/// minute, and keeps what stands between us from forgetting a connection that is idle: else the next lock
-/// would find all of them dead.
+/// Enables TCP keepalive. It detects a vanished peer on an idle connection within 45 seconds, and
+/// stops firewalls and NATs from dropping idle connections, which would make the next acquire fail
+/// on every node.
 fn keep_alive(stream: &TcpStream) -> io::Result<()> {
     sockopt::set_socket_keepalive(stream, true)?;
     sockopt::set_tcp_keepidle(stream, KEEP_ALIVE_AFTER)?;
@@ -168,12 +171,14 @@ fn keep_alive(stream: &TcpStream) -> io::Result<()> {
     Ok(sockopt::set_tcp_keepcnt(stream, KEEP_ALIVE_MISSES)?)
 }
 
-/// Below what firewalls and address translators forget idle connections after, which is minutes.
+/// Idle time before the first keepalive probe. Firewalls and NATs typically drop idle connections
+/// after minutes.
 const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(30);
 const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(5);
 const KEEP_ALIVE_MISSES: u32 = 3;
 
-/// A Unix socket whose queue is full says so at once, and nothing tells when it no longer is.
+/// Connects to a Unix socket. If its listen backlog is full, this fails immediately, because no
+/// event would signal when there is room.
 fn connect_unix(path: &Path) -> io::Result<UnixStream> {
     UnixStream::connect(path)
 }
@@ -187,16 +192,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_stays_written_whatever_fails_then() {
-        let (poll, foreign) = (Poll::new().unwrap(), Poll::new().unwrap());
+    fn write_reports_its_length_even_if_reregistering_fails() {
+        let (poll, other_poll) = (Poll::new().unwrap(), Poll::new().unwrap());
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let target = Target::Tcp(listener.local_addr().unwrap());
         let mut socket = Socket::connect(&target, poll.registry(), Token(0)).unwrap();
         let (mut peer, _) = listener.accept().unwrap();
         while !socket.finish_connect(poll.registry()).unwrap() {}
-        // The next write changes what the system is asked about, and this one knows nothing of the socket.
+        // Make the next write re-register the socket, which fails with a registry that does not
+        // know it.
         socket.state = State::Drained;
-        let written = socket.write(b"abc", foreign.registry());
+        let written = socket.write(b"abc", other_poll.registry());
         let mut read = [0; 3];
         peer.read_exact(&mut read).unwrap();
         assert_eq!(&read, b"abc");

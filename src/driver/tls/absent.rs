@@ -1,5 +1,6 @@
-//! No TLS: what has the face of the real one, and can never be had.
-#![allow(clippy::needless_pass_by_ref_mut)] // as the real one takes it
+//! Stand-ins for the TLS types when the `tls` feature is off. They have the same methods but cannot
+//! be constructed.
+#![allow(clippy::needless_pass_by_ref_mut)] // matches the real signatures
 
 use std::{io, sync::Arc};
 
@@ -20,7 +21,7 @@ impl Client {
         match *tls {}
     }
 
-    pub(in crate::driver) fn expect(&mut self, _: &Address) -> Result<(), ConfigError> {
+    pub(in crate::driver) fn set_address(&mut self, _: &Address) -> Result<(), ConfigError> {
         match *self {}
     }
 
@@ -36,7 +37,7 @@ impl Client {
         match *self {}
     }
 
-    pub(in crate::driver) fn renew(&mut self) {
+    pub(in crate::driver) fn reload(&mut self) {
         match *self {}
     }
 
@@ -49,7 +50,7 @@ impl Client {
 pub(in crate::driver) enum Channel {}
 
 impl Channel {
-    pub(in crate::driver) fn shake_hands(
+    pub(in crate::driver) fn handshake(
         &mut self,
         _: &mut Socket,
         _: &Registry,
@@ -57,7 +58,7 @@ impl Channel {
         match *self {}
     }
 
-    pub(in crate::driver) fn silence(&self) -> Option<NodeError> {
+    pub(in crate::driver) fn timeout_error(&self) -> Option<NodeError> {
         match *self {}
     }
 

@@ -1,4 +1,5 @@
-//! What a node's certificate says of itself, for people: rustls has read and verified it by now, and decides alone.
+//! Extracts the issuer and validity period from a server's certificate, for reports only.
+//! Verification is done by rustls and does not use this parser.
 
 use std::{
     io,
@@ -9,7 +10,7 @@ use rustls::{ClientConnection, StreamOwned};
 
 use crate::types::node_report::Encryption;
 
-/// How the connection is encrypted, once hands are shaken.
+/// Describes the TLS version and server certificate of a connection whose handshake has finished.
 pub(in crate::driver) fn encryption<S>(
     stream: &StreamOwned<ClientConnection, S>,
 ) -> Option<Encryption>
@@ -27,27 +28,28 @@ where
     })
 }
 
-/// The issuer's common name, or its organization, and from when until when it is valid, since 1970 (RFC 5280, 4.1).
+/// Returns a DER certificate's issuer (its common name, or else its organization) and the start and
+/// end of its validity, as times since the Unix epoch (RFC 5280, section 4.1).
 fn read(certificate: &[u8]) -> Option<(String, Duration, Duration)> {
     let (_, certificate, _) = value(certificate)?;
     let (_, mut rest, _) = value(certificate)?;
     let mut next = || {
-        let (tag, value, behind) = value(rest)?;
-        rest = behind;
+        let (tag, value, tail) = value(rest)?;
+        rest = tail;
         Some((tag, value))
     };
     if next()?.0 == VERSION {
-        next()?; // the serial number, which is first where no version is said
+        next()?; // the serial number, which comes first if the version is omitted
     }
     next()?; // the signature's algorithm
     let (issuer, validity) = (next()?.1, next()?.1);
-    let (_, from, behind) = value(validity)?;
-    let (_, to, _) = value(behind)?;
+    let (_, from, tail) = value(validity)?;
+    let (_, to, _) = value(tail)?;
     let issuer = name(issuer, COMMON_NAME).or_else(|| name(issuer, ORGANIZATION));
     Some((issuer.unwrap_or_default(), date(from)?, date(to)?))
 }
 
-/// The first value: its tag, what is in it, and what is behind it.
+/// Splits off the first DER value. Returns its tag, its contents and the remaining bytes.
 fn value(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&tag, rest) = der.split_first()?;
     let (&len, rest) = rest.split_first()?;
@@ -59,25 +61,25 @@ fn value(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
         }
         _ => return None,
     };
-    let (inside, behind) = rest.split_at_checked(len)?;
-    Some((tag, inside, behind))
+    let (inside, tail) = rest.split_at_checked(len)?;
+    Some((tag, inside, tail))
 }
 
-/// The part of a name that is of this kind.
-fn name(mut parts: &[u8], kind: &[u8]) -> Option<String> {
-    while let Some((_, part, behind)) = value(parts) {
+/// Returns the attribute with the given OID from an X.509 name, with control characters replaced.
+fn name(mut parts: &[u8], oid: &[u8]) -> Option<String> {
+    while let Some((_, part, tail)) = value(parts) {
         let (_, pair, _) = value(part)?;
-        let (_, known, text) = value(pair)?;
-        if known == kind {
+        let (_, id, text) = value(pair)?;
+        if id == oid {
             let text = String::from_utf8_lossy(value(text)?.1);
             return Some(text.replace(char::is_control, "?"));
         }
-        parts = behind;
+        parts = tail;
     }
     None
 }
 
-/// `YYMMDDHHMMSSZ`, or the same with a year of four digits.
+/// Parses `YYMMDDHHMMSSZ` or `YYYYMMDDHHMMSSZ` as a time since the Unix epoch.
 fn date(text: &[u8]) -> Option<Duration> {
     let text = std::str::from_utf8(text).ok()?.strip_suffix('Z')?;
     let (year, rest) = text.split_at_checked(text.len().checked_sub(10)?)?;
@@ -90,7 +92,7 @@ fn date(text: &[u8]) -> Option<Duration> {
     };
     let part = |at| rest.get(at..at + 2).and_then(number);
     let (month, day) = (part(0)?, part(2)?);
-    // Years that begin in March end with the day that is not always there.
+    // Count years from March, so that the leap day is the last day of the year.
     let (year, month) =
         if month > 2 { (year, month - 3) } else { (year.checked_sub(1)?, month + 9) };
     let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day;
@@ -101,7 +103,7 @@ fn date(text: &[u8]) -> Option<Duration> {
 const VERSION: u8 = 0xa0;
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
 const ORGANIZATION: &[u8] = &[0x55, 4, 10];
-/// From the first of March of the year 0, and one more, as days are counted from 1.
+/// Days from 1 March of year 0 to the Unix epoch, plus one because days of the month start at 1.
 const DAYS_TO_1970: u64 = 719_469;
 
 #[cfg(test)]
@@ -139,7 +141,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_or_not(
+        fn arbitrary_input_does_not_panic(
             at in 0_usize..500,
             bytes: Vec<u8>,
             text in "[0-9Z]{0,20}",

@@ -1,19 +1,21 @@
-//! One encrypted connection: plaintext on our side, records on the socket's.
+//! The TLS layer of one non-blocking connection.
 //!
-//! Invariant: what was taken to be written has begun to leave, or leaves as soon as the system takes more, and nothing
-//! is encrypted before that. So a command counts as sent with the first byte of its record.
+//! Invariant: plaintext is accepted only after all earlier records have been written to the socket.
+//! Accepted bytes have therefore started to leave, or will as soon as the socket is writable, so a
+//! command counts as sent once it is encrypted.
 
 use std::io::{self, Read, Write};
 
 use mio::Registry;
 use rustls::ClientConnection;
 
-use super::failure::{failed, hung_up, silence};
+use super::failure::{closed_in_handshake, failed, timeout_error};
 use crate::{driver::socket::Socket, error::NodeError};
 
+/// A rustls session that reads and writes its records on a non-blocking [`Socket`].
 #[derive(Debug)]
 pub(in crate::driver) struct Channel {
-    /// Apart, as it is large and most nodes may have none.
+    /// Boxed because it is large and most connections do not use TLS.
     session: Box<ClientConnection>,
 }
 
@@ -22,21 +24,21 @@ impl Channel {
         Self { session: session.into() }
     }
 
-    /// Takes the handshake as far as it goes without waiting, and says whether it is through. Our last words of it leave
-    /// with the first that is written then.
-    pub(in crate::driver) fn shake_hands(
+    /// Advances the handshake without blocking. Returns `true` once it has finished; the client's
+    /// final handshake message is then sent with the first write.
+    pub(in crate::driver) fn handshake(
         &mut self,
         socket: &mut Socket,
         registry: &Registry,
     ) -> io::Result<bool> {
         self.flush(socket, registry)?;
         while self.session.is_handshaking() {
-            match self.take_in(socket) {
+            match self.read_records(socket) {
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(error) => {
-                    // The node's log is to say why, too.
+                    // Send the alert, so that the server can log the reason too.
                     let _ = self.flush(socket, registry);
                     return Err(error);
                 }
@@ -48,35 +50,37 @@ impl Channel {
         Ok(!self.session.is_handshaking())
     }
 
-    /// What it may mean that nothing more came in time, where the greeting has no answer yet.
-    pub(in crate::driver) fn silence(&self) -> Option<NodeError> {
-        self.session.protocol_version().is_none().then(|| silence().into())
+    /// Returns an error to report in place of a plain timeout if the server has not replied to the
+    /// `ClientHello`.
+    pub(in crate::driver) fn timeout_error(&self) -> Option<NodeError> {
+        self.session.protocol_version().is_none().then(|| timeout_error().into())
     }
 
-    /// Reads once, and also says whether there may be more. Where what came is no whole record, or one that brings
-    /// nothing for us, it is `Interrupted`.
+    /// Reads once. Returns the number of plaintext bytes and whether more may be available. Fails
+    /// with `Interrupted` if the input was an incomplete record or contained no application data.
     pub(in crate::driver) fn read(
         &mut self,
         socket: &mut Socket,
         buf: &mut [u8],
     ) -> io::Result<(usize, bool)> {
-        // First, as nothing more is decrypted before it is taken.
+        // Return buffered plaintext first, because rustls decrypts no more until that is consumed.
         match self.session.reader().read(buf) {
             Ok(len) => return Ok((len, true)),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Err(_) => return Err(cut()),
+            Err(_) => return Err(truncated()),
         }
-        let was_filled = self.take_in(socket)?;
+        let was_filled = self.read_records(socket)?;
         match self.session.reader().read(buf) {
             Ok(len) => Ok((len, was_filled || len == buf.len())),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 Err(io::ErrorKind::Interrupted.into())
             }
-            Err(_) => Err(cut()),
+            Err(_) => Err(truncated()),
         }
     }
 
-    /// Writes what the system takes, and says how much that is. Also says it where something fails after that.
+    /// Encrypts and writes as much as the socket accepts. Returns the number of plaintext bytes
+    /// consumed, even with an error.
     pub(in crate::driver) fn write(
         &mut self,
         socket: &mut Socket,
@@ -96,33 +100,36 @@ impl Channel {
         }
     }
 
-    /// Writes what was encrypted before, as far as the system takes it.
+    /// Writes buffered TLS records until none are left or the socket is full.
     pub(in crate::driver) fn flush(
         &mut self,
         socket: &mut Socket,
         registry: &Registry,
     ) -> io::Result<()> {
-        while self.session.wants_write() && socket.takes_more() {
+        while self.session.wants_write() && socket.is_writable() {
             self.session.write_tls(&mut Outgoing { socket, registry })?;
         }
         Ok(())
     }
 
-    /// Reads records once, and says whether there was as much as there was room for.
-    fn take_in(&mut self, socket: &mut Socket) -> io::Result<bool> {
+    /// Reads from the socket once and processes the records. Returns `true` if the read filled the
+    /// buffer, so more may be available.
+    fn read_records(&mut self, socket: &mut Socket) -> io::Result<bool> {
         let mut incoming = Incoming { socket, was_filled: false };
         let len = self.session.read_tls(&mut incoming)?;
         let was_filled = incoming.was_filled;
         self.session.process_new_packets().map_err(failed)?;
         if len == 0 && self.session.is_handshaking() {
-            return Err(hung_up());
+            return Err(closed_in_handshake());
         }
         Ok(was_filled)
     }
 }
 
-/// Anybody between can end a connection so. To us it is an end as any other, as replies say themselves how long they are.
-fn cut() -> io::Error {
+/// Returns the error for a connection that ended without `close_notify`. An attacker can cause
+/// this, but it is treated as an ordinary disconnect, because a truncated RESP reply is always
+/// detected.
+fn truncated() -> io::Error {
     let text = "the connection was cut: it ended without TLS's close_notify";
     io::Error::new(io::ErrorKind::UnexpectedEof, text)
 }
@@ -147,8 +154,8 @@ struct Outgoing<'a> {
 
 impl Write for Outgoing<'_> {
     fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
-        let (written, told) = self.socket.write(buf, self.registry);
-        told.map(|()| written)
+        let (written, result) = self.socket.write(buf, self.registry);
+        result.map(|()| written)
     }
 
     fn flush(&mut self) -> io::Result<()> {

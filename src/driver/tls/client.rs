@@ -1,6 +1,8 @@
-//! What a node is connected to with: whom to trust there, who we are, and the sessions that may be resumed.
+//! The TLS client configuration of a node: trusted authorities, client certificate and session
+//! cache.
 //!
-//! Each node has its own. rustls keeps sessions by server name, and nodes behind one name refuse each other's.
+//! Each node has its own, because rustls caches sessions by server name, and nodes that share a
+//! name reject each other's sessions.
 
 use std::{
     io::{self, Read, Write},
@@ -17,47 +19,49 @@ use rustls::{
 
 use super::{
     channel::Channel,
-    failure::{explained, failed, hung_up, silence},
-    pem::{Stamp, authorities, certificates, fault, key, system_authorities},
+    failure::{closed_in_handshake, explained, failed, timeout_error},
+    pem::{FileVersion, authorities, certificates, fault, key, system_authorities},
 };
 use crate::{
     config::{Address, Host, Tls},
     error::{ConfigError, NodeError},
 };
 
+/// A factory for TLS connections to one node, which can reload its certificate files.
 #[derive(Clone, Debug)]
 pub(in crate::driver) struct Client {
     tls: Tls,
     name: ServerName<'static>,
     config: Arc<ClientConfig>,
-    /// Of the files that `config` was made of.
-    stamps: [Option<Stamp>; 3],
-    /// Why files that have changed since are not in use.
+    /// Versions of the CA, certificate and key files from which `config` was built.
+    file_versions: [Option<FileVersion>; 3],
+    /// The reason why changed files could not be loaded, if the last reload failed.
     stale: Option<Arc<str>>,
 }
 
 impl Client {
-    /// Reads the files.
+    /// Creates a client for the server at `address`. This reads the certificate files and can
+    /// block.
     pub(in crate::driver) fn new(tls: &Tls, address: &Address) -> Result<Self, ConfigError> {
         let refused = |reason| ConfigError::setting("tls", reason);
         let name = server_name(tls, address).map_err(refused)?;
-        let (stamps, config) = (stamps(tls), load(tls).map_err(refused)?);
-        Ok(Self { tls: tls.clone(), name, config, stamps, stale: None })
+        let (file_versions, config) = (file_versions(tls), load(tls).map_err(refused)?);
+        Ok(Self { tls: tls.clone(), name, config, file_versions, stale: None })
     }
 
-    /// The same for a node that is at another address from now on.
-    pub(in crate::driver) fn expect(&mut self, address: &Address) -> Result<(), ConfigError> {
+    /// Updates the name expected in the server's certificate after the node's address has changed.
+    pub(in crate::driver) fn set_address(&mut self, address: &Address) -> Result<(), ConfigError> {
         let name = server_name(&self.tls, address);
         self.name = name.map_err(|reason| ConfigError::setting("tls", reason))?;
         Ok(())
     }
 
-    /// For a new connection.
+    /// Creates the TLS layer for a new non-blocking connection.
     pub(in crate::driver) fn channel(&self) -> io::Result<Channel> {
         self.session().map(Channel::new)
     }
 
-    /// The same for one that blocks. Shakes hands.
+    /// Performs the TLS handshake on a blocking socket and returns the encrypted stream.
     pub(in crate::driver) fn stream<S: Read + Write>(
         &self,
         socket: S,
@@ -73,13 +77,13 @@ impl Client {
                 io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock if has_answered => {
                     NodeError::Timeout
                 }
-                io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock => silence().into(),
-                io::ErrorKind::UnexpectedEof => hung_up().into(),
+                io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock => timeout_error().into(),
+                io::ErrorKind::UnexpectedEof => closed_in_handshake().into(),
                 io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset => {
-                    // What the node said before it hung up is still to be read.
+                    // The server may have sent an alert before it closed the connection.
                     let _ = stream.conn.read_tls(&mut stream.sock);
-                    let said = stream.conn.process_new_packets().map_err(failed);
-                    said.map_or_else(explained, |_| hung_up().into())
+                    let alert = stream.conn.process_new_packets().map_err(failed);
+                    alert.map_or_else(explained, |_| closed_in_handshake().into())
                 }
                 _ => explained(error),
             });
@@ -87,12 +91,12 @@ impl Client {
         Ok(stream)
     }
 
-    /// Whether any of it is in a file.
+    /// Returns `true` if any certificate or key is read from a file.
     pub(in crate::driver) fn has_files(&self) -> bool {
         self.tls.has_files()
     }
 
-    /// Why certificates that were renewed are not in use, if they are not.
+    /// Returns the reason why renewed certificates are not in use, if there is one.
     pub(in crate::driver) fn stale(&self) -> Option<&Arc<str>> {
         self.stale.as_ref()
     }
@@ -101,23 +105,26 @@ impl Client {
         ClientConnection::new(self.config.clone(), self.name.clone()).map_err(failed)
     }
 
-    /// Reads files again that have changed. A certificate may be there before its key: what cannot be used changes
-    /// nothing, and is looked at again the next time.
-    pub(in crate::driver) fn renew(&mut self) {
-        let stamps = stamps(&self.tls);
-        if stamps == self.stamps {
+    /// Reloads the certificate files if they have changed. If they are unusable, for example
+    /// because a new certificate was written before its key, the old configuration stays in use and
+    /// the next call tries again.
+    pub(in crate::driver) fn reload(&mut self) {
+        let file_versions = file_versions(&self.tls);
+        if file_versions == self.file_versions {
             self.stale = None;
             return;
         }
         match load(&self.tls) {
-            Ok(config) => (self.config, self.stamps, self.stale) = (config, stamps, None),
+            Ok(config) => {
+                (self.config, self.file_versions, self.stale) = (config, file_versions, None)
+            }
             Err(why) => self.stale = Some(why.into()),
         }
     }
 }
 
-fn stamps(tls: &Tls) -> [Option<Stamp>; 3] {
-    [&tls.ca, &tls.cert, &tls.key].map(|pem| pem.as_ref().and_then(Stamp::of))
+fn file_versions(tls: &Tls) -> [Option<FileVersion>; 3] {
+    [&tls.ca, &tls.cert, &tls.key].map(|pem| pem.as_ref().and_then(FileVersion::of))
 }
 
 fn load(tls: &Tls) -> Result<Arc<ClientConfig>, String> {
@@ -140,8 +147,9 @@ fn build(tls: &Tls) -> Result<ClientConfig, String> {
     let (Some(cert), Some(pem)) = (&tls.cert, &tls.key) else {
         return Ok(builder.with_no_client_auth());
     };
-    let unfit = |error: rustls::Error| fault(pem, &format!("not the certificate's key: {error}"));
-    builder.with_client_auth_cert(certificates(cert)?, key(pem)?).map_err(unfit)
+    let mismatch =
+        |error: rustls::Error| fault(pem, &format!("not the certificate's key: {error}"));
+    builder.with_client_auth_cert(certificates(cert)?, key(pem)?).map_err(mismatch)
 }
 
 fn provider() -> Option<Arc<CryptoProvider>> {
@@ -151,9 +159,10 @@ fn provider() -> Option<Arc<CryptoProvider>> {
     installed
 }
 
-/// With the quickest exchange of keys first: it is computed by whoever drives everybody's locks.
+/// Returns the ring provider with the fastest key exchange first, because handshakes run on the
+/// event loop that all locks share.
 #[cfg(feature = "tls-ring")]
-#[allow(deprecated)] // for having nothing against quantum computers, which is said where the feature is
+#[allow(deprecated)] // ring has no post-quantum key exchange, as the feature docs note
 fn ring() -> CryptoProvider {
     use rustls::crypto::ring::{
         default_provider,
@@ -165,21 +174,22 @@ fn ring() -> CryptoProvider {
 const NO_PROVIDER: &str = "the process has no cryptography for rustls: install a CryptoProvider as its default, \
                            or enable the feature `tls-ring`";
 
-/// What the node's certificate must be for.
+/// Returns the name for which the server's certificate must be valid.
 fn server_name(tls: &Tls, address: &Address) -> Result<ServerName<'static>, String> {
     let name = match (&tls.server_name, address) {
         (Some(name), _) => name,
         (None, Address::Tcp { host: Host::Ip(ip), .. }) => {
             return Ok(ServerName::IpAddress(IpAddr::from(*ip)));
         }
-        // The zone is ours alone, and the dot the resolver's.
+        // An IPv6 zone and a trailing dot are only meaningful locally and do not appear in
+        // certificates.
         (None, Address::Tcp { host: Host::Name(name), .. }) => {
             let name = name.split_once('%').map_or(&**name, |(ip, _)| ip);
             &name.strip_suffix('.').unwrap_or(name).to_owned()
         }
-        // Until its master is known.
+        // A placeholder until the master is known.
         (None, Address::Service(service)) => return server_name(tls, &service.sentinels[0]),
-        // Each of its servers is to have a certificate of its own.
+        // A placeholder: each server's link sets its own name before it connects.
         (None, Address::Cluster(seeds)) => return server_name(tls, &seeds[0]),
         (None, Address::Unix(_)) => return Err("a Unix socket has no TLS".into()),
     };

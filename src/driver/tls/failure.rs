@@ -1,6 +1,7 @@
-//! Why an encrypted connection did not come about, in a sentence that says what to do.
+//! Turns TLS failures into error messages that suggest a fix.
 //!
-//! On their way through I/O the library's errors are inside of `io::Error`, as it has them itself.
+//! While they pass through I/O code, rustls errors are wrapped in `io::Error`, as rustls itself
+//! does.
 
 use std::io;
 
@@ -8,51 +9,52 @@ use rustls::{AlertDescription, CertificateError, Error, pki_types::UnixTime};
 
 use crate::error::NodeError;
 
-/// An error of the library among those of the system.
+/// Wraps a rustls error in an `io::Error`.
 pub(super) fn failed(error: Error) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
-/// The node has not answered our greeting in time, or not to the end.
-pub(super) fn silence() -> io::Error {
+/// Returns the error for a server that did not send a complete reply to the `ClientHello` in time.
+pub(super) fn timeout_error() -> io::Error {
     let text = "no whole answer to the TLS greeting in time: does this port speak TLS?";
     io::Error::new(io::ErrorKind::TimedOut, text)
 }
 
-pub(super) fn hung_up() -> io::Error {
+pub(super) fn closed_in_handshake() -> io::Error {
     io::Error::new(io::ErrorKind::ConnectionAborted, "hung up in the TLS handshake")
 }
 
-/// What callers are told of an error.
+/// Converts an I/O error to the error reported to callers. TLS failures that need a configuration
+/// change become `NodeError::Config`.
 pub(in crate::driver) fn explained(error: io::Error) -> NodeError {
     let Some(tls) = error.get_ref().and_then(|error| error.downcast_ref::<Error>()) else {
         return error.into();
     };
     let text = match tls {
-        Error::InvalidCertificate(fault) => of_certificate(fault),
-        Error::AlertReceived(alert) => match of_alert(*alert) {
+        Error::InvalidCertificate(fault) => describe_certificate_error(fault),
+        Error::AlertReceived(alert) => match describe_alert(*alert) {
             Some(text) => text,
-            None => return other(&format!("the node ended TLS: {alert:?}")),
+            None => return transient(&format!("the node ended TLS: {alert:?}")),
         },
         Error::PeerIncompatible(why) => {
             format!("the node and we have no version or cipher of TLS in common ({why:?})")
         }
         Error::InvalidMessage(_) => {
-            return other(
+            return transient(
                 "it answers the TLS greeting with something else: does this port speak TLS?",
             );
         }
-        error => return other(&format!("TLS: {error}")),
+        error => return transient(&format!("TLS: {error}")),
     };
     NodeError::Config(text.into())
 }
 
-/// It may be over by the next try.
-fn other(text: &str) -> NodeError {
+/// Returns an error for a TLS failure that may not recur on the next attempt.
+fn transient(text: &str) -> NodeError {
     io::Error::new(io::ErrorKind::InvalidData, text).into()
 }
 
-fn of_certificate(fault: &CertificateError) -> String {
+fn describe_certificate_error(fault: &CertificateError) -> String {
     match fault {
         CertificateError::UnknownIssuer => {
             "the node's certificate is from an authority that is not trusted: `ca` is to name that authority's own".into()
@@ -70,7 +72,7 @@ fn of_certificate(fault: &CertificateError) -> String {
             names(presented),
             expected.to_str()
         ),
-        // The verifier's own error, which has no type here.
+        // The verifier's error type is not exported by rustls, so match its debug output.
         fault if format!("{fault:?}").contains("CaUsedAsEndEntity") => {
             "the node's certificate is an authority's, or its own: it takes one that an authority has issued, \
              which is then what `ca` names"
@@ -80,7 +82,8 @@ fn of_certificate(fault: &CertificateError) -> String {
     }
 }
 
-/// They come as `DnsName("a.example")` and `IpAddress(10.0.0.1)`.
+/// Formats a certificate's names, which rustls presents as `DnsName("a.example")` or
+/// `IpAddress(10.0.0.1)`.
 fn names(presented: &[String]) -> String {
     let plain = |name: &String| {
         let inner = name.split_once('(').map_or(&**name, |(_, inner)| inner);
@@ -90,8 +93,8 @@ fn names(presented: &[String]) -> String {
     if names.is_empty() { "no name".into() } else { names.join(", ") }
 }
 
-/// What only a person can mend.
-fn of_alert(alert: AlertDescription) -> Option<String> {
+/// Describes a TLS alert that needs a configuration change. Returns `None` for any other alert.
+fn describe_alert(alert: AlertDescription) -> Option<String> {
     use AlertDescription as Alert;
     Some(match alert {
         Alert::CertificateRequired => "the node wants a certificate of ours: `cert` and `key` say which".into(),
@@ -114,7 +117,7 @@ fn of_alert(alert: AlertDescription) -> Option<String> {
     })
 }
 
-/// `2026-01-31 23:59 UTC`
+/// Formats a time as `2026-01-31 23:59 UTC`.
 fn date(time: UnixTime) -> String {
     let minutes = time.as_secs() / 60;
     let (mut days, minutes) = (minutes / (24 * 60), minutes % (24 * 60));
@@ -143,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_are_those_of_the_calendar() {
+    fn dates_match_the_calendar() {
         for (secs, text) in [
             (0, "1970-01-01 00:00 UTC"),
             (951_782_399, "2000-02-28 23:59 UTC"),

@@ -1,6 +1,7 @@
-//! TLS between a socket and the bytes of a node's session: rustls does the cryptography and no I/O.
+//! TLS for node connections. rustls does the cryptography and this module does the I/O.
 //!
-//! Nobody above the driver knows of it. Where it is not built in, the types have no values.
+//! The layers above the driver see only plaintext. Without the `tls` feature, the types cannot be
+//! constructed.
 
 #[cfg(not(feature = "tls"))]
 mod absent;

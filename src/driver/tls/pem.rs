@@ -1,4 +1,4 @@
-//! Certificates and keys out of PEM, and whether their files are still the same.
+//! Loads certificates and keys from PEM, and detects changes to their files.
 
 use std::{
     fs,
@@ -13,30 +13,31 @@ use rustls::{
 
 use crate::config::Pem;
 
-/// What tells a file from the one that was there before.
+/// File metadata that changes when a file is modified or replaced.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) struct Stamp {
-    place: (u64, u64),
+pub(super) struct FileVersion {
+    inode: (u64, u64),
     size: u64,
     changed: (i64, i64),
 }
 
-impl Stamp {
-    /// `None` also if it cannot be looked at.
+impl FileVersion {
+    /// Returns the current version of a PEM file, or `None` for inline PEM or if the file's
+    /// metadata cannot be read.
     pub(super) fn of(pem: &Pem) -> Option<Self> {
         let Pem::File(path) = pem else {
             return None;
         };
         let file = fs::metadata(path).ok()?;
         Some(Self {
-            place: (file.dev(), file.ino()),
+            inode: (file.dev(), file.ino()),
             size: file.size(),
             changed: (file.ctime(), file.ctime_nsec()),
         })
     }
 }
 
-/// The authorities in it.
+/// Loads the certificates in `pem` as trusted authorities.
 pub(super) fn authorities(pem: &Pem) -> Result<Arc<RootCertStore>, String> {
     let mut store = RootCertStore::empty();
     for certificate in certificates(pem)? {
@@ -45,7 +46,8 @@ pub(super) fn authorities(pem: &Pem) -> Result<Arc<RootCertStore>, String> {
     Ok(store.into())
 }
 
-/// Those that the system trusts. They are hundreds, and read once in a process.
+/// Returns the system's trusted authorities. There are hundreds, so they are loaded once per
+/// process.
 pub(super) fn system_authorities() -> Result<Arc<RootCertStore>, String> {
     static STORE: OnceLock<Result<Arc<RootCertStore>, String>> = OnceLock::new();
     let load = || {
@@ -61,7 +63,7 @@ pub(super) fn system_authorities() -> Result<Arc<RootCertStore>, String> {
     STORE.get_or_init(load).clone()
 }
 
-/// One at least.
+/// Loads the certificates in `pem`. Fails if there are none.
 pub(super) fn certificates(pem: &Pem) -> Result<Vec<CertificateDer<'static>>, String> {
     let text = read(pem)?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();

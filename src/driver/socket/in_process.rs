@@ -1,8 +1,8 @@
-//! Nodes in this very process, for tests: what is written to one is answered before the write returns, and no system call
-//! is made for it.
+//! Connections to in-process test nodes, which reply before the write returns and need no system
+//! call for it.
 //!
-//! They are found by the path of a Unix socket that there is none at. Each connection has a real socket beside it, by which
-//! those who sleep are woken for what a node says unasked.
+//! Such a node is registered under a Unix socket path at which no real socket exists. Each
+//! connection also has a real socket pair, which wakes the event loop for push messages.
 
 use std::{
     collections::BTreeMap,
@@ -15,41 +15,48 @@ use std::{
 
 use mio::{Interest, Registry, Token, event::Source, net};
 
-/// Somebody connects, and is to be answered there. Gives what hears the bytes that are sent.
+/// A callback that accepts a connection to an in-process node. It receives the buffer for replies
+/// and returns the handler for the client's bytes.
 pub(crate) type Connect = Box<dyn FnMut(Arc<Answers>) -> Hear + Send>;
 
+/// A callback that receives the bytes a client writes to an in-process node.
+// @rename InputHandler
 pub(crate) type Hear = Box<dyn FnMut(&[u8]) + Send>;
 
-/// From now on there is a node at this path.
+/// Registers an in-process node under `path`.
+// @rename register
 pub(crate) fn put(path: PathBuf, connect: Connect) {
     lock(&NODES).insert(path, connect);
 }
 
-/// From now on there is none. Who is connected stays so.
+/// Unregisters the in-process node under `path`. Existing connections stay open.
 pub(crate) fn remove(path: &Path) {
     lock(&NODES).remove(path);
 }
 
 static NODES: Mutex<BTreeMap<PathBuf, Connect>> = Mutex::new(BTreeMap::new());
 
-/// What was said over one connection, and not read yet.
+/// The bytes that an in-process node has sent on one connection and the client has not read yet.
 #[derive(Debug)]
+// @rename ReplyBuffer
 pub(crate) struct Answers {
     bytes: Mutex<Vec<u8>>,
-    bell: net::UnixStream,
+    wakeup: net::UnixStream,
 }
 
 impl Answers {
-    /// To what was just heard.
+    /// Appends the reply to a command that the client is currently writing. The client checks for
+    /// it without being woken.
     pub(crate) fn add(&self, bytes: &[u8]) {
         lock(&self.bytes).extend_from_slice(bytes);
     }
 
-    /// To what was not asked now: whoever listens may sleep.
+    /// Appends a push message and wakes the client's event loop.
+    // @rename add_push
     pub(crate) fn add_unasked(&self, bytes: &[u8]) {
         self.add(bytes);
-        // Fails where it has rung many times and was not heard yet, or nobody is there.
-        let _ = (&self.bell).write(&[0]);
+        // This fails only if wakeups are already pending or the client has disconnected.
+        let _ = (&self.wakeup).write(&[0]);
     }
 
     fn read(&self, buf: &mut [u8]) -> usize {
@@ -61,27 +68,28 @@ impl Answers {
     }
 }
 
-/// A stream to such a node, or to a real one.
+/// A Unix stream that connects to the in-process node registered under its path, or to a real
+/// socket if there is none.
 pub(super) struct UnixStream {
     stream: net::UnixStream,
-    near: Option<(Arc<Answers>, Hear)>,
+    in_process: Option<(Arc<Answers>, Hear)>,
 }
 
 impl UnixStream {
     pub(super) fn connect(path: &Path) -> io::Result<Self> {
         let mut nodes = lock(&NODES);
         let Some(connect) = nodes.get_mut(path) else {
-            return Ok(Self { stream: net::UnixStream::connect(path)?, near: None });
+            return Ok(Self { stream: net::UnixStream::connect(path)?, in_process: None });
         };
-        let (stream, bell) = net::UnixStream::pair()?;
-        let answers = Arc::new(Answers { bytes: Mutex::default(), bell });
-        let hear = connect(answers.clone());
-        Ok(Self { stream, near: Some((answers, hear)) })
+        let (stream, wakeup) = net::UnixStream::pair()?;
+        let replies = Arc::new(Answers { bytes: Mutex::default(), wakeup });
+        let handler = connect(replies.clone());
+        Ok(Self { stream, in_process: Some((replies, handler)) })
     }
 
-    /// Whether there is something to read of which the system will not tell.
-    pub(super) fn has_answered(&self) -> bool {
-        self.near.as_ref().is_some_and(|(answers, _)| !lock(&answers.bytes).is_empty())
+    /// Returns `true` if an in-process node has sent bytes that have not been read.
+    pub(super) fn has_replies(&self) -> bool {
+        self.in_process.as_ref().is_some_and(|(replies, _)| !lock(&replies.bytes).is_empty())
     }
 
     pub(super) fn take_error(&self) -> io::Result<Option<io::Error>> {
@@ -95,15 +103,16 @@ impl UnixStream {
 
 impl Read for UnixStream {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let Some((answers, _)) = &self.near else {
+        let Some((replies, _)) = &self.in_process else {
             return self.stream.read(buf);
         };
         loop {
-            let len = answers.read(buf);
+            let len = replies.read(buf);
             if len > 0 {
                 return Ok(len);
             }
-            // It has rung for what is read by now, or it rings again.
+            // Discard wakeup bytes, then check the buffer again. A later push writes a new wakeup
+            // byte.
             if self.stream.read(buf)? == 0 {
                 return Ok(0);
             }
@@ -113,10 +122,10 @@ impl Read for UnixStream {
 
 impl Write for UnixStream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let Some((_, hear)) = &mut self.near else {
+        let Some((_, handler)) = &mut self.in_process else {
             return self.stream.write(bytes);
         };
-        hear(bytes);
+        handler(bytes);
         Ok(bytes.len())
     }
 

@@ -1,24 +1,21 @@
-//! What a locker's callers share: the engine with its sockets, and who waits for what of it. Whoever drives has it for
-//! a turn at a time, and for no sleep.
+//! One iteration of a locker's event loop: passes messages to the engine and the engine's events to
+//! callers.
 //!
-//! Invariant: a lock that is granted is taken by whoever asked for it, or released.
-
-mod turn;
+//! Invariant: a granted lock is either delivered to the caller that requested it or released.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
-pub(super) use self::turn::{Left, Turn};
 use super::{
-    completion::Spares,
+    completion::Promise,
     flushes::Flushes,
     held::{Held, Released, Releaser},
-    holder::Holder,
     inbox::Inbox,
     message::{Acquirer, Acquisition, Extended, Granted, Message},
+    pool::ArcPool,
 };
 use crate::{
     driver::{Driver, clock},
-    error::LostReason,
+    error::{ExtendError, LostReason},
     redlock::{
         engine::{Event, Grant},
         lease::Ownership,
@@ -33,30 +30,62 @@ use crate::{
     types::{time::Time, ttl::Ttl},
 };
 
+/// The circumstances of an event loop iteration, which decide the order of its steps.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(super) enum Iteration {
+    /// A blocking caller's first iteration. It writes before it reads, so that the caller's command
+    /// is sent as early as possible.
+    First,
+    /// A blocking caller's later iteration, or any by the background thread. It polls the sockets
+    /// and reads before it writes.
+    Next,
+    /// An iteration by the runtime task. It reads before it writes and never spins, because
+    /// spinning would block other tasks.
+    InRuntime,
+    /// The only iteration of a caller that creates a future. It writes, then polls the sockets
+    /// once.
+    Single,
+}
+
+/// What the owner of the event loop needs to know after an iteration to sleep or release the loop.
+pub(super) struct Outcome {
+    /// How long the owner may sleep if no event arrives. Zero means not at all, and `None`
+    /// indefinitely.
+    pub(super) timeout: Option<Duration>,
+    /// Time by which the loop must run again even if no event arrives.
+    pub(super) due: Option<Time>,
+    /// `true` if replies must be read as they arrive.
+    pub(super) is_awaited: bool,
+}
+
+/// A locker's engine and sockets, with the callers that wait for results. Locked for one iteration
+/// at a time and never during a sleep.
 pub(super) struct Core {
     driver: Driver,
-    /// What was taken out of the inbox, and is still to be seen to.
+    /// Messages taken from the inbox but not yet handled.
     messages: VecDeque<Message>,
-    /// What each node is given to answer a release.
+    /// Time that each node has to reply to a release.
     release_timeout: Duration,
-    /// Who waits for each request, by its slot.
-    waiting: BySlot<Option<Waiting>>,
-    /// How many answers somebody waits for: to requests, extensions and releases.
-    owed: usize,
-    /// Who holds each lease and wants to know of it, by its slot.
+    /// The caller waiting for each acquire request, indexed by the request's slot.
+    pending: BySlot<Option<PendingAcquire>>,
+    /// Number of acquires, extensions and releases whose results callers are waiting for.
+    awaited_results: usize,
+    /// The record of each held lock, indexed by its lease's slot.
     holders: BySlot<Option<Holder>>,
-    /// What holders and signals share with it of their locks.
-    spares: Spares<Held>,
-    /// Who waits for each lease's release, by its slot.
+    /// Reusable allocations for the state shared with guards and loss signals.
+    held_pool: ArcPool<Held>,
+    /// The caller waiting for each release, indexed by its lease's slot.
     releasing: BySlot<Option<Releaser>>,
-    /// What the nodes have said to the releases with which the locker is closed, for the holders to ask for.
+    /// Results of releases that no caller was waiting for, such as those started by closing the
+    /// locker. Kept in case the guard asks for its release later.
     released: BySlot<Option<(LeaseId, Released)>>,
     flushes: Flushes,
     is_closing: bool,
 }
 
+/// A caller that is waiting for the result of an acquire request.
 #[derive(Debug)]
-struct Waiting {
+struct PendingAcquire {
     answer: Acquirer,
     trail: Trail,
 }
@@ -67,10 +96,10 @@ impl Core {
             driver,
             messages: VecDeque::new(),
             release_timeout,
-            waiting: BySlot::default(),
-            owed: 0,
+            pending: BySlot::default(),
+            awaited_results: 0,
             holders: BySlot::default(),
-            spares: Spares::new(),
+            held_pool: ArcPool::new(),
             releasing: BySlot::default(),
             released: BySlot::default(),
             flushes: Flushes::default(),
@@ -78,73 +107,79 @@ impl Core {
         }
     }
 
-    /// Takes in what has come, sees to messages, and writes what follows. Each of that once: whoever waits for the
-    /// core, or is woken for what came of it, waits for one turn. Ends early when it `is_over` for whoever turns.
-    /// `None` once the locker is closed.
-    pub(super) fn turn(
+    /// Runs one iteration: reads replies, handles queued messages and writes the resulting
+    /// commands. Returns `None` if that finished closing the locker.
+    ///
+    /// The steps are not repeated until the loop is idle, because other threads may be waiting for
+    /// the core and deferred wakeups are delivered only afterwards. Reading stops early once
+    /// `is_done` reports that the running caller has its result.
+    pub(super) fn iterate(
         &mut self,
         inbox: &Inbox,
-        which: Turn,
-        is_over: impl Fn() -> bool,
-    ) -> Option<Left> {
-        let is_new = matches!(which, Turn::First | Turn::Passing);
-        if !is_new {
-            self.driver.glance();
-            self.read(&is_over);
+        iteration: Iteration,
+        is_done: impl Fn() -> bool,
+    ) -> Option<Outcome> {
+        let writes_first = matches!(iteration, Iteration::First | Iteration::Single);
+        if !writes_first {
+            self.driver.poll_now();
+            self.handle_io(&is_done);
         }
-        if !is_over() {
-            self.hear(inbox);
+        if !is_done() {
+            self.handle_messages(inbox);
         }
         if self.messages.is_empty() && !self.flushes.is_empty() && self.end_flushes(inbox) {
             return None;
         }
         self.driver.flush();
-        if is_new {
-            // What the one before has left unread, while the nodes have something to do.
-            if which == Turn::Passing {
-                self.driver.glance();
+        if writes_first {
+            // Handle the events that the previous owner left, while the nodes process the new
+            // commands.
+            if iteration == Iteration::Single {
+                self.driver.poll_now();
             }
-            self.read(&is_over);
+            self.handle_io(&is_done);
             self.driver.flush();
         }
-        let may_sleep = which != Turn::Passing && !is_over() && self.messages.is_empty();
-        if may_sleep && which != Turn::InRuntime {
+        let may_sleep = iteration != Iteration::Single && !is_done() && self.messages.is_empty();
+        if may_sleep && iteration != Iteration::InRuntime {
             self.driver.spin(self.flushes.deadline(), || !inbox.is_empty());
         }
-        Some(self.left(may_sleep))
+        Some(self.outcome(may_sleep))
     }
 
-    /// Takes a message of somebody who comes by, if it is settled here: one more stands in line, or a lock is handed over.
-    /// Says whether something is due earlier than before.
+    /// Takes and handles `message` if it only joins an existing local wait queue or hands a lock to
+    /// a local waiter; otherwise leaves it in place. Returns `true` if the loop's next deadline is
+    /// now earlier.
     ///
-    /// Nobody gets ahead in line of who is still to be heard. A release may: what was asked for its lock finds it gone.
-    pub(super) fn visit(&mut self, inbox: &Inbox, message: &mut Option<Message>) -> bool {
+    /// An acquire never overtakes a queued message, which keeps the wait queue in order. A release
+    /// may: queued messages about the same lock then find it released.
+    pub(super) fn try_inline(&mut self, inbox: &Inbox, message: &mut Option<Message>) -> bool {
         let engine = self.driver.engine();
-        let is_settled_here = match message {
+        let is_inline = match message {
             Some(Message::Acquire { spec, answer, .. }) => {
                 let is_next = self.messages.is_empty() && inbox.is_empty();
-                is_next && engine.has_line(spec.kind, answer.to.resource())
+                is_next && engine.has_line(spec.kind, answer.target.resource())
             }
             Some(Message::Release { lease: Some(lease), at_least: Ttl::NONE, .. }) => {
                 engine.has_heir(clock::now(), *lease)
             }
             _ => false,
         };
-        let Some(message) = message.take_if(|_| is_settled_here) else {
+        let Some(message) = message.take_if(|_| is_inline) else {
             return false;
         };
         let due = |core: &Self| core.due().map_or(u64::MAX, Time::as_nanos);
         let before = due(self);
-        self.take(message);
-        self.tell();
+        self.handle_message(message);
+        self.dispatch_events();
         self.driver.flush();
         due(self) < before
     }
 
-    fn left(&self, may_sleep: bool) -> Left {
+    fn outcome(&self, may_sleep: bool) -> Outcome {
         let due = self.due();
-        let nap = if may_sleep { due.map(clock::nap_until) } else { Some(Duration::ZERO) };
-        Left { nap, due, is_awaited: self.is_awaited() }
+        let timeout = if may_sleep { due.map(clock::nap_until) } else { Some(Duration::ZERO) };
+        Outcome { timeout, due, is_awaited: self.is_awaited() }
     }
 
     fn due(&self) -> Option<Time> {
@@ -152,64 +187,71 @@ impl Core {
     }
 
     /// Returns `true` if replies must be read as they arrive: a caller waits for one, or a
-    /// kept-alive lock needs one to bring another node in.
+    /// kept-alive lock needs one for its repair on another node.
     pub(super) fn is_awaited(&self) -> bool {
-        self.owed > 0
+        self.awaited_results > 0
             || !self.flushes.is_empty()
             || !self.messages.is_empty()
-            || self.driver.is_spreading()
+            || self.driver.has_repair_step()
     }
 
-    /// The locker is closed, or has failed: whoever waits is told by being forgotten.
+    /// Marks every held lock as lost after the locker has closed or panicked. Dropping the core
+    /// drops its promises, which wakes the waiting callers without a result.
     pub(super) fn close(self) {
         self.holders.into_iter().flatten().for_each(|holder| holder.end(LostReason::Closed));
     }
 
-    fn hear(&mut self, inbox: &Inbox) {
+    /// Handles up to [`MESSAGES_PER_ITERATION`] messages, in order.
+    fn handle_messages(&mut self, inbox: &Inbox) {
         if self.messages.is_empty() {
-            inbox.take(&mut self.messages);
+            inbox.take_messages(&mut self.messages);
         }
-        for _ in 0..MESSAGES_PER_TURN {
+        for _ in 0..MESSAGES_PER_ITERATION {
             let Some(message) = self.messages.pop_front() else {
                 break;
             };
-            self.take(message);
-            // At once: a request that failed at once has left its slot to the next one.
-            self.tell();
+            self.handle_message(message);
+            // Dispatch after each message: a request that failed immediately has freed its slot,
+            // and the next request may reuse it.
+            self.dispatch_events();
         }
     }
 
-    fn read(&mut self, is_over: impl Fn() -> bool) {
+    /// Handles pending I/O events and timeouts until there are none left or `is_done` returns
+    /// `true`.
+    fn handle_io(&mut self, is_done: impl Fn() -> bool) {
         while self.driver.advance() {
-            self.tell();
-            if is_over() {
+            self.dispatch_events();
+            if is_done() {
                 break;
             }
         }
     }
 
-    /// Answers those who wait for releases that are answered, or for too long. Says whether that was the end.
+    /// Completes the flushes and quorum waits that have finished or timed out. Returns `true` if
+    /// that finished closing the locker.
     fn end_flushes(&mut self, inbox: &Inbox) -> bool {
-        let over = self.flushes.take_ended(clock::now(), self.driver.engine());
-        let is_end = self.is_closing && self.flushes.is_empty();
-        if is_end {
-            // What is left goes out as far as the sockets take it.
+        let ended = self.flushes.take_ended(clock::now(), self.driver.engine());
+        let is_closed = self.is_closing && self.flushes.is_empty();
+        if is_closed {
+            // Write as much of the remaining output as the sockets accept.
             self.driver.flush();
-            // Whoever is told that the locker is closed finds it so.
+            // Close the inbox before completing the flush, so that the woken caller sees a closed
+            // locker.
             inbox.close();
         }
-        over.into_iter().for_each(|waiting| waiting.end(self.driver.engine()));
-        is_end
+        ended.into_iter().for_each(|pending| pending.end(self.driver.engine()));
+        is_closed
     }
 
-    fn take(&mut self, message: Message) {
+    fn handle_message(&mut self, message: Message) {
         let now = clock::now();
         match message {
-            // What is dropped is answered, by being dropped.
+            // Dropping the message drops its promise, which the caller sees as a closed locker.
             Message::Acquire { .. } | Message::Extend { .. } | Message::Ready { .. }
                 if self.is_closing => {}
             Message::Acquire { spec, answer, trail } => {
-                self.acquire(now, spec, Waiting { answer, trail });
+                self.acquire(now, spec, PendingAcquire { answer, trail });
             }
             Message::Cancel { acquisition } => self.cancel(now, &acquisition),
             Message::Credentials { node, credentials } => {
@@ -222,7 +264,7 @@ impl Core {
                 match (begun, self.holder(lease)) {
                     (Ok(()), Some(holder)) => {
                         holder.extensions.push_back(answer);
-                        self.owed += 1;
+                        self.awaited_results += 1;
                     }
                     (Ok(()), None) => {}
                     (Err(error), _) => answer.complete(Err(error)),
@@ -243,9 +285,10 @@ impl Core {
             #[cfg(feature = "testing")]
             Message::Lose { resource, answer } => {
                 let is_lost = self.driver.engine().lose_all(now, &resource);
-                self.tell();
+                self.dispatch_events();
                 answer.complete(is_lost);
             }
+            #[cfg(feature = "internals")]
             Message::Panic => panic!("asked to"),
             Message::Ready { quorum, answer } => self.flushes.await_nodes(quorum, answer),
             Message::Release { lease, kind, names, token, at_least, answer } => {
@@ -268,24 +311,24 @@ impl Core {
         }
     }
 
-    fn acquire(&mut self, now: Time, spec: Spec<'_>, waiting: Waiting) {
-        let acquisition = &waiting.answer.to;
+    fn acquire(&mut self, now: Time, spec: Spec<'_>, pending: PendingAcquire) {
+        let acquisition = &pending.answer.target;
         let spec = Spec { resource: acquisition.resource(), ..spec };
         let id = self.driver.engine().acquire(now, spec);
         acquisition.request.get_or_init(|| id);
-        *self.waiting.at(id.slot()) = Some(waiting);
-        self.owed += 1;
+        *self.pending.at(id.slot()) = Some(pending);
+        self.awaited_results += 1;
     }
 
     fn cancel(&mut self, now: Time, acquisition: &Arc<Acquisition>) {
         let Some(&id) = acquisition.request.get() else {
             return;
         };
-        // It may have been settled, and its slot used again, since.
-        let waiting = self.waiting.at(id.slot());
-        if let Some(waiting) = waiting.take_if(|waiting| waiting.answer.is_to(acquisition)) {
-            waiting.trail.cancelled();
-            self.owed -= 1;
+        // The request may have finished, and its slot may belong to another request by now.
+        let pending = self.pending.at(id.slot());
+        if let Some(pending) = pending.take_if(|pending| pending.answer.completes(acquisition)) {
+            pending.trail.cancelled();
+            self.awaited_results -= 1;
             self.driver.engine().cancel(now, id);
         }
     }
@@ -293,7 +336,8 @@ impl Core {
     fn release(&mut self, lease: Option<LeaseId>, own: Ownership<'_>, answer: Option<Releaser>) {
         if let Some(lease) = lease {
             self.end(lease, LostReason::Released);
-            // When the locker is closed the nodes may have answered before the holder asks.
+            // Closing the locker releases every lock, so the result may be known before the guard
+            // asks for it.
             let released = self.released.at(lease.slot()).take_if(|(of, _)| *of == lease);
             if let Some((_, result)) = released {
                 return answer.map_or((), |answer| answer.complete(result));
@@ -302,25 +346,25 @@ impl Core {
         let (now, engine) = (clock::now(), self.driver.engine());
         let lease = lease.unwrap_or_else(|| engine.take_up(now, own));
         let lease = engine.let_go(now, lease, own, answer.is_some());
-        self.owed += usize::from(answer.is_some());
+        self.awaited_results += usize::from(answer.is_some());
         *self.releasing.at(lease.slot()) = answer;
     }
 
-    /// Tells callers what was settled.
-    fn tell(&mut self) {
+    /// Delivers the engine's pending events to the callers and guards that they concern.
+    fn dispatch_events(&mut self) {
         while let Some(event) = self.driver.engine().poll_event() {
             match event {
                 Event::Acquired { request, grant } => self.acquired(request, grant),
                 Event::Attempted { request, attempt } => {
-                    if let Some(waiting) = self.waiting.at(request.slot()) {
-                        waiting.trail.attempted(&attempt);
+                    if let Some(pending) = self.pending.at(request.slot()) {
+                        pending.trail.attempted(&attempt);
                     }
                 }
                 Event::NotAcquired { request, error } => {
-                    if let Some(waiting) = self.waiting.at(request.slot()).take() {
-                        self.owed -= 1;
-                        waiting.trail.not_acquired(&error);
-                        waiting.answer.complete(Err(error));
+                    if let Some(pending) = self.pending.at(request.slot()).take() {
+                        self.awaited_results -= 1;
+                        pending.trail.not_acquired(&error);
+                        pending.answer.complete(Err(error));
                     }
                 }
                 Event::Extended { lease, asked_for, result } => {
@@ -334,7 +378,7 @@ impl Core {
                 }
                 Event::Released { lease, result } => match self.releasing.at(lease.slot()).take() {
                     Some(answer) => {
-                        self.owed -= 1;
+                        self.awaited_results -= 1;
                         answer.complete(result);
                     }
                     None => *self.released.at(lease.slot()) = Some((lease, result)),
@@ -345,19 +389,20 @@ impl Core {
 
     fn acquired(&mut self, request: RequestId, grant: Grant) {
         let lease = grant.lease;
-        let waiting = self.waiting.at(request.slot()).take();
-        let Some(Waiting { answer, mut trail }) = waiting else {
+        let pending = self.pending.at(request.slot()).take();
+        let Some(PendingAcquire { answer, mut trail }) = pending else {
             return self.driver.engine().decline(clock::now(), &grant);
         };
-        self.owed -= 1;
+        self.awaited_results -= 1;
         trail.acquired(&grant.attempt);
-        let (resource, until) = (grant.resource(answer.to.resource()), grant.valid_until);
-        let held = self.spares.claim(|spare| spare.begin(resource, until));
-        let untaken = answer.offer(Ok(Granted { grant, held: held.clone() }));
-        if let Some(Ok(granted)) = untaken {
+        let (resource, until) = (grant.resource(answer.target.resource()), grant.valid_until);
+        let held = self.held_pool.claim(|spare| spare.reset(resource, until));
+        let undelivered = answer.offer(Ok(Granted { grant, held: held.clone() }));
+        if let Some(Ok(granted)) = undelivered {
             trail.ended(|| LostReason::Released);
-            // It may have been lost by now, with nodes still to take it.
-            return self.take(Message::decline(granted));
+            // The caller has stopped waiting. Release by token, because the engine may already have
+            // dropped the lease as lost while nodes can still grant it.
+            return self.handle_message(Message::decline(granted));
         }
         let holder = Holder { lease, held, trail, extensions: VecDeque::new() };
         *self.holders.at(lease.slot()) = Some(holder);
@@ -367,11 +412,11 @@ impl Core {
         let Some(holder) = self.holder(lease) else {
             return;
         };
-        // Whoever is answered looks at the lock next.
+        // Update the shared state first, because the woken caller reads it next.
         holder.held.extended(&result);
         if asked_for {
             if let Some(answer) = holder.extensions.pop_front() {
-                self.owed -= 1;
+                self.awaited_results -= 1;
                 answer.complete(result);
             }
         }
@@ -381,19 +426,47 @@ impl Core {
         self.holders.at(lease.slot()).as_mut().filter(|holder| holder.lease == lease)
     }
 
-    /// The lock is over. What its guard may still want of it, it knows itself.
+    /// Marks a lock as ended and removes its record. The guard keeps everything that a later
+    /// release needs.
     fn end(&mut self, lease: LeaseId, reason: LostReason) {
         if self.holder(lease).is_some() {
             if let Some(holder) = self.holders.at(lease.slot()).take() {
-                self.owed -= holder.extensions.len();
+                self.awaited_results -= holder.extensions.len();
                 holder.end(reason);
             }
         }
     }
 }
 
-/// What was sent for the first of them is to be written, and its answers are to be read, before many more are taken.
-const MESSAGES_PER_TURN: usize = 256;
+/// The core's record of a lock that a guard holds.
+#[derive(Debug)]
+struct Holder {
+    lease: LeaseId,
+    held: Arc<Held>,
+    trail: Trail,
+    /// Callers waiting for extensions, in the order in which the engine completes them.
+    extensions: VecDeque<Promise<Extended>>,
+}
+
+impl Holder {
+    /// Marks the lock as ended and fails its pending extensions.
+    fn end(self, reason: LostReason) {
+        self.held.end(reason);
+        // Prefer the stored reason: the guard may have noticed the expiry before the event loop
+        // did.
+        self.trail.ended(|| self.held.reason().unwrap_or(reason));
+        for extension in self.extensions {
+            extension.complete(Err(match reason {
+                LostReason::Closed => ExtendError::Closed,
+                _ => ExtendError::Expired,
+            }));
+        }
+    }
+}
+
+/// Maximum number of messages handled in one iteration, so that a long queue does not delay the
+/// writes and replies for the first ones.
+const MESSAGES_PER_ITERATION: usize = 256;
 
 #[cfg(test)]
 mod tests {
@@ -410,14 +483,14 @@ mod tests {
             engine::Engine,
             rules::keep_alive::{Care, Steps},
         },
-        service::Promise,
         testing::{Server, Servers},
         types::fencing::Fencing,
     };
 
     const TTL: Duration = Duration::from_secs(3600);
 
-    /// One that is kept alive: nothing but its release will end it soon.
+    /// Builds an acquire message for a kept-alive lock with a long TTL, which only a release will
+    /// end during a test.
     fn acquire(deadline: Option<Time>) -> (Message, Arc<Acquisition>) {
         let config = Builder::new().node("redis://a").parse().unwrap();
         let ttl = config.parse_ttl(TTL).unwrap();
@@ -441,34 +514,35 @@ mod tests {
         (Message::Acquire { spec, answer: promise, trail }, answer)
     }
 
-    /// Its other tasks would stand still meanwhile.
+    /// Spinning would block the runtime's other tasks.
     #[test]
-    fn nobody_spins_in_a_runtime() {
+    fn runtime_task_does_not_spin() {
         let servers = Servers::start(1).unwrap();
         let config = Builder::new().nodes(servers.tcp_urls()).spin(Duration::from_millis(1));
         let (driver, _) = connect::quorum(&config.parse().unwrap()).unwrap();
-        let (chair, watch) = (driver.watch().unwrap(), driver.watch().unwrap());
-        let inbox = Inbox::new(chair, watch.alarm().unwrap()).unwrap();
+        let (caller_poller, poller) = (driver.poller().unwrap(), driver.poller().unwrap());
+        let inbox = Inbox::new(caller_poller, poller.waker().unwrap()).unwrap();
         let mut core = Core::new(driver, TTL);
         servers.iter().for_each(|server| server.pause().unwrap());
         let (message, _answer) = acquire(None);
-        core.take(message);
+        core.handle_message(message);
         let polls = (0..10).map(|_| {
             let before = core.driver.counts().polls;
-            core.turn(&inbox, Turn::InRuntime, || false).unwrap();
+            core.iterate(&inbox, Iteration::InRuntime, || false).unwrap();
             core.driver.counts().polls - before
         });
         assert_eq!(polls.min(), Some(1));
     }
 
-    fn turn_while(core: &mut Core, condition: impl Fn(&mut Engine) -> bool) {
+    fn run_while(core: &mut Core, condition: impl Fn(&mut Engine) -> bool) {
         while condition(core.driver.engine()) {
             core.driver.turn(None);
-            core.tell();
+            core.dispatch_events();
         }
     }
 
-    /// Unless the loop is awaited, no thread watches the sockets for a while after a caller returns.
+    /// Unless the loop is awaited, no thread watches the sockets for a while after a caller
+    /// returns.
     #[test]
     fn late_grant_is_awaited_only_if_it_needs_an_extension() {
         for fencing in [Fencing::Off, Fencing::OneRoundTrip, Fencing::Confirmed] {
@@ -476,114 +550,117 @@ mod tests {
             let builder = Builder::new().nodes(servers.tcp_urls()).connect_timeout(TTL / 60);
             let (driver, _) = connect::quorum(&builder.parse().unwrap()).unwrap();
             let mut core = Core::new(driver, TTL);
-            turn_while(&mut core, |engine| engine.stats().nodes.iter().any(|node| !node.ready));
+            run_while(&mut core, |engine| engine.stats().nodes.iter().any(|node| !node.ready));
             servers[2].pause().unwrap();
             let (mut message, acquired) = acquire(None);
             if let Message::Acquire { spec, .. } = &mut message {
                 spec.fencing = fencing;
             }
-            core.take(message);
-            turn_while(&mut core, |_| !acquired.answer().is_over());
+            core.handle_message(message);
+            run_while(&mut core, |_| !acquired.answer().is_done());
             let is_fenced = fencing != Fencing::Off;
             assert_eq!(core.is_awaited(), is_fenced, "{fencing:?}");
 
             servers[2].resume().unwrap();
-            turn_while(&mut core, |engine| engine.stats().extended < u64::from(is_fenced));
+            run_while(&mut core, |engine| engine.stats().extended < u64::from(is_fenced));
             assert!(!core.is_awaited(), "{fencing:?}");
         }
     }
 
-    /// Somebody had the core when the second one came, who is in the inbox.
+    /// The second request is still in the inbox, as if the core had been locked when it was sent,
+    /// so the third must not be handled inline.
     #[test]
-    fn nobody_gets_ahead_in_line() {
+    fn inline_acquire_does_not_overtake_a_queued_message() {
         let servers = Servers::start(1).unwrap();
         let config = Builder::new().nodes(servers.tcp_urls()).parse().unwrap();
         let (driver, _) = connect::quorum(&config).unwrap();
-        let (chair, stand_by) = (driver.watch().unwrap(), driver.watch().unwrap());
-        let inbox = Inbox::new(chair, stand_by.alarm().unwrap()).unwrap();
+        let (caller_poller, poller) = (driver.poller().unwrap(), driver.poller().unwrap());
+        let inbox = Inbox::new(caller_poller, poller.waker().unwrap()).unwrap();
         let mut core = Core::new(driver, TTL);
-        let patient = || acquire(Some(clock::now().after(TTL)));
-        core.take(patient().0);
-        let (second, third) = (patient(), patient());
+        let waiter = || acquire(Some(clock::now().after(TTL)));
+        core.handle_message(waiter().0);
+        let (second, third) = (waiter(), waiter());
         inbox.send(second.0);
         let mut message = Some(third.0);
-        core.visit(&inbox, &mut message);
-        assert!(message.is_some(), "the third is in line before the second");
-        core.hear(&inbox);
-        core.visit(&inbox, &mut message);
-        assert!(message.is_none(), "nobody is before it any more");
+        core.try_inline(&inbox, &mut message);
+        assert!(message.is_some(), "the third request overtook the second");
+        core.handle_messages(&inbox);
+        core.try_inline(&inbox, &mut message);
+        assert!(message.is_none(), "the inbox is empty, so it should be handled inline");
     }
 
-    /// Its future is gone, and the thread has not heard of it when the nodes grant the lock.
+    /// The future is dropped, but the nodes grant the lock before its `Cancel` message is handled.
     #[test]
-    fn a_lock_that_comes_when_nobody_waits_any_more_is_released() {
-        grant_to_nobody(|_| {});
+    fn lock_granted_to_an_abandoned_request_is_released() {
+        grant_to_abandoned_request(|_| {});
     }
 
-    /// And then the thread was held up until it was over.
+    /// The future is dropped, and the loop stalls until the granted lock has expired.
     #[test]
-    fn a_lock_that_is_lost_before_anybody_is_told_is_released() {
-        grant_to_nobody(|engine| {
+    fn lock_lost_before_delivery_is_released() {
+        grant_to_abandoned_request(|engine| {
             engine.handle_timeout(clock::now().after(TTL));
             assert_eq!(engine.stats().lost, 1);
         });
     }
 
-    /// What a lock's signal says when the answer to its extension is there.
-    struct Look(Arc<Held>, OnceLock<Option<LostReason>>);
+    /// A waker that records a lock's loss reason at the moment it is woken.
+    struct ReasonRecorder(Arc<Held>, OnceLock<Option<LostReason>>);
 
-    impl Wake for Look {
+    impl Wake for ReasonRecorder {
         fn wake(self: Arc<Self>) {
             let _ = self.1.set(self.0.reason());
         }
     }
 
     #[test]
-    fn who_is_told_that_a_lock_is_lost_finds_it_so() {
+    fn lock_is_marked_lost_before_a_failed_extension_wakes_its_caller() {
         let servers = Servers::start(3).unwrap();
         let config = Builder::new().nodes(servers.tcp_urls()).parse().unwrap();
         let (driver, _) = connect::quorum(&config).unwrap();
         let mut core = Core::new(driver, TTL);
-        // Where one is away, the first refusal leaves no quorum to extend it, and the second says that it is lost.
-        turn_while(&mut core, |engine| engine.stats().nodes.iter().any(|node| !node.ready));
+        // Wait for all nodes. With one disconnected, the first refusal would fail the extension and
+        // only the second would mark the lock as lost.
+        run_while(&mut core, |engine| engine.stats().nodes.iter().any(|node| !node.ready));
         let (message, acquired) = acquire(None);
-        core.take(message);
-        turn_while(&mut core, |_| !acquired.answer().is_over());
+        core.handle_message(message);
+        run_while(&mut core, |_| !acquired.answer().is_done());
         let Granted { grant, held, .. } = acquired.answer().wait().unwrap().unwrap();
         servers.iter().for_each(|server| drop(server.command(&["DEL", "r"]).unwrap()));
         let (promise, answer) = Promise::new();
         let ttl = config.parse_ttl(TTL).unwrap();
         let lease = grant.lease;
-        core.take(Message::Extend {
+        core.handle_message(Message::Extend {
             lease,
             ttl,
             node_timeout: TTL,
             shares: false,
             answer: promise,
         });
-        let look = Arc::new(Look(held, OnceLock::new()));
-        let waker = look.clone().into();
+        let recorder = Arc::new(ReasonRecorder(held, OnceLock::new()));
+        let waker = recorder.clone().into();
         assert!(answer.poll(&mut Context::from_waker(&waker)).is_pending());
-        turn_while(&mut core, |_| !answer.is_over());
-        assert_eq!(look.1.get(), Some(&Some(LostReason::Refused)));
+        run_while(&mut core, |_| !answer.is_done());
+        assert_eq!(recorder.1.get(), Some(&Some(LostReason::Refused)));
     }
 
-    /// Has the nodes grant a lock that is given back by the thread alone.
-    fn grant_to_nobody(before_it_is_told: impl Fn(&mut Engine)) {
+    /// Lets the nodes grant a lock whose caller has stopped waiting, and checks that the core
+    /// releases it.
+    fn grant_to_abandoned_request(before_dispatch: impl Fn(&mut Engine)) {
         let servers = Servers::start(3).unwrap();
         let config = Builder::new().nodes(servers.tcp_urls()).parse().unwrap();
         let (driver, _) = connect::quorum(&config).unwrap();
         let mut core = Core::new(driver, TTL);
         let (message, answer) = acquire(None);
-        core.take(message);
+        core.handle_message(message);
         assert!(answer.answer().abandon().is_pending());
         while core.driver.engine().stats().acquired == 0 {
             core.driver.turn(None);
         }
-        before_it_is_told(core.driver.engine());
-        core.tell();
-        core.take(Message::Cancel { acquisition: answer });
-        turn_while(&mut core, |engine| engine.releasing() > 0);
+        before_dispatch(core.driver.engine());
+        core.dispatch_events();
+        core.handle_message(Message::Cancel { acquisition: answer });
+        run_while(&mut core, |engine| engine.releasing() > 0);
         let is_free = |server: &Server| server.get("r").unwrap().is_none();
         assert!(servers.iter().all(is_free));
         assert!(core.holders.into_iter().all(|holder| holder.is_none()));

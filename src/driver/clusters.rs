@@ -1,0 +1,211 @@
+//! I/O for nodes that are Redis Clusters.
+//!
+//! The router in [`crate::redlock::cluster`] makes a whole cluster look like one server to the
+//! engine, but does no I/O. This module opens a link to each server that the router needs and moves
+//! bytes between the engine, the router and those links.
+
+use std::{sync::Arc, time::Duration};
+
+use super::{
+    link::LinkConfig,
+    network::{IoEvent, Network},
+};
+use crate::{
+    config::{Address, Credentials, Host},
+    error::NodeError,
+    redlock::{
+        cluster::{Cluster, Endpoint, Event, ServerId, Wish},
+        engine::Engine,
+        rules::quarantine::Forgotten,
+        util::nodes::NodeId,
+    },
+    types::time::Time,
+};
+
+/// The cluster nodes of a driver. Usually empty.
+#[derive(Debug, Default)]
+pub(super) struct Clusters(Vec<ClusterNode>);
+
+/// A node that is a cluster: its router and the links to its servers.
+#[derive(Debug)]
+pub(super) struct ClusterNode {
+    pub(super) node: NodeId,
+    pub(super) router: Cluster,
+    /// Template for the link to each server. Only the address differs between servers.
+    link_config: LinkConfig,
+    /// The network's link ID for each server, indexed by `ServerId`.
+    links: Vec<NodeId>,
+}
+
+impl Clusters {
+    pub(super) fn add(&mut self, node: NodeId, router: Cluster, link_config: LinkConfig) {
+        self.0.push(ClusterNode { node, router, link_config, links: Vec::new() });
+    }
+
+    pub(super) fn get(&self, node: NodeId) -> Option<&ClusterNode> {
+        self.0.iter().find(|cluster_node| cluster_node.node == node)
+    }
+
+    /// Returns the cluster state of `node`, or `None` if it is not a cluster.
+    pub(super) fn get_mut(&mut self, node: NodeId) -> Option<&mut ClusterNode> {
+        self.0.iter_mut().find(|cluster_node| cluster_node.node == node)
+    }
+
+    /// Returns the earliest deadline of any cluster router.
+    pub(super) fn timeout(&self) -> Option<Time> {
+        self.0.iter().filter_map(|cluster_node| cluster_node.router.poll_timeout()).min()
+    }
+
+    /// Handles each router's timeouts, then closes, connects and writes for it without blocking.
+    pub(super) fn flush(&mut self, now: Time, network: &mut Network) {
+        for cluster_node in &mut self.0 {
+            cluster_node.router.handle_timeout(now);
+            cluster_node.apply_actions(network);
+            cluster_node.write(network);
+            if cluster_node.router.has_told() {
+                network.notify_router_output(cluster_node.node);
+            }
+        }
+    }
+
+    /// Returns the cluster node that `link` belongs to, or `link` itself if that is a cluster node.
+    pub(super) fn node_of(&self, link: NodeId) -> Option<NodeId> {
+        let cluster_node = self.0.iter().find(|it| it.node == link || it.links.contains(&link))?;
+        Some(cluster_node.node)
+    }
+
+    /// Passes an I/O event to its cluster's router, and the router's output to the engine, which
+    /// may produce engine events.
+    pub(super) fn handle_io_event(
+        &mut self,
+        now: Time,
+        event: IoEvent,
+        network: &mut Network,
+        engine: &mut Engine,
+    ) {
+        let link = event.node();
+        let node = self.node_of(link);
+        let Some(cluster_node) = node.and_then(|node| self.get_mut(node)) else {
+            return;
+        };
+        let server = cluster_node.links.iter().position(|it| *it == link);
+        if let Some(server) = server.and_then(ServerId::at) {
+            cluster_node.handle_io_event(now, server, event, network);
+        }
+        cluster_node.forward_to_engine(now, engine);
+        cluster_node.apply_actions(network);
+    }
+}
+
+impl ClusterNode {
+    fn handle_io_event(
+        &mut self,
+        now: Time,
+        server: ServerId,
+        event: IoEvent,
+        network: &mut Network,
+    ) {
+        match event {
+            IoEvent::FilesRead(link, credentials) => {
+                credentials.iter().for_each(|it| self.router.set_credentials(it));
+                // If the connection attempt has already ended, the next one uses the file contents.
+                if network.is_reading(link) {
+                    network.continue_connect(link);
+                }
+            }
+            IoEvent::MasterChanged(..) | IoEvent::Resolved(_) | IoEvent::RouterOutput(_) => {}
+            IoEvent::Connected(_) => self.router.handle_connected(server),
+            IoEvent::Input(_, len) => self.router.handle_input(now, server, network.input(len)),
+            IoEvent::Disconnected(_, error) => {
+                self.router.handle_disconnected(now, server, error);
+            }
+        }
+    }
+
+    /// Opens and closes the connections that the router has requested.
+    pub(super) fn apply_actions(&mut self, network: &mut Network) {
+        while let Some(action) = self.router.poll_wish() {
+            match action {
+                Wish::Close(server) => {
+                    network.close(self.links[server.index()]);
+                }
+                Wish::Open(server, endpoint) => self.open(server, &endpoint, network),
+            }
+        }
+    }
+
+    fn open(&mut self, server: ServerId, endpoint: &Endpoint, network: &mut Network) {
+        while self.links.len() <= server.index() {
+            let Some(link) = network.add(self.link_config.clone()) else {
+                return; // Out of link IDs. The router sees this as a connect timeout.
+            };
+            self.links.push(link);
+        }
+        let link = self.links[server.index()];
+        let address = Address::told(&endpoint.host, endpoint.port);
+        let unknown = || NodeError::Config("no address that can be connected to".into());
+        match address.ok_or_else(unknown).and_then(|address| network.set_address(link, address)) {
+            Ok(()) => network.open(link),
+            Err(error) => network.disconnected(link, error),
+        }
+    }
+
+    fn write(&mut self, network: &mut Network) {
+        for server in self.router.servers() {
+            let outgoing = self.router.outgoing(server);
+            if !outgoing.is_empty() {
+                let written = network.write(self.links[server.index()], outgoing);
+                self.router.wrote(server, written);
+            }
+        }
+    }
+
+    pub(super) fn set_credentials(&mut self, credentials: &Credentials, network: &mut Network) {
+        self.link_config.password_file = None;
+        self.links.iter().for_each(|link| network.forget_password_file(*link));
+        self.router.set_credentials(credentials);
+    }
+
+    /// Closes all connections to the cluster. Returns an error naming the unresponsive servers, if
+    /// there were any.
+    pub(super) fn close(&mut self, now: Time, network: &mut Network) -> Option<NodeError> {
+        let silence = self.router.silence();
+        self.router.close(now);
+        self.apply_actions(network);
+        silence
+    }
+
+    /// Passes the router's replies and connection events to the engine, as if they came from one
+    /// server.
+    fn forward_to_engine(&mut self, now: Time, engine: &mut Engine) {
+        let answers = self.router.answers();
+        if !answers.is_empty() {
+            engine.handle_input(now, self.node, answers);
+            self.router.heard();
+        }
+        match self.router.poll_event() {
+            Some(Event::Ready(traits)) => engine.handle_greeted(now, self.node, *traits),
+            Some(Event::Ended(error)) => engine.handle_disconnected(now, self.node, error),
+            None => {}
+        }
+    }
+
+    pub(super) fn stale_certificates(&self, network: &Network) -> Option<Arc<str>> {
+        self.links.iter().find_map(|link| network.stale_certificates(*link))
+    }
+
+    /// Returns the longest remaining quarantine in the cluster, and how often its masters were
+    /// restarted or replaced.
+    pub(super) fn restarts(&self, now: Time, forgotten: Forgotten) -> (Option<Duration>, u64) {
+        (self.router.stays_away(now, forgotten), self.router.restarts())
+    }
+}
+
+/// Converts a TCP address to a cluster endpoint. Returns `None` for any other kind of address.
+pub(super) fn endpoint(address: &Address) -> Option<Endpoint> {
+    match address {
+        Address::Tcp { host: Host::Ip(ip), port } => Some(Endpoint::new(ip.to_string(), *port)),
+        Address::Tcp { host: Host::Name(name), port } => Some(Endpoint::new(name.clone(), *port)),
+        _ => None,
+    }
+}

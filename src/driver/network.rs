@@ -1,0 +1,578 @@
+//! The sockets of an event loop, and the queue of I/O events from them.
+//!
+//! This module does not call the engine. A failure during a write is queued as an event like any
+//! other, so it cannot change the engine's output while that is being written.
+
+use std::{collections::VecDeque, io, sync::Arc, time::Duration};
+
+use mio::{Events, Poll, Token, Waker, event::Event};
+
+#[cfg(feature = "tokio")]
+use super::poller::RuntimePoller;
+use super::{
+    clock,
+    files::{FileContents, FileReader},
+    link::{Link, LinkConfig, NODE_BITS, State},
+    poller::Poller,
+    resolve::Resolver,
+    sentinels::MasterStatus,
+    socket::Target,
+    tls::explained,
+};
+use crate::{
+    config::{Address, Credentials, Host},
+    error::{NodeError, ProtocolError},
+    redlock::util::nodes::NodeId,
+    types::time::Time,
+};
+
+/// A set of links on one mio poll instance, with the helpers that read files and resolve names for
+/// them. Links are addressed by `NodeId`, including those to cluster servers and sentinels.
+#[derive(Debug)]
+pub(super) struct Network {
+    poll: Poll,
+    events: Events,
+    /// `true` if the last poll returned all the events that were ready.
+    is_drained: bool,
+    reader: FileReader,
+    resolver: Resolver,
+    waker: Arc<Waker>,
+    links: Vec<Link>,
+    connect_timeout: Duration,
+    /// Socket readiness that has been polled but not yet handled.
+    ready: VecDeque<Readiness>,
+    /// Readiness of sockets in a TLS handshake. Handshakes are CPU-intensive, so they are handled
+    /// after all other sockets.
+    handshakes: VecDeque<Readiness>,
+    /// Number of TLS handshake steps that may run before the sockets are polled again.
+    handshake_budget: usize,
+    /// Events waiting to be returned by [`next`](Self::next).
+    queue: VecDeque<IoEvent>,
+    input: Box<[u8]>,
+    counts: IoCounts,
+}
+
+/// Something that happened on one link of a [`Network`].
+#[derive(Debug)]
+pub(super) enum IoEvent {
+    /// The link's files were read. Carries the credentials if it has a password file.
+    FilesRead(NodeId, Option<Credentials>),
+    /// The link now leads to a different Sentinel master, whose address is given.
+    MasterChanged(NodeId, Box<str>),
+    /// The host name was resolved, or the sentinels reported a master.
+    Resolved(NodeId),
+    Connected(NodeId),
+    /// This many bytes were read. [`Network::input`] returns them until the next event is taken.
+    Input(NodeId, usize),
+    /// The router of a cluster node has output for the engine. Such a node has no socket of its
+    /// own.
+    RouterOutput(NodeId),
+    /// The connection was closed or could not be established.
+    Disconnected(NodeId, NodeError),
+}
+
+impl IoEvent {
+    pub(super) fn node(&self) -> NodeId {
+        match self {
+            Self::FilesRead(node, _)
+            | Self::MasterChanged(node, _)
+            | Self::Resolved(node)
+            | Self::Connected(node)
+            | Self::Input(node, _)
+            | Self::RouterOutput(node)
+            | Self::Disconnected(node, _) => *node,
+        }
+    }
+}
+
+/// Counts of system calls, for tests and tuning.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct IoCounts {
+    /// Polls for socket events.
+    pub polls: u64,
+    /// Polls with a non-zero timeout, which may have slept.
+    pub sleeps: u64,
+    /// Reads from sockets.
+    pub reads: u64,
+    /// Writes to sockets.
+    pub writes: u64,
+}
+
+impl Network {
+    pub(super) fn new(
+        nodes: impl Iterator<Item = (NodeId, LinkConfig)>,
+        connect_timeout: Duration,
+    ) -> io::Result<Self> {
+        let poll = Poll::new()?;
+        let waker = Arc::new(Waker::new(poll.registry(), WAKE)?);
+        let link = |(node, link_config)| Link::new(node, link_config, &waker);
+        Ok(Self {
+            links: nodes.map(link).collect(),
+            poll,
+            events: Events::with_capacity(EVENTS_PER_POLL),
+            is_drained: true,
+            reader: FileReader::new(waker.clone()),
+            resolver: Resolver::new(waker.clone()),
+            waker,
+            connect_timeout,
+            ready: VecDeque::with_capacity(EVENTS_PER_POLL),
+            handshakes: VecDeque::new(),
+            handshake_budget: 0,
+            queue: VecDeque::with_capacity(EVENTS_PER_POLL),
+            input: vec![0; INPUT_BYTES].into(),
+            counts: IoCounts::default(),
+        })
+    }
+
+    /// Creates a poller on which a thread can wait for socket events while others use the sockets.
+    pub(super) fn poller(&self) -> io::Result<Poller> {
+        Poller::new(&self.poll)
+    }
+
+    #[cfg(feature = "tokio")]
+    pub(super) fn runtime_poller(
+        &self,
+        runtime: &tokio::runtime::Handle,
+    ) -> io::Result<RuntimePoller> {
+        RuntimePoller::new(&self.poll, runtime)
+    }
+
+    /// Returns a waker that interrupts the current or next [`wait`](Self::wait).
+    pub(super) fn waker(&self) -> Arc<Waker> {
+        self.waker.clone()
+    }
+
+    pub(super) fn counts(&self) -> IoCounts {
+        self.counts
+    }
+
+    /// Returns the reason why a link's renewed certificates are not in use, if there is one.
+    pub(super) fn stale_certificates(&self, node: NodeId) -> Option<Arc<str>> {
+        self.links[node.index()].stale_certificates()
+    }
+
+    /// Returns `true` if events are waiting to be handled, or if the last poll may have left some
+    /// in the kernel.
+    pub(super) fn has_pending(&self) -> bool {
+        let has_read_all = self.ready.is_empty() && self.queue.is_empty();
+        !has_read_all || !self.is_drained || !self.handshakes.is_empty()
+    }
+
+    /// Returns the time at which [`connect_due`](Self::connect_due) should next be called.
+    pub(super) fn timeout(&self) -> Option<Time> {
+        self.links.iter().filter_map(Link::next_at).min()
+    }
+
+    /// Polls the sockets, blocking for at most `timeout`. [`next`](Self::next) returns the
+    /// resulting events.
+    pub(super) fn wait(&mut self, timeout: Option<Duration>) {
+        self.handshake_budget = 1;
+        self.counts.polls += 1;
+        self.counts.sleeps += u64::from(timeout != Some(Duration::ZERO));
+        // Treat an interrupted poll as one without events. A valid poll instance has no other
+        // errors, and the deadlines would still apply if it did.
+        self.is_drained = self.poll.poll(&mut self.events, timeout).is_ok();
+        if self.is_drained {
+            let before = self.ready.len();
+            self.ready.extend(self.events.iter().map(Readiness::from_event));
+            self.is_drained = self.ready.len() - before < EVENTS_PER_POLL;
+        }
+    }
+
+    /// Lets all ready TLS handshakes advance before the next poll. Called before timeouts are
+    /// handled, so that no handshake times out only because it was queued behind others.
+    pub(super) fn unthrottle_handshakes(&mut self) {
+        self.handshake_budget = self.handshakes.len() + 1;
+    }
+
+    /// Returns the next I/O event, reading from ready sockets as needed. Never blocks.
+    pub(super) fn next(&mut self) -> Option<IoEvent> {
+        while self.queue.is_empty() {
+            match self.ready.pop_front() {
+                Some(readiness) if readiness.token == WAKE => {
+                    self.handle_file_reads();
+                    self.handle_lookups();
+                    self.handle_master_changes();
+                }
+                Some(readiness) => self.handle_readiness(readiness),
+                // TLS handshakes come last, so that they do not delay replies.
+                None => self.advance_tls_handshake()?,
+            }
+        }
+        self.queue.pop_front()
+    }
+
+    /// Returns the bytes of the latest [`IoEvent::Input`].
+    pub(super) fn input(&self, len: usize) -> &[u8] {
+        &self.input[..len]
+    }
+}
+
+// Connecting, writing and closing.
+impl Network {
+    /// Closes a link and discards its queued events, except for master changes. Returns an error if
+    /// the link's state explains why it was unresponsive.
+    pub(super) fn close(&mut self, node: NodeId) -> Option<NodeError> {
+        let is_kept = |it: &IoEvent| it.node() != node || matches!(it, IoEvent::MasterChanged(..));
+        self.queue.retain(is_kept);
+        self.links[node.index()].close(self.poll.registry())
+    }
+
+    /// Stops using a link's password file, and discards credentials from it that are still queued.
+    pub(super) fn forget_password_file(&mut self, node: NodeId) {
+        let link = &mut self.links[node.index()];
+        (link.password_file, link.was_read) = (None, true);
+        for event in &mut self.queue {
+            match event {
+                IoEvent::FilesRead(id, credentials) if *id == node => *credentials = None,
+                _ => {}
+            }
+        }
+    }
+
+    /// Returns `true` if a link's connection attempt is waiting for files to be read.
+    pub(super) fn is_reading(&self, node: NodeId) -> bool {
+        self.links[node.index()].is_reading()
+    }
+
+    /// Starts to connect a closed link, first reading its password and certificate files if it has
+    /// any.
+    pub(super) fn open(&mut self, node: NodeId) {
+        let link = &mut self.links[node.index()];
+        if !link.wants_files() {
+            return self.continue_connect(node);
+        }
+        link.state = State::ReadingFiles;
+        if !std::mem::replace(&mut link.is_being_read, true) {
+            if let Err(error) = self.reader.read(node, link.password_file.clone(), link.tls.clone())
+            {
+                link.is_being_read = false;
+                self.disconnected(node, error.into());
+            }
+        }
+    }
+
+    /// Continues a connection attempt once its files are read: waits for the sentinels or a name
+    /// lookup if necessary, and otherwise connects.
+    pub(super) fn continue_connect(&mut self, node: NodeId) {
+        let link = &mut self.links[node.index()];
+        match link.follow_master() {
+            Ok(Some(false)) => {}
+            Ok(Some(true)) => {
+                let master = link.address.to_string().into();
+                self.queue.push_back(IoEvent::MasterChanged(node, master));
+            }
+            Ok(None) => return link.state = State::AwaitingMaster,
+            Err(error) => return self.disconnected(node, error),
+        }
+        let target = match &link.address {
+            // A cluster has no connection of its own.
+            Address::Cluster(_) | Address::Service(_) => return link.state = State::AwaitingMaster,
+            Address::Unix(path) => Target::Unix(path.clone()),
+            Address::Tcp { host: Host::Ip(ip), port } => Target::Tcp((*ip, *port).into()),
+            Address::Tcp { host: Host::Name(name), .. } => {
+                match self.resolver.resolve(name) {
+                    Ok(None) => link.state = State::Resolving,
+                    Ok(Some(addresses)) => {
+                        link.resolved(addresses, clock::now(), self.connect_timeout);
+                        self.connect(node);
+                    }
+                    Err(error) => self.disconnected(node, error.into()),
+                }
+                return;
+            }
+        };
+        link.race(vec![target], clock::now(), self.connect_timeout);
+        self.connect(node);
+    }
+
+    /// Tries the next address of each link whose earlier addresses have not responded in time.
+    pub(super) fn connect_due(&mut self) {
+        for index in 0..self.links.len() {
+            let link = &self.links[index];
+            if link.next_at().is_some_and(|at| at <= clock::now()) {
+                self.connect(link.node());
+            }
+        }
+    }
+
+    /// Writes as much as a link accepts and returns the number of bytes written. If the link's
+    /// Sentinel master is no longer trusted, disconnects instead.
+    pub(super) fn write(&mut self, node: NodeId, bytes: &[u8]) -> usize {
+        if let Some(why) = self.links[node.index()].untrusted_master_error() {
+            self.disconnected(node, why);
+        }
+        let State::Open(transport) = &mut self.links[node.index()].state else {
+            return 0;
+        };
+        if transport.write_error.is_some() || !transport.socket.is_writable() {
+            return 0;
+        }
+        self.counts.writes += 1;
+        let (written, is_broken) = transport.write(bytes, self.poll.registry());
+        if is_broken {
+            // Read what the peer has already sent before reporting the failure.
+            self.ready.push_back(Readiness::closed(transport.socket.token()));
+        }
+        #[cfg(feature = "testing")]
+        self.ready.extend(
+            transport.socket.has_replies().then(|| Readiness::readable(transport.socket.token())),
+        );
+        written
+    }
+}
+
+// Links to the servers of a cluster.
+impl Network {
+    /// Adds a link for a cluster server. Returns `None` if there are no link IDs left.
+    pub(super) fn add(&mut self, link_config: LinkConfig) -> Option<NodeId> {
+        let node = NodeId::at(self.links.len()).filter(|node| node.index() >> NODE_BITS == 0)?;
+        self.links.push(Link::new(node, link_config, &self.waker));
+        Some(node)
+    }
+
+    /// Sets the address that a link uses for future connections.
+    pub(super) fn set_address(&mut self, node: NodeId, address: Address) -> Result<(), NodeError> {
+        self.links[node.index()].set_address(address)
+    }
+
+    /// Queues an event that makes the driver collect the output of a cluster node's router.
+    pub(super) fn notify_router_output(&mut self, node: NodeId) {
+        self.queue.push_back(IoEvent::RouterOutput(node));
+    }
+}
+
+// Results from the file, resolver and sentinel threads.
+impl Network {
+    /// Returns how long sentinels have named the connected server as the master, or zero.
+    pub(super) fn tenure(&self, node: NodeId) -> Duration {
+        let link = &self.links[node.index()];
+        match link.master_state.as_ref().map(|master_state| master_state.status()) {
+            Some(MasterStatus::Master(master))
+                if master.address == link.address && master.is_trusted() =>
+            {
+                master.tenure
+            }
+            _ => Duration::ZERO,
+        }
+    }
+
+    /// Describes a mismatch between the node's sentinel addresses and its actual sentinels.
+    pub(super) fn sentinel_warning(&self, node: NodeId) -> Option<Box<str>> {
+        self.links[node.index()].master_state.as_ref()?.warning()
+    }
+
+    /// Handles finished file reads. Contents that arrive too late for their connection attempt are
+    /// kept for the next.
+    fn handle_file_reads(&mut self) {
+        while let Some(FileContents { node, credentials, tls }) = self.reader.poll() {
+            let link = &mut self.links[node.index()];
+            link.is_being_read = false;
+            link.tls = tls;
+            match credentials.filter(|_| link.password_file.is_some()).transpose() {
+                Ok(credentials) => {
+                    link.was_read = true;
+                    self.queue.push_back(IoEvent::FilesRead(node, credentials));
+                }
+                Err(error) if link.is_reading() => self.disconnected(node, error),
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Handles finished host name lookups for the links that are still waiting for them.
+    fn handle_lookups(&mut self) {
+        while let Some((host, addresses)) = self.resolver.poll() {
+            for index in 0..self.links.len() {
+                let link = &mut self.links[index];
+                let node = link.node();
+                if !link.is_resolving(&host) {
+                    continue;
+                }
+                match addresses.clone() {
+                    Ok(addresses) => {
+                        self.queue.push_back(IoEvent::Resolved(node));
+                        link.resolved(addresses, clock::now(), self.connect_timeout);
+                        self.connect(node);
+                    }
+                    Err(error) => self.disconnected(node, error),
+                }
+            }
+        }
+    }
+
+    /// Handles changes in the masters that sentinels report: resumes the links that wait for a
+    /// master and disconnects those whose master is no longer trusted.
+    fn handle_master_changes(&mut self) {
+        for index in 0..self.links.len() {
+            let link = &self.links[index];
+            let node = link.node();
+            match (
+                &link.state,
+                link.master_state.as_ref().map(|master_state| master_state.status()),
+            ) {
+                (_, None) | (State::Closed | State::ReadingFiles, _) => {}
+                (State::AwaitingMaster, Some(MasterStatus::Pending(_))) => {}
+                (State::AwaitingMaster, Some(MasterStatus::Unavailable(error))) => {
+                    self.disconnected(node, error)
+                }
+                (State::AwaitingMaster, Some(MasterStatus::Master(_))) => {
+                    self.queue.push_back(IoEvent::Resolved(node));
+                    self.continue_connect(node);
+                }
+                _ => {
+                    if let Some(why) = link.untrusted_master_error() {
+                        self.disconnected(node, why);
+                    }
+                }
+            }
+        }
+    }
+}
+
+// Handling socket readiness.
+impl Network {
+    fn handle_readiness(&mut self, readiness: Readiness) {
+        let Some(link) = self.links.get_mut(readiness.node()) else {
+            return;
+        };
+        let node = link.node();
+        if let Some(transport) = link.transport(readiness.token) {
+            if readiness.writable && transport.on_writable(self.poll.registry()) {
+                self.ready.push_back(Readiness::closed(readiness.token));
+            }
+            if readiness.readable {
+                self.read(node, readiness);
+            }
+        } else if link.is_in_tls_handshake(readiness.token) {
+            self.handshakes.push_back(readiness);
+        } else if !link.finish_connect(readiness.token, self.poll.registry()) {
+            self.connect(node);
+        } else if link.is_in_tls_handshake(readiness.token) {
+            self.handshakes.push_back(readiness);
+        } else {
+            self.queue.push_back(IoEvent::Connected(node));
+        }
+    }
+
+    /// Advances one queued TLS handshake. Returns `None` if none is queued or the budget is used
+    /// up.
+    fn advance_tls_handshake(&mut self) -> Option<()> {
+        self.handshake_budget = self.handshake_budget.checked_sub(1)?;
+        let readiness = self.handshakes.pop_front()?;
+        let link = &mut self.links[readiness.node()];
+        let node = link.node();
+        if !link.is_in_tls_handshake(readiness.token) {
+            return Some(());
+        }
+        match link.advance_tls(self.poll.registry()) {
+            Ok(false) => {}
+            Ok(true) => {
+                self.queue.push_back(IoEvent::Connected(node));
+                // Application data may have arrived together with the end of the handshake.
+                self.ready.push_back(Readiness { readable: true, ..readiness });
+            }
+            Err(error) => self.disconnected(node, explained(error)),
+        }
+        Some(())
+    }
+
+    /// Reads from a link once. Queues another read if the buffer was filled or the peer has closed;
+    /// otherwise a short read means that the socket is empty.
+    fn read(&mut self, node: NodeId, readiness: Readiness) {
+        let State::Open(transport) = &mut self.links[node.index()].state else {
+            return;
+        };
+        if readiness.reads >= READS_PER_EVENT {
+            // No command of this client has a reply of several megabytes.
+            return self.disconnected(node, ProtocolError::ReplyTooLarge.into());
+        }
+        let again = Readiness { reads: readiness.reads + 1, ..readiness };
+        self.counts.reads += 1;
+        match transport.read(&mut self.input) {
+            Ok((0, _)) => self.disconnected(node, NodeError::Closed),
+            Ok((len, may_be_more)) => {
+                transport.has_received = true;
+                if may_be_more || readiness.closed {
+                    self.ready.push_front(again);
+                }
+                self.queue.push_back(IoEvent::Input(node, len));
+            }
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {
+                self.ready.push_front(again)
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                if let Some(error) = transport.write_error.take() {
+                    self.disconnected(node, error);
+                }
+            }
+            Err(error) => self.disconnected(node, explained(error)),
+        }
+    }
+
+    /// Starts to connect to the addresses that are due, if the link is connecting.
+    fn connect(&mut self, node: NodeId) {
+        let link = &mut self.links[node.index()];
+        if let Err(error) = link.connect(clock::now(), self.poll.registry()) {
+            self.disconnected(node, error.into());
+        }
+    }
+
+    /// Closes a link and queues a `Disconnected` event with `error`.
+    pub(super) fn disconnected(&mut self, node: NodeId, error: NodeError) {
+        self.links[node.index()].close(self.poll.registry());
+        self.queue.push_back(IoEvent::Disconnected(node, error));
+    }
+}
+
+/// An owned copy of a mio event, which can be queued.
+#[derive(Clone, Copy, Debug)]
+struct Readiness {
+    token: Token,
+    readable: bool,
+    writable: bool,
+    closed: bool,
+    /// Number of reads already made for this event.
+    reads: u32,
+}
+
+impl Readiness {
+    fn from_event(event: &Event) -> Self {
+        let closed = event.is_read_closed() || event.is_error();
+        Self {
+            token: event.token(),
+            readable: event.is_readable() || closed,
+            writable: event.is_writable(),
+            closed,
+            reads: 0,
+        }
+    }
+
+    /// Returns the index of the link that the event is for.
+    fn node(&self) -> usize {
+        self.token.0 & ((1 << NODE_BITS) - 1)
+    }
+
+    /// Returns a synthetic event for a socket that has data to read.
+    #[cfg(feature = "testing")]
+    fn readable(token: Token) -> Self {
+        Self { closed: false, ..Self::closed(token) }
+    }
+
+    /// Returns a synthetic event for a socket that the peer has closed.
+    fn closed(token: Token) -> Self {
+        Self { token, readable: true, writable: false, closed: true, reads: 0 }
+    }
+}
+
+const WAKE: Token = Token(usize::MAX);
+
+/// Capacity of one poll: an event for each of 15 nodes and the waker. If it is reached, the sockets
+/// are polled again.
+const EVENTS_PER_POLL: usize = 16;
+/// Size of the read buffer. Most replies are a few bytes, and those to the handshake also fit.
+const INPUT_BYTES: usize = 16 * 1024;
+/// Maximum number of reads for one readiness event, which limits how long one peer can occupy the
+/// loop.
+const READS_PER_EVENT: u32 = 256;

@@ -1,0 +1,187 @@
+//! Waits for an event loop's socket events without holding the loop.
+//!
+//! A [`Poller`] is a second poll instance that watches the file descriptor of the loop's own. It
+//! consumes none of the loop's events, so any thread can run the loop meanwhile, and a sleeper that
+//! never wakes up blocks no other thread.
+//!
+//! Invariant: a socket event ends the next sleep unless another thread has already handled it. This
+//! requires that a woken thread polls the loop until no events remain, or passes that duty to
+//! another thread.
+
+#[cfg(feature = "tokio")]
+use std::task;
+use std::{
+    io,
+    os::fd::{AsRawFd, RawFd},
+    time::Duration,
+};
+
+use mio::{Events, Interest, Poll, Registry, Token, Waker, unix::SourceFd};
+#[cfg(feature = "tokio")]
+use tokio::{io::unix::AsyncFd, runtime::Handle};
+
+/// A poll instance on which one thread sleeps until an event loop has socket events or a
+/// [`PollerWaker`] wakes it.
+#[derive(Debug)]
+pub(crate) struct Poller {
+    poll: Poll,
+    events: Events,
+    /// File descriptor of the event loop's poll instance, which is readable while it has events.
+    loop_fd: RawFd,
+    is_watching: bool,
+    /// `true` if a socket event ended the last sleep.
+    had_event: bool,
+}
+
+/// A handle that interrupts the current or next sleep of one [`Poller`].
+#[derive(Debug)]
+pub(crate) struct PollerWaker {
+    waker: Waker,
+    registry: Registry,
+    loop_fd: RawFd,
+}
+
+impl Poller {
+    pub(super) fn new(loop_poll: &Poll) -> io::Result<Self> {
+        let (poll, loop_fd) = (Poll::new()?, loop_poll.as_raw_fd());
+        register_loop(poll.registry(), loop_fd)?;
+        let events = Events::with_capacity(2);
+        Ok(Self { poll, events, loop_fd, is_watching: true, had_event: false })
+    }
+
+    /// Creates the waker for this poller. Call it at most once.
+    pub(crate) fn waker(&self) -> io::Result<PollerWaker> {
+        let registry = self.poll.registry().try_clone()?;
+        Ok(PollerWaker { waker: Waker::new(&registry, WAKER)?, registry, loop_fd: self.loop_fd })
+    }
+
+    /// Sleeps until a socket event arrives, the waker is used or `timeout` elapses.
+    ///
+    /// Events are edge-triggered, and a non-blocking poll of the loop can miss one while the kernel
+    /// is reporting it to another poller. After a socket event, the next sleep therefore
+    /// re-registers the loop first, which makes the kernel recheck its readiness under the kernel's
+    /// own lock.
+    pub(crate) fn sleep(&mut self, timeout: Option<Duration>) {
+        if self.had_event && self.is_watching {
+            let mut source = SourceFd(&self.loop_fd);
+            // This fails only if the loop no longer exists, in which case there are no more events.
+            let _ = self.poll.registry().reregister(&mut source, LOOP, Interest::READABLE);
+        }
+        // This fails only if it is interrupted, which is a harmless early wakeup.
+        let _ = self.poll.poll(&mut self.events, timeout);
+        self.had_event = self.events.iter().any(|event| event.token() == LOOP);
+        // `PollerWaker::watch_sockets` may have registered the loop from another thread.
+        self.is_watching |= self.had_event;
+    }
+
+    /// Makes socket events end a sleep, including those already pending. Returns `false` if the
+    /// kernel had no resources for the registration.
+    pub(crate) fn watch_sockets(&mut self) -> bool {
+        self.is_watching =
+            self.is_watching || register_loop(self.poll.registry(), self.loop_fd).is_ok();
+        self.is_watching
+    }
+
+    /// Stops socket events from ending a sleep, for use while another thread watches them.
+    pub(crate) fn ignore_sockets(&mut self) {
+        if self.is_watching {
+            let _ = self.poll.registry().deregister(&mut SourceFd(&self.loop_fd));
+            self.is_watching = false;
+        }
+    }
+}
+
+impl PollerWaker {
+    pub(crate) fn wake(&self) {
+        // This fails only if the waker's counter is full, in which case a wakeup is already
+        // pending.
+        let _ = self.waker.wake();
+    }
+
+    /// Makes socket events end the poller's sleep, including one in progress. If that fails, wakes
+    /// the poller instead.
+    pub(crate) fn watch_sockets(&self) {
+        if register_loop(&self.registry, self.loop_fd).is_err() {
+            self.wake();
+        }
+    }
+}
+
+/// Registers the loop's poll descriptor, or re-arms it, so that pending events are reported too.
+/// Fails if the kernel has no resources for it.
+fn register_loop(registry: &Registry, loop_fd: RawFd) -> io::Result<()> {
+    let mut source = SourceFd(&loop_fd);
+    match registry.register(&mut source, LOOP, Interest::READABLE) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            registry.reregister(&mut source, LOOP, Interest::READABLE)
+        }
+        registered => registered,
+    }
+}
+
+/// A registration of an event loop's poll instance with a tokio reactor, which wakes a task for the
+/// loop's socket events without consuming them.
+#[cfg(feature = "tokio")]
+#[derive(Debug)]
+pub(crate) struct RuntimePoller {
+    loop_fd: AsyncFd<Registry>,
+}
+
+#[cfg(feature = "tokio")]
+impl RuntimePoller {
+    /// Registers `loop_poll` with the reactor of `runtime`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the runtime has I/O disabled.
+    pub(super) fn new(loop_poll: &Poll, runtime: &Handle) -> io::Result<Self> {
+        let _inside = runtime.enter();
+        let loop_fd = loop_poll.registry().try_clone()?;
+        // This is deprecated because it assumes that the descriptor stays open and unchanged. That
+        // holds here: the registry owns this duplicate and closes it on drop, after the reactor has
+        // deregistered it.
+        #[allow(deprecated)]
+        let loop_fd = AsyncFd::with_interest(loop_fd, tokio::io::Interest::READABLE)?;
+        Ok(Self { loop_fd })
+    }
+
+    /// Clears the readiness and registers the task to be woken by the next socket event. No event
+    /// is missed if the loop is polled afterwards. Returns `false` if the runtime has shut down.
+    pub(crate) fn rearm(&self, context: &mut task::Context<'_>) -> bool {
+        loop {
+            match self.loop_fd.poll_read_ready(context) {
+                task::Poll::Ready(Ok(mut ready)) => ready.clear_ready(),
+                task::Poll::Ready(Err(_)) => return false,
+                task::Poll::Pending => return true,
+            }
+        }
+    }
+}
+
+const LOOP: Token = Token(0);
+const WAKER: Token = Token(1);
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use super::*;
+
+    #[test]
+    fn unhandled_event_also_ends_the_next_sleep() {
+        const LONG: Duration = Duration::from_secs(60);
+        let mut poll = Poll::new().unwrap();
+        let event = Waker::new(poll.registry(), Token(0)).unwrap();
+        let mut poller = Poller::new(&poll).unwrap();
+        event.wake().unwrap();
+        let started = Instant::now();
+        for _ in 0..3 {
+            poller.sleep(Some(LONG));
+        }
+        assert!(started.elapsed() < LONG);
+        poll.poll(&mut Events::with_capacity(1), Some(Duration::ZERO)).unwrap();
+        let started = Instant::now();
+        poller.sleep(Some(Duration::from_millis(20)));
+        assert!(started.elapsed() >= Duration::from_millis(20));
+    }
+}

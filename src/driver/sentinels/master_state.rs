@@ -1,0 +1,220 @@
+//! The current master of a Sentinel node, shared between the monitor thread and the event loop that
+//! connects to it.
+//!
+//! Invariant: a [`Master`] is not trusted once another has replaced it, or while the sentinels have
+//! not confirmed it recently. A link checks this before each write, so it stops using an old master
+//! in time, however long its event loop was idle.
+
+use std::{
+    sync::{
+        Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use mio::Waker;
+
+use super::census::Census;
+use crate::{config::Address, driver::clock, error::NodeError, types::time::Time};
+
+/// A handle for reading the master that the sentinels report. The monitor thread exits when the
+/// last clone is dropped.
+#[derive(Clone, Debug)]
+pub(in crate::driver) struct MasterState(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    status: Mutex<MasterStatus>,
+    /// Notified when `status` changes, for threads that block until a master is known.
+    status_changed: Condvar,
+    /// Wakes the event loop that connects to the master when `status` changes.
+    listener: OnceLock<Arc<Waker>>,
+    /// Wakes the monitor thread.
+    monitor: OnceLock<Arc<Waker>>,
+    /// `true` if the monitor thread should query the sentinels immediately.
+    is_refresh_requested: AtomicBool,
+    census: Mutex<Census>,
+    census_updated: Condvar,
+}
+
+/// What is currently known about a Sentinel node's master.
+#[derive(Clone, Debug)]
+pub(in crate::driver) enum MasterStatus {
+    /// A query is in progress. Holds the error from the previous one, if that failed.
+    Pending(Option<NodeError>),
+    /// The sentinels report no master, for the given reason.
+    Unavailable(NodeError),
+    Master(Master),
+}
+
+/// A master that a majority of sentinels has reported.
+#[derive(Clone, Debug)]
+pub(in crate::driver) struct Master {
+    pub(in crate::driver) address: Address,
+    /// Time for which a majority of sentinels has reported this master. Zero if unknown.
+    pub(in crate::driver) tenure: Duration,
+    /// End of the trust period in clock nanoseconds, shared by all clones. Set to zero when the
+    /// master is replaced.
+    trusted_until: Arc<AtomicU64>,
+}
+
+impl Master {
+    /// Returns `true` if commands may still be sent to this master.
+    pub(in crate::driver) fn is_trusted(&self) -> bool {
+        clock::now().as_nanos() < self.trusted_until.load(Ordering::SeqCst)
+    }
+}
+
+impl MasterState {
+    pub(super) fn new() -> Self {
+        Self(Arc::new(Shared {
+            status: Mutex::new(MasterStatus::Pending(None)),
+            status_changed: Condvar::new(),
+            listener: OnceLock::new(),
+            monitor: OnceLock::new(),
+            is_refresh_requested: AtomicBool::new(false),
+            census: Mutex::default(),
+            census_updated: Condvar::new(),
+        }))
+    }
+
+    /// Registers the waker of the event loop to notify when the master changes.
+    pub(in crate::driver) fn subscribe(&self, listener: Arc<Waker>) {
+        // Each node belongs to one event loop, so this is set only once.
+        let _ = self.0.listener.set(listener);
+    }
+
+    pub(in crate::driver) fn status(&self) -> MasterStatus {
+        self.0.status().clone()
+    }
+
+    /// Makes the monitor thread query the sentinels immediately. Returns the current master if it
+    /// is still trusted.
+    pub(in crate::driver) fn refresh(&self) -> Option<Master> {
+        let mut status = self.0.status();
+        let (master, why) = match &*status {
+            MasterStatus::Master(master) if master.is_trusted() => (Some(master.clone()), None),
+            MasterStatus::Master(_) => (None, None),
+            MasterStatus::Unavailable(why) => (None, Some(why.clone())),
+            MasterStatus::Pending(why) => (None, why.clone()),
+        };
+        if master.is_none() {
+            *status = MasterStatus::Pending(why);
+        }
+        drop(status);
+        self.0.is_refresh_requested.store(true, Ordering::SeqCst);
+        self.0.wake_monitor();
+        master
+    }
+
+    /// Blocks until the sentinels have reported a master or failed to, or until `until`.
+    pub(super) fn wait(&self, until: Time) -> Result<Master, NodeError> {
+        let mut status = self.0.status();
+        loop {
+            match &*status {
+                MasterStatus::Master(master) => return Ok(master.clone()),
+                MasterStatus::Unavailable(error) => return Err(error.clone()),
+                MasterStatus::Pending(_) => {}
+            }
+            let remaining = until.since(clock::now());
+            if remaining.is_zero() {
+                return Err(NodeError::Timeout);
+            }
+            let waited = self.0.status_changed.wait_timeout(status, remaining);
+            status = waited.unwrap_or_else(PoisonError::into_inner).0;
+        }
+    }
+
+    /// Describes a mismatch between addresses and sentinels, based on the replies so far.
+    pub(in crate::driver) fn warning(&self) -> Option<Box<str>> {
+        self.0.census().warning()
+    }
+
+    /// Waits until every sentinel has replied or failed, or until `deadline`.
+    pub(super) fn wait_for_census(&self, deadline: Time) -> Census {
+        let (census, remaining) = (self.0.census(), deadline.since(clock::now()));
+        let waited =
+            self.0.census_updated.wait_timeout_while(census, remaining, |it| !it.is_complete);
+        waited.unwrap_or_else(PoisonError::into_inner).0.clone()
+    }
+
+    /// Returns the handle through which the monitor thread updates this state.
+    pub(super) fn publisher(&self) -> MasterPublisher {
+        MasterPublisher(Arc::downgrade(&self.0))
+    }
+}
+
+/// The monitor thread's handle for updating a [`MasterState`]. It does not keep that state alive.
+#[derive(Debug)]
+pub(super) struct MasterPublisher(Weak<Shared>);
+
+impl MasterPublisher {
+    pub(super) fn set_monitor_waker(&self, waker: Arc<Waker>) {
+        if let Some(shared) = self.0.upgrade() {
+            let _ = shared.monitor.set(waker);
+        }
+    }
+
+    /// Returns whether a refresh was requested since the last call, or `None` if every
+    /// [`MasterState`] has been dropped and the thread should exit.
+    pub(super) fn take_refresh_request(&self) -> Option<bool> {
+        Some(self.0.upgrade()?.is_refresh_requested.swap(false, Ordering::SeqCst))
+    }
+
+    pub(super) fn set_census(&self, census: Census) {
+        if let Some(shared) = self.0.upgrade() {
+            *shared.census() = census;
+            shared.census_updated.notify_all();
+        }
+    }
+
+    /// Publishes the master, the end of its trust period and its tenure, or why there is none.
+    pub(super) fn publish(&self, result: Result<(&Address, Time, Duration), NodeError>) {
+        let Some(shared) = self.0.upgrade() else {
+            return;
+        };
+        let mut status = shared.status();
+        let next = match (&mut *status, result) {
+            (MasterStatus::Master(master), Ok((address, until, tenure)))
+                if master.address == *address =>
+            {
+                master.tenure = tenure;
+                return master.trusted_until.store(until.as_nanos(), Ordering::SeqCst);
+            }
+            (MasterStatus::Unavailable(why), Err(error)) => return *why = error,
+            (_, Ok((address, until, tenure))) => {
+                let trusted_until = Arc::new(until.as_nanos().into());
+                MasterStatus::Master(Master { address: address.clone(), tenure, trusted_until })
+            }
+            (_, Err(error)) => MasterStatus::Unavailable(error),
+        };
+        if let MasterStatus::Master(before) = std::mem::replace(&mut *status, next) {
+            before.trusted_until.store(0, Ordering::SeqCst);
+        }
+        drop(status);
+        shared.status_changed.notify_all();
+        // This fails only if the event loop no longer exists.
+        let _ = shared.listener.get().map(|listener| listener.wake());
+    }
+}
+
+impl Shared {
+    fn status(&self) -> MutexGuard<'_, MasterStatus> {
+        self.status.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn census(&self) -> MutexGuard<'_, Census> {
+        self.census.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn wake_monitor(&self) {
+        let _ = self.monitor.get().map(|monitor| monitor.wake());
+    }
+}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        self.wake_monitor();
+    }
+}

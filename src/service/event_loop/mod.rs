@@ -1,0 +1,255 @@
+//! The event loop of a `Locker`, with the code that callers and the background thread run when they
+//! own it.
+//!
+//! Invariants: no thread sleeps or wakes tasks with the core locked, so the core is held for one
+//! iteration at a time. A panic in an iteration closes the locker, whichever thread it occurs on:
+//! all locks are lost and all waits fail, but the thread continues.
+
+#[cfg(feature = "tokio")]
+pub(super) mod runtime_task;
+
+use std::{
+    io,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use super::{
+    core::{Core, Iteration, Outcome},
+    inbox::Inbox,
+    message::Message,
+    ownership::{Action, CallerStep, MONITOR_INTERVAL},
+};
+use crate::{
+    callbacks,
+    driver::{Poller, clock},
+    redlock::wire::kind::Kind,
+    types::time::Time,
+};
+
+/// The state that all threads and tasks of one `Locker` share: its message queue and its core.
+pub(super) struct EventLoop {
+    pub(super) inbox: Inbox,
+    /// `None` once the locker is closed.
+    core: Mutex<Option<Core>>,
+}
+
+impl EventLoop {
+    /// Creates the loop. An owning caller sleeps on `caller_poller` and the background thread on
+    /// `poller`.
+    pub(super) fn new(core: Core, caller_poller: Poller, poller: &Poller) -> io::Result<Self> {
+        Ok(Self {
+            inbox: Inbox::new(caller_poller, poller.waker()?)?,
+            core: Mutex::new(Some(core)),
+        })
+    }
+
+    /// Sends a message without taking ownership of the loop.
+    pub(super) fn send(&self, message: Message) {
+        if let Some(message) = self.try_inline(message) {
+            self.inbox.send(message);
+        }
+    }
+
+    /// Sends a message and, if the loop is free, runs it on this thread until `is_done` returns
+    /// `true`.
+    ///
+    /// Returns earlier if the message is handled inline, the loop has another owner, this caller is
+    /// preempted or the locker closes. The caller must then wait on its completion.
+    pub(super) fn send_blocking(&self, message: Message, is_done: impl Fn() -> bool) {
+        let message = self.try_inline(message);
+        let Some(mut caller_poller) = message.and_then(|message| self.inbox.send_blocking(message))
+        else {
+            return;
+        };
+        let mut iteration = Iteration::First;
+        loop {
+            let Some(outcome) = self.iterate(iteration, &is_done) else {
+                return self.inbox.release(caller_poller, false, None);
+            };
+            let step = if is_done() { CallerStep::Release } else { self.inbox.caller_next_step() };
+            match step {
+                CallerStep::Sleep if outcome.timeout != Some(Duration::ZERO) => {
+                    caller_poller.sleep(outcome.timeout)
+                }
+                CallerStep::Sleep | CallerStep::Run => {}
+                CallerStep::Release => {
+                    return self.inbox.release(caller_poller, outcome.is_awaited, outcome.due);
+                }
+            }
+            iteration = Iteration::Next;
+        }
+    }
+
+    /// Sends a message for a future. If this thread gets the loop, it runs one iteration, which
+    /// writes the commands and polls the sockets once without blocking.
+    pub(super) fn send_async(&self, message: Message) {
+        let message = self.try_inline(message);
+        let Some(caller_poller) = message.and_then(|message| self.inbox.send_async(message)) else {
+            return;
+        };
+        match self.iterate(Iteration::Single, || false) {
+            Some(outcome) => self.inbox.release(caller_poller, outcome.is_awaited, outcome.due),
+            None => self.inbox.release(caller_poller, false, None),
+        }
+    }
+
+    /// Runs the locker's background thread until the locker is closed.
+    pub(super) fn run_background(&self, mut poller: Poller) {
+        loop {
+            match self.inbox.background_check() {
+                Action::Run(_) => {}
+                Action::Wait => {
+                    // Stop watching before publishing the new state. Otherwise this could undo a
+                    // `watch_sockets` request from a caller that saw that state.
+                    poller.ignore_sockets();
+                    if self.inbox.background_try_monitor(clock::now().after(MONITOR_INTERVAL)) {
+                        poller.sleep(Some(MONITOR_INTERVAL));
+                    }
+                    continue;
+                }
+                Action::Exit => return,
+            }
+            let is_watching = poller.watch_sockets();
+            let Some(outcome) = self.iterate(Iteration::Next, || false) else {
+                return;
+            };
+            // If the sockets cannot be watched, poll them on a timer instead.
+            let timeout = match outcome.timeout {
+                timeout if is_watching => timeout,
+                timeout => {
+                    Some(timeout.map_or(MONITOR_INTERVAL, |timeout| timeout.min(MONITOR_INTERVAL)))
+                }
+            };
+            if timeout == Some(Duration::ZERO) {
+                continue;
+            }
+            let until = timeout.map_or(NEVER, |timeout| clock::now().after(timeout));
+            if self.inbox.background_try_poll(outcome.is_awaited, until) {
+                poller.sleep(timeout);
+            }
+        }
+    }
+
+    /// Handles a message on this thread, without owning the loop, if it needs no I/O and the core
+    /// is unlocked. Returns the message if it must be queued instead.
+    fn try_inline(&self, message: Message) -> Option<Message> {
+        let is_candidate = match &message {
+            // A request without a deadline makes a single attempt and never joins a wait queue.
+            Message::Acquire { spec, .. } => spec.deadline.is_some(),
+            // The release of a multi-resource lock must not overtake a queued `ReleaseOne`.
+            Message::Release { kind, .. } => *kind != Kind::Several,
+            _ => false,
+        };
+        if !is_candidate {
+            return Some(message);
+        }
+        let Ok(guard) = self.core.try_lock() else {
+            return Some(message);
+        };
+        let mut message = Some(message);
+        let handle =
+            |core: &mut Core| Some((core.try_inline(&self.inbox, &mut message), core.is_awaited()));
+        let (is_due_earlier, is_awaited) =
+            callbacks::defer_wakeups(|| self.with_core(guard, handle))?;
+        if message.is_none() {
+            self.inbox.after_inline(is_due_earlier, is_awaited);
+        }
+        message
+    }
+
+    /// Locks the core and runs one iteration. Returns `None` if the locker is closed.
+    fn iterate(&self, iteration: Iteration, is_done: impl Fn() -> bool) -> Option<Outcome> {
+        callbacks::defer_wakeups(|| {
+            let guard = self.core.lock().unwrap_or_else(PoisonError::into_inner);
+            self.with_core(guard, |core| core.iterate(&self.inbox, iteration, &is_done))
+        })
+    }
+
+    /// Calls `work` on the locked core, and closes the locker if `work` panics or returns `None`.
+    /// Returns `None` if the locker is closed.
+    fn with_core<T>(
+        &self,
+        mut guard: MutexGuard<'_, Option<Core>>,
+        work: impl FnOnce(&mut Core) -> Option<T>,
+    ) -> Option<T> {
+        let core = guard.as_mut()?;
+        if let Ok(Some(done)) = catch_unwind(AssertUnwindSafe(|| work(core))) {
+            return Some(done);
+        }
+        let core = guard.take();
+        drop(guard);
+        // Close the inbox first, so that a caller woken by the core cannot queue a message that is
+        // never handled.
+        self.inbox.close();
+        core.into_iter().for_each(Core::close);
+        None
+    }
+}
+
+const NEVER: Time = Time::from_nanos(u64::MAX);
+
+#[cfg(test)]
+mod tests {
+    use std::{sync::Arc, thread};
+
+    use super::*;
+    use crate::{
+        config::Builder,
+        driver::connect,
+        service::{Asker, Completion, Handle, Promise},
+        testing::Servers,
+        types::stats::Stats,
+    };
+
+    const LONG: Duration = Duration::from_secs(60);
+
+    fn stats() -> (Message, Arc<Completion<Stats>>) {
+        let (promise, answer) = Promise::new();
+        (Message::Stats { answer: promise }, answer)
+    }
+
+    #[test]
+    fn caller_runs_the_loop_alone_and_survives_a_panic_in_it() {
+        let servers = Servers::start(1).unwrap();
+        let config = Builder::new().nodes(servers.tcp_urls()).parse().unwrap();
+        let (driver, _) = connect::quorum(&config).unwrap();
+        let (caller_poller, poller) = (driver.poller().unwrap(), driver.poller().unwrap());
+        let event_loop = EventLoop::new(Core::new(driver, LONG), caller_poller, &poller).unwrap();
+        // This test has no background thread, so put the loop in the state in which that thread
+        // would leave it.
+        assert!(
+            !event_loop.inbox.background_try_poll(false, NEVER)
+                && event_loop.inbox.background_try_monitor(NEVER)
+        );
+        let (message, answer) = stats();
+        event_loop.send_blocking(message, || answer.is_done());
+        assert!(answer.is_done());
+        event_loop.send_blocking(Message::Panic, || false);
+        assert!(event_loop.inbox.is_closed());
+        let (message, answer) = stats();
+        event_loop.send_blocking(message, || answer.is_done());
+        assert!(answer.wait().is_none());
+    }
+
+    #[test]
+    fn stalled_owner_does_not_block_other_callers() {
+        let servers = Servers::start(3).unwrap();
+        let config = Builder::new().nodes(servers.tcp_urls()).parse().unwrap();
+        let (driver, _) = connect::quorum(&config).unwrap();
+        let handle = Handle::start(config, driver).unwrap();
+        // Take ownership like a blocking caller, but never run the loop or release it.
+        let _caller_poller = loop {
+            match handle.event_loop.inbox.send_blocking(stats().0) {
+                Some(caller_poller) => break caller_poller,
+                None => thread::sleep(Duration::from_millis(1)),
+            }
+        };
+        for caller in [Asker::Task, Asker::Thread] {
+            let (message, answer) = stats();
+            handle.ask(message, &answer, caller);
+            assert!(answer.wait_for(LONG).is_some());
+        }
+    }
+}

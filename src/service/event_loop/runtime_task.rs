@@ -1,0 +1,70 @@
+//! The task that runs the event loop inside a tokio runtime.
+//!
+//! The runtime's own reactor wakes the task for socket events, so replies reach other tasks without
+//! passing through another thread. The task runs one iteration per poll and blocks only on the
+//! locker's mutexes.
+
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use tokio::runtime::Handle;
+
+use super::{Action, EventLoop, Iteration};
+use crate::driver::RuntimePoller;
+
+struct RuntimeTask {
+    event_loop: Arc<EventLoop>,
+    runtime_poller: RuntimePoller,
+    /// `true` if the previous poll yielded to other tasks instead of running an iteration.
+    has_yielded: bool,
+}
+
+/// Spawns the task on `runtime`. It ends when the locker closes or the runtime shuts down.
+pub(in crate::service) fn spawn(
+    event_loop: Arc<EventLoop>,
+    runtime_poller: RuntimePoller,
+    runtime: &Handle,
+) {
+    drop(runtime.spawn(RuntimeTask { event_loop, runtime_poller, has_yielded: false }));
+}
+
+impl Future for RuntimeTask {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        if !self.runtime_poller.rearm(context) {
+            return Poll::Ready(());
+        }
+        // Yield once before handling messages. Tasks that were woken together with the sender are
+        // probably about to send too, and their commands can then share a write.
+        self.has_yielded = !self.has_yielded && !self.event_loop.inbox.is_empty();
+        if self.has_yielded {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        match self.event_loop.inbox.runtime_check(context.waker()) {
+            Action::Run(_) => {}
+            Action::Wait => return Poll::Pending,
+            Action::Exit => return Poll::Ready(()),
+        }
+        let Some(outcome) = self.event_loop.iterate(Iteration::InRuntime, || false) else {
+            return Poll::Ready(());
+        };
+        let has_more = outcome.timeout == Some(Duration::ZERO);
+        let may_idle = self.event_loop.inbox.runtime_try_idle(outcome.is_awaited || has_more);
+        if has_more || !may_idle {
+            context.waker().wake_by_ref();
+        }
+        Poll::Pending
+    }
+}
+
+impl Drop for RuntimeTask {
+    fn drop(&mut self) {
+        self.event_loop.inbox.detach_runtime();
+    }
+}

@@ -1,0 +1,213 @@
+//! The messages that callers send to the event loop, and the results that they receive.
+
+use std::{
+    cell::RefCell,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use super::{
+    completion::{Completion, Promise},
+    held::{Held, Releaser},
+    pool::ArcPool,
+};
+use crate::{
+    config::Credentials,
+    driver::connect::{Connected, Quorum},
+    error::{AcquireError, Attempt, ExtendError},
+    redlock::{
+        engine::Grant,
+        request::Spec,
+        util::ids::{LeaseId, RequestId},
+        wire::kind::Kind,
+    },
+    telemetry::Trail,
+    types::{stats::Stats, time::Time, token::Token, ttl::Ttl},
+};
+
+/// A request to the event loop. Dropping a message drops its promise, which the waiting caller sees
+/// as a closed locker.
+#[derive(Debug)]
+#[allow(clippy::large_enum_variant)] // boxing would add an allocation to every acquire
+pub(crate) enum Message {
+    /// Starts an acquire request.
+    Acquire {
+        /// The request's parameters. `spec.resource` is empty; the name is in the [`Acquisition`]
+        /// that `answer` completes.
+        spec: Spec<'static>,
+        answer: Acquirer,
+        trail: Trail,
+    },
+    /// Cancels an acquire request if it is still pending.
+    Cancel {
+        acquisition: Arc<Acquisition>,
+    },
+    /// Sets the credentials of the node at the given index, or of all nodes if `node` is `None`.
+    Credentials {
+        node: Option<usize>,
+        credentials: Credentials,
+    },
+    /// Extends a held lock.
+    Extend {
+        lease: LeaseId,
+        ttl: Ttl,
+        node_timeout: Duration,
+        /// `true` to downgrade the exclusive lock to a shared lock with this extension.
+        // @rename downgrade
+        shares: bool,
+        answer: Promise<Extended>,
+    },
+    Flush(Flush),
+    /// Stops tracking a lock without releasing it, so that another process can take it over.
+    // @rename Detach
+    Leave {
+        lease: LeaseId,
+    },
+    /// Marks all held locks on a resource as lost, for users' tests. The result is `true` if there
+    /// were any.
+    #[cfg(feature = "testing")]
+    // @rename ForceLoss
+    Lose {
+        resource: Box<[u8]>,
+        answer: Promise<bool>,
+    },
+    /// Panics inside the event loop, to test that a panic closes the locker.
+    #[cfg(feature = "internals")]
+    Panic,
+    /// Waits until a quorum of nodes is connected.
+    // @rename AwaitQuorum
+    Ready {
+        quorum: Quorum,
+        answer: Promise<Connected>,
+    },
+    /// Requests a snapshot of the statistics.
+    Stats {
+        answer: Promise<Stats>,
+    },
+    /// Releases a lock.
+    Release {
+        /// `None` for a lock that another process acquired.
+        lease: Option<LeaseId>,
+        kind: Kind,
+        /// Supplies the resource names, which are needed to delete the keys if the engine has
+        /// already dropped the lease as lost.
+        names: Arc<Held>,
+        token: Token,
+        /// Minimum time for which the lock stays taken, counted from its acquisition.
+        at_least: Ttl,
+        answer: Option<Releaser>,
+    },
+    /// Releases one resource of a multi-resource lock.
+    ReleaseOne {
+        lease: LeaseId,
+        resource: Box<[u8]>,
+        token: Token,
+        at_least: Ttl,
+    },
+    /// Requests the nodes' votes on a held lock.
+    Votes {
+        lease: LeaseId,
+        answer: Promise<Votes>,
+    },
+}
+
+impl Message {
+    /// Returns the message that disposes of a granted lock whose caller has stopped waiting. An
+    /// adopted lock is detached instead of released, so that it stays with its previous holder.
+    pub(crate) fn decline(undelivered: Granted) -> Self {
+        let Granted { grant: Grant { lease, kind, token, adopted, .. }, held: names } = undelivered;
+        if adopted {
+            Self::Leave { lease }
+        } else {
+            let (lease, at_least) = (Some(lease), Ttl::NONE);
+            Self::Release { lease, kind, names, token, at_least, answer: None }
+        }
+    }
+}
+
+/// The result of an extension: the new end of the lock's validity, or the error.
+pub(crate) type Extended = Result<Time, ExtendError>;
+
+/// The nodes' votes on a lock's acquisition, and on its latest extension if there was one.
+pub(crate) type Votes = (Attempt, Option<Attempt>);
+
+/// A request to wait until the nodes have confirmed all pending releases. Its result is the number
+/// of locks whose release is still unconfirmed when the wait ends.
+#[derive(Debug)]
+pub(crate) struct Flush {
+    /// `true` to also close the locker, which first releases all its locks.
+    pub(crate) close: bool,
+    pub(crate) wait_for: WaitFor,
+    /// Time at which to stop waiting.
+    pub(crate) deadline: Time,
+    pub(crate) answer: Promise<usize>,
+}
+
+/// The nodes whose confirmations a flush waits for.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum WaitFor {
+    All,
+    /// Only nodes that are connected or connecting.
+    Connected,
+}
+
+thread_local! {
+    /// Reusable acquisitions. The pool is per thread, so that callers do not contend for it.
+    static POOL: RefCell<ArcPool<Acquisition>> = const { RefCell::new(ArcPool::new()) };
+}
+
+/// The state of one acquire request that the caller and the event loop share: the resource name and
+/// the completion for the result.
+#[derive(Debug, Default)]
+pub(crate) struct Acquisition {
+    resource: Vec<u8>,
+    answer: Completion<Acquired>,
+    /// The engine's ID for the request, set when the event loop starts it.
+    pub(super) request: OnceLock<RequestId>,
+}
+
+/// The promise through which the core delivers the result of an acquire request.
+pub(crate) type Acquirer = Promise<Acquired, Acquisition>;
+
+/// The result of an acquire request.
+pub(crate) type Acquired = Result<Granted, AcquireError>;
+
+/// A granted lock on its way to the caller. Dropping this value does not release the lock; its
+/// receiver must create a guard or send [`Message::decline`].
+#[derive(Debug)]
+pub(crate) struct Granted {
+    pub(crate) grant: Grant,
+    pub(crate) held: Arc<Held>,
+}
+
+impl Acquisition {
+    /// Returns the promise and the shared state for a new request, reusing a pooled allocation if
+    /// possible.
+    // @rename for_resource
+    pub(crate) fn of(resource: &[u8]) -> (Acquirer, Arc<Self>) {
+        let init = |pooled: &mut Self| {
+            pooled.resource.clear();
+            pooled.resource.extend_from_slice(resource);
+            pooled.answer.reset();
+            pooled.request = OnceLock::new();
+        };
+        let pooled = POOL.try_with(|pool| pool.borrow_mut().claim(init));
+        // The thread-local pool is gone if the thread is exiting.
+        let acquisition = pooled.unwrap_or_else(|_| ArcPool::new().claim(init));
+        (Promise::to(&acquisition), acquisition)
+    }
+
+    pub(crate) fn resource(&self) -> &[u8] {
+        &self.resource
+    }
+
+    pub(crate) fn answer(&self) -> &Completion<Acquired> {
+        &self.answer
+    }
+}
+
+impl AsRef<Completion<Acquired>> for Acquisition {
+    fn as_ref(&self) -> &Completion<Acquired> {
+        &self.answer
+    }
+}

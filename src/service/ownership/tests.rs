@@ -1,0 +1,669 @@
+//! A model checker for the ownership protocol.
+//!
+//! It explores the interleavings of two blocking callers, a future, a dropped guard, the background
+//! thread, the runtime task and a server. It uses the real [`LoopOwnership`] with a model of the
+//! event loop and of edge-triggered polling. Every reachable state must be able to reach one in
+//! which all calls are complete, all replies are read and no thread wakes up again.
+
+use std::collections::HashMap;
+
+use super::*;
+
+/// Number of actors that send a message. Actors 0 and 1 are blocking callers.
+const SENDERS: usize = 4;
+/// The actor that creates a future, and may run one iteration.
+const TASK: usize = 2;
+/// The actor that drops a guard: it queues a message and never runs the loop.
+const DROP: usize = 3;
+const BACKGROUND: usize = SENDERS;
+const RUNTIME: usize = SENDERS + 1;
+const ACTORS: usize = SENDERS + 2;
+/// A value for `stopped` that stalls no actor but lets the runtime shut down at any idle point.
+const RUNTIME_ENDS: usize = ACTORS;
+
+const NOW: Time = Time::from_nanos(0);
+/// Time of the background thread's next check.
+const SOON: Time = Time::from_nanos(1);
+/// Deadline of every request except that of caller 1, which has [`EARLIER`].
+const DEADLINE: Time = Time::from_nanos(3);
+const EARLIER: Time = Time::from_nanos(2);
+const NEVER: Time = Time::from_nanos(u64::MAX);
+
+/// A deliberate protocol bug that the model checker must detect.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Mutant {
+    Unchanged,
+    /// An owner goes to sleep without checking for new messages.
+    SleepsWithMessages,
+    /// A caller keeps ownership after its call is complete.
+    KeepsOwnership,
+    /// A returning caller does not pass the loop on although others are waiting.
+    AbandonsWaiters,
+    /// The background thread never preempts a stalled caller.
+    NeverPreempts,
+    /// The background thread is not woken to monitor a caller that others depend on.
+    NeverMonitors,
+    /// A returning caller does not report the events that it has polled but not handled.
+    LeavesEvents,
+    /// A returning caller ignores the messages that are still queued.
+    LeavesMessages,
+    /// The background thread does not resume watching the sockets when a caller passes it the loop.
+    NeverWatches,
+    /// The background thread stops watching the sockets after publishing that it is monitoring,
+    /// instead of before.
+    UnwatchesLate,
+    /// The background thread is not woken for a deadline earlier than the end of its sleep.
+    SleepsTooLong,
+    /// A returning caller does not wake the runtime task although others are waiting.
+    LeavesRuntimeAsleep,
+    /// The background thread never takes over from a stalled runtime task.
+    TrustsRuntime,
+    /// The background thread is not woken when the runtime shuts down.
+    IgnoresRuntimeExit,
+    /// The loop is passed to a runtime task that has not responded to its last notification.
+    RenotifiesRuntime,
+    /// The background thread keeps the loop although the runtime task is available.
+    BypassesRuntime,
+    /// Handling a message inline does not wake the owning caller.
+    InlineSkipsWake,
+    /// An owning caller that is about to sleep misses the notification about an inline message.
+    InlineSkipsNotify,
+    /// Handling a message inline does not report an earlier deadline.
+    InlineHidesDeadline,
+}
+
+/// The step that an actor takes next.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+enum At {
+    /// A sender that has not sent yet, or the background thread or runtime task just after waking.
+    Start,
+    Iterate {
+        has_slept: bool,
+    },
+    Iterated {
+        /// The earliest deadline of a waiting request, if there is one.
+        due: Option<Time>,
+        has_unhandled: bool,
+        /// `true` if the call of the actor that ran the iteration is complete.
+        is_done: bool,
+    },
+    /// The actor has handled its message inline and has yet to report that.
+    Inlined {
+        is_due: bool,
+        is_awaited: bool,
+    },
+    Sleep,
+    /// The background thread has stopped watching the sockets and is about to sleep.
+    Unwatched,
+    /// The background thread sleeps until its next check.
+    Monitor,
+    Finished,
+}
+
+/// One state of the modelled system.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+struct World {
+    ownership: LoopOwnership<usize, ()>,
+    at: [At; ACTORS],
+    /// The wakeups that each actor has yet to perform.
+    wakes_due: [Wake; ACTORS],
+    /// Number of replies to each request. The first completes the call, and a second is left for
+    /// the next owner to read.
+    replies: u8,
+    /// Replies in flight, for each sender. The next three fields count the replies that have
+    /// arrived, been polled and been handled.
+    in_flight: [u8; SENDERS],
+    arrived: [u8; SENDERS],
+    polled: [u8; SENDERS],
+    handled: [u8; SENDERS],
+    /// Whether a socket event is pending on the caller's poller and on the background thread's.
+    has_event: [bool; 2],
+    /// Whether a wakeup is pending for the caller, the background thread and the runtime task. For
+    /// the task, a socket event also counts as a wakeup.
+    is_woken: [bool; 3],
+    is_watching: bool,
+}
+
+impl World {
+    /// Creates the initial state, in which only the actors in `senders` have a message to send.
+    fn new(senders: &[usize], replies: u8, has_runtime: bool) -> Self {
+        let mut ownership = LoopOwnership::new(());
+        if has_runtime {
+            ownership.attach_runtime();
+        }
+        let is_present = |actor| match actor {
+            BACKGROUND => true,
+            RUNTIME => has_runtime,
+            sender => senders.contains(&sender),
+        };
+        Self {
+            ownership,
+            at: std::array::from_fn(
+                |actor| if is_present(actor) { At::Start } else { At::Finished },
+            ),
+            wakes_due: [Wake::default(); ACTORS],
+            replies,
+            in_flight: [0; SENDERS],
+            arrived: [0; SENDERS],
+            polled: [0; SENDERS],
+            handled: std::array::from_fn(
+                |actor| if senders.contains(&actor) { 0 } else { replies },
+            ),
+            has_event: [false; 2],
+            is_woken: [false; 3],
+            is_watching: true,
+        }
+    }
+
+    fn is_answered(&self, sender: usize) -> bool {
+        self.handled[sender] > 0
+    }
+
+    /// Returns `true` if all replies have been handled, except those of the `stopped` actor.
+    fn is_done(&self, stopped: Option<usize>) -> bool {
+        let is_done = |sender| Some(sender) == stopped || self.handled[sender] == self.replies;
+        (0..SENDERS).all(is_done)
+    }
+
+    /// Returns `true` if a sender is waiting for its result, or is still asleep although it has
+    /// one.
+    fn has_waiter(&self) -> bool {
+        let waits = |sender| self.at[sender] != At::Start && !self.is_answered(sender);
+        (0..SENDERS).any(|sender| waits(sender) || self.at[sender] == At::Sleep)
+    }
+
+    /// Returns the earliest deadline among the senders for which `waits` returns `true`.
+    fn due(&self, waits: impl Fn(usize) -> bool) -> Option<Time> {
+        let deadline = |sender| if sender == 1 { EARLIER } else { DEADLINE };
+        (0..SENDERS).filter(|sender| waits(*sender)).map(deadline).min()
+    }
+
+    /// Returns `true` if the sender's request has been written and its call is not complete.
+    fn is_awaited(&self, sender: usize) -> bool {
+        self.in_flight[sender] + self.arrived[sender] + self.polled[sender] > 0
+            && !self.is_answered(sender)
+    }
+
+    /// Returns every possible next state, except the one in which the background thread's check
+    /// timer fires.
+    fn next(&self, mutant: Mutant, stopped: Option<usize>) -> Vec<Self> {
+        let mut next = Vec::new();
+        for actor in [1, DROP] {
+            let mut world = self.clone();
+            if world.try_inline(actor) {
+                next.push(world);
+            }
+        }
+        for actor in 0..ACTORS {
+            let mut world = self.clone();
+            let is_asleep =
+                self.at[actor] == At::Sleep || (actor, self.at[actor]) == (RUNTIME, At::Start);
+            if !(is_asleep && Some(actor) == stopped) && world.step(actor, mutant) {
+                next.push(world);
+            }
+        }
+        let is_quiet = self.at[RUNTIME] == At::Sleep && self.wakes_due[RUNTIME] == Wake::default();
+        if stopped == Some(RUNTIME_ENDS) && is_quiet {
+            let mut world = self.clone();
+            world.wakes_due[RUNTIME] = world.ownership.detach_runtime();
+            if mutant == Mutant::IgnoresRuntimeExit {
+                world.wakes_due[RUNTIME] = Wake::default();
+            }
+            world.at[RUNTIME] = At::Finished;
+            next.push(world);
+        }
+        for sender in 0..SENDERS {
+            // The server never replies to the stopped actor.
+            if self.in_flight[sender] > 0 && Some(sender) != stopped {
+                let mut world = self.clone();
+                world.in_flight[sender] -= 1;
+                world.arrived[sender] += 1;
+                world.has_event[0] = true;
+                world.has_event[1] |= self.is_watching;
+                world.is_woken[2] = self.at[RUNTIME] != At::Finished;
+                next.push(world);
+            }
+        }
+        next
+    }
+
+    /// Takes an actor's next step. Returns `false` if the actor is blocked or finished.
+    fn step(&mut self, actor: usize, mutant: Mutant) -> bool {
+        let wakes_due = mem::take(&mut self.wakes_due[actor]);
+        if wakes_due != Wake::default() {
+            self.is_woken[0] |= wakes_due.caller;
+            self.is_woken[1] |= wakes_due.background;
+            self.is_woken[2] |= wakes_due.runtime;
+            if wakes_due.watch_sockets && mutant != Mutant::NeverWatches {
+                self.watch_sockets();
+            }
+            return true;
+        }
+        if actor == RUNTIME {
+            return self.step_in_runtime(mutant);
+        }
+        if let At::Inlined { is_due, is_awaited } = self.at[actor] {
+            self.after_inline(
+                actor,
+                is_due && mutant != Mutant::InlineHidesDeadline,
+                is_awaited,
+                mutant,
+            );
+            return true;
+        }
+        let has_arrived = self.arrived.iter().any(|count| *count > 0);
+        let poller = usize::from(actor == BACKGROUND);
+        self.at[actor] = match self.at[actor] {
+            At::Start if actor == BACKGROUND => self.background_check(mutant),
+            At::Start => self.send(actor, mutant),
+            At::Iterate { has_slept } => self.iterate(actor, has_slept),
+            At::Iterated { due, has_unhandled, .. } if actor == BACKGROUND => {
+                assert!(!has_unhandled);
+                let messages = self.hide_messages(mutant == Mutant::SleepsWithMessages);
+                let sleeps =
+                    self.ownership.background_try_poll(due.is_some(), due.unwrap_or(NEVER));
+                self.ownership.messages.extend(messages);
+                if sleeps { At::Sleep } else { At::Start }
+            }
+            At::Iterated { due, has_unhandled, is_done } => {
+                let pause = self.caller_next_step(actor, is_done, mutant);
+                pause.unwrap_or_else(|| self.release(actor, due, has_unhandled, mutant))
+            }
+            at @ (At::Sleep | At::Monitor) if self.is_woken[poller] || self.has_event[poller] => {
+                let wakes = self.is_woken[poller] || has_arrived;
+                (self.is_woken[poller], self.has_event[poller]) = (false, false);
+                match wakes {
+                    // The kernel rechecks readiness and does not wake the thread if nothing is
+                    // left.
+                    false => at,
+                    true if actor == BACKGROUND => At::Start,
+                    true => At::Iterate { has_slept: true },
+                }
+            }
+            At::Unwatched => {
+                let is_late = mutant == Mutant::UnwatchesLate;
+                if is_late {
+                    self.ignore_sockets();
+                }
+                if is_late || self.ownership.background_try_monitor(SOON) {
+                    At::Monitor
+                } else {
+                    At::Start
+                }
+            }
+            At::Sleep | At::Monitor | At::Finished | At::Inlined { .. } => return false,
+        };
+        true
+    }
+
+    /// Models an actor sending its message.
+    fn send(&mut self, actor: usize, mutant: Mutant) -> At {
+        let before = self.ownership.runtime;
+        let keeps = mutant == Mutant::BypassesRuntime && self.ownership.owner == Owner::Background;
+        if keeps {
+            self.ownership.runtime = RuntimeState::Absent;
+        }
+        let (caller_poller, wake) = match actor {
+            DROP => (None, self.ownership.enqueue(actor).unwrap()),
+            TASK => self.ownership.enqueue_async(actor).unwrap(),
+            _ => self.ownership.enqueue_blocking(actor).unwrap(),
+        };
+        if keeps {
+            self.ownership.runtime = before;
+        }
+        self.wakes_due[actor] = wake;
+        if mutant == Mutant::NeverMonitors && self.ownership.owner == Owner::Caller {
+            self.wakes_due[actor].background = false;
+        }
+        if caller_poller.is_some() { At::Iterate { has_slept: false } } else { At::Finished }
+    }
+
+    /// Models `EventLoop::try_inline` with the core unlocked: `DROP` hands its lock to a waiter,
+    /// and caller 1 joins the wait queue. Returns `false` if that is not possible now.
+    fn try_inline(&mut self, actor: usize) -> bool {
+        // Skip scenarios with two replies, which have enough states already.
+        let waits = |sender: &usize| self.replies == 1 && self.in_flight[*sender] == 1;
+        let (Some(waiter), At::Start) = ((0..SENDERS).find(waits), self.at[actor]) else {
+            return false;
+        };
+        let before = self.due(|sender| self.is_awaited(sender));
+        if actor == DROP {
+            self.in_flight[waiter] = 0;
+            (self.handled[waiter], self.handled[DROP]) = (self.replies, self.replies);
+        } else {
+            self.in_flight[actor] = self.replies;
+        }
+        let due = self.due(|sender| self.is_awaited(sender));
+        let is_due = due.is_some() && due < before;
+        self.at[actor] = At::Inlined { is_due, is_awaited: due.is_some() };
+        true
+    }
+
+    fn after_inline(&mut self, actor: usize, is_due: bool, is_awaited: bool, mutant: Mutant) {
+        self.wakes_due[actor] = self.ownership.after_inline(is_due, is_awaited);
+        self.wakes_due[actor].caller &= mutant != Mutant::InlineSkipsWake;
+        self.ownership.is_caller_notified &= mutant != Mutant::InlineSkipsNotify;
+        self.at[actor] = At::Finished;
+    }
+
+    /// Models the runtime task, except that it never yields before an iteration.
+    fn step_in_runtime(&mut self, mutant: Mutant) -> bool {
+        self.at[RUNTIME] = match self.at[RUNTIME] {
+            At::Start => {
+                self.is_woken[2] = false;
+                match self.ownership.runtime_check() {
+                    Action::Run(_) => At::Iterate { has_slept: true },
+                    _ => At::Sleep,
+                }
+            }
+            At::Iterate { has_slept } => self.iterate(RUNTIME, has_slept),
+            At::Iterated { due, .. } => {
+                if mutant == Mutant::SleepsWithMessages {
+                    self.ownership.runtime = RuntimeState::Running;
+                }
+                match self.ownership.runtime_try_idle(due.is_some()) {
+                    Some(wake) => {
+                        self.wakes_due[RUNTIME] = wake;
+                        At::Sleep
+                    }
+                    None => At::Start,
+                }
+            }
+            At::Sleep if self.is_woken[2] => At::Start,
+            _ => return false,
+        };
+        true
+    }
+
+    /// Models `EventLoop::iterate` as one atomic step, because the core is locked throughout.
+    fn iterate(&mut self, actor: usize, has_slept: bool) -> At {
+        let is_done = |world: &Self| actor < TASK && world.is_answered(actor);
+        if has_slept {
+            self.poll_sockets();
+            self.handle_replies(is_done);
+        }
+        if !is_done(self) {
+            let mut messages = VecDeque::new();
+            self.ownership.take_messages(&mut messages);
+            messages.into_iter().for_each(|sender| self.in_flight[sender] = self.replies);
+            if actor == TASK {
+                self.poll_sockets();
+            }
+            self.handle_replies(is_done);
+        }
+        let due = self.due(|sender| self.is_awaited(sender));
+        let has_unhandled = self.polled.iter().any(|count| *count > 0);
+        At::Iterated { due, has_unhandled, is_done: is_done(self) }
+    }
+
+    fn poll_sockets(&mut self) {
+        for sender in 0..SENDERS {
+            self.polled[sender] += mem::take(&mut self.arrived[sender]);
+        }
+    }
+
+    fn handle_replies(&mut self, is_done: impl Fn(&Self) -> bool) {
+        for sender in 0..SENDERS {
+            while self.polled[sender] > 0 && !is_done(self) {
+                self.polled[sender] -= 1;
+                self.handled[sender] += 1;
+            }
+        }
+    }
+
+    /// Models `EventLoop::send_blocking` after an iteration. Returns `None` if the caller releases
+    /// the loop.
+    fn caller_next_step(&mut self, actor: usize, is_done: bool, mutant: Mutant) -> Option<At> {
+        let messages = self.hide_messages(mutant == Mutant::SleepsWithMessages && !is_done);
+        let leaves = is_done || actor == TASK;
+        let pause = if leaves { CallerStep::Release } else { self.ownership.caller_next_step() };
+        self.ownership.messages.extend(messages);
+        match pause {
+            CallerStep::Sleep => Some(At::Sleep),
+            CallerStep::Run => Some(At::Iterate { has_slept: false }),
+            CallerStep::Release => None,
+        }
+    }
+
+    fn release(
+        &mut self,
+        actor: usize,
+        due: Option<Time>,
+        has_unhandled: bool,
+        mutant: Mutant,
+    ) -> At {
+        let is_awaited = due.is_some() && mutant != Mutant::AbandonsWaiters;
+        let due = match () {
+            () if has_unhandled && mutant != Mutant::LeavesEvents => Some(NOW),
+            () if is_awaited && mutant != Mutant::SleepsTooLong => due,
+            () => None,
+        };
+        let messages = self.hide_messages(mutant == Mutant::LeavesMessages);
+        let owner = self.ownership.owner;
+        if mutant == Mutant::RenotifiesRuntime && self.ownership.runtime == RuntimeState::Notified {
+            self.ownership.runtime = RuntimeState::Idle;
+        }
+        self.wakes_due[actor] = self.ownership.release((), is_awaited, due);
+        self.wakes_due[actor].runtime &= mutant != Mutant::LeavesRuntimeAsleep;
+        self.ownership.messages.extend(messages);
+        if mutant == Mutant::KeepsOwnership {
+            self.ownership.owner = owner;
+        }
+        At::Finished
+    }
+
+    /// Models the start of the loop in `EventLoop::run_background`.
+    fn background_check(&mut self, mutant: Mutant) -> At {
+        if mutant == Mutant::NeverPreempts {
+            self.ownership.quiet_checks = 0;
+        }
+        self.ownership.has_activity |=
+            mutant == Mutant::TrustsRuntime && self.ownership.owner == Owner::Runtime;
+        let action = self.ownership.background_check();
+        self.ownership.quiet_checks = self.ownership.quiet_checks.min(MAX_QUIET_CHECKS + 1);
+        match action {
+            Action::Run(wake) => {
+                self.wakes_due[BACKGROUND] = wake;
+                if !self.is_watching {
+                    self.watch_sockets();
+                }
+                At::Iterate { has_slept: true }
+            }
+            Action::Wait if mutant == Mutant::UnwatchesLate => {
+                if self.ownership.background_try_monitor(SOON) { At::Unwatched } else { At::Start }
+            }
+            Action::Wait => {
+                self.ignore_sockets();
+                At::Unwatched
+            }
+            Action::Exit => unreachable!("the model never closes the locker"),
+        }
+    }
+
+    fn watch_sockets(&mut self) {
+        self.is_watching = true;
+        self.has_event[1] |= self.arrived.iter().any(|count| *count > 0);
+    }
+
+    fn ignore_sockets(&mut self) {
+        self.is_watching = false;
+        self.has_event[1] = false;
+    }
+
+    /// Returns `true` if every thread that could time out a waiting request sleeps past its
+    /// deadline.
+    fn is_overslept(&self) -> bool {
+        let due = self.due(|sender| self.in_flight[sender] == self.replies);
+        let is_woken = self.is_woken[1] || self.wakes_due.iter().any(|wake| wake.background);
+        let is_running =
+            |at: &At| matches!(at, At::Iterate { .. } | At::Iterated { .. } | At::Inlined { .. });
+        let background = self.ownership.background;
+        let sleeps = |due| matches!(background, BackgroundState::Polling(until) if due < until);
+        let is_unattended =
+            self.ownership.owner != Owner::Caller && !self.at.iter().any(is_running);
+        due.is_some_and(sleeps) && is_unattended && !is_woken
+    }
+
+    /// Returns `true` if the step to `next` passes the loop to an unresponsive runtime task, or
+    /// wakes the background thread for a message although the runtime task is available.
+    fn misuses_runtime(&self, next: &Self) -> bool {
+        let (before, after) = (&self.ownership, &next.ownership);
+        let is_asleep = matches!(before.background, BackgroundState::Polling(_));
+        let is_sent = before.messages.len() < after.messages.len();
+        match before.runtime {
+            RuntimeState::Notified => {
+                before.owner != Owner::Runtime && after.owner == Owner::Runtime
+            }
+            RuntimeState::Idle => is_sent && is_asleep && after.owner == Owner::Background,
+            RuntimeState::Absent | RuntimeState::Running => false,
+        }
+    }
+
+    fn hide_messages(&mut self, are_hidden: bool) -> VecDeque<usize> {
+        if are_hidden { mem::take(&mut self.ownership.messages) } else { VecDeque::new() }
+    }
+}
+
+/// Explores all states reachable from `world` and returns their number. Fails with a state that
+/// breaks a rule, that cannot reach completion, or in which only a timer can help a waiting sender.
+fn explore(world: World, mutant: Mutant, stopped: Option<usize>) -> Result<usize, Box<World>> {
+    let mut worlds = vec![world];
+    let mut known = HashMap::from([(worlds[0].clone(), 0)]);
+    let mut from: Vec<Vec<usize>> = vec![vec![]];
+    let mut good = Vec::new();
+    let mut i = 0;
+    while i < worlds.len() {
+        let world = &worlds[i];
+        let mut next = world.next(mutant, stopped);
+        let is_stopped = stopped.is_some_and(|actor| actor != RUNTIME_ENDS);
+        let only_time_helps = next.is_empty() && !is_stopped && world.has_waiter();
+        let misuses_runtime = next.iter().any(|next| world.misuses_runtime(next));
+        if only_time_helps || misuses_runtime || world.is_overslept() {
+            return Err(worlds.swap_remove(i).into());
+        }
+        if world.at[BACKGROUND] == At::Monitor {
+            let mut later = world.clone();
+            later.at[BACKGROUND] = At::Start;
+            next.push(later);
+        }
+        if next.is_empty() && world.is_done(stopped) {
+            good.push(i);
+        }
+        for world in next {
+            let id = *known.entry(world).or_insert_with_key(|world| {
+                worlds.push(world.clone());
+                from.push(vec![]);
+                worlds.len() - 1
+            });
+            from[id].push(i);
+        }
+        i += 1;
+    }
+    let mut is_good = vec![false; worlds.len()];
+    while let Some(i) = good.pop() {
+        if !mem::replace(&mut is_good[i], true) {
+            good.extend(&from[i]);
+        }
+    }
+    match is_good.iter().position(|is_good| !is_good) {
+        Some(i) => Err(worlds.swap_remove(i).into()),
+        None => Ok(worlds.len()),
+    }
+}
+
+/// Scenarios without a runtime task: the senders, and the number of replies to each.
+const SCENARIOS: [(&[usize], u8); 6] =
+    [(&[0, 1], 1), (&[0, DROP], 1), (&[0], 2), (&[0, TASK], 2), (&[TASK, DROP], 2), (&[0, 1], 2)];
+
+/// Scenarios with a runtime task. There are only two because each has so many states.
+const RUNTIME_SCENARIOS: [(&[usize], u8); 2] = [(&[TASK, DROP], 1), (&[0, TASK], 1)];
+
+/// Explores every applicable scenario and returns the total number of states.
+fn explore_all(
+    has_runtime: bool,
+    mutant: Mutant,
+    stopped: Option<usize>,
+) -> Result<usize, Box<World>> {
+    let senders = match (has_runtime, stopped) {
+        (false, _) => &SCENARIOS[..],
+        (true, None) => &RUNTIME_SCENARIOS[..],
+        (true, Some(_)) => &RUNTIME_SCENARIOS[..1],
+    };
+    let worlds =
+        senders.iter().map(|(senders, replies)| World::new(senders, *replies, has_runtime));
+    worlds.map(|world| explore(world, mutant, stopped)).sum()
+}
+
+#[test]
+#[ignore = "long: `make test-all`"]
+fn long_all_calls_complete_and_the_loop_goes_idle() {
+    for has_runtime in [false, true] {
+        let worlds = explore_all(has_runtime, Mutant::Unchanged, None).unwrap();
+        assert!(worlds > 10_000, "{worlds}");
+    }
+}
+
+#[test]
+#[ignore = "long: `make test-all`"]
+fn long_stalled_caller_or_runtime_blocks_no_other_call() {
+    for (has_runtime, stopped) in [(false, 0), (true, RUNTIME), (true, RUNTIME_ENDS), (true, TASK)]
+    {
+        let worlds = explore_all(has_runtime, Mutant::Unchanged, Some(stopped)).unwrap();
+        assert!(worlds > 1_000, "{worlds}");
+    }
+}
+
+#[test]
+#[ignore = "long: `make test-all`"]
+fn long_model_detects_every_mutant() {
+    use Mutant::*;
+    let is_seen = |has_runtime, mutant, stopped| explore_all(has_runtime, mutant, stopped).is_err();
+    let seen_by_all =
+        [SleepsWithMessages, KeepsOwnership, AbandonsWaiters, LeavesEvents, LeavesMessages];
+    let others = [
+        NeverWatches,
+        UnwatchesLate,
+        SleepsTooLong,
+        InlineSkipsWake,
+        InlineSkipsNotify,
+        InlineHidesDeadline,
+    ];
+    for mutant in seen_by_all.into_iter().chain(others) {
+        assert!(is_seen(false, mutant, None), "{mutant:?}");
+    }
+    for mutant in [NeverPreempts, NeverMonitors] {
+        assert!(is_seen(false, mutant, Some(0)), "{mutant:?}");
+    }
+    for (mutant, stopped) in [
+        (SleepsWithMessages, None),
+        (LeavesRuntimeAsleep, None),
+        (TrustsRuntime, Some(RUNTIME)),
+        (IgnoresRuntimeExit, Some(RUNTIME_ENDS)),
+        (RenotifiesRuntime, Some(RUNTIME)),
+        (BypassesRuntime, None),
+    ] {
+        assert!(is_seen(true, mutant, stopped), "{mutant:?}");
+    }
+}
+
+#[test]
+fn inline_handoff_wakes_only_the_next_holder() {
+    let mut ownership = LoopOwnership::new(());
+    assert!(
+        !ownership.background_try_poll(false, NEVER)
+            && ownership.background_check() == Action::Wait
+            && ownership.background_try_monitor(SOON)
+    );
+    assert_eq!(ownership.enqueue_blocking(0), Ok((Some(()), Wake::default())));
+    ownership.take_messages(&mut VecDeque::new());
+    assert_eq!(ownership.caller_next_step(), CallerStep::Sleep);
+    assert_eq!(ownership.after_inline(false, false), Wake { caller: true, ..Wake::default() });
+    assert_eq!(ownership.release((), false, None), Wake::default());
+    // The waiter is now a future, which the background thread serves.
+    let _ = ownership.enqueue(0).unwrap();
+    assert_eq!(ownership.background_check(), Action::Run(Wake::default()));
+    ownership.take_messages(&mut VecDeque::new());
+    assert!(ownership.background_try_poll(true, NEVER));
+    assert_eq!(ownership.after_inline(false, false), Wake::default());
+    assert_eq!(ownership.enqueue_blocking(0), Ok((Some(()), Wake::default())));
+}

@@ -1,0 +1,96 @@
+//! A pool of `Arc`s, so that state shared for one call or one lock needs no allocation.
+//!
+//! Invariant: a value is reused only when the pool holds the sole reference to it.
+
+use std::{collections::VecDeque, sync::Arc};
+
+/// A pool that keeps a clone of each `Arc` it hands out, most recent last, and reuses those whose
+/// other references have been dropped.
+#[derive(Debug)]
+pub(super) struct ArcPool<T>(VecDeque<Arc<T>>);
+
+impl<T: Default> ArcPool<T> {
+    pub(super) const fn new() -> Self {
+        Self(VecDeque::new())
+    }
+
+    /// Returns an unused or new value after initializing it with `init`. A reused value still has
+    /// its previous contents when `init` is called.
+    pub(super) fn claim(&mut self, init: impl FnOnce(&mut T)) -> Arc<T> {
+        let mut value = self.take().unwrap_or_default();
+        init(Arc::get_mut(&mut value).expect("an unused value has no other references"));
+        self.0.push_back(value.clone());
+        value
+    }
+
+    /// Removes an unused value. Tries the most recent one first, because it is probably still in
+    /// the CPU cache, and then the oldest ones.
+    fn take(&mut self) -> Option<Arc<T>> {
+        for attempt in 0..MAX_PROBES.min(self.0.len()) {
+            self.0.rotate_left(attempt.min(1));
+            if self.0.back().is_some_and(|last| Arc::strong_count(last) == 1) {
+                return self.0.pop_back();
+            }
+        }
+        // If the pool is full, make room by forgetting the value checked last, which may stay in
+        // use for long.
+        self.0.truncate(MAX_POOLED - 1);
+        None
+    }
+}
+
+/// Number of entries checked before allocating. If half of the entries are in use, about one search
+/// in 256 fails.
+const MAX_PROBES: usize = 8;
+
+/// Maximum number of pooled values. Enough for that many concurrent callers, and at most 120 kB.
+const MAX_POOLED: usize = 256;
+
+#[cfg(test)]
+mod tests {
+    use std::mem;
+
+    use super::*;
+
+    /// Makes 10,000 claims, with `at_a_time` values in use and dropped out of order. Returns the
+    /// total number of allocations after each claim.
+    fn allocations(at_a_time: usize) -> Vec<usize> {
+        let mut pool: ArcPool<bool> = ArcPool::new();
+        let (mut allocations, mut in_use) = (0, Vec::new());
+        let claim = |step: usize| {
+            if in_use.len() == at_a_time {
+                drop(in_use.swap_remove(step * 7 % at_a_time));
+            }
+            in_use.push(
+                pool.claim(|is_used| allocations += usize::from(!mem::replace(is_used, true))),
+            );
+            allocations
+        };
+        (0..10_000).map(claim).collect()
+    }
+
+    #[test]
+    fn dropped_values_are_reused() {
+        assert_eq!(allocations(1).last(), Some(&1));
+        for at_a_time in [2, 10, 100] {
+            let allocations = allocations(at_a_time);
+            assert!(allocations[9_999] <= MAX_POOLED, "{allocations:?}");
+            assert_eq!(allocations[5_000], allocations[9_999], "{at_a_time}");
+        }
+    }
+
+    #[test]
+    fn values_in_use_are_not_reused() {
+        let mut pool: ArcPool<bool> = ArcPool::new();
+        let mut claim =
+            |is_kept| pool.claim(|is_in_use| assert!(!mem::replace(is_in_use, is_kept)));
+        // Keep more values in use than the pool can track, then check that others are still reused.
+        let kept: Vec<_> = (0..1_000).map(|_| claim(true)).collect();
+        let last = claim(false);
+        let address = Arc::as_ptr(&last);
+        drop(last);
+        assert_eq!(Arc::as_ptr(&claim(false)), address);
+        assert_eq!(pool.0.len(), MAX_POOLED);
+        drop(kept);
+    }
+}
