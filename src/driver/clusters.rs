@@ -43,35 +43,35 @@ impl Clusters {
     }
 
     pub(super) fn get(&self, node: NodeId) -> Option<&ClusterNode> {
-        self.0.iter().find(|cluster_node| cluster_node.node == node)
+        self.0.iter().find(|cluster| cluster.node == node)
     }
 
     /// Returns the cluster state of `node`, or `None` if it is not a cluster.
     pub(super) fn get_mut(&mut self, node: NodeId) -> Option<&mut ClusterNode> {
-        self.0.iter_mut().find(|cluster_node| cluster_node.node == node)
+        self.0.iter_mut().find(|cluster| cluster.node == node)
     }
 
     /// Returns the earliest deadline of any cluster router.
     pub(super) fn timeout(&self) -> Option<Time> {
-        self.0.iter().filter_map(|cluster_node| cluster_node.router.poll_timeout()).min()
+        self.0.iter().filter_map(|cluster| cluster.router.poll_timeout()).min()
     }
 
     /// Handles each router's timeouts, then closes, connects and writes for it without blocking.
     pub(super) fn flush(&mut self, now: Time, network: &mut Network) {
-        for cluster_node in &mut self.0 {
-            cluster_node.router.handle_timeout(now);
-            cluster_node.apply_actions(network);
-            cluster_node.write(network);
-            if cluster_node.router.has_told() {
-                network.notify_router_output(cluster_node.node);
+        for cluster in &mut self.0 {
+            cluster.router.handle_timeout(now);
+            cluster.apply_actions(network);
+            cluster.write(network);
+            if cluster.router.has_told() {
+                network.notify_router_output(cluster.node);
             }
         }
     }
 
     /// Returns the cluster node that `link` belongs to, or `link` itself if that is a cluster node.
     pub(super) fn node_of(&self, link: NodeId) -> Option<NodeId> {
-        let cluster_node = self.0.iter().find(|it| it.node == link || it.links.contains(&link))?;
-        Some(cluster_node.node)
+        let cluster = self.0.iter().find(|it| it.node == link || it.links.contains(&link))?;
+        Some(cluster.node)
     }
 
     /// Passes an I/O event to its cluster's router, and the router's output to the engine, which
@@ -85,26 +85,21 @@ impl Clusters {
     ) {
         let link = event.node();
         let node = self.node_of(link);
-        let Some(cluster_node) = node.and_then(|node| self.get_mut(node)) else {
+        let Some(cluster) = node.and_then(|node| self.get_mut(node)) else {
             return;
         };
-        let server = cluster_node.links.iter().position(|it| *it == link);
+        let server = cluster.links.iter().position(|it| *it == link);
         if let Some(server) = server.and_then(ServerId::at) {
-            cluster_node.handle_io_event(now, server, event, network);
+            cluster.route(now, server, event, network);
         }
-        cluster_node.forward_to_engine(now, engine);
-        cluster_node.apply_actions(network);
+        cluster.forward_to_engine(now, engine);
+        cluster.apply_actions(network);
     }
 }
 
 impl ClusterNode {
-    fn handle_io_event(
-        &mut self,
-        now: Time,
-        server: ServerId,
-        event: IoEvent,
-        network: &mut Network,
-    ) {
+    /// Passes an I/O event from the link of `server` to the router.
+    fn route(&mut self, now: Time, server: ServerId, event: IoEvent, network: &mut Network) {
         match event {
             IoEvent::FilesRead(link, credentials) => {
                 credentials.iter().for_each(|it| self.router.set_credentials(it));

@@ -96,7 +96,7 @@ impl Driver {
 /// Creates a driver that is not connected yet. Also returns the nodes' names.
 pub(crate) fn driver(config: &Config, now: Time) -> Result<(Driver, Names), ConnectError> {
     let names: Names = config.nodes.iter().map(|node| node.name().into()).collect();
-    let link_config = |(node, tls): (&NodeConfig, _)| {
+    let link = |(node, tls): (&NodeConfig, _)| {
         Ok(LinkConfig {
             address: node.address().clone(),
             tls,
@@ -105,8 +105,8 @@ pub(crate) fn driver(config: &Config, now: Time) -> Result<(Driver, Names), Conn
         })
     };
     let io = |error| ConnectError::Io(Arc::new(error));
-    let link_configs = config.nodes.iter().zip(tls_clients(config)?).map(link_config);
-    let link_configs = link_configs.collect::<io::Result<Vec<_>>>().map_err(io)?;
+    let links = config.nodes.iter().zip(tls_clients(config)?).map(link);
+    let links = links.collect::<io::Result<Vec<_>>>().map_err(io)?;
     let mut seed = [0; 32];
     getrandom::fill(&mut seed).map_err(|error| io(error.into()))?;
     let settings = Settings {
@@ -134,13 +134,13 @@ pub(crate) fn driver(config: &Config, now: Time) -> Result<(Driver, Names), Conn
     // All addresses of a host name are tried within the shortest connect timeout of any node.
     let shortest = timeouts.min().unwrap_or_default();
     let mut clusters = Clusters::default();
-    for ((id, node), link_config) in engine.nodes().zip(&config.nodes).zip(&link_configs) {
+    for ((id, node), link) in engine.nodes().zip(&config.nodes).zip(&links) {
         if let Address::Cluster(seeds) = node.address() {
             let key = nobodys_key.clone();
-            clusters.add(id, Cluster::new(cluster(node, config, seeds, key)), link_config.clone());
+            clusters.add(id, Cluster::new(cluster(node, config, seeds, key)), link.clone());
         }
     }
-    let driver = Driver::new(engine, link_configs, clusters, shortest, config.spin).map_err(io)?;
+    let driver = Driver::new(engine, links, clusters, shortest, config.spin).map_err(io)?;
     Ok((driver, names))
 }
 

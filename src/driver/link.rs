@@ -1,6 +1,6 @@
 //! The connection state of one server, from reading its password file to an open transport.
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{io, mem, net::SocketAddr, sync::Arc, time::Duration};
 
 use mio::{Registry, Token, Waker};
 
@@ -71,7 +71,7 @@ pub(super) enum State {
     Resolving,
     Connecting(Race),
     /// Connected, with the TLS handshake in progress.
-    TlsHandshake(Transport),
+    Handshaking(Transport),
     Open(Transport),
 }
 
@@ -79,7 +79,7 @@ impl Link {
     /// Creates a closed link. For a Sentinel node, `waker` is woken whenever the master changes.
     pub(super) fn new(node: NodeId, link_config: LinkConfig, waker: &Arc<Waker>) -> Self {
         let LinkConfig { address, tls, password_file, master_state } = link_config;
-        master_state.iter().for_each(|master_state| master_state.subscribe(waker.clone()));
+        master_state.iter().for_each(|state| state.subscribe(waker.clone()));
         Self {
             address,
             master_state,
@@ -145,11 +145,7 @@ impl Link {
         let is_same = self.address == master.address;
         // Do this even if the address is unchanged: reading the files may have replaced the TLS
         // client with one that expects another server.
-        if let Some(tls) = &mut self.tls {
-            let expected = tls.set_address(&master.address);
-            expected.map_err(|error| NodeError::Config(error.to_string().into()))?;
-        }
-        self.address.clone_from(&master.address);
+        self.set_address(master.address.clone())?;
         self.master = Some(master);
         Ok(Some(!is_same))
     }
@@ -235,23 +231,19 @@ impl Link {
         };
         self.close(registry);
         let transport = Transport::new(socket);
-        self.state = if self.tls.is_some() {
-            State::TlsHandshake(transport)
-        } else {
-            State::Open(transport)
-        };
+        self.state =
+            if self.tls.is_some() { State::Handshaking(transport) } else { State::Open(transport) };
         true
     }
 
     /// Returns `true` if `token` belongs to a connection whose TLS handshake is in progress.
     pub(super) fn is_in_tls_handshake(&self, token: Token) -> bool {
-        matches!(&self.state, State::TlsHandshake(transport) if transport.socket.token() == token)
+        matches!(&self.state, State::Handshaking(transport) if transport.socket.token() == token)
     }
 
     /// Advances the TLS handshake. Returns `true` if it has finished and the link is open.
     pub(super) fn advance_tls(&mut self, registry: &Registry) -> io::Result<bool> {
-        let (State::TlsHandshake(transport), Some(client)) = (&mut self.state, &mut self.tls)
-        else {
+        let (State::Handshaking(transport), Some(client)) = (&mut self.state, &mut self.tls) else {
             return Ok(false);
         };
         transport.socket.on_writable();
@@ -261,9 +253,7 @@ impl Link {
         };
         let is_done = channel.handshake(&mut transport.socket, registry)?;
         if is_done {
-            if let State::TlsHandshake(transport) =
-                std::mem::replace(&mut self.state, State::Closed)
-            {
+            if let State::Handshaking(transport) = mem::replace(&mut self.state, State::Closed) {
                 self.state = State::Open(transport);
             }
         }
@@ -281,12 +271,12 @@ impl Link {
     /// Closes the link. If it was waiting for files, sentinels or the first TLS reply, returns an
     /// error that explains this better than a plain timeout.
     pub(super) fn close(&mut self, registry: &Registry) -> Option<NodeError> {
-        match std::mem::replace(&mut self.state, State::Closed) {
+        match mem::replace(&mut self.state, State::Closed) {
             State::Closed | State::Resolving => {}
             State::AwaitingMaster => return Some(self.no_master_error()),
             State::ReadingFiles => return Some(unread()),
             State::Connecting(race) => race.close(registry),
-            State::TlsHandshake(transport) => {
+            State::Handshaking(transport) => {
                 self.failures += 1;
                 transport.socket.close(registry);
                 return transport.tls.and_then(|tls| tls.timeout_error());

@@ -67,16 +67,16 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    /// Creates a driver. `link_configs` has one entry for each of the engine's nodes, in the same
+    /// Creates a driver. `links` has one entry for each of the engine's nodes, in the same
     /// order.
     fn new(
         mut engine: Engine,
-        link_configs: Vec<LinkConfig>,
+        links: Vec<LinkConfig>,
         clusters: Clusters,
         connect_timeout: Duration,
         spin: Duration,
     ) -> io::Result<Self> {
-        let network = Network::new(engine.nodes().zip(link_configs), connect_timeout)?;
+        let network = Network::new(engine.nodes().zip(links), connect_timeout)?;
         if telemetry::IS_BUILT_IN {
             engine.tell_attempts();
         }
@@ -91,7 +91,7 @@ impl Driver {
         let is_selected = |id: &NodeId| node.is_none_or(|node| node == id.index());
         for id in self.engine.nodes().filter(is_selected) {
             match self.clusters.get_mut(id) {
-                Some(cluster_node) => cluster_node.set_credentials(credentials, &mut self.network),
+                Some(cluster) => cluster.set_credentials(credentials, &mut self.network),
                 None => self.network.forget_password_file(id),
             }
             self.engine.set_credentials(clock::now(), id, credentials.clone());
@@ -105,8 +105,8 @@ impl Driver {
         }
         self.engine.expedite_releases(now, deadline);
         for node in self.engine.nodes().filter(|node| !self.engine.has_claim(*node)) {
-            if let Some(cluster_node) = self.clusters.get_mut(node) {
-                cluster_node.router.replace_if_idle(now, deadline);
+            if let Some(cluster) = self.clusters.get_mut(node) {
+                cluster.router.replace_if_idle(now, deadline);
             }
         }
     }
@@ -157,10 +157,9 @@ impl Driver {
         let mut stats = self.engine.stats();
         let (now, nodes) = (clock::now(), self.engine.nodes());
         for (node, id) in stats.nodes.iter_mut().zip(nodes) {
-            if let Some(cluster_node) = self.clusters.get(id) {
-                (node.stays_away, node.restarts) =
-                    cluster_node.restarts(now, self.engine.forgotten());
-                node.stale_certificates = cluster_node.stale_certificates(&self.network);
+            if let Some(cluster) = self.clusters.get(id) {
+                (node.stays_away, node.restarts) = cluster.restarts(now, self.engine.forgotten());
+                node.stale_certificates = cluster.stale_certificates(&self.network);
             } else {
                 node.stays_away = self.engine.stays_away(now, id);
                 node.stale_certificates = self.network.stale_certificates(id);
@@ -252,7 +251,7 @@ impl Driver {
         }
         while let Some(node) = self.engine.poll_connect() {
             match self.clusters.get_mut(node) {
-                Some(cluster_node) => cluster_node.router.open(clock::now()),
+                Some(cluster) => cluster.router.open(clock::now()),
                 None => self.network.open(node),
             }
         }
@@ -260,8 +259,8 @@ impl Driver {
             let outgoing = self.engine.outgoing(node);
             if !outgoing.is_empty() {
                 let written = match self.clusters.get_mut(node) {
-                    Some(cluster_node) => {
-                        cluster_node.router.write(clock::now(), outgoing, self.engine.forgotten())
+                    Some(cluster) => {
+                        cluster.router.write(clock::now(), outgoing, self.engine.forgotten())
                     }
                     None => self.network.write(node, outgoing),
                 };
@@ -275,7 +274,7 @@ impl Driver {
     fn close_abandoned(&mut self) {
         while let Some(node) = self.engine.poll_close() {
             let why = match self.clusters.get_mut(node) {
-                Some(cluster_node) => cluster_node.close(clock::now(), &mut self.network),
+                Some(cluster) => cluster.close(clock::now(), &mut self.network),
                 None => self.network.close(node),
             };
             if let Some(why) = why {

@@ -84,12 +84,8 @@ fn subscribe(
         Some(State::Cached { addresses, .. }) => return Ok(Some(addresses.clone())),
         Some(State::InProgress(subscribers)) => {
             // An event loop that timed out and retries is already subscribed.
-            let is_known = |other: &Subscriber| {
-                other
-                    .waker
-                    .as_ref()
-                    .zip(waker)
-                    .is_some_and(|(other, waker)| Arc::ptr_eq(other, waker))
+            let is_known = |it: &Subscriber| {
+                it.waker.as_ref().zip(waker).is_some_and(|(it, waker)| Arc::ptr_eq(it, waker))
             };
             if !subscribers.iter().any(is_known) {
                 subscribers.push(subscriber());

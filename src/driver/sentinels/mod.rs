@@ -119,11 +119,11 @@ impl SentinelMonitor {
     ) -> Result<Self, NodeError> {
         let service = node.name().rsplit('/').next().unwrap_or_default();
         let ids = NodeId::all(u8::try_from(sentinels.len()).unwrap_or(u8::MAX));
-        let mut link_configs = Vec::new();
+        let mut links = Vec::new();
         for sentinel in sentinels {
             let client = |tls| Client::new(tls, sentinel.address());
             let client = sentinel.tls.as_ref().map(client).transpose();
-            link_configs.push(LinkConfig {
+            links.push(LinkConfig {
                 address: sentinel.address().clone(),
                 tls: client.map_err(|error| NodeError::Config(error.to_string().into()))?,
                 password_file: PasswordFile::of(sentinel),
@@ -141,7 +141,7 @@ impl SentinelMonitor {
         };
         Ok(Self {
             service: service.into(),
-            network: Network::new(ids.clone().zip(link_configs), timeout)?,
+            network: Network::new(ids.clone().zip(links), timeout)?,
             peers: sentinels.iter().zip(ids).map(peer).collect(),
             reports: Words::of(sentinels.len()),
             timeout,

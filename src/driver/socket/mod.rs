@@ -6,7 +6,7 @@ pub(crate) mod in_process;
 use std::{
     io::{self, Read, Write},
     net::SocketAddr,
-    path::{Path, PathBuf},
+    path::PathBuf,
     time::Duration,
 };
 
@@ -57,7 +57,9 @@ impl Socket {
     pub(crate) fn connect(target: &Target, registry: &Registry, token: Token) -> io::Result<Self> {
         let mut stream = match target {
             Target::Tcp(address) => Stream::Tcp(TcpStream::connect(*address)?),
-            Target::Unix(path) => Stream::Unix(connect_unix(path)?),
+            // This fails immediately if the listen backlog is full, because no event would signal
+            // when there is room.
+            Target::Unix(path) => Stream::Unix(UnixStream::connect(path)?),
         };
         registry.register(stream.source(), token, Interest::WRITABLE)?;
         Ok(Self { stream, token, state: State::Connecting })
@@ -71,12 +73,8 @@ impl Socket {
     /// `false` if it is still connecting.
     pub(crate) fn finish_connect(&mut self, registry: &Registry) -> io::Result<bool> {
         let connected = match &self.stream {
-            Stream::Tcp(stream) => {
-                stream.take_error()?.map_or_else(|| stream.peer_addr().map(drop), Err)
-            }
-            Stream::Unix(stream) => {
-                stream.take_error()?.map_or_else(|| stream.peer_addr().map(drop), Err)
-            }
+            Stream::Tcp(tcp) => tcp.take_error()?.map_or_else(|| tcp.peer_addr().map(drop), Err),
+            Stream::Unix(uds) => uds.take_error()?.map_or_else(|| uds.peer_addr().map(drop), Err),
         };
         match connected {
             Ok(()) => {}
@@ -176,12 +174,6 @@ fn keep_alive(stream: &TcpStream) -> io::Result<()> {
 const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(30);
 const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(5);
 const KEEP_ALIVE_MISSES: u32 = 3;
-
-/// Connects to a Unix socket. If its listen backlog is full, this fails immediately, because no
-/// event would signal when there is room.
-fn connect_unix(path: &Path) -> io::Result<UnixStream> {
-    UnixStream::connect(path)
-}
 
 #[cfg(test)]
 mod tests {

@@ -14,63 +14,55 @@ use crate::{
 };
 
 #[derive(Clone, Debug)]
-pub(in crate::driver) enum Client {}
+pub(crate) enum Client {}
 
 impl Client {
-    pub(in crate::driver) fn new(tls: &Tls, _: &Address) -> Result<Self, ConfigError> {
+    pub(crate) fn new(tls: &Tls, _: &Address) -> Result<Self, ConfigError> {
         match *tls {}
     }
 
-    pub(in crate::driver) fn set_address(&mut self, _: &Address) -> Result<(), ConfigError> {
+    pub(crate) fn set_address(&mut self, _: &Address) -> Result<(), ConfigError> {
         match *self {}
     }
 
-    pub(in crate::driver) fn channel(&self) -> io::Result<Channel> {
+    pub(crate) fn channel(&self) -> io::Result<Channel> {
         match *self {}
     }
 
-    pub(in crate::driver) fn stream<S>(&self, _: S) -> Result<S, NodeError> {
+    pub(crate) fn stream<S>(&self, _: S) -> Result<S, NodeError> {
         match *self {}
     }
 
-    pub(in crate::driver) fn has_files(&self) -> bool {
+    pub(crate) fn has_files(&self) -> bool {
         match *self {}
     }
 
-    pub(in crate::driver) fn reload(&mut self) {
+    pub(crate) fn reload(&mut self) {
         match *self {}
     }
 
-    pub(in crate::driver) fn stale(&self) -> Option<&Arc<str>> {
+    pub(crate) fn stale(&self) -> Option<&Arc<str>> {
         match *self {}
     }
 }
 
 #[derive(Debug)]
-pub(in crate::driver) enum Channel {}
+pub(crate) enum Channel {}
 
 impl Channel {
-    pub(in crate::driver) fn handshake(
-        &mut self,
-        _: &mut Socket,
-        _: &Registry,
-    ) -> io::Result<bool> {
+    pub(crate) fn handshake(&mut self, _: &mut Socket, _: &Registry) -> io::Result<bool> {
         match *self {}
     }
 
-    pub(in crate::driver) fn timeout_error(&self) -> Option<NodeError> {
+    pub(crate) fn timeout_error(&self) -> Option<NodeError> {
         match *self {}
     }
 
-    pub(in crate::driver) fn read(
-        &mut self,
-        _: &mut Socket,
-        _: &mut [u8],
-    ) -> io::Result<(usize, bool)> {
+    pub(crate) fn read(&mut self, _: &mut Socket, _: &mut [u8]) -> io::Result<(usize, bool)> {
         match *self {}
     }
 
-    pub(in crate::driver) fn write(
+    pub(crate) fn write(
         &mut self,
         _: &mut Socket,
         _: &[u8],
@@ -79,15 +71,15 @@ impl Channel {
         match *self {}
     }
 
-    pub(in crate::driver) fn flush(&mut self, _: &mut Socket, _: &Registry) -> io::Result<()> {
+    pub(crate) fn flush(&mut self, _: &mut Socket, _: &Registry) -> io::Result<()> {
         match *self {}
     }
 }
 
-pub(in crate::driver) fn encryption<S>(_: &S) -> Option<Encryption> {
+pub(crate) fn encryption<S>(_: &S) -> Option<Encryption> {
     None
 }
 
-pub(in crate::driver) fn explained(error: io::Error) -> NodeError {
+pub(crate) fn explained(error: io::Error) -> NodeError {
     error.into()
 }

@@ -11,9 +11,7 @@ use rustls::{ClientConnection, StreamOwned};
 use crate::types::node_report::Encryption;
 
 /// Describes the TLS version and server certificate of a connection whose handshake has finished.
-pub(in crate::driver) fn encryption<S>(
-    stream: &StreamOwned<ClientConnection, S>,
-) -> Option<Encryption>
+pub(crate) fn encryption<S>(stream: &StreamOwned<ClientConnection, S>) -> Option<Encryption>
 where
     S: io::Read + io::Write,
 {

@@ -14,7 +14,7 @@ use crate::{driver::socket::Socket, error::NodeError};
 
 /// A rustls session that reads and writes its records on a non-blocking [`Socket`].
 #[derive(Debug)]
-pub(in crate::driver) struct Channel {
+pub(crate) struct Channel {
     /// Boxed because it is large and most connections do not use TLS.
     session: Box<ClientConnection>,
 }
@@ -26,7 +26,7 @@ impl Channel {
 
     /// Advances the handshake without blocking. Returns `true` once it has finished; the client's
     /// final handshake message is then sent with the first write.
-    pub(in crate::driver) fn handshake(
+    pub(crate) fn handshake(
         &mut self,
         socket: &mut Socket,
         registry: &Registry,
@@ -52,13 +52,13 @@ impl Channel {
 
     /// Returns an error to report in place of a plain timeout if the server has not replied to the
     /// `ClientHello`.
-    pub(in crate::driver) fn timeout_error(&self) -> Option<NodeError> {
+    pub(crate) fn timeout_error(&self) -> Option<NodeError> {
         self.session.protocol_version().is_none().then(|| timeout_error().into())
     }
 
     /// Reads once. Returns the number of plaintext bytes and whether more may be available. Fails
     /// with `Interrupted` if the input was an incomplete record or contained no application data.
-    pub(in crate::driver) fn read(
+    pub(crate) fn read(
         &mut self,
         socket: &mut Socket,
         buf: &mut [u8],
@@ -81,7 +81,7 @@ impl Channel {
 
     /// Encrypts and writes as much as the socket accepts. Returns the number of plaintext bytes
     /// consumed, even with an error.
-    pub(in crate::driver) fn write(
+    pub(crate) fn write(
         &mut self,
         socket: &mut Socket,
         bytes: &[u8],
@@ -101,11 +101,7 @@ impl Channel {
     }
 
     /// Writes buffered TLS records until none are left or the socket is full.
-    pub(in crate::driver) fn flush(
-        &mut self,
-        socket: &mut Socket,
-        registry: &Registry,
-    ) -> io::Result<()> {
+    pub(crate) fn flush(&mut self, socket: &mut Socket, registry: &Registry) -> io::Result<()> {
         while self.session.wants_write() && socket.is_writable() {
             self.session.write_tls(&mut Outgoing { socket, registry })?;
         }

@@ -29,7 +29,7 @@ use crate::{
 
 /// A factory for TLS connections to one node, which can reload its certificate files.
 #[derive(Clone, Debug)]
-pub(in crate::driver) struct Client {
+pub(crate) struct Client {
     tls: Tls,
     name: ServerName<'static>,
     config: Arc<ClientConfig>,
@@ -42,7 +42,7 @@ pub(in crate::driver) struct Client {
 impl Client {
     /// Creates a client for the server at `address`. This reads the certificate files and can
     /// block.
-    pub(in crate::driver) fn new(tls: &Tls, address: &Address) -> Result<Self, ConfigError> {
+    pub(crate) fn new(tls: &Tls, address: &Address) -> Result<Self, ConfigError> {
         let refused = |reason| ConfigError::setting("tls", reason);
         let name = server_name(tls, address).map_err(refused)?;
         let (file_versions, config) = (file_versions(tls), load(tls).map_err(refused)?);
@@ -50,19 +50,19 @@ impl Client {
     }
 
     /// Updates the name expected in the server's certificate after the node's address has changed.
-    pub(in crate::driver) fn set_address(&mut self, address: &Address) -> Result<(), ConfigError> {
+    pub(crate) fn set_address(&mut self, address: &Address) -> Result<(), ConfigError> {
         let name = server_name(&self.tls, address);
         self.name = name.map_err(|reason| ConfigError::setting("tls", reason))?;
         Ok(())
     }
 
     /// Creates the TLS layer for a new non-blocking connection.
-    pub(in crate::driver) fn channel(&self) -> io::Result<Channel> {
+    pub(crate) fn channel(&self) -> io::Result<Channel> {
         self.session().map(Channel::new)
     }
 
     /// Performs the TLS handshake on a blocking socket and returns the encrypted stream.
-    pub(in crate::driver) fn stream<S: Read + Write>(
+    pub(crate) fn stream<S: Read + Write>(
         &self,
         socket: S,
     ) -> Result<StreamOwned<ClientConnection, S>, NodeError> {
@@ -92,12 +92,12 @@ impl Client {
     }
 
     /// Returns `true` if any certificate or key is read from a file.
-    pub(in crate::driver) fn has_files(&self) -> bool {
+    pub(crate) fn has_files(&self) -> bool {
         self.tls.has_files()
     }
 
     /// Returns the reason why renewed certificates are not in use, if there is one.
-    pub(in crate::driver) fn stale(&self) -> Option<&Arc<str>> {
+    pub(crate) fn stale(&self) -> Option<&Arc<str>> {
         self.stale.as_ref()
     }
 
@@ -108,7 +108,7 @@ impl Client {
     /// Reloads the certificate files if they have changed. If they are unusable, for example
     /// because a new certificate was written before its key, the old configuration stays in use and
     /// the next call tries again.
-    pub(in crate::driver) fn reload(&mut self) {
+    pub(crate) fn reload(&mut self) {
         let file_versions = file_versions(&self.tls);
         if file_versions == self.file_versions {
             self.stale = None;
@@ -162,7 +162,7 @@ fn provider() -> Option<Arc<CryptoProvider>> {
 /// Returns the ring provider with the fastest key exchange first, because handshakes run on the
 /// event loop that all locks share.
 #[cfg(feature = "tls-ring")]
-#[allow(deprecated)] // ring has no post-quantum key exchange, as the feature docs note
+#[allow(deprecated)] // deprecated because it has no post-quantum key exchange
 fn ring() -> CryptoProvider {
     use rustls::crypto::ring::{
         default_provider,

@@ -26,7 +26,7 @@ pub(super) fn closed_in_handshake() -> io::Error {
 
 /// Converts an I/O error to the error reported to callers. TLS failures that need a configuration
 /// change become `NodeError::Config`.
-pub(in crate::driver) fn explained(error: io::Error) -> NodeError {
+pub(crate) fn explained(error: io::Error) -> NodeError {
     let Some(tls) = error.get_ref().and_then(|error| error.downcast_ref::<Error>()) else {
         return error.into();
     };

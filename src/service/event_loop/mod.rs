@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// The state that all threads and tasks of one `Locker` share: its message queue and its core.
-pub(super) struct EventLoop {
+pub(crate) struct EventLoop {
     pub(super) inbox: Inbox,
     /// `None` once the locker is closed.
     core: Mutex<Option<Core>>,
@@ -39,10 +39,8 @@ impl EventLoop {
     /// Creates the loop. An owning caller sleeps on `caller_poller` and the background thread on
     /// `poller`.
     pub(super) fn new(core: Core, caller_poller: Poller, poller: &Poller) -> io::Result<Self> {
-        Ok(Self {
-            inbox: Inbox::new(caller_poller, poller.waker()?)?,
-            core: Mutex::new(Some(core)),
-        })
+        let inbox = Inbox::new(caller_poller, poller.waker()?)?;
+        Ok(Self { inbox, core: Mutex::new(Some(core)) })
     }
 
     /// Sends a message without taking ownership of the loop.
@@ -59,23 +57,22 @@ impl EventLoop {
     /// preempted or the locker closes. The caller must then wait on its completion.
     pub(super) fn send_blocking(&self, message: Message, is_done: impl Fn() -> bool) {
         let message = self.try_inline(message);
-        let Some(mut caller_poller) = message.and_then(|message| self.inbox.send_blocking(message))
-        else {
+        let Some(mut poller) = message.and_then(|message| self.inbox.send_blocking(message)) else {
             return;
         };
         let mut iteration = Iteration::First;
         loop {
             let Some(outcome) = self.iterate(iteration, &is_done) else {
-                return self.inbox.release(caller_poller, false, None);
+                return self.inbox.release(poller, false, None);
             };
             let step = if is_done() { CallerStep::Release } else { self.inbox.caller_next_step() };
             match step {
                 CallerStep::Sleep if outcome.timeout != Some(Duration::ZERO) => {
-                    caller_poller.sleep(outcome.timeout)
+                    poller.sleep(outcome.timeout)
                 }
                 CallerStep::Sleep | CallerStep::Run => {}
                 CallerStep::Release => {
-                    return self.inbox.release(caller_poller, outcome.is_awaited, outcome.due);
+                    return self.inbox.release(poller, outcome.is_awaited, outcome.due);
                 }
             }
             iteration = Iteration::Next;
@@ -86,12 +83,12 @@ impl EventLoop {
     /// writes the commands and polls the sockets once without blocking.
     pub(super) fn send_async(&self, message: Message) {
         let message = self.try_inline(message);
-        let Some(caller_poller) = message.and_then(|message| self.inbox.send_async(message)) else {
+        let Some(poller) = message.and_then(|message| self.inbox.send_async(message)) else {
             return;
         };
         match self.iterate(Iteration::Single, || false) {
-            Some(outcome) => self.inbox.release(caller_poller, outcome.is_awaited, outcome.due),
-            None => self.inbox.release(caller_poller, false, None),
+            Some(outcome) => self.inbox.release(poller, outcome.is_awaited, outcome.due),
+            None => self.inbox.release(poller, false, None),
         }
     }
 
@@ -116,12 +113,8 @@ impl EventLoop {
                 return;
             };
             // If the sockets cannot be watched, poll them on a timer instead.
-            let timeout = match outcome.timeout {
-                timeout if is_watching => timeout,
-                timeout => {
-                    Some(timeout.map_or(MONITOR_INTERVAL, |timeout| timeout.min(MONITOR_INTERVAL)))
-                }
-            };
+            let limit = (!is_watching).then_some(MONITOR_INTERVAL);
+            let timeout = outcome.timeout.into_iter().chain(limit).min();
             if timeout == Some(Duration::ZERO) {
                 continue;
             }

@@ -18,25 +18,21 @@ use crate::driver::RuntimePoller;
 
 struct RuntimeTask {
     event_loop: Arc<EventLoop>,
-    runtime_poller: RuntimePoller,
+    poller: RuntimePoller,
     /// `true` if the previous poll yielded to other tasks instead of running an iteration.
     has_yielded: bool,
 }
 
 /// Spawns the task on `runtime`. It ends when the locker closes or the runtime shuts down.
-pub(in crate::service) fn spawn(
-    event_loop: Arc<EventLoop>,
-    runtime_poller: RuntimePoller,
-    runtime: &Handle,
-) {
-    drop(runtime.spawn(RuntimeTask { event_loop, runtime_poller, has_yielded: false }));
+pub(crate) fn spawn(event_loop: Arc<EventLoop>, poller: RuntimePoller, runtime: &Handle) {
+    drop(runtime.spawn(RuntimeTask { event_loop, poller, has_yielded: false }));
 }
 
 impl Future for RuntimeTask {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        if !self.runtime_poller.rearm(context) {
+        if !self.poller.rearm(context) {
             return Poll::Ready(());
         }
         // Yield once before handling messages. Tasks that were woken together with the sender are

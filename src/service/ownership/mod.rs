@@ -268,13 +268,8 @@ impl<M, P> LoopOwnership<M, P> {
     /// If messages are queued or `others_wait`, ownership passes to the runtime task or the
     /// background thread; otherwise the loop is left without an owner. A sleeping background thread
     /// is woken only if it has work to do now or would sleep past `due`, the loop's next deadline.
-    pub(super) fn release(
-        &mut self,
-        caller_poller: P,
-        others_wait: bool,
-        due: Option<Time>,
-    ) -> Wake {
-        self.caller_poller = Some(caller_poller);
+    pub(super) fn release(&mut self, poller: P, others_wait: bool, due: Option<Time>) -> Wake {
+        self.caller_poller = Some(poller);
         (self.is_caller_asleep, self.is_caller_notified) = (false, false);
         self.has_activity = true;
         if self.is_preempted() {

@@ -5,7 +5,7 @@
 //! event loop and of edge-triggered polling. Every reachable state must be able to reach one in
 //! which all calls are complete, all replies are read and no thread wakes up again.
 
-use std::collections::HashMap;
+use std::{array::from_fn, collections::HashMap};
 
 use super::*;
 
@@ -83,7 +83,7 @@ enum At {
     Iterated {
         /// The earliest deadline of a waiting request, if there is one.
         due: Option<Time>,
-        has_unhandled: bool,
+        has_events: bool,
         /// `true` if the call of the actor that ran the iteration is complete.
         is_done: bool,
     },
@@ -103,7 +103,7 @@ enum At {
 /// One state of the modelled system.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 struct World {
-    ownership: LoopOwnership<usize, ()>,
+    state: LoopOwnership<usize, ()>,
     at: [At; ACTORS],
     /// The wakeups that each actor has yet to perform.
     wakes_due: [Wake; ACTORS],
@@ -127,9 +127,9 @@ struct World {
 impl World {
     /// Creates the initial state, in which only the actors in `senders` have a message to send.
     fn new(senders: &[usize], replies: u8, has_runtime: bool) -> Self {
-        let mut ownership = LoopOwnership::new(());
+        let mut state = LoopOwnership::new(());
         if has_runtime {
-            ownership.attach_runtime();
+            state.attach_runtime();
         }
         let is_present = |actor| match actor {
             BACKGROUND => true,
@@ -137,18 +137,14 @@ impl World {
             sender => senders.contains(&sender),
         };
         Self {
-            ownership,
-            at: std::array::from_fn(
-                |actor| if is_present(actor) { At::Start } else { At::Finished },
-            ),
+            state,
+            at: from_fn(|actor| if is_present(actor) { At::Start } else { At::Finished }),
             wakes_due: [Wake::default(); ACTORS],
             replies,
             in_flight: [0; SENDERS],
             arrived: [0; SENDERS],
             polled: [0; SENDERS],
-            handled: std::array::from_fn(
-                |actor| if senders.contains(&actor) { 0 } else { replies },
-            ),
+            handled: from_fn(|actor| if senders.contains(&actor) { 0 } else { replies }),
             has_event: [false; 2],
             is_woken: [false; 3],
             is_watching: true,
@@ -205,7 +201,7 @@ impl World {
         let is_quiet = self.at[RUNTIME] == At::Sleep && self.wakes_due[RUNTIME] == Wake::default();
         if stopped == Some(RUNTIME_ENDS) && is_quiet {
             let mut world = self.clone();
-            world.wakes_due[RUNTIME] = world.ownership.detach_runtime();
+            world.wakes_due[RUNTIME] = world.state.detach_runtime();
             if mutant == Mutant::IgnoresRuntimeExit {
                 world.wakes_due[RUNTIME] = Wake::default();
             }
@@ -243,12 +239,7 @@ impl World {
             return self.step_in_runtime(mutant);
         }
         if let At::Inlined { is_due, is_awaited } = self.at[actor] {
-            self.after_inline(
-                actor,
-                is_due && mutant != Mutant::InlineHidesDeadline,
-                is_awaited,
-                mutant,
-            );
+            self.after_inline(actor, is_due, is_awaited, mutant);
             return true;
         }
         let has_arrived = self.arrived.iter().any(|count| *count > 0);
@@ -257,17 +248,16 @@ impl World {
             At::Start if actor == BACKGROUND => self.background_check(mutant),
             At::Start => self.send(actor, mutant),
             At::Iterate { has_slept } => self.iterate(actor, has_slept),
-            At::Iterated { due, has_unhandled, .. } if actor == BACKGROUND => {
-                assert!(!has_unhandled);
+            At::Iterated { due, has_events, .. } if actor == BACKGROUND => {
+                assert!(!has_events);
                 let messages = self.hide_messages(mutant == Mutant::SleepsWithMessages);
-                let sleeps =
-                    self.ownership.background_try_poll(due.is_some(), due.unwrap_or(NEVER));
-                self.ownership.messages.extend(messages);
+                let sleeps = self.state.background_try_poll(due.is_some(), due.unwrap_or(NEVER));
+                self.state.messages.extend(messages);
                 if sleeps { At::Sleep } else { At::Start }
             }
-            At::Iterated { due, has_unhandled, is_done } => {
-                let pause = self.caller_next_step(actor, is_done, mutant);
-                pause.unwrap_or_else(|| self.release(actor, due, has_unhandled, mutant))
+            At::Iterated { due, has_events, is_done } => {
+                let step = self.caller_next_step(actor, is_done, mutant);
+                step.unwrap_or_else(|| self.release(actor, due, has_events, mutant))
             }
             at @ (At::Sleep | At::Monitor) if self.is_woken[poller] || self.has_event[poller] => {
                 let wakes = self.is_woken[poller] || has_arrived;
@@ -285,11 +275,8 @@ impl World {
                 if is_late {
                     self.ignore_sockets();
                 }
-                if is_late || self.ownership.background_try_monitor(SOON) {
-                    At::Monitor
-                } else {
-                    At::Start
-                }
+                let sleeps = is_late || self.state.background_try_monitor(SOON);
+                if sleeps { At::Monitor } else { At::Start }
             }
             At::Sleep | At::Monitor | At::Finished | At::Inlined { .. } => return false,
         };
@@ -298,21 +285,21 @@ impl World {
 
     /// Models an actor sending its message.
     fn send(&mut self, actor: usize, mutant: Mutant) -> At {
-        let before = self.ownership.runtime;
-        let keeps = mutant == Mutant::BypassesRuntime && self.ownership.owner == Owner::Background;
+        let before = self.state.runtime;
+        let keeps = mutant == Mutant::BypassesRuntime && self.state.owner == Owner::Background;
         if keeps {
-            self.ownership.runtime = RuntimeState::Absent;
+            self.state.runtime = RuntimeState::Absent;
         }
         let (caller_poller, wake) = match actor {
-            DROP => (None, self.ownership.enqueue(actor).unwrap()),
-            TASK => self.ownership.enqueue_async(actor).unwrap(),
-            _ => self.ownership.enqueue_blocking(actor).unwrap(),
+            DROP => (None, self.state.enqueue(actor).unwrap()),
+            TASK => self.state.enqueue_async(actor).unwrap(),
+            _ => self.state.enqueue_blocking(actor).unwrap(),
         };
         if keeps {
-            self.ownership.runtime = before;
+            self.state.runtime = before;
         }
         self.wakes_due[actor] = wake;
-        if mutant == Mutant::NeverMonitors && self.ownership.owner == Owner::Caller {
+        if mutant == Mutant::NeverMonitors && self.state.owner == Owner::Caller {
             self.wakes_due[actor].background = false;
         }
         if caller_poller.is_some() { At::Iterate { has_slept: false } } else { At::Finished }
@@ -340,9 +327,10 @@ impl World {
     }
 
     fn after_inline(&mut self, actor: usize, is_due: bool, is_awaited: bool, mutant: Mutant) {
-        self.wakes_due[actor] = self.ownership.after_inline(is_due, is_awaited);
+        let is_due = is_due && mutant != Mutant::InlineHidesDeadline;
+        self.wakes_due[actor] = self.state.after_inline(is_due, is_awaited);
         self.wakes_due[actor].caller &= mutant != Mutant::InlineSkipsWake;
-        self.ownership.is_caller_notified &= mutant != Mutant::InlineSkipsNotify;
+        self.state.is_caller_notified &= mutant != Mutant::InlineSkipsNotify;
         self.at[actor] = At::Finished;
     }
 
@@ -351,7 +339,7 @@ impl World {
         self.at[RUNTIME] = match self.at[RUNTIME] {
             At::Start => {
                 self.is_woken[2] = false;
-                match self.ownership.runtime_check() {
+                match self.state.runtime_check() {
                     Action::Run(_) => At::Iterate { has_slept: true },
                     _ => At::Sleep,
                 }
@@ -359,9 +347,9 @@ impl World {
             At::Iterate { has_slept } => self.iterate(RUNTIME, has_slept),
             At::Iterated { due, .. } => {
                 if mutant == Mutant::SleepsWithMessages {
-                    self.ownership.runtime = RuntimeState::Running;
+                    self.state.runtime = RuntimeState::Running;
                 }
-                match self.ownership.runtime_try_idle(due.is_some()) {
+                match self.state.runtime_try_idle(due.is_some()) {
                     Some(wake) => {
                         self.wakes_due[RUNTIME] = wake;
                         At::Sleep
@@ -384,7 +372,7 @@ impl World {
         }
         if !is_done(self) {
             let mut messages = VecDeque::new();
-            self.ownership.take_messages(&mut messages);
+            self.state.take_messages(&mut messages);
             messages.into_iter().for_each(|sender| self.in_flight[sender] = self.replies);
             if actor == TASK {
                 self.poll_sockets();
@@ -392,8 +380,8 @@ impl World {
             self.handle_replies(is_done);
         }
         let due = self.due(|sender| self.is_awaited(sender));
-        let has_unhandled = self.polled.iter().any(|count| *count > 0);
-        At::Iterated { due, has_unhandled, is_done: is_done(self) }
+        let has_events = self.polled.iter().any(|count| *count > 0);
+        At::Iterated { due, has_events, is_done: is_done(self) }
     }
 
     fn poll_sockets(&mut self) {
@@ -416,38 +404,32 @@ impl World {
     fn caller_next_step(&mut self, actor: usize, is_done: bool, mutant: Mutant) -> Option<At> {
         let messages = self.hide_messages(mutant == Mutant::SleepsWithMessages && !is_done);
         let leaves = is_done || actor == TASK;
-        let pause = if leaves { CallerStep::Release } else { self.ownership.caller_next_step() };
-        self.ownership.messages.extend(messages);
-        match pause {
+        let step = if leaves { CallerStep::Release } else { self.state.caller_next_step() };
+        self.state.messages.extend(messages);
+        match step {
             CallerStep::Sleep => Some(At::Sleep),
             CallerStep::Run => Some(At::Iterate { has_slept: false }),
             CallerStep::Release => None,
         }
     }
 
-    fn release(
-        &mut self,
-        actor: usize,
-        due: Option<Time>,
-        has_unhandled: bool,
-        mutant: Mutant,
-    ) -> At {
+    fn release(&mut self, actor: usize, due: Option<Time>, has_events: bool, mutant: Mutant) -> At {
         let is_awaited = due.is_some() && mutant != Mutant::AbandonsWaiters;
         let due = match () {
-            () if has_unhandled && mutant != Mutant::LeavesEvents => Some(NOW),
+            () if has_events && mutant != Mutant::LeavesEvents => Some(NOW),
             () if is_awaited && mutant != Mutant::SleepsTooLong => due,
             () => None,
         };
         let messages = self.hide_messages(mutant == Mutant::LeavesMessages);
-        let owner = self.ownership.owner;
-        if mutant == Mutant::RenotifiesRuntime && self.ownership.runtime == RuntimeState::Notified {
-            self.ownership.runtime = RuntimeState::Idle;
+        let owner = self.state.owner;
+        if mutant == Mutant::RenotifiesRuntime && self.state.runtime == RuntimeState::Notified {
+            self.state.runtime = RuntimeState::Idle;
         }
-        self.wakes_due[actor] = self.ownership.release((), is_awaited, due);
+        self.wakes_due[actor] = self.state.release((), is_awaited, due);
         self.wakes_due[actor].runtime &= mutant != Mutant::LeavesRuntimeAsleep;
-        self.ownership.messages.extend(messages);
+        self.state.messages.extend(messages);
         if mutant == Mutant::KeepsOwnership {
-            self.ownership.owner = owner;
+            self.state.owner = owner;
         }
         At::Finished
     }
@@ -455,12 +437,12 @@ impl World {
     /// Models the start of the loop in `EventLoop::run_background`.
     fn background_check(&mut self, mutant: Mutant) -> At {
         if mutant == Mutant::NeverPreempts {
-            self.ownership.quiet_checks = 0;
+            self.state.quiet_checks = 0;
         }
-        self.ownership.has_activity |=
-            mutant == Mutant::TrustsRuntime && self.ownership.owner == Owner::Runtime;
-        let action = self.ownership.background_check();
-        self.ownership.quiet_checks = self.ownership.quiet_checks.min(MAX_QUIET_CHECKS + 1);
+        self.state.has_activity |=
+            mutant == Mutant::TrustsRuntime && self.state.owner == Owner::Runtime;
+        let action = self.state.background_check();
+        self.state.quiet_checks = self.state.quiet_checks.min(MAX_QUIET_CHECKS + 1);
         match action {
             Action::Run(wake) => {
                 self.wakes_due[BACKGROUND] = wake;
@@ -470,7 +452,7 @@ impl World {
                 At::Iterate { has_slept: true }
             }
             Action::Wait if mutant == Mutant::UnwatchesLate => {
-                if self.ownership.background_try_monitor(SOON) { At::Unwatched } else { At::Start }
+                if self.state.background_try_monitor(SOON) { At::Unwatched } else { At::Start }
             }
             Action::Wait => {
                 self.ignore_sockets();
@@ -497,17 +479,16 @@ impl World {
         let is_woken = self.is_woken[1] || self.wakes_due.iter().any(|wake| wake.background);
         let is_running =
             |at: &At| matches!(at, At::Iterate { .. } | At::Iterated { .. } | At::Inlined { .. });
-        let background = self.ownership.background;
+        let background = self.state.background;
         let sleeps = |due| matches!(background, BackgroundState::Polling(until) if due < until);
-        let is_unattended =
-            self.ownership.owner != Owner::Caller && !self.at.iter().any(is_running);
+        let is_unattended = self.state.owner != Owner::Caller && !self.at.iter().any(is_running);
         due.is_some_and(sleeps) && is_unattended && !is_woken
     }
 
     /// Returns `true` if the step to `next` passes the loop to an unresponsive runtime task, or
     /// wakes the background thread for a message although the runtime task is available.
     fn misuses_runtime(&self, next: &Self) -> bool {
-        let (before, after) = (&self.ownership, &next.ownership);
+        let (before, after) = (&self.state, &next.state);
         let is_asleep = matches!(before.background, BackgroundState::Polling(_));
         let is_sent = before.messages.len() < after.messages.len();
         match before.runtime {
@@ -520,7 +501,7 @@ impl World {
     }
 
     fn hide_messages(&mut self, are_hidden: bool) -> VecDeque<usize> {
-        if are_hidden { mem::take(&mut self.ownership.messages) } else { VecDeque::new() }
+        if are_hidden { mem::take(&mut self.state.messages) } else { VecDeque::new() }
     }
 }
 
@@ -648,22 +629,22 @@ fn long_model_detects_every_mutant() {
 
 #[test]
 fn inline_handoff_wakes_only_the_next_holder() {
-    let mut ownership = LoopOwnership::new(());
+    let mut state = LoopOwnership::new(());
     assert!(
-        !ownership.background_try_poll(false, NEVER)
-            && ownership.background_check() == Action::Wait
-            && ownership.background_try_monitor(SOON)
+        !state.background_try_poll(false, NEVER)
+            && state.background_check() == Action::Wait
+            && state.background_try_monitor(SOON)
     );
-    assert_eq!(ownership.enqueue_blocking(0), Ok((Some(()), Wake::default())));
-    ownership.take_messages(&mut VecDeque::new());
-    assert_eq!(ownership.caller_next_step(), CallerStep::Sleep);
-    assert_eq!(ownership.after_inline(false, false), Wake { caller: true, ..Wake::default() });
-    assert_eq!(ownership.release((), false, None), Wake::default());
+    assert_eq!(state.enqueue_blocking(0), Ok((Some(()), Wake::default())));
+    state.take_messages(&mut VecDeque::new());
+    assert_eq!(state.caller_next_step(), CallerStep::Sleep);
+    assert_eq!(state.after_inline(false, false), Wake { caller: true, ..Wake::default() });
+    assert_eq!(state.release((), false, None), Wake::default());
     // The waiter is now a future, which the background thread serves.
-    let _ = ownership.enqueue(0).unwrap();
-    assert_eq!(ownership.background_check(), Action::Run(Wake::default()));
-    ownership.take_messages(&mut VecDeque::new());
-    assert!(ownership.background_try_poll(true, NEVER));
-    assert_eq!(ownership.after_inline(false, false), Wake::default());
-    assert_eq!(ownership.enqueue_blocking(0), Ok((Some(()), Wake::default())));
+    let _ = state.enqueue(0).unwrap();
+    assert_eq!(state.background_check(), Action::Run(Wake::default()));
+    state.take_messages(&mut VecDeque::new());
+    assert!(state.background_try_poll(true, NEVER));
+    assert_eq!(state.after_inline(false, false), Wake::default());
+    assert_eq!(state.enqueue_blocking(0), Ok((Some(()), Wake::default())));
 }
