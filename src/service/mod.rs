@@ -60,7 +60,7 @@
 //!
 //! [`ownership`] is the protocol as a pure state machine, and its tests explore the interleavings
 //! of a model of the threads. [`inbox`] adds the mutex and performs the wakeups. [`event_loop`] has
-//! the code that each kind of owner runs, and [`core`](self::core) has the iteration itself.
+//! the code that each kind of owner runs, and [`core`] has the iteration itself.
 //! [`Handle`] is the entry point for the rest of the crate.
 
 mod completion;
