@@ -1,7 +1,7 @@
-//! Where a node is: a host and a port, a Unix socket, or wherever sentinels or the servers of a cluster say.
+//! Node addresses: TCP endpoints, Unix sockets, Sentinel services and clusters.
 //!
-//! Two addresses that are spelled differently and lead to one server are equal in their canonical form, as far as that
-//! can be told without asking anybody.
+//! Addresses are compared in a canonical form, which detects different spellings of the same server
+//! as far as that is possible without I/O.
 
 use std::{
     fmt,
@@ -10,42 +10,45 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-/// Where a node is, to be connected to as it stands here.
+/// The address of a node, in the form used for connecting.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Address {
     Tcp {
         host: Host,
-        /// Invariant: not 0.
+        /// Never 0.
         port: u16,
     },
-    /// Invariant: absolute, without NUL, at most 107 bytes, and with no `//`, `/.` or `/` at the end. A `..`
-    /// is kept: behind a symbolic link it leads elsewhere than its text says.
+    /// A Unix socket path. It is absolute, at most 107 bytes long, and has no NUL, `//`, `.`
+    /// component or trailing `/`. A `..` is kept, because its target depends on symbolic links.
     Unix(PathBuf),
-    /// On one server or another.
+    /// A master that is discovered through Redis Sentinel.
     Service(Service),
-    /// On several servers, some of which are these: they tell where the others are.
+    /// The seed servers from which a Redis Cluster is discovered.
     ///
-    /// Invariant: at least one, no two alike, and each a [`Address::Tcp`].
+    /// There is at least one seed, and all are distinct [`Address::Tcp`] addresses.
     Cluster(Vec<Self>),
 }
 
-/// A master that sentinels choose and name.
+/// A Redis Sentinel service: a master name and the sentinels that monitor it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Service {
-    /// As the sentinels call it.
+    /// The master name in the sentinels' configuration.
     pub(crate) name: Box<str>,
-    /// Invariant: at least one, at most 15, no two alike, and each a [`Address::Tcp`].
+    /// Between 1 and 15 distinct [`Address::Tcp`] addresses.
     pub(crate) sentinels: Vec<Address>,
 }
 
 impl Address {
-    /// Whether both lead to one server, as far as that can be told without asking anybody. A sentinel knows one service of a
-    /// name, and a server is in one cluster.
+    /// Returns `true` if both addresses are known, without I/O, to refer to the same node.
+    ///
+    /// Two Sentinel services match if they have the same name and share a sentinel. A cluster
+    /// matches if any of its seeds does, because a server belongs to only one cluster.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Service(one), Self::Service(other)) => {
-                let knows = |sentinel: &Self| other.sentinels.iter().any(|it| it.is_same(sentinel));
-                one.name == other.name && one.sentinels.iter().any(knows)
+                let is_shared =
+                    |sentinel: &Self| other.sentinels.iter().any(|it| it.is_same(sentinel));
+                one.name == other.name && one.sentinels.iter().any(is_shared)
             }
             (Self::Cluster(seeds), other) | (other, Self::Cluster(seeds)) => {
                 seeds.iter().any(|seed| seed.is_same(other))
@@ -54,7 +57,8 @@ impl Address {
         }
     }
 
-    /// The form in which two addresses are compared. Hosts are parsed into it already, but for a name's final dot.
+    /// Returns the form in which addresses are compared. Parsing has already normalized everything
+    /// except a host name's trailing dot and `..` in a path.
     pub(super) fn canonical(&self) -> Self {
         match self {
             Self::Tcp { host: Host::Name(name), port } => {
@@ -68,8 +72,8 @@ impl Address {
 }
 
 impl fmt::Display for Address {
-    /// What is written reads back as the same address: behind `redis://`, `redis+sentinel://` or `redis+cluster://`, or, a Unix
-    /// socket's, as it is.
+    /// Formats the address as it appears in a URL after `redis://`, `redis+sentinel://` or
+    /// `redis+cluster://`. A Unix socket is formatted as a complete URL.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Tcp { host, port } => write!(f, "{host}:{port}"),
@@ -82,27 +86,29 @@ impl fmt::Display for Address {
                 })
             }
             Self::Service(Service { name, sentinels }) => {
-                write_places(f, sentinels)?;
+                write_addresses(f, sentinels)?;
                 write!(f, "/{name}")
             }
-            Self::Cluster(seeds) => write_places(f, seeds),
+            Self::Cluster(seeds) => write_addresses(f, seeds),
         }
     }
 }
 
-fn write_places(f: &mut fmt::Formatter<'_>, places: &[Address]) -> fmt::Result {
+fn write_addresses(f: &mut fmt::Formatter<'_>, addresses: &[Address]) -> fmt::Result {
     let commas = std::iter::once("").chain(std::iter::repeat(","));
-    places.iter().zip(commas).try_for_each(|(place, comma)| write!(f, "{comma}{place}"))
+    addresses.iter().zip(commas).try_for_each(|(address, comma)| write!(f, "{comma}{address}"))
 }
 
-/// A TCP host.
+/// The host part of a TCP address.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Host {
-    /// Invariant: no IPv6 address that stands for an IPv4 one.
+    /// An IP address. IPv4-mapped IPv6 addresses are stored as IPv4.
     Ip(IpAddr),
-    /// For the system to resolve: a name in lower case, or an IPv6 address with its zone, `fe80::1%eth0`, since only
-    /// the system knows the number of an interface. A dot at the end of a name stays: it says that the network's own
-    /// domain is not to be tried first.
+    /// A lowercase host name for the system resolver. A trailing dot is kept, because it disables
+    /// the resolver's search domains.
+    ///
+    /// An IPv6 address with a zone (`fe80::1%eth0`) is also stored as a name, because only the
+    /// system can map an interface name to its index.
     Name(Box<str>),
 }
 
@@ -119,19 +125,19 @@ impl fmt::Display for Host {
     }
 }
 
-/// The absolute path with each `..` taken for the text that it says.
+/// Resolves each `..` in an absolute path lexically, ignoring symbolic links.
 fn without_parents(path: &Path) -> PathBuf {
-    let mut plain = PathBuf::new();
+    let mut resolved = PathBuf::new();
     for component in path.components() {
         match component {
             Component::ParentDir => {
-                // Above the root is the root: there `pop` does nothing, and so does the kernel.
-                plain.pop();
+                // At the root, `pop` does nothing, which matches how the kernel treats `/..`.
+                resolved.pop();
             }
-            component => plain.push(component),
+            component => resolved.push(component),
         }
     }
-    plain
+    resolved
 }
 
 #[cfg(test)]
@@ -139,11 +145,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parents_are_dropped_as_text() {
-        for (path, plain) in
+    fn parent_components_are_resolved_lexically() {
+        for (path, resolved) in
             [("/a", "/a"), ("/a/../b", "/b"), ("/../../a", "/a"), ("/a/b/../../c", "/c")]
         {
-            assert_eq!(without_parents(Path::new(path)), Path::new(plain));
+            assert_eq!(without_parents(Path::new(path)), Path::new(resolved));
         }
     }
 }

@@ -1,7 +1,10 @@
-//! The settings as a caller gives them, and their defaults. Nothing is checked here but that URLs can be read.
+//! The [`Builder`] and its defaults. Setters parse URLs and leave all other validation to
+//! `Builder::parse`.
 
 use std::{path::PathBuf, time::Duration};
 
+#[cfg(any(feature = "metrics", feature = "tracing"))]
+use super::naming::Namer;
 use super::{
     credentials::{Credentials, Secret},
     naming::Naming,
@@ -12,13 +15,15 @@ use super::{
 };
 use crate::{error::ConfigError, types::drift::Drift};
 
-/// What a locker is built from: its nodes, and the settings that its requests fall back to.
+/// A builder that configures a locker's nodes and the defaults for its lock requests.
 ///
-/// Only nodes must be given. Mistakes are not reported by the setters but all in one place, when the locker
-/// is connected; of several mistakes, the first node URL that cannot be read comes first.
+/// Only the nodes are required. Setters never fail: an invalid setting is reported as a
+/// [`ConfigError`] when the locker connects. If there are several errors, the first invalid node
+/// URL takes precedence. [`manual::defaults`](crate::manual::defaults) lists all defaults and their
+/// trade-offs.
 ///
-/// Clients that share resources must be given the same nodes, the same key prefix and the same database: two
-/// majorities meet only within one set of nodes.
+/// Clients that lock the same resources must use the same nodes, key prefix and database. Otherwise
+/// their quorums need not overlap, and two clients can hold the same lock.
 ///
 /// # Examples
 ///
@@ -36,9 +41,9 @@ use crate::{error::ConfigError, types::drift::Drift};
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until a locker is connected from it"]
 pub struct Builder {
-    /// The first URL that cannot be read takes the place of the nodes, and later ones are not looked at.
+    /// The nodes added so far, or the error for the first invalid URL. Later URLs are then ignored.
     pub(super) nodes: Result<Vec<NodeConfig>, ConfigError>,
-    /// For nodes that have none of their own.
+    /// Default credentials for nodes that have none of their own.
     pub(super) credentials: Credentials,
     pub(super) password_file: Option<PathBuf>,
     pub(super) ttl: Duration,
@@ -65,7 +70,7 @@ pub struct Builder {
     pub(super) runtime: Option<Runtime>,
 }
 
-/// A runtime handle that is unwind safe with every supported tokio, as `Handle` is from 1.45 on.
+/// A wrapper that makes a tokio `Handle` unwind safe. `Handle` itself is only from tokio 1.45 on.
 #[cfg(feature = "tokio")]
 #[derive(Clone, Debug)]
 pub(crate) struct Runtime(pub(crate) tokio::runtime::Handle);
@@ -76,7 +81,7 @@ impl std::panic::RefUnwindSafe for Runtime {}
 impl std::panic::UnwindSafe for Runtime {}
 
 impl Builder {
-    /// A builder without nodes, and with the default for everything else.
+    /// Creates a builder with no nodes and default settings.
     pub fn new() -> Self {
         Self {
             nodes: Ok(Vec::new()),
@@ -107,14 +112,17 @@ impl Builder {
         }
     }
 
-    /// Adds a node by its URL; [`NodeConfig`] says how one is written.
+    /// Adds a node by URL. See [`NodeConfig`] for the URL format.
     ///
-    /// Nodes are independent masters: a replica of another node, or a second address of it, is not one more.
-    /// To change the set, add or remove one at a time, and the next when the longest ttl is over since the last client
-    /// had the list before; or stop all clients, wait for the longest ttl, and start them with the new one.
+    /// A locker needs 1 to 15 nodes, and they must be independent masters. Do not add a replica of
+    /// another node, or a second address of the same server. With one node, the lock is only as
+    /// available as that server. An even number is safe but adds no fault tolerance: four nodes
+    /// tolerate one failure, as three do.
     ///
-    /// There may be 1 to 15 of them. One node is a plain lock that is as available as its server. An even
-    /// number is safe but buys nothing: four nodes outlive one failure, as three do.
+    /// To change the nodes while clients run, add or remove one node at a time. Before the next
+    /// change, wait until all clients use the new list and the longest TTL has elapsed since then.
+    /// Alternatively, stop all clients, wait for the longest TTL, and restart them with the new
+    /// list.
     pub fn node(mut self, url: impl AsRef<str>) -> Self {
         if let Ok(nodes) = &mut self.nodes {
             match url.as_ref().parse() {
@@ -125,12 +133,14 @@ impl Builder {
         self
     }
 
-    /// Adds every node of a list, as [`node`](Self::node) does.
+    /// Adds several nodes by URL. This is equivalent to calling [`node`](Self::node) for each URL.
     pub fn nodes(self, urls: impl IntoIterator<Item: AsRef<str>>) -> Self {
         urls.into_iter().fold(self, Self::node)
     }
 
-    /// Adds a node with settings of its own.
+    /// Adds a node from a [`NodeConfig`], which can override settings for that node.
+    ///
+    /// # Examples
     ///
     /// ```
     /// use quorlock::{Builder, NodeConfig};
@@ -147,184 +157,241 @@ impl Builder {
         self
     }
 
-    /// The user to log in as on nodes that have neither user nor password of their own, with a
-    /// [`password`](Self::password) or a [`password_file`](Self::password_file).
+    /// Sets the ACL user for nodes that have no user, password or password file of their own.
+    ///
+    /// A user requires a [`password`](Self::password) or a [`password_file`](Self::password_file).
+    /// The default is the server's `default` user.
     pub fn user(mut self, user: impl Into<Vec<u8>>) -> Self {
         self.credentials.user = Credentials::user(user.into());
         self
     }
 
-    /// The password for nodes that have none of their own.
+    /// Sets the password for nodes that have no user, password or password file of their own.
+    ///
+    /// By default, the locker does not authenticate.
     pub fn password(mut self, password: impl Into<Vec<u8>>) -> Self {
         self.credentials.password = Some(Secret::new(password.into()));
         self
     }
 
-    /// A file with that password, read at each login. See [`NodeConfig::password_file`].
+    /// Sets a file to read the password from, as an alternative to [`password`](Self::password).
+    ///
+    /// It applies to nodes that have no credentials of their own, and is read each time a
+    /// connection authenticates. See [`NodeConfig::password_file`] for details. By default, no file
+    /// is used.
     pub fn password_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.password_file = Some(path.into());
         self
     }
 
-    /// For how long a lock is taken where the request says nothing: the expiry of its keys.
+    /// Sets the default time to live (TTL) of a lock, after which its keys expire on the nodes.
     ///
-    /// 10 ms to 24 h, by default 10 s. A holder that dies blocks the resource for this long, and a holder
-    /// that lives must be done, or have extended the lock, before it is over.
+    /// A holder must finish its work or extend the lock before the TTL elapses. If the holder
+    /// crashes, the resource stays locked until then. Each request can override this value.
+    ///
+    /// The default is 10 s. The valid range is 10 ms to 24 h.
+    #[doc(alias("lease", "expiry"))]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
         self
     }
 
-    /// For how long an acquire waits for a lock that is taken, where the request says nothing.
+    /// Sets how long an acquire waits for a lock that is held by another client.
     ///
-    /// By default 10 s; any duration is accepted.
+    /// Each request can override this value. The default is 10 s, and any duration is valid.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// How long one node may take to answer before it counts as failed in the attempt.
+    /// Sets how long a node has to reply before it counts as failed for the current attempt.
     ///
-    /// 1 ms to 60 s. By default a twentieth of the request's ttl, but at least 5 ms and at most 50 ms: what
-    /// is spent on waiting for a dead node is lost from the lock's validity. Where round trips between client
-    /// and nodes take longer than that, set it.
+    /// The default is one twentieth of the request's TTL, clamped to between 5 ms and 50 ms. It is
+    /// short because time spent waiting for a dead node reduces the lock's validity. Set a longer
+    /// timeout if a round trip to your nodes can exceed the default.
+    ///
+    /// The valid range is 1 ms to 60 s.
     pub fn node_timeout(mut self, timeout: Duration) -> Self {
         self.node_timeout = Some(timeout);
         self
     }
 
-    /// How long connecting to a node may take: reading files with its password or certificates, resolving its name, the
-    /// connection and the handshake.
+    /// Sets the time limit for connecting to a node.
     ///
-    /// 1 ms to 60 s, by default 1 s. It is longer than the [`node_timeout`](Self::node_timeout) because a
-    /// connection under way is worth keeping when the attempt that wanted it is over. All addresses of a name are
-    /// tried within it. A lookup that takes longer is of use to the next connect.
+    /// The limit covers reading password and certificate files, resolving the host name, trying all
+    /// of its addresses, and the handshake. If a DNS lookup finishes too late, the next connection
+    /// attempt uses its result.
+    ///
+    /// The default is 1 s, and the valid range is 1 ms to 60 s. The default is longer than that of
+    /// [`node_timeout`](Self::node_timeout) because a connection is still useful after the lock
+    /// attempt that started it has ended.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
         self
     }
 
-    /// How far the clocks of client and nodes may differ over one ttl. By default 1 % of it and 2 ms.
+    /// Sets the allowance for clock drift between the client and the nodes.
+    ///
+    /// The allowance is subtracted from each lock's validity. The default is 1% of the TTL plus
+    /// 2 ms.
     pub fn drift(mut self, drift: Drift) -> Self {
         self.drift = drift;
         self
     }
 
-    /// How long to wait before asking again for a lock that is taken, where the nodes do not
-    /// [tell](Self::tracking) when it is free. By default a random time from 50 ms to 250 ms.
+    /// Sets the delay between attempts to acquire a lock that is held by another client.
+    ///
+    /// The delay applies if the waiter cannot rely on [notifications](Self::tracking) from the
+    /// nodes. The default is a random delay between 50 ms and 250 ms.
+    #[doc(alias = "backoff")]
     pub fn retry(mut self, retry: RetryPolicy) -> Self {
         self.retry = retry;
         self
     }
 
-    /// What every key on the nodes starts with, so that locks keep clear of other data there.
+    /// Sets a prefix for all keys, to keep locks separate from other data on the nodes.
     ///
-    /// Any bytes, at most 1 KiB; by default none. Clients with different prefixes do not exclude each other.
+    /// Clients with different prefixes do not exclude each other. The prefix can contain any bytes
+    /// and be up to 1 KiB long. The default is no prefix.
     pub fn key_prefix(mut self, prefix: impl Into<Vec<u8>>) -> Self {
         self.key_prefix = prefix.into();
         self
     }
 
-    /// The name of this client's connections in the server's `CLIENT LIST`. By default `quorlock`.
+    /// Sets the connection name that the server shows in `CLIENT LIST`.
     ///
-    /// 1 to 64 bytes of printable ASCII without spaces: servers refuse others.
+    /// The name must be 1 to 64 bytes of printable ASCII without spaces, because servers reject
+    /// other characters. The default is `quorlock`.
     pub fn client_name(mut self, name: impl Into<String>) -> Self {
         self.client_name = name.into();
         self
     }
 
-    /// What stands behind the token in the keys of this locker's locks, for people who ask who holds them
-    /// ([`status`](Self::status), or `GET` on a server): a host and a process, say. By default nothing.
+    /// Sets a label that identifies this locker as the holder of its locks, such as a host name and
+    /// process ID.
     ///
-    /// At most 64 bytes of printable ASCII without spaces. It is for reading alone: clients with other labels, or none,
-    /// exclude one another all the same.
+    /// The label is stored after the token in each lock's key, so [`status`](Self::status) and a
+    /// `GET` on the server show it. It is only informational: clients exclude each other regardless
+    /// of their labels.
+    ///
+    /// The label must be at most 64 bytes of printable ASCII without spaces. The default is no
+    /// label.
     pub fn label(mut self, label: impl Into<String>) -> Self {
         self.label = label.into();
         self
     }
 
-    /// How long the last handle of a locker to be dropped may wait until the nodes that are connected have answered the
-    /// releases. By default 100 ms; there is no waiting where nothing is to be released.
+    /// Sets how long dropping the last handle of a locker may block while connected nodes
+    /// acknowledge pending releases.
     ///
-    /// With zero they are written as far as that goes at once. What a server has not read when the connection ends may
-    /// be lost to it, and the key then stays for its ttl.
+    /// The drop does not block if no release is pending. With a zero duration, the locker writes as
+    /// much as it can without blocking and disconnects. A server may discard commands that it has
+    /// not read by then, which leaves those keys in place until their TTL elapses.
+    ///
+    /// The default is 100 ms.
     pub fn linger(mut self, linger: Duration) -> Self {
         self.linger = linger;
         self
     }
 
-    /// How long to look for replies, again and again, before going to sleep until they come. By default not at
-    /// all; at most 1 ms.
+    /// Sets how long a thread busy-polls for replies before it sleeps.
     ///
-    /// A thread that is awake when the replies come need not be woken, which is most of what a lock costs
-    /// beside the network. The cost is a core that is busy while replies are under way, for up to this long in
-    /// each wait; where there is no core to spare it makes locks slower, as it takes the core from whoever
-    /// would answer. A little more than the round trip to the nodes is a good value. BENCHMARKS.md has figures.
+    /// Spinning avoids a thread wake-up, which is most of a lock's latency apart from the network.
+    /// It keeps a core busy for up to this long in each wait. If no core is idle, spinning makes
+    /// locks slower, because it takes CPU time from the process that has to reply. A good value is
+    /// slightly more than the round-trip time to the nodes. See `BENCHMARKS.md` for measurements.
+    ///
+    /// The default is zero, which disables spinning. The maximum is 1 ms.
     pub fn spin(mut self, spin: Duration) -> Self {
         self.spin = spin;
         self
     }
 
-    /// How long to rely on nodes that have promised to tell when a lock is free, before asking them how long it is still
-    /// taken. By default 5 s; longer, up to six times this, while that is what they say.
+    /// Sets how often a waiter that relies on [notifications](Self::tracking) checks the lock's
+    /// remaining TTL anyway.
     ///
-    /// 10 ms to 1 h. It bounds the wait for a lock where a word is lost: by a server that does not keep its promise, or
-    /// by `SWAPDB`. What is lost with a connection needs no such bound.
+    /// The check limits the delay if a notification never arrives, for example after `SWAPDB` or
+    /// because of a server bug. A lost connection is detected without it. While the lock stays
+    /// held, the interval grows to at most six times this value.
+    ///
+    /// The default is 5 s. The valid range is 10 ms to 1 h.
     pub fn recheck(mut self, time: Duration) -> Self {
         self.recheck = time;
         self
     }
 
-    /// How often a lock may go from one guard of a [`Locker`](crate::Locker) to the next in line before the nodes have it back
-    /// for a moment, so that others have their chance. By default 7 times; never for more than one ttl.
+    /// Sets how many times in a row a lock may be handed directly to the next waiter on the same
+    /// [`Locker`](crate::Locker).
     ///
-    /// A hand-over costs no round trip: the keys stay as they are. The next guard has the same
-    /// [token](crate::LockGuard::token), and at least seven eighths of the validity that it asked for, or half if its lock is
-    /// [kept alive](crate::KeepAlive). Where less is left, it acquires the lock from the nodes. Where nobody else took the lock
-    /// in the last such moment, the next one may be 50 ms away, however many hand-overs that is.
+    /// A handoff needs no round trip, because the keys on the nodes do not change. The next guard
+    /// has the same [token](crate::LockGuard::token). It gets at least seven eighths of the
+    /// validity that it requested, or at least half if it uses [keep-alive](crate::KeepAlive). If
+    /// less validity remains, the waiter acquires the lock from the nodes instead.
     ///
-    /// With 0 each guard's lock is acquired from the nodes. Each guard has a [fencing token](crate::LockRequest::fencing) of its own
-    /// if it asks for one: an acquisition reserves one for each holder, but at most 8. The ninth guard
-    /// in a row acquires a fenced lock from the nodes.
+    /// After this many handoffs, or after one TTL, the locker releases the lock and pauses briefly
+    /// so that other processes can acquire it. If none does, the next run of handoffs may exceed
+    /// this count, for up to 50 ms.
+    ///
+    /// Each guard that requests a [fencing token](crate::LockRequest::fencing) gets a distinct one.
+    /// An acquisition reserves one fencing token per holder, up to 8, so the ninth consecutive
+    /// guard of a fenced lock acquires it from the nodes.
+    ///
+    /// The default is 7. With 0, every guard acquires its lock from the nodes.
+    #[doc(alias("handoff", "fairness"))]
     pub fn hand_overs(mut self, count: u32) -> Self {
         self.hand_overs = count;
         self
     }
 
-    /// Whether whoever waits for a lock asks the nodes to tell when it is free, by RESP3's `CLIENT TRACKING`. By default
-    /// it is so, where a server can: a waiter then sends nothing until it is told, the holder's ttl is over, or
-    /// [`recheck`](Self::recheck) is. Elsewhere it asks again after the pause of [`retry`](Self::retry).
+    /// Sets whether waiters subscribe to notifications that a lock has changed, using RESP3
+    /// `CLIENT TRACKING`.
+    ///
+    /// With tracking, a waiter sends nothing until it is notified, the holder's TTL elapses, or the
+    /// [`recheck`](Self::recheck) interval elapses. If tracking is disabled or the servers do not
+    /// support it, the waiter polls according to the [`retry`](Self::retry) policy.
+    ///
+    /// The default is `true`.
+    #[doc(alias = "notifications")]
     pub fn tracking(mut self, tracking: bool) -> Self {
         self.tracking = tracking;
         self
     }
 
-    /// What to do about nodes that were restarted and may have forgotten what they granted. By default they are held
-    /// back once this locker has seen them restart.
+    /// Sets the policy for nodes that have restarted and may have lost their locks.
+    ///
+    /// The default is [`RestartGuard::AfterChange`], which quarantines a node if this locker
+    /// observes its restart.
+    #[doc(alias = "quarantine")]
     pub fn restart_guard(mut self, guard: RestartGuard) -> Self {
         self.restart_guard = guard;
         self
     }
 
-    /// The longest ttl that any client of these nodes asks for, which is how long a restarted node stays away.
-    /// Requests for more are refused. Set it to the same for all clients.
+    /// Sets the longest TTL that any client of these nodes uses.
     ///
-    /// The default is the longest TTL that this locker has requested so far, which is right if all
-    /// clients use the same. A request for a longer TTL can put a recently restarted node back into
-    /// quarantine. A longer extension or [`at_least`](crate::LockGuard::at_least) affects only later
-    /// restarts.
+    /// This determines how long a restarted node is [quarantined](Self::restart_guard), so set the
+    /// same value on all clients. Requests for a longer TTL are rejected. The value must be between
+    /// the locker's [`ttl`](Self::ttl) and 24 h.
+    ///
+    /// The default is the longest TTL that this locker has requested so far, which is correct if
+    /// all clients use the same TTL. In that case, a request for a longer TTL can put a recently
+    /// restarted node back into quarantine. A longer extension or
+    /// [`at_least`](crate::LockGuard::at_least) affects only later restarts.
     pub fn ttl_max(mut self, ttl: Duration) -> Self {
         self.ttl_max = Some(ttl);
         self
     }
 
-    /// How long the count behind a lock's [fencing tokens](crate::LockRequest::fencing) stays on the nodes after the lock was
-    /// taken. By default a week; at most a year.
+    /// Sets how long the nodes keep a resource's [fencing token](crate::LockRequest::fencing)
+    /// counter after the lock was last acquired.
     ///
-    /// It is what such locks cost: 150 to 250 bytes of a node's memory for each resource, and its name. A count that has ended
-    /// goes on from its node's clock, as a restarted node's does, so that nodes' clocks must not differ by as much as this. It is
-    /// a minute at least, and no less than a restarted node stays away for: the [longest ttl](Self::ttl_max), else the
-    /// [`ttl`](Self::ttl), and the drift.
+    /// Each counter uses 150 to 250 bytes of memory on every node, plus the resource name. An
+    /// expired counter restarts from the node's clock, as it does after a server restart. The
+    /// clocks of the nodes must therefore differ by less than this duration.
+    ///
+    /// The default is 7 days, and the valid range is 1 minute to 365 days. The value must also
+    /// cover the restart quarantine, which is [`ttl_max`](Self::ttl_max) (or [`ttl`](Self::ttl) if
+    /// that is not set) plus the drift allowance.
     pub fn counter_ttl(mut self, ttl: Duration) -> Self {
         self.counter_ttl = ttl;
         self
@@ -344,22 +411,28 @@ impl Builder {
         self
     }
 
-    /// How nodes at `rediss://` URLs are known to be the right ones, and we to them, where their URLs do not say it.
+    /// Sets the TLS configuration for nodes with a `rediss://` URL.
+    ///
+    /// TLS parameters in a node's URL take precedence, and nodes with other URL schemes still use
+    /// plain text. The default is [`Tls::new`], which trusts the system's root certificates and
+    /// presents no client certificate.
     #[cfg(feature = "tls")]
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);
         self
     }
 
-    /// Has a task in this tokio runtime serve a [`Locker`](crate::Locker), for the tasks there: their locks then wake no
-    /// thread but the runtime's.
+    /// Runs the event loop of a [`Locker`](crate::Locker) as a task on the given tokio runtime.
     ///
-    /// The locker's own thread takes over within a few milliseconds where the runtime is held up, and when it has ended.
-    /// Calls that block gain nothing: what comes for them wakes the runtime too.
+    /// Async lock operations on that runtime then wake no thread outside it. Blocking calls do not
+    /// benefit, because their replies wake the runtime too. If the runtime stalls or shuts down,
+    /// the locker's background thread takes over within a few milliseconds.
+    ///
+    /// By default, the background thread serves all async operations.
     ///
     /// # Panics
     ///
-    /// Connecting does, if the runtime was built without I/O (`enable_io`).
+    /// Connecting panics if the runtime was built without I/O (`enable_io`).
     ///
     /// # Examples
     ///
@@ -386,12 +459,59 @@ impl Builder {
         self
     }
 
-    /// These nodes with the settings of another builder.
+    /// Sets a callback that chooses how a resource is named in traces and logs.
+    ///
+    /// If the callback returns `None`, the name is omitted. By default, traces contain the full
+    /// resource name.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// // Keep customer IDs out of traces: `customers/42` becomes `customers`.
+    /// let builder = quorlock::Builder::new().resource_in_traces(|resource| {
+    ///     let kind = resource.split(|byte| *byte == b'/').next()?;
+    ///     Some(String::from_utf8_lossy(kind).into_owned())
+    /// });
+    /// # let _ = builder;
+    /// ```
+    #[cfg(feature = "tracing")]
+    pub fn resource_in_traces(
+        mut self,
+        name: impl Fn(&[u8]) -> Option<String> + Send + Sync + 'static,
+    ) -> Self {
+        self.naming.in_traces = Some(Namer::new(name));
+        self
+    }
+
+    /// Sets a callback that chooses the value of the `resource` label in a lock's metrics.
+    ///
+    /// If the callback returns `None`, the label is omitted, which is the default for all locks.
+    /// Each distinct value adds a time series to every lock metric for the lifetime of the process.
+    /// Return one of a few fixed categories, never the resource name itself.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// let builder = quorlock::Builder::new().resource_in_metrics(|resource| {
+    ///     Some(if resource.starts_with(b"orders/") { "orders" } else { "others" }.into())
+    /// });
+    /// # let _ = builder;
+    /// ```
+    #[cfg(feature = "metrics")]
+    pub fn resource_in_metrics(
+        mut self,
+        label: impl Fn(&[u8]) -> Option<String> + Send + Sync + 'static,
+    ) -> Self {
+        self.naming.in_metrics = Some(Namer::new(label));
+        self
+    }
+
+    /// Returns a builder with the nodes of `self` and all other settings from `settings`.
     pub(crate) fn with_settings_of(self, settings: &Self) -> Self {
         Self { nodes: self.nodes, ..settings.clone() }
     }
 
-    /// The nodes as far as they can be read, unchecked.
+    /// Returns the nodes without validating them, or the error for the first invalid URL.
     pub(crate) fn given_nodes(&self) -> Result<&[NodeConfig], ConfigError> {
         self.nodes.as_deref().map_err(Clone::clone)
     }

@@ -1,23 +1,23 @@
-//! User and password, which no formatting shows.
+//! User names and passwords, which are redacted in `Debug` output.
 
 use std::fmt;
 
 use crate::error::ConfigError;
 
-/// What to authenticate with.
+/// The user and password for authenticating to a server.
 ///
-/// Invariant, once the configuration was checked: a user comes with a password, and neither is empty.
+/// After validation, neither is empty, and a user comes with a password or a password file.
 #[derive(Clone, Debug, Default)]
 #[allow(clippy::exhaustive_structs)] // internal
 pub struct Credentials {
-    /// `None` is the default user.
+    /// The ACL user, or `None` for the server's default user.
     pub user: Option<Secret>,
-    /// `None` is to send no credentials.
+    /// The password, or `None` to skip authentication.
     pub password: Option<Secret>,
 }
 
 impl Credentials {
-    /// What is to replace those that were configured.
+    /// Validates credentials that replace the configured ones at run time.
     pub(crate) fn parse(user: Vec<u8>, password: Vec<u8>) -> Result<Self, ConfigError> {
         if password.is_empty() {
             return Err(ConfigError::setting("password", "it is empty".into()));
@@ -25,18 +25,18 @@ impl Credentials {
         Ok(Self { user: Self::user(user), password: Some(Secret::new(password)) })
     }
 
-    /// An empty user is the default one.
+    /// Converts a user name to a `Secret`. An empty name means the default user and yields `None`.
     pub(super) fn user(user: Vec<u8>) -> Option<Secret> {
         Some(Secret::new(user)).filter(|user| !user.is_empty())
     }
 }
 
-/// Bytes that are sent to the server and shown to nobody.
+/// Confidential bytes, which `Debug` prints as `***`.
 #[derive(Clone)]
 pub struct Secret(Box<[u8]>);
 
 impl Secret {
-    /// Takes the bytes as they are.
+    /// Wraps `bytes` without validating them.
     pub fn new(bytes: Vec<u8>) -> Self {
         Self(bytes.into_boxed_slice())
     }
@@ -45,7 +45,7 @@ impl Secret {
         self.0.is_empty()
     }
 
-    /// What is sent.
+    /// Returns the unredacted bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }

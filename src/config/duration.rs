@@ -1,8 +1,8 @@
-//! Durations as people write them: `500ms`, `0.5s`, `30s`, `5m`, `1h`, `1d`.
+//! Parser for durations with a unit, such as `500ms`, `0.5s`, `30s`, `5m`, `1h` or `1d`.
 
 use std::time::Duration;
 
-/// A number and its unit. Fractions are fine; signs and exponents are not.
+/// Parses a decimal number followed by a unit. Accepts fractions but not signs or exponents.
 pub(crate) fn parse(text: &str) -> Result<Duration, &'static str> {
     let digits_end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, unit) = text.split_at(digits_end);
@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn units_and_fractions_are_read() {
+    fn parses_units_and_fractions() {
         for (text, ms) in [
             ("0s", 0),
             ("2000us", 2),

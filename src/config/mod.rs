@@ -1,8 +1,8 @@
-//! What a locker is told once, and parsed at the edge: a [`Builder`] is what the caller gave, and a `Config` what is
-//! left of that when there are no mistakes in it. Nobody checks it again.
+//! Locker configuration. A [`Builder`] holds the caller's raw settings, and `Builder::parse`
+//! validates them into a `Config`, which the rest of the crate trusts without further checks.
 //!
-//! Nothing here does I/O or reads a clock, so two names of one server (`localhost` and `127.0.0.1`) are two nodes: to
-//! tell that they are one takes a connection.
+//! This module does no I/O and reads no clock. It therefore treats two names of one server
+//! (`localhost` and `127.0.0.1`) as two nodes. Only a connection can show that they are the same.
 
 mod address;
 mod builder;
@@ -20,8 +20,6 @@ mod url;
 
 #[doc(hidden)]
 pub use self::credentials::{Credentials, Secret};
-#[cfg(any(feature = "metrics", feature = "tracing"))]
-pub(crate) use self::naming::Names;
 #[cfg(feature = "serde")]
 pub use self::settings::Settings;
 #[cfg(feature = "tls")]

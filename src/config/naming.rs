@@ -1,4 +1,5 @@
-//! How resources are called where people watch, which is for their owner to say: names may be secret, or too many.
+//! User callbacks that choose how resources are named in traces and metrics. Real resource names
+//! may be confidential, or too numerous to use as metric labels.
 
 #[cfg(any(feature = "metrics", feature = "tracing"))]
 use std::{
@@ -7,42 +8,43 @@ use std::{
     sync::Arc,
 };
 
+/// The naming callbacks of a locker. `None` selects the default naming.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Naming {
     #[cfg(feature = "tracing")]
-    pub(crate) in_traces: Option<Names>,
+    pub(crate) in_traces: Option<Namer>,
     #[cfg(feature = "metrics")]
-    pub(crate) in_metrics: Option<Names>,
+    pub(crate) in_metrics: Option<Namer>,
 }
 
-/// What somebody calls a resource, if anything.
+/// A callback that maps a resource to its name in telemetry, or to `None` to omit the name.
 #[cfg(any(feature = "metrics", feature = "tracing"))]
 #[derive(Clone)]
-pub(crate) struct Names(Arc<Name>);
+pub(crate) struct Namer(Arc<NameFn>);
 
 // The callback only names resources in telemetry, so a panic in it cannot corrupt a lock.
 #[cfg(any(feature = "metrics", feature = "tracing"))]
-impl RefUnwindSafe for Names {}
+impl RefUnwindSafe for Namer {}
 #[cfg(any(feature = "metrics", feature = "tracing"))]
-impl UnwindSafe for Names {}
+impl UnwindSafe for Namer {}
 
 #[cfg(any(feature = "metrics", feature = "tracing"))]
-type Name = dyn Fn(&[u8]) -> Option<String> + Send + Sync;
+type NameFn = dyn Fn(&[u8]) -> Option<String> + Send + Sync;
 
 #[cfg(any(feature = "metrics", feature = "tracing"))]
-impl Names {
-    pub(crate) fn new(names: impl Fn(&[u8]) -> Option<String> + Send + Sync + 'static) -> Self {
-        Self(Arc::new(names))
+impl Namer {
+    pub(crate) fn new(callback: impl Fn(&[u8]) -> Option<String> + Send + Sync + 'static) -> Self {
+        Self(Arc::new(callback))
     }
 
-    pub(crate) fn of(&self, resource: &[u8]) -> Option<String> {
+    pub(crate) fn name(&self, resource: &[u8]) -> Option<String> {
         (self.0)(resource)
     }
 }
 
 #[cfg(any(feature = "metrics", feature = "tracing"))]
-impl fmt::Debug for Names {
+impl fmt::Debug for Namer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Names")
+        f.write_str("Namer")
     }
 }

@@ -1,5 +1,4 @@
-//! One node as it is configured: where it is, who we are to it, which database, and how patient we are with it. Its name
-//! is what errors call it, and shows no password.
+//! The configuration of one node: its address, credentials, database and timeouts.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -10,39 +9,56 @@ use super::{
 };
 use crate::error::ConfigError;
 
-/// A node: an address, and the credentials and the database to use there. Parsed from a URL, and changed by methods.
+/// The address, credentials and settings of one node.
 ///
-/// | URL | |
+/// Parse a `NodeConfig` from a URL, adjust it with its methods, and pass it to
+/// [`Builder::node_config`](crate::Builder::node_config).
+///
+/// # URL format
+///
+/// | URL | Meaning |
 /// |---|---|
-/// | `redis://10.0.0.1` | port 6379, database 0, no password |
-/// | `redis://[::1]:6380/2` | an IPv6 address in brackets, a port, a database |
-/// | `redis://[fe80::1%25eth0]` | a link-local address with its zone, after `%25` |
-/// | `redis://user:pass@lock-1.example` | a user and a password |
-/// | `redis://:pass@lock-1.example` | a password alone |
-/// | `valkey://10.0.0.1` | the same as `redis://` |
-/// | `rediss://10.0.0.1?ca=/etc/ca.pem&server_name=lock-1` | by TLS, also `valkeys://` (feature `tls-ring`) |
-/// | `unix:/run/redis.sock` | a Unix socket, also `unix:///run/redis.sock` |
-/// | `unix:/run/redis.sock?db=2&user=user&pass=pass` | with database and credentials, each as needed |
-/// | `redis://lock-1.example?connect_timeout=3s` | with a parameter |
-/// | `redis+sentinel://s1,s2,s3:26380/cache-a/2` | the master of a service, as its sentinels name it, by TLS `rediss+sentinel://` |
-/// | `redis+cluster://10.0.0.1,10.0.0.2:6380` | a whole cluster, some of whose servers these are, by TLS `rediss+cluster://` |
+/// | `redis://10.0.0.1` | Port 6379, database 0, no password |
+/// | `redis://[::1]:6380/2` | IPv6 address, port and database |
+/// | `redis://[fe80::1%25eth0]` | Link-local address, with its zone after `%25` |
+/// | `redis://user:pass@lock-1.example` | User and password |
+/// | `redis://:pass@lock-1.example` | Password only |
+/// | `valkey://10.0.0.1` | Same as `redis://` |
+/// | `rediss://10.0.0.1?ca=/etc/ca.pem` | TLS, also `valkeys://` (feature `tls-ring`) |
+/// | `unix:/run/redis.sock` | Unix socket, also `unix:///run/redis.sock` |
+/// | `unix:/run/redis.sock?db=2&user=user&pass=pass` | Unix socket with database and credentials |
+/// | `redis://lock-1.example?connect_timeout=3s` | Query parameter |
+/// | `redis+sentinel://s1,s2,s3:26380/cache-a/2` | Sentinel service `cache-a`, database 2 |
+/// | `redis+cluster://10.0.0.1,10.0.0.2:6380` | Redis Cluster with two seed servers |
 ///
-/// The parameters behind the `?` are `client_name`, `connect_timeout`, `db`, `node_timeout`, `pass`, `password_file` and
-/// `user`, and the same in all URLs: each is a method here too. `rediss://` also takes `ca`, `cert`, `key` and `server_name`.
-/// Durations have their unit: `200ms`, `3s`.
+/// An IPv4 address must have four decimal parts. Short forms such as `127.1` are rejected, because
+/// they could hide that two nodes are the same server.
 ///
-/// A master with replicas, one of which takes its place when it fails, is one node: one vote, whichever of them has it. Name all
-/// of its sentinels, the same for all clients (port 26379 if none is given). Where those want a login of their own, that is
-/// `sentinel_user`, `sentinel_pass` and `sentinel_password_file`. [`manual::guarantees`](crate::manual::guarantees#failover) says
-/// what becomes of locks when it fails over.
+/// # Parameters
 ///
-/// A cluster is one node too, with one vote, whichever of its masters has the lock. Those of its servers that are named say which
-/// others there are: name some that are not likely to be away at the same time.
+/// Every URL accepts the query parameters `client_name`, `connect_timeout`, `db`, `node_timeout`,
+/// `pass`, `password_file` and `user`. Each corresponds to the method of the same name, and `pass`
+/// to [`password`](Self::password). TLS URLs also accept `ca`, `cert`, `key` and `server_name`.
+/// Durations need a unit, as in `200ms` or `3s`.
 ///
-/// In user, password, path and parameters, a byte may be written as `%` and two hexadecimal digits. `%`, `#`, `?`, `&`
-/// and white space must be, and in a user or password `/`, `:` and `@` as well. IPv4 addresses are four
-/// decimal numbers: the shorter forms that some resolvers read (`127.1`) are refused, because they would hide
-/// that two nodes are one.
+/// # Sentinel and Cluster
+///
+/// A master and its replicas under Redis Sentinel count as one node with one vote. List all of the
+/// sentinels, and use the same list on all clients. Their default port is 26379. If the sentinels
+/// require authentication, add `sentinel_user`, and `sentinel_pass` or `sentinel_password_file`.
+/// See [`manual::guarantees`](crate::manual::guarantees#failover) for the effect of a failover on
+/// locks.
+///
+/// A Redis Cluster also counts as one node with one vote, regardless of which master stores the
+/// lock. The locker discovers the cluster from the seed servers in the URL, so list several that
+/// are unlikely to be down at the same time.
+///
+/// For TLS, use `rediss+sentinel://` or `rediss+cluster://`.
+///
+/// # Escaping
+///
+/// Any byte of a user, password, path or parameter value can be percent-encoded. `%`, `#`, `?`, `&`
+/// and whitespace must be encoded. In a user or password, `/`, `:` and `@` must be encoded too.
 ///
 /// # Examples
 ///
@@ -62,33 +78,35 @@ use crate::error::ConfigError;
 /// ```
 #[derive(Clone, Debug)]
 #[must_use = "a node does nothing until a locker is connected to it"]
+#[doc(alias("url", "sentinel"))]
 pub struct NodeConfig {
     name: Box<str>,
     address: Address,
     pub(crate) credentials: Credentials,
-    /// Where the password is, if it is not among the credentials.
+    /// File to read the password from, as an alternative to the password in `credentials`.
     pub(crate) password_file: Option<PathBuf>,
-    /// The same for its sentinels, if it has any.
+    /// Credentials for the node's sentinels, if it has any.
     pub(super) sentinel_credentials: Credentials,
     pub(super) sentinel_password_file: Option<PathBuf>,
     /// Time for which sentinels have named `address` as the master. Zero if unknown.
     pub(crate) tenure: Duration,
     pub(crate) db: u32,
-    /// `None` is clear text.
+    /// TLS settings, or `None` for plain text.
     pub(crate) tls: Option<Tls>,
-    // Where these are not given, the builder's count.
+    // Per-node overrides. If one is `None`, the builder's setting applies.
     pub(crate) client_name: Option<String>,
     pub(crate) connect_timeout: Option<Duration>,
     pub(crate) node_timeout: Option<Duration>,
 }
 
 impl NodeConfig {
-    /// A node of which nothing but the address is known.
-    pub(super) fn at(address: Address) -> Self {
+    /// Creates a node at `address` with default settings.
+    pub(super) fn new(address: Address) -> Self {
         let name = match &address {
-            // The others add nothing: a sentinel knows one service of a name.
+            // One sentinel is enough to identify the service, because service names are unique
+            // within a sentinel.
             Address::Service(Service { name, sentinels }) => format!("{}/{name}", sentinels[0]),
-            Address::Cluster(seeds) => format!("{CLUSTER}{}", seeds[0]),
+            Address::Cluster(seeds) => format!("{CLUSTER_PREFIX}{}", seeds[0]),
             address => address.to_string(),
         };
         Self {
@@ -107,72 +125,95 @@ impl NodeConfig {
         }
     }
 
-    /// The address without credentials and database: `10.0.0.1:6379`, `[::1]:6379` or `unix:/run/redis.sock`; of a service
-    /// its first sentinel and its name, `10.0.0.5:26379/cache-a`, and of a cluster the first server named, `cluster 10.0.0.1:6379`.
+    /// Returns the name that identifies this node in errors.
     ///
-    /// This is what errors call the node. In a path, bytes that a URL cannot have as they are stay escaped.
+    /// The name is the address without credentials or database, such as `10.0.0.1:6379`,
+    /// `[::1]:6379` or `unix:/run/redis.sock`. Special bytes in a socket path are percent-encoded.
+    /// A Sentinel service is named after its first sentinel (`10.0.0.5:26379/cache-a`), and a
+    /// cluster after its first seed (`cluster 10.0.0.1:6379`).
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The user to log in as, with a [`password`](Self::password). By default the server's `default` user.
+    /// Sets the ACL user for this node.
+    ///
+    /// A user requires a [`password`](Self::password) or a [`password_file`](Self::password_file).
+    /// The default is the server's `default` user.
     pub fn user(mut self, user: impl Into<Vec<u8>>) -> Self {
         self.credentials.user = Credentials::user(user.into());
         self
     }
 
-    /// The password to log in with.
+    /// Sets the password for this node.
+    ///
+    /// By default, a node without credentials uses those of the [`Builder`](crate::Builder).
     pub fn password(mut self, password: impl Into<Vec<u8>>) -> Self {
         self.credentials.password = Some(Secret::new(password.into()));
         self
     }
 
-    /// A file with the password in it, in place of that. It is read at each login, so that a password that was changed
-    /// there, as in a mounted secret, needs no restart. A newline at its end is no part of it. Where reading it blocks, the
-    /// password that was in it before is used from the next connect on.
+    /// Sets a file to read the password from, as an alternative to [`password`](Self::password).
+    ///
+    /// The file is read each time a connection authenticates, so a rotated password, such as a
+    /// mounted secret, takes effect without a restart. A trailing newline is ignored. If reading
+    /// the file blocks, later connection attempts use the password that was last read.
+    ///
+    /// By default, no file is used.
     pub fn password_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.password_file = Some(path.into());
         self
     }
 
-    /// The user to log in to its sentinels as, if it has any, with a [`sentinel_password`](Self::sentinel_password).
+    /// Sets the ACL user for this node's sentinels.
+    ///
+    /// A user requires a [`sentinel_password`](Self::sentinel_password) or a
+    /// [`sentinel_password_file`](Self::sentinel_password_file). The default is the `default` user.
     pub fn sentinel_user(mut self, user: impl Into<Vec<u8>>) -> Self {
         self.sentinel_credentials.user = Credentials::user(user.into());
         self
     }
 
-    /// The password to log in to its sentinels with. By default they are not logged in to.
+    /// Sets the password for this node's sentinels.
+    ///
+    /// By default, the locker does not authenticate to sentinels.
     pub fn sentinel_password(mut self, password: impl Into<Vec<u8>>) -> Self {
         self.sentinel_credentials.password = Some(Secret::new(password.into()));
         self
     }
 
-    /// A file with that password, read at each login. See [`password_file`](Self::password_file).
+    /// Sets a file to read the sentinels' password from.
+    ///
+    /// The file is read in the same way as a [`password_file`](Self::password_file). By default, no
+    /// file is used.
     pub fn sentinel_password_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.sentinel_password_file = Some(path.into());
         self
     }
 
-    /// The database that the keys are in, the same for all clients. By default 0.
+    /// Sets the number of the database that stores the locks.
+    ///
+    /// All clients must use the same database. The default is 0.
     pub fn db(mut self, db: u32) -> Self {
         self.db = db;
         self
     }
 
-    /// As [`Builder::client_name`](crate::Builder::client_name), for this node.
+    /// Overrides [`Builder::client_name`](crate::Builder::client_name) for this node.
     pub fn client_name(mut self, name: impl Into<String>) -> Self {
         self.client_name = Some(name.into());
         self
     }
 
-    /// As [`Builder::connect_timeout`](crate::Builder::connect_timeout), for this node.
+    /// Overrides [`Builder::connect_timeout`](crate::Builder::connect_timeout) for this node.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = Some(timeout);
         self
     }
 
-    /// How long this node may need to answer. An attempt gives all nodes as long as the one that is given the longest, so
-    /// that a shorter time than the others' has no effect. See [`Builder::node_timeout`](crate::Builder::node_timeout).
+    /// Overrides [`Builder::node_timeout`](crate::Builder::node_timeout) for this node.
+    ///
+    /// An attempt applies the longest timeout of any node to all nodes, so a value below that of
+    /// another node has no effect.
     pub fn node_timeout(mut self, timeout: Duration) -> Self {
         self.node_timeout = Some(timeout);
         self
@@ -182,7 +223,8 @@ impl NodeConfig {
         &self.address
     }
 
-    /// The sentinels that know its master, as nodes of their own. None if it is where its address says.
+    /// Returns a configuration for connecting to each of this node's sentinels. The list is empty
+    /// unless the node is a Sentinel service.
     pub(crate) fn sentinels(&self) -> Vec<Self> {
         let Address::Service(service) = &self.address else {
             return Vec::new();
@@ -191,45 +233,47 @@ impl NodeConfig {
             credentials: self.sentinel_credentials.clone(),
             password_file: self.sentinel_password_file.clone(),
             tls: self.tls.clone(),
-            ..Self::at(address.clone())
+            ..Self::new(address.clone())
         };
         service.sentinels.iter().map(sentinel).collect()
     }
 
-    /// The same node, with the server that is its master.
+    /// Returns a copy of this node that keeps its name but connects directly to `master`.
+    // @rename with_master
     pub(crate) fn led_by(&self, master: Address) -> Self {
         Self { address: master, ..self.clone() }
     }
 
-    /// Where that is, if it was found out.
+    /// Returns the master's address if this is a Sentinel or cluster node whose master was set by
+    /// `with_master`.
     pub(crate) fn master(&self) -> Option<Box<str>> {
-        let place = self.address.to_string();
-        let is_led = !self.is_to_be_led() && *place != *self.name;
-        is_led.then(|| place.into())
+        let address = self.address.to_string();
+        let is_resolved = !self.needs_discovery() && *address != *self.name;
+        is_resolved.then(|| address.into())
     }
 
-    /// Whether one server or another is its master.
+    /// Returns `true` for a Sentinel or cluster node, whether or not its master is known yet.
     pub(crate) fn fails_over(&self) -> bool {
-        self.is_to_be_led() || self.master().is_some()
+        self.needs_discovery() || self.master().is_some()
     }
 
     pub(crate) fn is_cluster(&self) -> bool {
         matches!(self.address, Address::Cluster(_))
     }
 
-    /// Whether others know where its master is, or its masters are.
-    fn is_to_be_led(&self) -> bool {
+    /// Returns `true` if the address lists sentinels or cluster seeds instead of a master.
+    fn needs_discovery(&self) -> bool {
         matches!(self.address, Address::Cluster(_) | Address::Service(_))
     }
 
-    /// With what is said of all nodes, where its URL says nothing else.
+    /// Fills in this node's TLS settings from the builder's `tls` and validates the result.
     pub(super) fn with_tls(self, tls: Option<&Tls>) -> Result<Self, ConfigError> {
         Ok(Self { tls: self.tls.map(|own| own.parse(tls)).transpose()?, ..self })
     }
 }
 
-/// How the name of one that is a cluster begins.
-const CLUSTER: &str = "cluster ";
+/// Prefix of a cluster node's name.
+const CLUSTER_PREFIX: &str = "cluster ";
 
 #[cfg(test)]
 mod tests {
@@ -240,28 +284,31 @@ mod tests {
     use super::*;
     use crate::config::Host;
 
-    /// The URL that a name stands for.
+    /// Converts a node name back to a URL.
     fn url_of(name: &str) -> String {
         match name {
             _ if name.starts_with("unix:/") => name.into(),
             _ if name.contains('/') => format!("redis+sentinel://{name}"),
-            _ if name.starts_with(CLUSTER) => name.replace(CLUSTER, "redis+cluster://"),
+            _ if name.starts_with(CLUSTER_PREFIX) => {
+                name.replace(CLUSTER_PREFIX, "redis+cluster://")
+            }
             _ => format!("redis://{name}"),
         }
     }
 
-    fn assert_name_reads_back(url: &str) {
+    fn assert_name_round_trips(url: &str) {
         if let Ok(node) = url.parse::<NodeConfig>() {
-            let again: NodeConfig = url_of(node.name()).parse().expect("a name is a URL");
-            assert!(again.address().is_same(node.address()));
-            assert_eq!(again.name(), node.name());
+            let reparsed: NodeConfig =
+                url_of(node.name()).parse().expect("a node name should parse as a URL");
+            assert!(reparsed.address().is_same(node.address()));
+            assert_eq!(reparsed.name(), node.name());
             let canonical = node.address().canonical();
             assert_eq!(canonical.canonical(), canonical);
         }
     }
 
     #[test]
-    fn debug_shows_no_secret() {
+    fn debug_redacts_credentials() {
         for url in ["redis://alice:hunter2@a/3", "unix:/a?user=alice&pass=hunter2"] {
             let node: NodeConfig = url.parse().unwrap();
             for text in [format!("{node:?}"), format!("{node:#?}")] {
@@ -273,38 +320,38 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_string_is_read_or_refused(url in ".*") {
-            assert_name_reads_back(&url);
+        fn parsing_never_panics(url in ".*") {
+            assert_name_round_trips(&url);
         }
 
         #[test]
-        fn names_of_tcp_nodes_read_back(
+        fn tcp_node_names_round_trip(
             host in r"[a-zA-Z0-9.-]{1,12}|(0x)?[0-9.]{1,9}|\[[0-9a-f:.]{2,20}(%25[a-z0-9]{1,4})?\]",
             port in "(:[0-9]{1,5})?",
         ) {
-            assert_name_reads_back(&format!("redis://{host}{port}"));
+            assert_name_round_trips(&format!("redis://{host}{port}"));
         }
 
         #[test]
-        fn names_of_ip_nodes_read_back(ip: IpAddr, port in 1_u16..) {
+        fn ip_node_names_round_trip(ip: IpAddr, port in 1_u16..) {
             let host = if ip.is_ipv6() { format!("[{ip}]") } else { ip.to_string() };
             let url = format!("redis://{host}:{port}");
             let node: NodeConfig = url.parse().unwrap();
             prop_assert_eq!(node.address(), &Address::Tcp { host: Host::Ip(ip.to_canonical()), port });
-            assert_name_reads_back(&url);
+            assert_name_round_trips(&url);
         }
 
         #[test]
-        fn names_of_services_read_back(
+        fn sentinel_node_names_round_trip(
             sentinels in r"[a-zA-Z0-9.-]{1,9}(:[0-9]{1,5})?(,[a-z0-9]{1,3}){0,3}",
             service in "[a-zA-Z0-9._-]{1,9}(/[0-9])?",
         ) {
-            assert_name_reads_back(&format!("redis+sentinel://{sentinels}/{service}"));
+            assert_name_round_trips(&format!("redis+sentinel://{sentinels}/{service}"));
         }
 
         #[test]
-        fn names_of_unix_nodes_read_back(path in "/([a./&@é]|%[0-9A-F]{2}){1,30}") {
-            assert_name_reads_back(&format!("unix:{path}"));
+        fn unix_node_names_round_trip(path in "/([a./&@é]|%[0-9A-F]{2}){1,30}") {
+            assert_name_round_trips(&format!("unix:{path}"));
         }
     }
 }

@@ -1,18 +1,24 @@
-//! The choice of what is done about nodes that were restarted. When a node is held back follows from it in the rules.
+//! The policy for restarted nodes. `redlock/rules/restart.rs` implements it.
 
-/// What to do about a node that was restarted, and may have forgotten what it granted.
+/// The policy for a node that has restarted and may have lost its locks.
 ///
-/// A server that comes back without its keys grants again what somebody still holds. The
-/// [page of the algorithm](https://redis.io/docs/latest/develop/clients/patterns/distributed-locks/) asks that such a
-/// node stay away until every lock that was live when it crashed is over. This guard does that from our side: a node
-/// whose process is younger than the [longest ttl](crate::Builder::ttl_max) gives no vote to new locks until it is
-/// older. Locks that it holds are extended and released as ever.
+/// A server that restarts without its keys can grant a lock that another client still holds. The
+/// [Redlock
+/// specification](https://redis.io/docs/latest/develop/clients/patterns/distributed-locks/)
+/// therefore requires it to stay unavailable until all earlier locks have expired. The restart
+/// guard enforces this in the client by *quarantining* the node: it does not vote on new locks
+/// until its uptime exceeds the [longest TTL](crate::Builder::ttl_max). Locks that the node holds
+/// are still extended and released.
 ///
-/// A node that [fails over](crate::manual::guarantees#failover) from one server to another has forgotten what was not copied, and is
-/// held back for five seconds more. There the guard acts also for who has never seen the server before, by any choice but `Off`.
+/// A node that [fails over](crate::manual::guarantees#failover) loses the locks that were not
+/// replicated, and its quarantine lasts five seconds longer. Every policy except `Off` applies this
+/// quarantine, even if the locker has never connected to the node before.
 ///
-/// How old a process is comes from `INFO server` at each connect. A node whose user may not ask that is believed,
-/// and [`NodeStats::identified`](crate::NodeStats::identified) says so.
+/// The locker reads the uptime from `INFO server` each time it connects. If the ACL user may not
+/// run that command, the node is trusted and
+/// [`NodeStats::identified`](crate::NodeStats::identified) is `false`.
+///
+/// The default is [`AfterChange`](Self::AfterChange).
 ///
 /// # Examples
 ///
@@ -20,8 +26,10 @@
 /// use std::time::Duration;
 /// use quorlock::{Builder, RestartGuard};
 ///
-/// // Every client of these nodes sets the same `ttl_max`; then no restart gives a lock away twice.
-/// let builder = Builder::new().restart_guard(RestartGuard::Always).ttl_max(Duration::from_secs(30));
+/// // If all clients use these settings, a restart cannot give a lock to a second holder.
+/// let builder = Builder::new()
+///     .restart_guard(RestartGuard::Always)
+///     .ttl_max(Duration::from_secs(30));
 /// # let _ = builder;
 /// assert_eq!(RestartGuard::default(), RestartGuard::AfterChange);
 /// ```
@@ -29,17 +37,24 @@
 #[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
+#[doc(alias = "quarantine")]
 pub enum RestartGuard {
-    /// Nothing: nodes that are up vote. Safe only if no server ever loses a key.
+    /// Never quarantines a node. This is safe only if no server ever loses a key.
     Off,
-    /// A node is held back once this locker has seen it restart. A fresh cluster starts at once; a restart before
-    /// this locker's first connection to the node goes unnoticed.
+    /// Quarantines a node if this locker observes its restart.
+    ///
+    /// Newly started servers can be used immediately, but a restart before the locker's first
+    /// connection to the node goes unnoticed.
     #[default]
     AfterChange,
-    /// Every node that is young is held back, also at the first connection. After a start of the whole cluster no lock
-    /// is granted for one longest ttl.
+    /// Quarantines every node that started recently, even on the first connection.
+    ///
+    /// If all nodes start at the same time, no lock is granted until the longest TTL has elapsed.
     Always,
-    /// As `Always`, but nodes with an append-only file are trusted to remember. That is true of a killed server with
-    /// any `appendfsync`, and of a lost machine with `appendfsync always` only.
+    /// Behaves like [`Always`](Self::Always), but trusts nodes that have an append-only file to
+    /// keep their locks across a restart.
+    ///
+    /// Locks survive a killed server process with any `appendfsync` setting. They survive a machine
+    /// failure only with `appendfsync always`.
     TrustPersisted,
 }

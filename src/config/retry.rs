@@ -1,12 +1,14 @@
-//! How long to wait before asking again for a lock that is taken.
+//! The delay between attempts to acquire a contended lock.
 
 use std::time::Duration;
 
-/// How long to wait before asking again for a lock that is taken, where the nodes do not
-/// [tell](crate::Builder::tracking) when it is free.
+/// The delay between attempts to acquire a lock that is held by another client.
 ///
-/// The wait is random, because clients that start together and wait alike collide again: each takes a few
-/// nodes, none a quorum.
+/// The policy applies if the waiter cannot rely on [notifications](crate::Builder::tracking) from
+/// the nodes. Delays are random, because clients that retry in step would keep splitting the nodes
+/// between them so that none gets a quorum.
+///
+/// The default is [`jittered`](Self::jittered) between 50 ms and 250 ms.
 ///
 /// # Examples
 ///
@@ -14,10 +16,11 @@ use std::time::Duration;
 /// use std::time::Duration;
 /// use quorlock::RetryPolicy;
 ///
-/// let patient = RetryPolicy::jittered(Duration::from_secs(1), Duration::from_secs(5));
-/// assert_ne!(patient, RetryPolicy::default());
+/// let slow = RetryPolicy::jittered(Duration::from_secs(1), Duration::from_secs(5));
+/// assert_ne!(slow, RetryPolicy::default());
 /// ```
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[doc(alias = "backoff")]
 pub struct RetryPolicy {
     pub(crate) min: Duration,
     pub(crate) max: Duration,
@@ -25,21 +28,27 @@ pub struct RetryPolicy {
 }
 
 impl RetryPolicy {
-    /// A delay drawn evenly from `min` to `max`, anew for each attempt.
+    /// Creates a policy that draws each delay uniformly between `min` and `max`.
     ///
-    /// `max` is more than zero and at most 1 h, and `min` is not longer than `max`; otherwise it is refused where it is used.
-    /// Let the two differ by more than a round trip.
+    /// Choose bounds that differ by more than one round trip. `max` must be greater than zero and
+    /// at most 1 h, and `min` must not exceed `max`. An invalid policy causes an error when a
+    /// locker or a request uses it.
     pub const fn jittered(min: Duration, max: Duration) -> Self {
         Self { min, max, grows: false }
     }
 
-    /// The same for long waits: at first it is drawn from `min` to twice that, and the longest delay doubles with each
-    /// attempt until it is `max`. `min` is more than zero.
+    /// Creates a policy with exponential backoff and jitter, suitable for long waits.
+    ///
+    /// The first delay is drawn between `min` and `2 * min`. The upper bound then doubles after
+    /// each attempt until it reaches `max`. `min` must be greater than zero, and the limits of
+    /// [`jittered`](Self::jittered) also apply.
+    #[doc(alias = "exponential")]
     pub const fn growing(min: Duration, max: Duration) -> Self {
         Self { min, max, grows: true }
     }
 
-    /// The longest delay after so many attempts.
+    /// Returns the upper bound of the delay after `attempts` failed attempts.
+    // @rename max_delay
     pub(crate) fn longest(self, attempts: u32) -> Duration {
         match self.grows {
             true => self.min.saturating_mul(2_u32.saturating_pow(attempts)).min(self.max),
@@ -47,7 +56,7 @@ impl RetryPolicy {
         }
     }
 
-    /// Or what is wrong with it.
+    /// Returns the policy if it is valid, or else an error message.
     pub(crate) fn parse(self) -> Result<Self, String> {
         let Self { min, max, grows } = self;
         let reason = if max.is_zero() {
@@ -66,13 +75,14 @@ impl RetryPolicy {
 }
 
 impl Default for RetryPolicy {
-    /// 50 ms to 250 ms: longer than a round trip, shorter than a person notices.
+    /// Returns a random delay of 50 ms to 250 ms, which is longer than a round trip but short
+    /// enough for interactive use.
     fn default() -> Self {
         Self::jittered(Duration::from_millis(50), Duration::from_millis(250))
     }
 }
 
-/// A longer delay is a slip of units: 1 h is beyond every lock that is waited for.
+/// Upper limit for a retry delay. A longer delay most likely has the wrong unit.
 const RETRY_MAX: Duration = Duration::from_secs(60 * 60);
 
 #[cfg(test)]
@@ -80,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_delay_doubles_up_to_its_bound() {
+    fn max_delay_doubles_up_to_the_limit() {
         let (min, max) = (Duration::from_millis(50), Duration::from_millis(300));
         let longest = |policy: RetryPolicy| [1, 2, 3, 4, 99].map(|n| policy.longest(n).as_millis());
         assert_eq!(longest(RetryPolicy::growing(min, max)), [100, 200, 300, 300, 300]);

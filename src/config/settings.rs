@@ -1,4 +1,4 @@
-//! Settings as files have them, each of which may be left out.
+//! The serializable form of the configuration, for configuration files.
 
 use std::{collections::BTreeMap, fmt, path::PathBuf, time::Duration};
 
@@ -12,10 +12,11 @@ use super::{
 };
 use crate::types::drift::Drift;
 
-/// All that a [`Builder`] takes, to be read from a file: what is left out is as the builder has it by itself.
+/// Locker settings that can be loaded from a configuration file with serde.
 ///
-/// Durations are texts with their unit, as `"10s"` or `"200ms"`. Nodes are URLs, of which no user and no password is
-/// ever written. Each field is called as the builder's method that says what it means, but for a few that have two parts.
+/// Every field is optional. Converting to a [`Builder`] applies the builder's default to each
+/// missing field, and unknown fields are rejected. Durations are strings with a unit, such as
+/// `"10s"` or `"200ms"`. Nodes are URLs, and serializing them omits their user and password.
 ///
 /// # Examples
 ///
@@ -36,66 +37,97 @@ use crate::types::drift::Drift;
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
-#[allow(missing_docs)] // the builder's methods have it
 pub struct Settings {
+    /// The node URLs. See [`Builder::nodes`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<NodeConfig>,
-    /// Groups of nodes by their names, in place of `nodes`: for a [`ShardedBuilder`](crate::ShardedBuilder).
+    /// Named groups of nodes for a [`ShardedBuilder`](crate::ShardedBuilder), as an alternative to
+    /// `nodes`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub groups: BTreeMap<String, Vec<NodeConfig>>,
-    /// As [`Tls::ca`](crate::Tls::ca), and so are `cert`, `key` and `server_name`.
+    /// The PEM file of trusted certificate authorities. See [`Tls::ca`]. Defaults to the system's
+    /// root certificates.
     #[cfg(feature = "tls")]
     pub ca: Option<PathBuf>,
+    /// The PEM file of the client certificate. See [`Tls::cert`]. Defaults to none.
     #[cfg(feature = "tls")]
     pub cert: Option<PathBuf>,
+    /// The connection name. See [`Builder::client_name`]. Defaults to `quorlock`.
     pub client_name: Option<String>,
+    /// The time limit for connecting. See [`Builder::connect_timeout`]. Defaults to 1 s.
     #[serde(with = "time")]
     pub connect_timeout: Option<Duration>,
+    /// The lifetime of fencing counters. See [`Builder::counter_ttl`]. Defaults to 7 days.
     #[serde(with = "time")]
     pub counter_ttl: Option<Duration>,
-    /// What [`Drift`] has beside a share of the ttl.
+    /// The constant part of the [`Drift`] allowance. Defaults to 2 ms.
     #[serde(with = "time")]
     pub drift_constant: Option<Duration>,
-    /// Its share of the ttl, in parts per million.
+    /// The proportional part of the [`Drift`] allowance, in parts per million of the TTL. Defaults
+    /// to 10,000 (1%).
     pub drift_ppm: Option<u32>,
+    /// The limit on consecutive local handoffs. See [`Builder::hand_overs`]. Defaults to 7.
     pub hand_overs: Option<u32>,
+    /// The PEM file of the client certificate's private key. See [`Tls::cert`]. Defaults to none.
     #[cfg(feature = "tls")]
     pub key: Option<PathBuf>,
+    /// The prefix of all keys. See [`Builder::key_prefix`]. Defaults to none.
     pub key_prefix: Option<String>,
+    /// The holder label stored with each lock. See [`Builder::label`]. Defaults to none.
     pub label: Option<String>,
+    /// The time to wait for pending releases on drop. See [`Builder::linger`]. Defaults to 100 ms.
     #[serde(with = "time")]
     pub linger: Option<Duration>,
+    /// The time that a node has to reply. See [`Builder::node_timeout`]. Defaults to one twentieth
+    /// of the TTL, clamped to between 5 ms and 50 ms.
     #[serde(with = "time")]
     pub node_timeout: Option<Duration>,
+    /// The file that contains the password. See [`Builder::password_file`]. Defaults to none.
     pub password_file: Option<PathBuf>,
+    /// The interval of a waiter's fallback check. See [`Builder::recheck`]. Defaults to 5 s.
     #[serde(with = "time")]
     pub recheck: Option<Duration>,
+    /// Whether held locks are restored on nodes that lack them. See [`Builder::repair`]. Defaults
+    /// to `true`.
     pub repair: Option<bool>,
+    /// The policy for restarted nodes. See [`RestartGuard`]. Defaults to `"after-change"`.
     pub restart_guard: Option<RestartGuard>,
-    /// Whether the pauses of a [`RetryPolicy`] grow, as by [`RetryPolicy::growing`].
+    /// Whether retries back off exponentially. See [`RetryPolicy::growing`]. Defaults to `false`.
     pub retry_grows: Option<bool>,
-    /// The longest one.
+    /// The maximum delay of the [`RetryPolicy`]. Defaults to 250 ms.
     #[serde(with = "time")]
     pub retry_max: Option<Duration>,
-    /// The shortest one.
+    /// The minimum delay of the [`RetryPolicy`]. Defaults to 50 ms.
     #[serde(with = "time")]
     pub retry_min: Option<Duration>,
+    /// The name expected in server certificates. See [`Tls::server_name`]. Defaults to the host in
+    /// each node's URL.
     #[cfg(feature = "tls")]
     pub server_name: Option<String>,
+    /// The time to busy-poll for replies. See [`Builder::spin`]. Defaults to zero.
     #[serde(with = "time")]
     pub spin: Option<Duration>,
+    /// The time to wait for a contended lock. See [`Builder::timeout`]. Defaults to 10 s.
     #[serde(with = "time")]
     pub timeout: Option<Duration>,
+    /// Whether waiters use notifications. See [`Builder::tracking`]. Defaults to `true`.
     pub tracking: Option<bool>,
+    /// The time to live of a lock. See [`Builder::ttl`]. Defaults to 10 s.
     #[serde(with = "time")]
     pub ttl: Option<Duration>,
+    /// The longest TTL that any client uses. See [`Builder::ttl_max`]. Defaults to the longest TTL
+    /// that this locker has requested.
     #[serde(with = "time")]
     pub ttl_max: Option<Duration>,
+    /// The ACL user. See [`Builder::user`]. Defaults to the server's `default` user.
     pub user: Option<String>,
 }
 
 impl Settings {
-    /// What a [`Builder`] has by itself.
+    /// Returns settings that state the defaults of [`Builder`] explicitly.
+    ///
+    /// Fields without a fixed default, such as `node_timeout`, stay `None`. In contrast,
+    /// [`Settings::default`] leaves every field unset.
     pub fn defaults() -> Self {
         let builder = Builder::new();
         let (drift, retry) = (builder.drift, builder.retry);
@@ -122,7 +154,9 @@ impl Settings {
         }
     }
 
-    /// These, and where they say nothing the others. Nodes and groups are one setting.
+    /// Merges two sets of settings, taking each field from `others` if it is unset in `self`.
+    ///
+    /// `nodes` and `groups` count as one setting: if `self` has either, both come from `self`.
     #[must_use]
     pub fn or(self, others: Self) -> Self {
         let has_nodes = !self.nodes.is_empty() || !self.groups.is_empty();
@@ -167,12 +201,12 @@ impl Settings {
 }
 
 impl From<Settings> for Builder {
-    /// The groups are left out.
+    /// Creates a builder from the settings, ignoring `groups`.
     fn from(settings: Settings) -> Self {
         let default = Self::new();
         let (drift, retry) = (default.drift, default.retry);
         #[cfg(feature = "tls")]
-        let tls = Tls::of_files(settings.ca, settings.cert, settings.key, settings.server_name);
+        let tls = Tls::from_files(settings.ca, settings.cert, settings.key, settings.server_name);
         #[cfg(not(feature = "tls"))]
         let tls = None;
         let builder = Self {
@@ -232,13 +266,13 @@ impl<'de> Deserialize<'de> for NodeConfig {
 }
 
 impl Serialize for NodeConfig {
-    /// Without user and password.
+    /// Serializes the node as a URL without its user and password.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
     }
 }
 
-/// Durations as people write them.
+/// Serde adapter for optional durations that are written with a unit, such as `"200ms"`.
 mod time {
     use std::time::Duration;
 
@@ -253,7 +287,7 @@ mod time {
         text.map(|text| duration::parse(&text).map_err(D::Error::custom)).transpose()
     }
 
-    #[allow(clippy::ref_option)] // as serde calls it
+    #[allow(clippy::ref_option)] // serde requires this signature
     pub(super) fn serialize<S: Serializer>(
         time: &Option<Duration>,
         serializer: S,
@@ -293,7 +327,7 @@ user = "ann"
 "#;
 
     #[test]
-    fn every_setting_is_read_and_written() {
+    fn every_setting_round_trips() {
         let settings: Settings = toml::from_str(ALL).unwrap();
         let written = toml::to_string(&settings).unwrap();
         let plain = |text: &str| text.parse::<toml::Table>().unwrap();
@@ -303,7 +337,7 @@ user = "ann"
         {
             assert_eq!(plain(&toml::to_string(&merged).unwrap()), plain(ALL));
         }
-        // A builder takes all of them, and those that are given win.
+        // `or` prefers the fields of `self`, and the builder receives them.
         let others: Settings = toml::from_str("ttl = '1s'\nnodes = ['redis://b']").unwrap();
         let config = Builder::from(settings.clone().or(others.clone())).parse().unwrap();
         assert_eq!((config.ttl, config.nodes.len()), (Duration::from_secs(20), 2));
@@ -318,14 +352,14 @@ user = "ann"
     }
 
     #[test]
-    fn defaults_are_those_of_a_builder() {
+    fn defaults_match_the_builder() {
         let plain = |builder: Builder| format!("{builder:?}");
         assert_eq!(plain(Builder::from(Settings::defaults())), plain(Builder::new()));
         assert_eq!(plain(Builder::from(Settings::default())), plain(Builder::new()));
     }
 
     #[test]
-    fn no_secret_is_written() {
+    fn serialization_omits_credentials() {
         let url = "redis://ann:hunter2@a/3";
         let settings: Settings = toml::from_str(&format!("nodes = ['{url}']")).unwrap();
         let written = toml::to_string(&settings).unwrap() + &format!("{settings:?}");

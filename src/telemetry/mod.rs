@@ -1,94 +1,107 @@
-//! What whoever watches is told of locks and nodes: `traces` by the feature `tracing`, and `measures` by `metrics`. Where one
-//! is not built in, `absent` stands for it, and nothing is left of what it would be told.
+//! Traces and metrics for locks and nodes.
 //!
-//! Invariant: nobody is ever told a token or a password.
+//! The `traces` module needs the `tracing` feature, and the `metrics` module needs the `metrics`
+//! feature. The `noop` module replaces whichever is disabled, so its calls compile to nothing.
+//!
+//! Telemetry never includes a token or a password.
 
-#[cfg(not(all(feature = "metrics", feature = "tracing")))]
-mod absent;
 #[cfg(any(feature = "metrics", feature = "tracing"))]
-mod kinds;
+mod labels;
 #[cfg(feature = "metrics")]
-mod measures;
-#[cfg(any(feature = "metrics", feature = "tracing"))]
-mod naming;
+mod metrics;
 mod nodes;
+#[cfg(not(all(feature = "metrics", feature = "tracing")))]
+mod noop;
 #[cfg(feature = "tracing")]
 mod traces;
 
 use std::mem::ManuallyDrop;
 
-#[cfg(not(feature = "metrics"))]
-use self::absent as measures;
-#[cfg(not(feature = "tracing"))]
-use self::absent as traces;
 pub use self::nodes::Nodes;
-pub(crate) use self::traces::Step;
+#[cfg(not(feature = "metrics"))]
+use self::noop as metrics;
+#[cfg(not(feature = "tracing"))]
+use self::noop as traces;
 use crate::{
     config::Naming,
     error::{AcquireError, Attempt, LostReason},
     types::time::Time,
 };
 
-/// Whether anybody can be told. What is gathered for that alone is not, else.
+/// The span of a connect, extend or release operation. Does nothing without `tracing`.
+// @rename OperationSpan
+pub(crate) type Step = traces::OperationSpan;
+
+/// Whether tracing or metrics are compiled in. If not, callers skip collecting data that only
+/// telemetry uses.
+// @rename IS_ENABLED
 pub(crate) const IS_BUILT_IN: bool = cfg!(any(feature = "metrics", feature = "tracing"));
 
-/// A lock from being asked for until it is over, as it is told. Whoever settles what becomes of it has this, and drops it
-/// with the locker.
+/// The trace and metrics state of one lock, from its request until it ends.
+///
+/// It is owned by the code that decides the lock's outcome. Dropping it while the request is
+/// pending records that the locker was closed.
 #[derive(Debug)]
+// @rename LockTelemetry
 pub(crate) struct Trail {
-    traced: traces::Trail,
-    measured: measures::Trail,
-    /// How many attempts were told of. The last one may come again, as the reason why there is no other.
+    trace: traces::LockTrace,
+    metrics: metrics::LockMetrics,
+    /// Number of attempts recorded so far. Prevents recording the last attempt twice when it
+    /// reappears in the final error.
     attempts: u32,
 }
 
 impl Trail {
-    /// By whoever asks for the lock. It may be a part of what the thread is doing.
+    /// Starts recording a lock request. Call this on the requesting thread: if `in_current_span` is
+    /// `true`, the request's span becomes a child of that thread's current span.
     pub(crate) fn begin(
         naming: &Naming,
         resource: &[u8],
         clock: fn() -> Time,
-        is_part: bool,
+        in_current_span: bool,
     ) -> Self {
-        let traced = traces::Trail::begin(naming, resource, is_part);
-        Self { traced, measured: measures::Trail::begin(naming, resource, clock), attempts: 0 }
+        let trace = traces::LockTrace::begin(naming, resource, in_current_span);
+        Self { trace, metrics: metrics::LockMetrics::begin(naming, resource, clock), attempts: 0 }
     }
 
+    /// Records an attempt, unless it was already recorded.
     pub(crate) fn attempted(&mut self, attempt: &Attempt) {
         if attempt.number() > self.attempts {
             self.attempts = attempt.number();
-            self.traced.attempted(attempt);
-            self.measured.attempted(attempt);
+            self.trace.attempted(attempt);
+            self.metrics.attempted(attempt);
         }
     }
 
-    /// From now on it is held.
+    /// Records that `attempt` acquired the lock.
     pub(crate) fn acquired(&mut self, attempt: &Attempt) {
         self.attempted(attempt);
-        self.traced.acquired();
-        self.measured.acquired();
+        self.trace.acquired();
+        self.metrics.acquired();
     }
 
+    /// Records that the request failed.
     pub(crate) fn not_acquired(mut self, error: &AcquireError) {
         error.attempt().into_iter().for_each(|attempt| self.attempted(attempt));
-        self.traced.not_acquired(error);
-        self.measured.not_acquired(error);
+        self.trace.not_acquired(error);
+        self.metrics.not_acquired(error);
     }
 
-    /// Whoever asked waits no longer.
+    /// Records that the caller stopped waiting.
     pub(crate) fn cancelled(self) {
-        self.traced.cancelled();
-        self.measured.cancelled();
+        self.trace.cancelled();
+        self.metrics.cancelled();
     }
 
-    /// Nobody is told any more, nor called: this is a copy in a forked child.
+    /// Discards the state without calling any subscriber or recorder. Used for the copy that a
+    /// child process inherits across `fork`.
     pub(crate) fn forget(self) {
         let _ = ManuallyDrop::new(self);
     }
 
-    /// It is held no longer.
+    /// Records that the lock was released or lost.
     pub(crate) fn ended(self, reason: impl Fn() -> LostReason) {
-        self.traced.ended(&reason);
-        self.measured.ended(&reason);
+        self.trace.ended(&reason);
+        self.metrics.ended(&reason);
     }
 }

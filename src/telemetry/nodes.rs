@@ -1,58 +1,62 @@
-//! What is told of nodes: that one has gone and that it is back, once each, however often it is tried for in between.
+//! Telemetry for node connections. An outage produces one event when it starts and one when it
+//! ends, regardless of the number of reconnect attempts.
 
 use std::{mem, time::Duration};
 
-use super::{measures, traces};
+use super::{metrics, traces};
 use crate::types::stats::NodeStats;
 
-/// Those of a locker, in the configured order.
+/// The telemetry state of a locker's nodes, in the configured order.
 #[derive(Debug, Default)]
 pub struct Nodes(Vec<Node>);
 
 #[derive(Debug)]
 struct Node {
     state: State,
-    measured: measures::Node,
+    metrics: metrics::NodeMetrics,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum State {
-    /// It may be there in a moment: servers hang up on idle clients, who connect again at once. That is nothing to tell.
-    Gone,
-    /// It was tried for since, in vain, and that was told.
-    Away,
+    /// Not connected, and no attempt to connect has failed yet. This is not logged, because servers
+    /// close idle connections and the locker reconnects immediately.
+    Disconnected,
+    /// An attempt to connect has failed, and the outage was logged.
+    Down,
     Ready,
 }
 
 impl Nodes {
-    /// Not connected to yet.
+    /// Creates the state for nodes that are not connected yet, and registers the metric
+    /// descriptions.
     pub fn new(nodes: &[NodeStats]) -> Self {
         let node = |node: &NodeStats| Node {
-            state: State::Gone,
-            measured: measures::Node::new(&node.name),
+            state: State::Disconnected,
+            metrics: metrics::NodeMetrics::new(&node.name),
         };
-        measures::describe();
+        metrics::describe();
         Self(nodes.iter().map(node).collect())
     }
 
-    /// A node's connection was made, or has ended, or could not be made.
-    pub fn changed(&mut self, node: usize, is: &NodeStats) {
+    /// Records that the connection to the node at index `node` was established, ended or failed.
+    pub fn changed(&mut self, node: usize, stats: &NodeStats) {
         let node = &mut self.0[node];
         let state = match node.state {
-            _ if is.ready => State::Ready,
-            State::Ready => State::Gone,
-            State::Away | State::Gone => State::Away,
+            _ if stats.ready => State::Ready,
+            State::Ready => State::Disconnected,
+            State::Down | State::Disconnected => State::Down,
         };
         match (mem::replace(&mut node.state, state), state) {
-            (State::Gone, State::Away) => traces::away(is),
-            (State::Away, State::Ready) => traces::back(is),
+            (State::Disconnected, State::Down) => traces::node_down(stats),
+            (State::Down, State::Ready) => traces::node_up(stats),
             _ => {}
         }
-        node.measured.changed(is);
+        node.metrics.changed(stats);
     }
 
-    /// A node has answered so long after it was asked.
-    pub(crate) fn answered(&self, node: usize, after: Duration) {
-        self.0[node].measured.answered(after);
+    /// Records the round-trip time of one command to the node at index `node`.
+    // @rename record_round_trip
+    pub(crate) fn answered(&self, node: usize, elapsed: Duration) {
+        self.0[node].metrics.record_round_trip(elapsed);
     }
 }

@@ -1,6 +1,8 @@
-//! Spans for those who wait, and events for those who read logs, by `tracing`.
+//! Spans for lock operations and events for logs, using the `tracing` crate.
 //!
-//! A span is part of what its caller does. What becomes of it is known to whoever drives, who tells it [`later`].
+//! A span is created on the caller's thread, so that it nests in the caller's current span. The
+//! thread that runs the event loop learns the outcome, and records it through [`later`] so that no
+//! subscriber runs while the engine is locked.
 
 use std::{
     fmt::{self, Display},
@@ -9,7 +11,7 @@ use std::{
 
 use tracing::{Level, Span, debug, dispatcher, enabled, field, info, info_span, warn};
 
-use super::kinds::Kind;
+use super::labels::ErrorLabel;
 use crate::{
     callbacks::later,
     config::Naming,
@@ -17,8 +19,8 @@ use crate::{
     types::stats::NodeStats,
 };
 
-/// A span within the one that the thread is in, or within its `parent`.
-macro_rules! wait {
+/// Creates an acquire span as a child of `parent`, or of the current span if none is given.
+macro_rules! acquire_span {
     ($resource:ident $(, parent: $parent:expr)?) => {
         info_span!(
             target: "quorlock",
@@ -34,19 +36,25 @@ macro_rules! wait {
     };
 }
 
+/// The tracing state of one lock, from its request until it ends.
 #[derive(Debug)]
-pub(super) struct Trail {
-    /// Of the wait. None once that is over.
+pub(super) struct LockTrace {
+    /// The acquire span, or `Span::none()` after the request has finished.
     span: Span,
     attempts: u32,
-    /// What the lock is called if it is lost. None also where nobody would be told.
+    /// The resource name for the event that reports a lost lock. `None` if the name is hidden or
+    /// warnings are disabled.
     resource: Option<String>,
 }
 
-impl Trail {
-    pub(super) fn begin(naming: &Naming, resource: &[u8], is_part: bool) -> Self {
-        let resource = named(naming, resource);
-        let span = if is_part { wait!(resource) } else { wait!(resource, parent: None) };
+impl LockTrace {
+    pub(super) fn begin(naming: &Naming, resource: &[u8], in_current_span: bool) -> Self {
+        let resource = resource_name(naming, resource);
+        let span = if in_current_span {
+            acquire_span!(resource)
+        } else {
+            acquire_span!(resource, parent: None)
+        };
         Self { span, attempts: 0, resource }
     }
 
@@ -54,25 +62,25 @@ impl Trail {
         self.attempts = attempt.number();
         if enabled!(target: "quorlock", Level::DEBUG) {
             let (span, attempt) = (self.span.clone(), attempt.clone());
-            later(move || within(&span, || tell_attempt(&span, &attempt)));
+            later(move || with_span_subscriber(&span, || log_attempt(&span, &attempt)));
         }
     }
 
     pub(super) fn acquired(&mut self) {
-        self.settled(|_| {});
+        self.finish_span(|_| {});
     }
 
     pub(super) fn not_acquired(mut self, error: &AcquireError) {
         if !self.span.is_disabled() {
             let error = error.clone();
-            // That somebody else has it is an answer, and no failure.
+            // Contention is a normal result, so it does not set the span's status to error.
             let failed = !error.is_contended();
-            self.settled(move |span| fail(span, &error, failed));
+            self.finish_span(move |span| record_error(span, &error, failed));
         }
     }
 
     pub(super) fn cancelled(mut self) {
-        self.settled(|span| {
+        self.finish_span(|span| {
             span.record("error.type", "cancelled");
         });
     }
@@ -90,7 +98,7 @@ impl Trail {
                     parent: None,
                     {
                         "quorlock.resource" = resource,
-                        "error.type" = reason.kind(),
+                        "error.type" = reason.label(),
                     },
                     "a lock is lost: {reason}"
                 );
@@ -98,36 +106,37 @@ impl Trail {
         }
     }
 
-    /// The wait is over. The span ends when that is told.
-    fn settled(&mut self, tell: impl Fn(&Span) + Send + Sync + 'static) {
+    /// Ends the acquire span. A deferred callback records the attempt count, runs `record`, and
+    /// then closes the span.
+    fn finish_span(&mut self, record: impl Fn(&Span) + Send + Sync + 'static) {
         let (span, attempts) = (mem::replace(&mut self.span, Span::none()), self.attempts);
         if !span.is_disabled() {
             later(move || {
                 span.record("quorlock.attempts", attempts);
-                tell(&span);
+                record(&span);
             });
         }
     }
 }
 
-impl Drop for Trail {
-    /// The locker is closed.
+impl Drop for LockTrace {
+    /// Marks a request that is still pending as failed because the locker was closed.
     fn drop(&mut self) {
-        self.settled(|span| fail(span, &AcquireError::Closed, true));
+        self.finish_span(|span| record_error(span, &AcquireError::Closed, true));
     }
 }
 
-/// Something that is done about a lock, or before there is one, while somebody waits for it.
+/// The span of a connect, extend or release operation.
 #[derive(Debug)]
-pub(crate) struct Step(Span);
+pub(crate) struct OperationSpan(Span);
 
 // `Span` lacks these traits because it refers to the subscriber. Enabling tracing must not remove
 // them from the public futures, and no lock depends on the state of a span.
-impl std::panic::RefUnwindSafe for Step {}
-impl std::panic::UnwindSafe for Step {}
+impl std::panic::RefUnwindSafe for OperationSpan {}
+impl std::panic::UnwindSafe for OperationSpan {}
 
-/// A span with what can be said of its end.
-macro_rules! step {
+/// Creates an `OperationSpan` with empty fields for an error.
+macro_rules! operation_span {
     ($name:literal $(, $field:literal = $value:expr)?) => {
         Self(info_span!(
             target: "quorlock",
@@ -141,32 +150,33 @@ macro_rules! step {
     };
 }
 
-impl Step {
+impl OperationSpan {
     pub(crate) fn connect() -> Self {
-        step!("quorlock.connect")
+        operation_span!("quorlock.connect")
     }
 
     pub(crate) fn extend(naming: &Naming, resource: &[u8]) -> Self {
-        step!("quorlock.extend", "quorlock.resource" = named(naming, resource))
+        operation_span!("quorlock.extend", "quorlock.resource" = resource_name(naming, resource))
     }
 
     pub(crate) fn release(naming: &Naming, resource: &[u8]) -> Self {
-        step!("quorlock.release", "quorlock.resource" = named(naming, resource))
+        operation_span!("quorlock.release", "quorlock.resource" = resource_name(naming, resource))
     }
 
-    pub(crate) fn end<T, E: Kind + Display>(&mut self, result: &Result<T, E>) {
+    /// Ends the span, and records the error if `result` is one.
+    pub(crate) fn end<T, E: ErrorLabel + Display>(&mut self, result: &Result<T, E>) {
         let span = mem::replace(&mut self.0, Span::none());
         if let Err(error) = result {
-            fail(&span, error, true);
+            record_error(&span, error, true);
         }
     }
 }
 
-/// A node that cannot be connected to. Once, until it is [`back`].
-pub(super) fn away(node: &NodeStats) {
+/// Logs that a node is unreachable. Called once per outage.
+pub(super) fn node_down(node: &NodeStats) {
     let (name, error) = (node.name.clone(), node.last_error.clone());
     later(move || {
-        let (address, port) = place(&name);
+        let (address, port) = host_and_port(&name);
         warn!(
             name: "quorlock.node.away",
             target: "quorlock",
@@ -174,7 +184,7 @@ pub(super) fn away(node: &NodeStats) {
             {
                 "server.address" = address,
                 "server.port" = port,
-                "error.type" = error.as_ref().map(Kind::kind),
+                "error.type" = error.as_ref().map(ErrorLabel::label),
                 "error.message" = error.as_ref().map(field::display),
             },
             "a node is away"
@@ -182,10 +192,11 @@ pub(super) fn away(node: &NodeStats) {
     });
 }
 
-pub(super) fn back(node: &NodeStats) {
-    let (name, stays_away) = (node.name.clone(), node.stays_away);
+/// Logs that a node is reachable again after an outage.
+pub(super) fn node_up(node: &NodeStats) {
+    let (name, quarantine) = (node.name.clone(), node.stays_away);
     later(move || {
-        let (address, port) = place(&name);
+        let (address, port) = host_and_port(&name);
         info!(
             name: "quorlock.node.back",
             target: "quorlock",
@@ -193,31 +204,32 @@ pub(super) fn back(node: &NodeStats) {
             {
                 "server.address" = address,
                 "server.port" = port,
-                "quorlock.no_vote_seconds" = stays_away.map(|time| time.as_secs_f64()),
+                "quorlock.no_vote_seconds" = quarantine.map(|time| time.as_secs_f64()),
             },
             "a node is back"
         );
     });
 }
 
-/// What a lock is called, where anybody is told.
-fn named(naming: &Naming, resource: &[u8]) -> Option<String> {
+/// Returns the name of `resource` for traces, or `None` if it is hidden or warnings are disabled.
+fn resource_name(naming: &Naming, resource: &[u8]) -> Option<String> {
     if !enabled!(target: "quorlock", Level::WARN) {
         return None;
     }
     match &naming.in_traces {
-        Some(names) => names.of(resource),
+        Some(namer) => namer.name(resource),
         None => Some(resource.escape_ascii().to_string()),
     }
 }
 
-/// To whoever was told of the span, and not to whoever listens to this thread.
-fn within(span: &Span, tell: impl Fn()) {
-    let told = span.with_subscriber(|(_, subscriber)| dispatcher::with_default(subscriber, &tell));
-    told.unwrap_or_else(tell);
+/// Runs `emit` with the subscriber that owns `span`, which may differ from this thread's default.
+fn with_span_subscriber(span: &Span, emit: impl Fn()) {
+    let emitted =
+        span.with_subscriber(|(_, subscriber)| dispatcher::with_default(subscriber, &emit));
+    emitted.unwrap_or_else(emit);
 }
 
-fn tell_attempt(span: &Span, attempt: &Attempt) {
+fn log_attempt(span: &Span, attempt: &Attempt) {
     debug!(
         name: "quorlock.attempt",
         target: "quorlock",
@@ -233,28 +245,30 @@ fn tell_attempt(span: &Span, attempt: &Attempt) {
     );
 }
 
-fn fail(span: &Span, error: &(impl Kind + Display), failed: bool) {
-    span.record("error.type", error.kind());
+/// Records `error` on `span`, and sets the span's status to error if `failed` is `true`.
+fn record_error(span: &Span, error: &(impl ErrorLabel + Display), failed: bool) {
+    span.record("error.type", error.label());
     span.record("error.message", field::display(error));
     if failed {
         span.record("otel.status_code", "ERROR");
     }
 }
 
-/// Where a node is, as its name has it: a host and a port, or all of a socket's path.
-fn place(name: &str) -> (&str, Option<u16>) {
+/// Splits a node name into host and port. A name without a port, such as a socket path, is returned
+/// whole.
+fn host_and_port(name: &str) -> (&str, Option<u16>) {
     let parts = name.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
     parts.map_or((name, None), |(host, port)| (host, Some(port)))
 }
 
-/// What each node said.
+/// Formats the vote of each node in an attempt.
 struct Votes<'a>(&'a Attempt);
 
 impl Display for Votes<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (place, (name, vote)) in self.0.votes().enumerate() {
-            let space = if place == 0 { "" } else { "; " };
-            write!(f, "{space}{name}: {vote}")?;
+        for (index, (name, vote)) in self.0.votes().enumerate() {
+            let separator = if index == 0 { "" } else { "; " };
+            write!(f, "{separator}{name}: {vote}")?;
         }
         Ok(())
     }

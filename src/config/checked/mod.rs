@@ -1,8 +1,7 @@
-//! A configuration that was checked, and the checks: of all but single nodes and the retry policy, which check
-//! themselves.
+//! The validated configuration and the validation rules.
 //!
-//! [`Builder::parse`] is the one way to a [`Config`], which is never checked again: its nodes are 1 to [`NODES_MAX`]
-//! different addresses, and every setting is within its range.
+//! [`Builder::parse`] is the only way to create a [`Config`]. Other code can therefore assume that
+//! it has 1 to [`NODES_MAX`] distinct nodes and that every setting is within its range.
 
 use std::{
     ops::RangeInclusive,
@@ -28,14 +27,15 @@ use crate::{
     },
 };
 
-/// A configuration without mistakes. See [`Builder`]'s setters for what each part means.
+/// A validated configuration. The setters of [`Builder`] document the fields.
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
-    /// Invariant: 1 to [`NODES_MAX`], no two of them with one canonical address, and each without mistakes of its own.
+    /// Between 1 and [`NODES_MAX`] valid nodes with distinct canonical addresses.
     pub(crate) nodes: Vec<NodeConfig>,
     pub(crate) ttl: Duration,
     pub(crate) timeout: Duration,
-    /// `None` is [`node_timeout`] of each request's ttl.
+    /// The configured reply timeout. If `None`, [`default_node_timeout`] derives it from each
+    /// request's TTL.
     node_timeout: Option<Duration>,
     connect_timeout: Duration,
     pub(crate) drift: Drift,
@@ -45,14 +45,14 @@ pub(crate) struct Config {
     pub(crate) hand_overs: u32,
     pub(crate) key_prefix: Box<[u8]>,
     client_name: Box<str>,
-    /// May be empty.
+    /// The holder label, or an empty string if there is none.
     pub(crate) label: Box<str>,
     pub(crate) linger: Duration,
     pub(crate) spin: Duration,
     pub(crate) tracking: bool,
     pub(crate) restart_guard: RestartGuard,
     pub(crate) repair: bool,
-    /// Invariant: not less than `ttl`.
+    /// The longest TTL that any client uses, if configured. Never less than `ttl`.
     pub(crate) ttl_max: Option<Ttl>,
     pub(crate) naming: Naming,
     #[cfg(feature = "tokio")]
@@ -60,7 +60,7 @@ pub(crate) struct Config {
 }
 
 impl Config {
-    /// A ttl that somebody asks for.
+    /// Validates a requested TTL against the allowed range, the drift allowance and `ttl_max`.
     pub(crate) fn parse_ttl(&self, ttl: Duration) -> Result<Ttl, InvalidRequest> {
         let parsed = Ttl::parse(ttl, self.drift)?;
         match self.ttl_max {
@@ -71,7 +71,7 @@ impl Config {
         }
     }
 
-    /// How long somebody wants others to be kept from a lock.
+    /// Validates the minimum hold time passed to a guard's `at_least` and converts it to a TTL.
     pub(crate) fn parse_at_least(&self, hold: Duration) -> Result<Ttl, InvalidRequest> {
         let max = self.ttl_max.map_or(*Ttl::RANGE.end(), Ttl::duration);
         if hold > max {
@@ -80,25 +80,27 @@ impl Config {
         Ok(Ttl::covering(hold))
     }
 
-    /// How long nodes may take to answer what is asked about a lock with this ttl: as long as the slowest of them.
+    /// Returns the reply timeout for a lock with this TTL, which is the longest timeout of any
+    /// node.
     pub(crate) fn node_timeout_for(&self, ttl: Duration) -> Duration {
-        let of_all = self.node_timeout.unwrap_or_else(|| node_timeout(ttl));
-        let each = self.nodes.iter().map(|node| node.node_timeout.unwrap_or(of_all));
-        each.max().unwrap_or(of_all)
+        let shared = self.node_timeout.unwrap_or_else(|| default_node_timeout(ttl));
+        let timeouts = self.nodes.iter().map(|node| node.node_timeout.unwrap_or(shared));
+        timeouts.max().unwrap_or(shared)
     }
 
-    /// How long connecting to a node may take.
+    /// Returns the connect timeout of `node`.
     pub(crate) fn connect_timeout_of(&self, node: &NodeConfig) -> Duration {
         node.connect_timeout.unwrap_or(self.connect_timeout)
     }
 
-    /// How long it may take with the slowest of them.
+    /// Returns the longest connect timeout of any node.
     pub(crate) fn connect_timeout(&self) -> Duration {
-        let each = self.nodes.iter().map(|node| self.connect_timeout_of(node));
-        each.max().unwrap_or(self.connect_timeout)
+        let timeouts = self.nodes.iter().map(|node| self.connect_timeout_of(node));
+        timeouts.max().unwrap_or(self.connect_timeout)
     }
 
-    /// The place of the node that is called so.
+    /// Returns the index of the node with this name, or an error that lists the known names.
+    // @rename node_index
     pub(crate) fn place_of(&self, name: &str) -> Result<usize, ConfigError> {
         let names: Vec<_> = self.nodes.iter().map(NodeConfig::name).collect();
         names.iter().position(|known| *known == name).ok_or_else(|| {
@@ -107,24 +109,29 @@ impl Config {
         })
     }
 
+    /// Returns the connection name to use on `node`.
+    // @rename client_name_of
     pub(crate) fn client_name_at<'a>(&'a self, node: &'a NodeConfig) -> &'a str {
         node.client_name.as_deref().unwrap_or(&self.client_name)
     }
 
-    /// For how long at most a lock may live, whoever holds it, as far as is known.
+    /// Returns the time after which any client's lock is assumed to have expired: `ttl_max` (or
+    /// `ttl` if that is not set) plus the drift allowance.
+    // @rename max_lock_lifetime
     pub(crate) fn longest(&self) -> Duration {
         let ttl = self.ttl_max.or_else(|| self.parse_ttl(self.ttl).ok());
         surely_over(ttl.unwrap_or(Ttl::NONE), self.drift)
     }
 
-    /// How long nodes may take to answer the release of a lock that is over, whatever its ttl was.
+    /// Returns the reply timeout for releasing a lock that has already ended. It is based on the
+    /// locker's default TTL, not on the lock's own.
     pub(crate) fn release_timeout(&self) -> Duration {
         self.node_timeout_for(self.ttl)
     }
 }
 
 impl Builder {
-    /// Checks everything that can be checked without a connection.
+    /// Validates all settings that can be checked without a connection.
     pub(crate) fn parse(self) -> Result<Config, ConfigError> {
         Ok(Config {
             nodes: parse_nodes(
@@ -166,16 +173,16 @@ impl Builder {
     }
 }
 
-/// How long a node may take to answer where nothing was configured.
+/// Returns the reply timeout to use if none is configured.
 ///
-/// A twentieth, so that a round that waits for dead nodes costs at most 5 % of the validity; 5 ms, so that
-/// one late wake-up does not fail a healthy node; 50 ms, because no node that is worth waiting for takes
-/// longer.
-fn node_timeout(ttl: Duration) -> Duration {
+/// One twentieth of the TTL limits the validity lost by waiting for dead nodes to 5%. The 5 ms
+/// minimum keeps one late wake-up from failing a healthy node. The 50 ms maximum assumes that a
+/// slower node is not worth waiting for.
+fn default_node_timeout(ttl: Duration) -> Duration {
     (ttl / 20).clamp(Duration::from_millis(5), Duration::from_millis(50))
 }
 
-/// Gives these to each node that has none.
+/// Applies the builder's credentials to each node that has no user, password or password file.
 fn with_credentials(
     mut nodes: Vec<NodeConfig>,
     credentials: &Credentials,
@@ -191,6 +198,7 @@ fn with_credentials(
     nodes
 }
 
+/// Validates the node count, rejects duplicates, and validates each node's own settings.
 fn parse_nodes(nodes: Vec<NodeConfig>, tls: Option<&Tls>) -> Result<Vec<NodeConfig>, ConfigError> {
     if nodes.is_empty() {
         return Err(ConfigError::NoNodes);
@@ -217,7 +225,8 @@ fn parse_nodes(nodes: Vec<NodeConfig>, tls: Option<&Tls>) -> Result<Vec<NodeConf
     nodes.into_iter().map(with_tls).collect()
 }
 
-/// What a node has for itself is held to what holds for all.
+/// Validates a node's credentials, and its overrides against the same limits as the builder's
+/// settings.
 fn parse_node(node: &NodeConfig) -> Result<(), ConfigError> {
     parse_login(&node.credentials, &node.password_file, ["password", "password_file"])?;
     let names = ["sentinel_password", "sentinel_password_file"];
@@ -231,6 +240,8 @@ fn parse_node(node: &NodeConfig) -> Result<(), ConfigError> {
     node.client_name.clone().map_or(Ok(()), |name| parse_client_name(name).map(drop))
 }
 
+/// Rejects a user without a password, an empty password, and a password combined with a password
+/// file. `names` holds the names of the password and file settings, for error messages.
 fn parse_login(
     Credentials { user, password }: &Credentials,
     file: &Option<PathBuf>,
@@ -266,8 +277,10 @@ fn parse_ttl_max(max: Duration, ttl: Duration, drift: Drift) -> Result<Ttl, Conf
     Ttl::parse(max, drift).map_err(|error| ConfigError::setting("ttl_max", error.to_string()))
 }
 
-/// One that has ended goes on from its node's clock. That is to ask no more of clocks than a node does that was restarted:
-/// it stays away until the longest lock is over.
+/// Validates that fencing counters live at least as long as the restart quarantine.
+///
+/// An expired counter restarts from the node's clock, like the counter of a restarted node. With
+/// this minimum, expiry requires no closer agreement between clocks than a restart does.
 fn parse_counter_ttl(
     counter_ttl: Duration,
     longest: Duration,
@@ -275,9 +288,9 @@ fn parse_counter_ttl(
 ) -> Result<Duration, ConfigError> {
     COUNTER_TTL.parse("counter_ttl", counter_ttl)?;
     match Ttl::parse(longest, drift).map(|longest| surely_over(longest, drift)) {
-        Ok(over) if counter_ttl < over => {
+        Ok(quarantine) if counter_ttl < quarantine => {
             let reason =
-                format!("{counter_ttl:?} is less than a restarted node stays away, {over:?}");
+                format!("{counter_ttl:?} is less than a restarted node stays away, {quarantine:?}");
             Err(ConfigError::setting("counter_ttl", reason))
         }
         _ => Ok(counter_ttl),
@@ -299,6 +312,7 @@ fn parse_client_name(name: String) -> Result<Box<str>, ConfigError> {
     parse_word("client_name", name)
 }
 
+/// Validates that `word` is short and consists of printable ASCII without spaces.
 fn parse_word(setting: &'static str, word: String) -> Result<Box<str>, ConfigError> {
     let reason = if word.len() > WORD_LEN_MAX {
         format!("{} bytes are too many (at most {WORD_LEN_MAX})", word.len())
@@ -310,7 +324,7 @@ fn parse_word(setting: &'static str, word: String) -> Result<Box<str>, ConfigErr
     Err(ConfigError::setting(setting, reason))
 }
 
-/// A range of durations, both ends included, and how a person writes it.
+/// An inclusive range of durations, with its description for error messages.
 struct Bounds {
     range: RangeInclusive<Duration>,
     text: &'static str,
@@ -327,32 +341,36 @@ impl Bounds {
 
 const TTL: Bounds = Bounds { range: Ttl::RANGE, text: "10 ms to 24 h" };
 
-/// From what an event loop can keep to what a caller may be meant to wait for a machine.
+/// The minimum is the event loop's timer resolution. The maximum is the longest plausible wait for
+/// a server.
 const NODE_TIMEOUT: Bounds =
     Bounds { range: Duration::from_millis(1)..=Duration::from_secs(60), text: "1 ms to 60 s" };
 
-/// The same range: the two differ in their defaults only.
+/// The connect timeout has the same range as the node timeout.
 const CONNECT_TIMEOUT: Bounds = NODE_TIMEOUT;
 
-/// From what is no storm to what is no ceiling.
+/// A shorter recheck interval would flood the nodes, and a longer one would not usefully limit a
+/// wait.
 const RECHECK: Bounds = Bounds {
     range: Duration::from_millis(10)..=Duration::from_secs(60 * 60),
     text: "10 ms to 1 h",
 };
 
-/// From what clocks may differ by on machines that nobody looks after to what is no end.
+/// The minimum covers the clock skew of poorly maintained machines. The maximum ensures that
+/// counters eventually expire.
 const COUNTER_TTL: Bounds = Bounds {
     range: Duration::from_secs(60)..=Duration::from_secs(365 * 24 * 60 * 60),
     text: "1 min to 365 days",
 };
 
-/// Whoever would wait longer than this does better to sleep.
+/// Beyond 1 ms, sleeping is better than spinning.
 const SPIN: Bounds = Bounds { range: Duration::ZERO..=Duration::from_millis(1), text: "0 to 1 ms" };
 
-/// With the longest resource this is a key of 5 KiB; a longer prefix is not a prefix.
+/// Maximum length of the key prefix. With the longest resource name, a key is then 5 KiB.
 const KEY_PREFIX_LEN_MAX: usize = 1024;
 
-/// Servers have no limit; this one keeps `CLIENT LIST` readable, and keys small.
+/// Maximum length of a client name or label. Servers impose no limit, but this one keeps
+/// `CLIENT LIST` readable and lock values small.
 const WORD_LEN_MAX: usize = 64;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What each setting takes and refuses.
+//! Tests of the values that each setting accepts and rejects.
 
 use super::*;
 
@@ -13,9 +13,9 @@ fn ms(ms: u64) -> Duration {
 const HOUR: Duration = Duration::from_secs(60 * 60);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The text of the error; it must be there.
-fn refused(builder: Builder) -> String {
-    builder.parse().expect_err("accepted").to_string()
+/// Returns the validation error message, and panics if the builder is valid.
+fn error_message(builder: Builder) -> String {
+    builder.parse().expect_err("the builder should be invalid").to_string()
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn defaults_are_as_documented() {
 }
 
 #[test]
-fn every_setter_sets() {
+fn setters_are_applied() {
     let config = Builder::default()
         .nodes(["redis://10.0.0.1", "redis://10.0.0.2"])
         .nodes(vec![String::from("unix:/run/a.sock")])
@@ -74,18 +74,18 @@ fn every_setter_sets() {
 }
 
 #[test]
-fn a_node_has_settings_of_its_own() {
+fn node_settings_override_the_builder() {
     let far: NodeConfig = "redis://far".parse().unwrap();
     let far = far.client_name("me").connect_timeout(ms(3000)).node_timeout(ms(40));
     let builder = builder().node_config(far.clone());
     let config = builder.clone().parse().unwrap();
-    let each = config
+    let per_node = config
         .nodes
         .iter()
         .map(|node| (config.client_name_at(node), config.connect_timeout_of(node)));
-    assert_eq!(each.collect::<Vec<_>>(), [("quorlock", ms(1000)), ("me", ms(3000))]);
+    assert_eq!(per_node.collect::<Vec<_>>(), [("quorlock", ms(1000)), ("me", ms(3000))]);
     assert_eq!(config.connect_timeout(), ms(3000));
-    // The slowest decides.
+    // The longest timeout of any node applies.
     assert_eq!(config.node_timeout_for(ms(100)), ms(40));
     assert_eq!(config.node_timeout_for(HOUR), ms(50));
     let config = builder.node_timeout(ms(200)).parse().unwrap();
@@ -107,7 +107,7 @@ fn a_node_has_settings_of_its_own() {
         (far.clone().sentinel_user("u"), "far:6379: sentinel_password: it is missing or empty"),
         (far.node_timeout(ms(0)), "far:6379: node_timeout: 0ns is out of range (1 ms to 60 s)"),
     ] {
-        assert_eq!(refused(Builder::new().node_config(node)), error);
+        assert_eq!(error_message(Builder::new().node_config(node)), error);
     }
 }
 
@@ -120,8 +120,9 @@ fn node_count_is_1_to_15() {
 }
 
 #[test]
-fn first_bad_url_is_reported_whatever_else_is_wrong() {
-    let text = refused(builder().nodes(["redis://first:0", "", "redis://10.0.0.1"]).ttl(ms(0)));
+fn first_bad_url_takes_precedence_over_other_errors() {
+    let text =
+        error_message(builder().nodes(["redis://first:0", "", "redis://10.0.0.1"]).ttl(ms(0)));
     assert!(text.contains("redis://first:0"), "{text}");
 }
 
@@ -192,43 +193,43 @@ fn durations_are_bounded_at_both_ends() {
         }
         for value in [Duration::ZERO, min - ns, max + ns, Duration::MAX] {
             let expected = format!("{name}: {value:?} is out of range ({range})");
-            assert_eq!(refused(set(builder(), value)), expected);
+            assert_eq!(error_message(set(builder(), value)), expected);
         }
     }
 }
 
 #[test]
-fn a_counter_stays_for_as_long_as_a_restarted_node_is_away() {
+fn counter_ttl_must_cover_the_restart_quarantine() {
     let with = |ttl| builder().ttl(HOUR).counter_ttl(ttl);
-    let over = HOUR + HOUR / 100 + ms(2);
-    assert!(with(over).parse().is_ok());
+    let quarantine = HOUR + HOUR / 100 + ms(2);
+    assert!(with(quarantine).parse().is_ok());
     assert_eq!(
-        refused(with(HOUR)),
+        error_message(with(HOUR)),
         "counter_ttl: 3600s is less than a restarted node stays away, 3636.002s"
     );
-    assert!(refused(with(over).ttl_max(HOUR * 2)).starts_with("counter_ttl: "));
+    assert!(error_message(with(quarantine).ttl_max(HOUR * 2)).starts_with("counter_ttl: "));
 }
 
 #[test]
-fn spinning_is_for_a_moment() {
+fn spin_is_at_most_1_ms() {
     assert!(builder().spin(ms(1)).parse().is_ok());
-    assert_eq!(refused(builder().spin(ms(2))), "spin: 2ms is out of range (0 to 1 ms)");
+    assert_eq!(error_message(builder().spin(ms(2))), "spin: 2ms is out of range (0 to 1 ms)");
 }
 
 #[test]
-fn drift_leaves_some_of_the_ttl() {
+fn drift_must_be_less_than_the_ttl() {
     let with = |ppm, constant| builder().ttl(ms(100)).drift(Drift::new(ppm, constant));
     assert!(with(990_000, Duration::ZERO).parse().is_ok());
     assert!(with(0, ms(99)).parse().is_ok());
     assert_eq!(
-        refused(with(900_000, ms(10))),
+        error_message(with(900_000, ms(10))),
         "drift: 900000 ppm and 10ms leave no validity of a ttl of 100ms"
     );
     for (ppm, constant) in [(1_000_000, Duration::ZERO), (0, ms(100)), (u32::MAX, Duration::MAX)] {
-        assert!(refused(with(ppm, constant)).starts_with("drift: "));
+        assert!(error_message(with(ppm, constant)).starts_with("drift: "));
     }
     let longest = builder().ttl(DAY).drift(Drift::new(u32::MAX, Duration::MAX));
-    assert!(refused(longest).starts_with("drift: "));
+    assert!(error_message(longest).starts_with("drift: "));
 }
 
 #[test]
@@ -242,23 +243,26 @@ fn retry_delays_are_ordered_and_bounded() {
         (ms(2), ms(1), "retry: the shortest delay, 2ms, is longer than the longest, 1ms"),
         (ms(0), HOUR + ms(1), "retry: the longest delay, 3600.001s, is out of range (at most 1 h)"),
     ] {
-        assert_eq!(refused(with(min, max)), expected);
+        assert_eq!(error_message(with(min, max)), expected);
     }
-    let from_nothing = builder().retry(RetryPolicy::growing(ms(0), ms(1)));
-    assert_eq!(refused(from_nothing), "retry: a delay that grows has to begin with more than 0ns");
+    let from_zero = builder().retry(RetryPolicy::growing(ms(0), ms(1)));
+    assert_eq!(
+        error_message(from_zero),
+        "retry: a delay that grows has to begin with more than 0ns"
+    );
 }
 
 #[test]
 fn key_prefix_is_at_most_1_kib() {
     assert!(builder().key_prefix(vec![b'a'; 1024]).parse().is_ok());
     assert_eq!(
-        refused(builder().key_prefix(vec![b'a'; 1025])),
+        error_message(builder().key_prefix(vec![b'a'; 1025])),
         "key_prefix: 1025 bytes are too many (at most 1024)"
     );
 }
 
 #[test]
-fn client_name_is_what_servers_accept() {
+fn client_name_must_be_printable_ascii() {
     for name in ["!", "~", &"a".repeat(64)] {
         assert!(builder().client_name(name).parse().is_ok(), "{name}");
     }
@@ -270,7 +274,7 @@ fn client_name_is_what_servers_accept() {
         ("é", r#"client_name: "é" is not printable ASCII without spaces"#),
         (&*"a".repeat(65), "client_name: 65 bytes are too many (at most 64)"),
     ] {
-        assert_eq!(refused(builder().client_name(name)), expected);
+        assert_eq!(error_message(builder().client_name(name)), expected);
     }
 }
 
@@ -288,12 +292,12 @@ fn node_timeout_is_a_twentieth_within_5_and_50_ms() {
         (DAY, ms(50)),
         (Duration::MAX, ms(50)),
     ] {
-        assert_eq!(node_timeout(ttl), expected, "{ttl:?}");
+        assert_eq!(default_node_timeout(ttl), expected, "{ttl:?}");
     }
 }
 
 #[test]
-fn debug_shows_no_password() {
+fn debug_redacts_passwords() {
     let builder = builder().nodes(["redis://u:hunter2@a", "unix:/b?user=u&pass=hunter2"]);
     let config = builder.clone().parse().unwrap();
     let failed = builder.clone().node("redis://u:hunter2@a:0");

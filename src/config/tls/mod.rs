@@ -1,14 +1,14 @@
-//! TLS, as far as a locker is told about it. Where it is not built in, [`Tls`] has no values, so that there is nothing to
-//! tell.
+//! TLS settings. Without the `tls` feature, [`Tls`] is an uninhabited type, so other code can use
+//! `Option<Tls>` without conditional compilation.
 
 #[cfg(not(feature = "tls"))]
-mod absent;
+mod disabled;
 #[cfg(feature = "tls")]
-mod given;
+mod enabled;
 
 #[cfg(not(feature = "tls"))]
-pub(crate) use self::absent::Tls;
+pub(crate) use self::disabled::Tls;
 #[cfg(feature = "tls")]
-pub(crate) use self::given::Pem;
+pub(crate) use self::enabled::Pem;
 #[cfg(feature = "tls")]
-pub use self::given::Tls;
+pub use self::enabled::Tls;

@@ -1,9 +1,8 @@
-//! How a node's URL is read.
+//! Parsing and formatting of node URLs.
 //!
-//! Everything that could make one server look like two, or that a resolver would read in its own way, is
-//! refused here, each with a reason that says what to write instead.
+//! The parser rejects spellings that could make one server look like two, or that resolvers
+//! interpret inconsistently. Its error messages suggest what to write instead.
 
-mod nearest;
 mod parameters;
 mod redacted;
 
@@ -36,7 +35,8 @@ impl FromStr for NodeConfig {
     }
 }
 
-/// A URL that reads back as the same node, without its user and password.
+/// Formats the node as a URL without its user and password. Apart from those, the URL parses back
+/// to the same node.
 impl fmt::Display for NodeConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = match (self.address(), &self.tls) {
@@ -64,8 +64,10 @@ impl fmt::Display for NodeConfig {
         let tls = tls.map(|(name, value)| (name, value.map(escaped)));
         let given =
             parameters.into_iter().chain(tls).filter_map(|(name, value)| Some((name, value?)));
-        let marks = std::iter::once('?').chain(std::iter::repeat('&'));
-        given.zip(marks).try_for_each(|((name, value), mark)| write!(f, "{mark}{name}={value}"))
+        let separators = std::iter::once('?').chain(std::iter::repeat('&'));
+        given
+            .zip(separators)
+            .try_for_each(|((name, value), separator)| write!(f, "{separator}{name}={value}"))
     }
 }
 
@@ -77,7 +79,7 @@ impl TryFrom<&str> for NodeConfig {
     }
 }
 
-/// Reads a URL, or says what is wrong with it.
+/// Parses a node URL, or returns the reason why it is invalid.
 fn parse(url: &str) -> Result<NodeConfig, Reason> {
     if url.contains(|c: char| c.is_whitespace() || c.is_control()) {
         return Err(BAD_BLANK.into());
@@ -86,42 +88,34 @@ fn parse(url: &str) -> Result<NodeConfig, Reason> {
         return Err(BAD_HASH.into());
     }
     let (scheme, rest) = url.split_once(':').ok_or(BAD_SCHEME)?;
-    match &*scheme.to_ascii_lowercase() {
-        "redis" | "valkey" => parse_tcp(rest.strip_prefix("//").ok_or(BAD_SCHEME)?, None),
-        "unix" => parse_unix(rest),
-        "rediss" | "valkeys" => {
-            let tls = Tls::for_url()?;
-            parse_tcp(rest.strip_prefix("//").ok_or(BAD_SCHEME)?, Some(tls))
-        }
-        "redis+sentinel" | "valkey+sentinel" => {
-            parse_service(rest.strip_prefix("//").ok_or(BAD_SCHEME)?, None)
-        }
-        "rediss+sentinel" | "valkeys+sentinel" => {
-            let tls = Tls::for_url()?;
-            parse_service(rest.strip_prefix("//").ok_or(BAD_SCHEME)?, Some(tls))
-        }
-        "redis+cluster" | "valkey+cluster" => {
-            parse_cluster(rest.strip_prefix("//").ok_or(BAD_SCHEME)?, None)
-        }
-        "rediss+cluster" | "valkeys+cluster" => {
-            let tls = Tls::for_url()?;
-            parse_cluster(rest.strip_prefix("//").ok_or(BAD_SCHEME)?, Some(tls))
-        }
-        _ => Err(BAD_SCHEME.into()),
-    }
+    let scheme = scheme.to_ascii_lowercase();
+    let (base, suffix) = split_before(&scheme, &['+']);
+    let parse_form = match suffix {
+        "" if base == "unix" => return parse_unix(rest),
+        "" => parse_tcp,
+        "+sentinel" => parse_service,
+        "+cluster" => parse_cluster,
+        _ => return Err(BAD_SCHEME.into()),
+    };
+    let tls = match base {
+        "redis" | "valkey" => None,
+        "rediss" | "valkeys" => Some(Tls::for_url()?),
+        _ => return Err(BAD_SCHEME.into()),
+    };
+    parse_form(rest.strip_prefix("//").ok_or(BAD_SCHEME)?, tls)
 }
 
-/// `[user:pass@]host[:port][/db][?parameters]`
+/// Parses `[user:pass@]host[:port][/db][?parameters]`.
 fn parse_tcp(rest: &str, tls: Option<Tls>) -> Result<NodeConfig, Reason> {
-    let (user_info, place, tail) = split_authority(rest)?;
+    let (user_info, endpoint, tail) = split_authority(rest)?;
     let (path, query) = tail.split_once('?').unwrap_or((tail, ""));
-    let address = parse_place(place, PORT_DEFAULT)?;
+    let address = parse_endpoint(endpoint, PORT_DEFAULT)?;
     parse_rest(address, tls, user_info, path.strip_prefix('/').unwrap_or_default(), query)
 }
 
-/// `[user:pass@]host[:port],…/service[/db][?parameters]`
+/// Parses the Sentinel form `[user:pass@]host[:port],…/service[/db][?parameters]`.
 fn parse_service(rest: &str, tls: Option<Tls>) -> Result<NodeConfig, Reason> {
-    let (user_info, places, tail) = split_authority(rest)?;
+    let (user_info, endpoints, tail) = split_authority(rest)?;
     let (path, query) = tail.split_once('?').unwrap_or((tail, ""));
     let path = path.strip_prefix('/').unwrap_or_default();
     let (name, db) = path.split_once('/').unwrap_or((path, ""));
@@ -129,7 +123,7 @@ fn parse_service(rest: &str, tls: Option<Tls>) -> Result<NodeConfig, Reason> {
     if name.is_empty() || !name.bytes().all(is_word) {
         return Err(BAD_SERVICE.into());
     }
-    let sentinels = parse_places(places, SENTINEL_PORT_DEFAULT, SENTINEL_TWICE)?;
+    let sentinels = parse_endpoints(endpoints, SENTINEL_PORT_DEFAULT, DUPLICATE_SENTINEL)?;
     if sentinels.len() > NODES_MAX {
         return Err(BAD_SENTINELS.into());
     }
@@ -137,43 +131,46 @@ fn parse_service(rest: &str, tls: Option<Tls>) -> Result<NodeConfig, Reason> {
     parse_rest(address, tls, user_info, db, query)
 }
 
-/// `[user:pass@]host[:port],…[/db][?parameters]`
+/// Parses the cluster form `[user:pass@]host[:port],…[/db][?parameters]`.
 fn parse_cluster(rest: &str, tls: Option<Tls>) -> Result<NodeConfig, Reason> {
-    let (user_info, places, tail) = split_authority(rest)?;
+    let (user_info, endpoints, tail) = split_authority(rest)?;
     let (path, query) = tail.split_once('?').unwrap_or((tail, ""));
-    let address = Address::Cluster(parse_places(places, PORT_DEFAULT, SERVER_TWICE)?);
+    let address = Address::Cluster(parse_endpoints(endpoints, PORT_DEFAULT, DUPLICATE_SEED)?);
     parse_rest(address, tls, user_info, path.strip_prefix('/').unwrap_or_default(), query)
 }
 
-/// Several, no two alike; or else `twice`.
-fn parse_places(
-    places: &str,
+/// Parses a comma-separated list of `host[:port]`. Fails with `duplicate_error` if two entries are
+/// the same address.
+fn parse_endpoints(
+    endpoints: &str,
     port_default: u16,
-    twice: &'static str,
+    duplicate_error: &'static str,
 ) -> Result<Vec<Address>, &'static str> {
     let mut parsed: Vec<Address> = Vec::new();
-    for place in places.split(',') {
-        let place = parse_place(place, port_default)?;
-        if parsed.iter().any(|known| known.is_same(&place)) {
-            return Err(twice);
+    for endpoint in endpoints.split(',') {
+        let endpoint = parse_endpoint(endpoint, port_default)?;
+        if parsed.iter().any(|known| known.is_same(&endpoint)) {
+            return Err(duplicate_error);
         }
-        parsed.push(place);
+        parsed.push(endpoint);
     }
     Ok(parsed)
 }
 
-/// What stands before the host if anything does, the host or hosts, and what stands behind.
+/// Splits the text after `scheme://` into the user info (if any), the hosts, and the path with the
+/// query.
 fn split_authority(rest: &str) -> Result<(Option<&str>, &str, &str), &'static str> {
     let (authority, tail) = split_before(rest, &['/', '?']);
     if tail.contains('@') {
         return Err(BAD_USER_INFO);
     }
     Ok(match authority.rsplit_once('@') {
-        Some((user_info, place)) => (Some(user_info), place, tail),
+        Some((user_info, endpoint)) => (Some(user_info), endpoint, tail),
         None => (None, authority, tail),
     })
 }
 
+/// Builds a node at `address` from the URL's user info, database and query.
 fn parse_rest(
     address: Address,
     tls: Option<Tls>,
@@ -181,9 +178,9 @@ fn parse_rest(
     db: &str,
     query: &str,
 ) -> Result<NodeConfig, Reason> {
-    let mut node = NodeConfig::at(address);
+    let mut node = NodeConfig::new(address);
     node.tls = tls;
-    let mut node = Parameters::of(node);
+    let mut node = Parameters::new(node);
     if let Some(user_info) = user_info {
         let (user, password) = user_info.split_once(':').ok_or(NO_PASSWORD)?;
         node = node.set("user", user)?.set("pass", password)?;
@@ -191,18 +188,20 @@ fn parse_rest(
     if !db.is_empty() {
         node = node.set("db", db)?;
     }
-    node.read(query)
+    node.parse_query(query)
 }
 
-/// `/path` or `///path`, then `[?parameters]`
+/// Parses the Unix socket form `/path[?parameters]` or `///path[?parameters]`.
 fn parse_unix(rest: &str) -> Result<NodeConfig, Reason> {
     let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
     let address = Address::Unix(parse_path(path.strip_prefix("//").unwrap_or(path))?);
-    Parameters::of(NodeConfig::at(address)).read(query)
+    Parameters::new(NodeConfig::new(address)).parse_query(query)
 }
 
 impl Address {
-    /// What a server or a sentinel says of another: a host, without brackets where it is an IPv6 address, and a port.
+    /// Parses an address reported by a server or sentinel, which writes IPv6 hosts without
+    /// brackets. Returns `None` if the host or port is invalid.
+    // @rename from_reported
     pub(crate) fn told(host: &str, port: u16) -> Option<Self> {
         let host = match host.parse::<IpAddr>() {
             Ok(ip) => Host::Ip(ip.to_canonical()),
@@ -212,9 +211,9 @@ impl Address {
     }
 }
 
-/// `host`, `host:port`, `[ipv6]` or `[ipv6]:port`
-fn parse_place(place: &str, port_default: u16) -> Result<Address, &'static str> {
-    if let Some(rest) = place.strip_prefix('[') {
+/// Parses `host`, `host:port`, `[ipv6]` or `[ipv6]:port`.
+fn parse_endpoint(endpoint: &str, port_default: u16) -> Result<Address, &'static str> {
+    if let Some(rest) = endpoint.strip_prefix('[') {
         let (ip, port) = rest.split_once(']').ok_or(BAD_BRACKETS)?;
         let port = match port.strip_prefix(':') {
             Some(port) => parse_port(port)?,
@@ -223,23 +222,23 @@ fn parse_place(place: &str, port_default: u16) -> Result<Address, &'static str> 
         };
         return Ok(Address::Tcp { host: parse_ipv6(ip)?, port });
     }
-    match place.split_once(':') {
-        Some((_, port)) if port.contains(',') => Err(SEVERAL),
+    match endpoint.split_once(':') {
+        Some((_, port)) if port.contains(',') => Err(MULTIPLE_URLS),
         Some((_, port)) if port.contains(':') => Err(NO_BRACKETS),
         Some((host, port)) => Ok(Address::Tcp { host: parse_host(host)?, port: parse_port(port)? }),
-        None => Ok(Address::Tcp { host: parse_host(place)?, port: port_default }),
+        None => Ok(Address::Tcp { host: parse_host(endpoint)?, port: port_default }),
     }
 }
 
-/// An IPv4 address or a name.
+/// Parses an IPv4 address or a host name.
 fn parse_host(host: &str) -> Result<Host, &'static str> {
     let given = host.to_ascii_lowercase();
     let host = given.strip_suffix('.').unwrap_or(&given);
     if host.is_empty() {
         return Err(NO_HOST);
     }
-    // Resolvers take any such name for an address, with octal and hexadecimal numbers and with parts left
-    // out.
+    // Resolvers treat any all-numeric name as an address, even with octal, hexadecimal or missing
+    // parts. Accept only the standard form.
     if host.split('.').all(is_number) {
         let ip: Ipv4Addr = host.parse().map_err(|_| BAD_IPV4)?;
         return Ok(Host::Ip(IpAddr::V4(ip)));
@@ -250,7 +249,7 @@ fn parse_host(host: &str) -> Result<Host, &'static str> {
     Ok(Host::Name(given.into()))
 }
 
-/// What stands between the brackets: an IPv6 address, and perhaps `%25` and its zone.
+/// Parses the text between the brackets: an IPv6 address, optionally followed by `%25` and a zone.
 fn parse_ipv6(text: &str) -> Result<Host, &'static str> {
     let (ip, zone) = match text.split_once('%') {
         Some((ip, zone)) => (ip, Some(zone.strip_prefix("25").ok_or(BAD_ZONE)?)),
@@ -262,13 +261,13 @@ fn parse_ipv6(text: &str) -> Result<Host, &'static str> {
         Some(zone) if is_zone(zone) && ip.is_unicast_link_local() => {
             Ok(Host::Name(format!("{ip}%{zone}").into()))
         }
-        // With a zone, any other address would have a second spelling.
+        // A zone on an address that is not link-local would give it a second spelling.
         Some(_) => Err(BAD_ZONE),
     }
 }
 
 fn parse_port(port: &str) -> Result<u16, &'static str> {
-    // `parse` alone would take a sign.
+    // `str::parse` would accept a leading `+`.
     if !is_digits(port) {
         return Err(BAD_PORT);
     }
@@ -286,7 +285,8 @@ fn parse_path(text: &str) -> Result<PathBuf, &'static str> {
     if bytes.contains(&0) {
         return Err(BAD_PATH_NUL);
     }
-    // Drops `//`, `/.` and a final `/`, which mean nothing to the kernel; `..` may, and stays.
+    // Remove `//`, `/.` and a trailing `/`. Keep `..`, because its target depends on symbolic
+    // links.
     let path: PathBuf = Path::new(&OsString::from_vec(bytes)).components().collect();
     if path.file_name().is_none() {
         return Err(BAD_PATH_DIRECTORY);
@@ -297,7 +297,7 @@ fn parse_path(text: &str) -> Result<PathBuf, &'static str> {
     Ok(path)
 }
 
-/// Whether a resolver would read this part of a host as a number. Expects lower case.
+/// Returns `true` if a resolver would read this lowercase host label as a number.
 fn is_number(label: &str) -> bool {
     match label.strip_prefix("0x") {
         Some(digits) => digits.bytes().all(|byte| byte.is_ascii_hexdigit()),
@@ -332,27 +332,30 @@ const BAD_PORT: &str = "the port is not a number from 1 to 65535";
 const BAD_SCHEME: &str = "unknown scheme; it must begin with redis://, rediss://, valkey://, redis+sentinel://, redis+cluster:// or unix:";
 const BAD_SENTINELS: &str = "there are more than 15 sentinels";
 const BAD_SERVICE: &str = "the service is missing, or not called as sentinels call one, as in redis+sentinel://HOST,HOST/SERVICE";
-const SERVER_TWICE: &str = "a server of the cluster is named twice";
-const SENTINEL_TWICE: &str = "a sentinel is named twice: each has one voice";
+const DUPLICATE_SEED: &str = "a server of the cluster is named twice";
+const DUPLICATE_SENTINEL: &str = "a sentinel is named twice: each has one voice";
 const BAD_USER_INFO: &str = "write / as %2F and ? as %3F in a user or password";
 const BAD_ZONE: &str =
     "only a link-local address has a zone, which is written as in [fe80::1%25eth0]";
 const NO_BRACKETS: &str = "write an IPv6 address in brackets";
-const SEVERAL: &str = "there are several URLs in it, with commas between: give each node by itself";
+const MULTIPLE_URLS: &str =
+    "there are several URLs in it, with commas between: give each node by itself";
 const NO_HOST: &str = "the host is missing, as in redis://HOST:PORT";
 
-/// The port that servers listen on where they are told nothing.
+/// The standard Redis port.
 const PORT_DEFAULT: u16 = 6379;
 const SENTINEL_PORT_DEFAULT: u16 = 26379;
 
-/// The system's limit is 108 bytes with the NUL at the end.
+/// Maximum length of a socket path. The system limit is 108 bytes including the terminating NUL.
 const PATH_LEN_MAX: usize = 107;
 
-/// DNS's limits, RFC 1035 2.3.4, as text: 255 bytes on the wire have a length more and the root.
+/// Maximum length of a host name as text. The 255 bytes of RFC 1035, section 2.3.4, include one
+/// more length byte and the root label.
 const NAME_LEN_MAX: usize = 253;
 const LABEL_LEN_MAX: usize = 63;
 
-/// An interface's name has at most 15 bytes on Linux and the BSDs; elsewhere a number is enough.
+/// Maximum length of an IPv6 zone. Interface names have at most 15 bytes on Linux and the BSDs, and
+/// other systems can use the interface number.
 const ZONE_LEN_MAX: usize = 15;
 
 #[cfg(test)]

@@ -1,12 +1,11 @@
-//! What a URL says of a node beside its address, and how each of it is read.
+//! The query parameters of node URLs, and percent-encoding.
 
 use std::{borrow::Cow, ffi::OsString, os::unix::ffi::OsStringExt, path::PathBuf, time::Duration};
 
-use super::nearest::nearest;
 use crate::config::{address::Address, credentials::Credentials, duration, node::NodeConfig};
 
-/// Each parameter's name, and what it does. One more is one more line here.
-const PARAMETERS: [(&str, Set); 14] = [
+/// The name and setter of every supported parameter.
+const PARAMETERS: [(&str, Setter); 14] = [
     ("ca", |node, value| tls(node, "ca", value)),
     ("cert", |node, value| tls(node, "cert", value)),
     ("client_name", |node, value| Ok(node.client_name(text(value)?))),
@@ -16,38 +15,45 @@ const PARAMETERS: [(&str, Set); 14] = [
     ("node_timeout", |node, value| Ok(node.node_timeout(time(value)?))),
     ("pass", |node, value| Ok(node.password(password(value)?))),
     ("password_file", |node, value| Ok(node.password_file(path(value)?))),
-    ("sentinel_pass", |node, value| Ok(of_service(node)?.sentinel_password(password(value)?))),
+    (
+        "sentinel_pass",
+        |node, value| Ok(require_sentinel(node)?.sentinel_password(password(value)?)),
+    ),
     ("sentinel_password_file", |node, value| {
-        Ok(of_service(node)?.sentinel_password_file(path(value)?))
+        Ok(require_sentinel(node)?.sentinel_password_file(path(value)?))
     }),
-    ("sentinel_user", |node, value| Ok(of_service(node)?.sentinel_user(percent_decoded(value)?))),
+    ("sentinel_user", |node, value| {
+        Ok(require_sentinel(node)?.sentinel_user(percent_decoded(value)?))
+    }),
     ("server_name", |node, value| tls(node, "server_name", value)),
     ("user", |node, value| Ok(node.user(percent_decoded(value)?))),
 ];
 
-type Set = fn(NodeConfig, &str) -> Result<NodeConfig, &'static str>;
+/// A function that parses a percent-encoded parameter value and applies it to a node.
+type Setter = fn(NodeConfig, &str) -> Result<NodeConfig, &'static str>;
 
-/// What is wrong with a URL.
+/// The reason why a URL is invalid.
 pub(super) type Reason = Cow<'static, str>;
 
-/// A node as far as its URL is read.
+/// A node under construction, with the names of the parameters applied so far.
 pub(super) struct Parameters {
     node: NodeConfig,
     seen: Vec<&'static str>,
 }
 
 impl Parameters {
-    pub(super) fn of(node: NodeConfig) -> Self {
+    pub(super) fn new(node: NodeConfig) -> Self {
         Self { node, seen: Vec::new() }
     }
 
-    /// Takes in one parameter, wherever it stood.
+    /// Applies one parameter, which may come from the query, the user info or the path. Rejects
+    /// unknown and repeated parameters.
     pub(super) fn set(mut self, name: &str, value: &str) -> Result<Self, Reason> {
         let Some((name, set)) = PARAMETERS.iter().find(|(known, _)| *known == name) else {
-            if let Some(reason) = called(name) {
+            if let Some(reason) = tls_parameter_hint(name) {
                 return Err(reason.into());
             }
-            // What was written is not repeated: it may be a part of a password.
+            // Do not echo the unknown name, because it may be part of a password.
             let nearest = nearest(name, PARAMETERS.map(|(name, _)| name)).unwrap_or_default();
             return Err(format!("unknown parameter; the nearest that there is is {nearest}").into());
         };
@@ -59,34 +65,35 @@ impl Parameters {
         Ok(self)
     }
 
-    /// Takes in all that stands behind the `?`, which may be nothing.
-    pub(super) fn read(mut self, query: &str) -> Result<NodeConfig, Reason> {
+    /// Applies all parameters in `query`, which may be empty, and returns the finished node.
+    pub(super) fn parse_query(mut self, query: &str) -> Result<NodeConfig, Reason> {
         for pair in query.split('&').filter(|_| !query.is_empty()) {
             let (name, value) = pair.split_once('=').ok_or(BAD_PAIR)?;
             self = self.set(name, value)?;
         }
         let Self { node, .. } = self;
-        // A user cannot be sent alone.
-        let is_whole = |credentials: &Credentials, file: &Option<PathBuf>| {
+        // Authentication needs a password, so a user alone is an error.
+        let is_complete = |credentials: &Credentials, file: &Option<PathBuf>| {
             credentials.user.is_none() || credentials.password.is_some() || file.is_some()
         };
-        let is_whole = is_whole(&node.credentials, &node.password_file)
-            && is_whole(&node.sentinel_credentials, &node.sentinel_password_file);
-        if is_whole { Ok(node) } else { Err(NO_PASSWORD.into()) }
+        let is_complete = is_complete(&node.credentials, &node.password_file)
+            && is_complete(&node.sentinel_credentials, &node.sentinel_password_file);
+        if is_complete { Ok(node) } else { Err(NO_PASSWORD.into()) }
     }
 }
 
-fn of_service(node: NodeConfig) -> Result<NodeConfig, &'static str> {
+/// Returns `node` if it is a Sentinel service, or else an error.
+fn require_sentinel(node: NodeConfig) -> Result<NodeConfig, &'static str> {
     if let Address::Service(_) = node.address() { Ok(node) } else { Err(NO_SENTINELS) }
 }
 
 fn tls(mut node: NodeConfig, name: &str, value: &str) -> Result<NodeConfig, &'static str> {
-    node.tls.as_mut().ok_or(NOT_BY_TLS)?.set(name, percent_decoded(value)?)?;
+    node.tls.as_mut().ok_or(TLS_ONLY)?.set(name, percent_decoded(value)?)?;
     Ok(node)
 }
 
-/// What other clients call our parameters for TLS.
-fn called(name: &str) -> Option<&'static str> {
+/// Returns a hint if `name` is another Redis client's name for a TLS parameter.
+fn tls_parameter_hint(name: &str) -> Option<&'static str> {
     Some(match &*name.to_ascii_lowercase().replace('-', "_") {
         "ssl_ca_certs" | "ssl_ca_path" | "sslrootcert" | "tls_ca" | "cacert" | "ca_cert" => {
             "unknown parameter; the file with the authorities is called ca"
@@ -118,14 +125,14 @@ fn time(value: &str) -> Result<Duration, &'static str> {
 }
 
 fn number(value: &str) -> Result<u32, &'static str> {
-    // `parse` alone would take a sign.
+    // `str::parse` would accept a leading `+`.
     if !is_digits(value) {
         return Err(BAD_DB);
     }
     value.parse().map_err(|_| BAD_DB)
 }
 
-/// Where it is empty, some variable was not set.
+/// Decodes a password. Rejects an empty one, which usually comes from an unset variable.
 fn password(value: &str) -> Result<Vec<u8>, &'static str> {
     if value.is_empty() { Err(NO_PASSWORD) } else { percent_decoded(value) }
 }
@@ -146,7 +153,7 @@ pub(super) fn percent_decoded(text: &str) -> Result<Vec<u8>, &'static str> {
     Ok(decoded)
 }
 
-/// What [`percent_decoded`] reads back.
+/// Percent-encodes `bytes`. This is the inverse of [`percent_decoded`].
 pub(super) fn escaped(bytes: &[u8]) -> String {
     let escape = |&byte: &u8| match byte {
         b'-' | b'.' | b'/' | b'_' | b'~' => char::from(byte).into(),
@@ -170,6 +177,52 @@ pub(super) const BAD_ESCAPE: &str =
 pub(super) const BAD_PAIR: &str = "a parameter is written as in ?db=2&client_name=me";
 const BAD_TEXT: &str = "a name is not UTF-8";
 const NO_SENTINELS: &str = "what begins with sentinel_ is for redis+sentinel://";
-const NOT_BY_TLS: &str = "ca, cert, key and server_name are for TLS: rediss://";
+const TLS_ONLY: &str = "ca, cert, key and server_name are for TLS: rediss://";
 pub(super) const NO_PASSWORD: &str =
     "the password is missing or empty; one without a user is written as :pass@host or ?pass=pass";
+
+/// Returns the best suggestion for a misspelled `name`. Prefers the `known` names that start with
+/// it, and then the smallest edit distance.
+fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    let name = &*name.to_ascii_lowercase();
+    known.into_iter().min_by_key(|known| (!known.starts_with(name), edit_distance(name, known)))
+}
+
+/// Returns the Levenshtein distance, using only the first `COMPARED_CHARS_MAX` characters of `one`.
+fn edit_distance(one: &str, other: &str) -> usize {
+    let other: Vec<_> = other.chars().collect();
+    let mut row: Vec<_> = (0..=other.len()).collect();
+    for (i, letter) in one.chars().take(COMPARED_CHARS_MAX).enumerate() {
+        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
+        for (j, known) in other.iter().enumerate() {
+            let changed = diagonal + usize::from(letter != *known);
+            diagonal = row[j + 1];
+            row[j + 1] = changed.min(diagonal + 1).min(row[j] + 1);
+        }
+    }
+    row[other.len()]
+}
+
+const COMPARED_CHARS_MAX: usize = 64;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn edit_distances() {
+        for (one, other, expected) in [
+            ("", "", 0),
+            ("", "ab", 2),
+            ("abc", "ac", 1),
+            ("kitten", "sitting", 3),
+            ("db", "bd", 2),
+        ] {
+            assert_eq!(
+                (edit_distance(one, other), edit_distance(other, one)),
+                (expected, expected),
+                "{one}"
+            );
+        }
+    }
+}

@@ -1,11 +1,13 @@
-//! How an error shows a URL that cannot be read.
+//! Redaction of invalid URLs for error messages.
 //!
-//! Where the parts of such a URL begin and end is a guess. So this leaves out too much rather than a part of a
-//! password.
+//! The structure of an invalid URL can only be guessed, so this module hides too much rather than
+//! risk showing part of a password.
 
-/// The URL as an error may show it: `***` in place of user, password and whatever could be a part of them.
+/// Returns `url` with `***` in place of the user, the password and anything that could be part of
+/// them.
 ///
-/// A password with `/`, `?` or `@` in it, and one whose host was forgotten, must not show either.
+/// This includes passwords that contain `/`, `?` or `@`, and passwords in a URL that lacks its
+/// host.
 pub(super) fn redacted_url(url: &str) -> Box<str> {
     let (scheme, rest) = split_scheme(url);
     let (head, query) = split_before(rest, &['?', '&']);
@@ -22,9 +24,9 @@ pub(super) fn redacted_url(url: &str) -> Box<str> {
     format!("{scheme}{hidden}{shown}{cut}{query}").into()
 }
 
-/// Splits a URL that may be anything, behind `unix:` where a path follows and behind `scheme://` elsewhere.
+/// Splits arbitrary text after `scheme://`, or after `unix:` if a path follows.
 ///
-/// The first part is empty if there is neither.
+/// The first part is empty if the text starts with neither.
 fn split_scheme(url: &str) -> (&str, &str) {
     let is_scheme =
         |text: &str| text.bytes().all(|byte| byte == b'+' || byte.is_ascii_alphanumeric());
@@ -40,12 +42,13 @@ fn split_scheme(url: &str) -> (&str, &str) {
     url.split_at(len)
 }
 
-/// Whether what follows `unix:` looks like a host, or like user info, rather than a path.
+/// Returns `true` if the text after `unix:` looks like a host or user info instead of a path.
 fn is_authority(rest: &str) -> bool {
     !rest.starts_with('/') || rest.starts_with("//") && !rest.starts_with("///")
 }
 
-/// Cuts what follows a colon and could not be a port: it may be a password whose host was forgotten.
+/// Replaces the text after a colon with `***` unless it looks like a port, because it may be a
+/// password in a URL that lacks its host. Returns the text to keep and the replacement.
 fn without_bad_port(head: &str) -> (&str, &'static str) {
     let brackets = head.rfind(']').map_or(0, |end| end + 1);
     let Some(colon) = head.split_at(brackets).1.find(':') else {
@@ -57,12 +60,13 @@ fn without_bad_port(head: &str) -> (&str, &'static str) {
     if is_port && host != ":" { (head, "") } else { (host, "***") }
 }
 
-/// Shows the database, and of the other known keys that they are there; all else may be a part of a password.
+/// Redacts a query string. Keeps `db` with its value and the names of credential parameters.
+/// Everything else is hidden, because it may be part of a password.
 fn redacted_query(query: &str) -> String {
     query.split_inclusive(['?', '&']).map(redacted_pair).collect()
 }
 
-/// A pair with the separator behind it; before the first pair there is only a separator.
+/// Redacts one `name=value` pair and keeps its trailing separator. The pair may be empty.
 fn redacted_pair(text: &str) -> String {
     let pair = text.trim_end_matches(['?', '&']);
     let separator = text.split_at(pair.len()).1;
@@ -78,12 +82,12 @@ fn redacted_pair(text: &str) -> String {
     format!("{shown}{separator}")
 }
 
-/// Splits before the first of the characters, which begins the second part; that is empty if there is none.
+/// Splits `text` before the first of `chars`. The second part is empty if none of them occurs.
 pub(super) fn split_before<'a>(text: &'a str, chars: &[char]) -> (&'a str, &'a str) {
     text.split_at(text.find(chars).unwrap_or(text.len()))
 }
 
-/// As many digits as 65535 has.
+/// Number of digits in the highest port, 65535.
 const PORT_LEN_MAX: usize = 5;
 
 #[cfg(test)]
@@ -94,7 +98,7 @@ mod tests {
     use crate::NodeConfig;
 
     #[test]
-    fn what_is_shown_of_a_bad_url() {
+    fn redacts_invalid_urls() {
         for (url, shown) in [
             ("", ""),
             ("http://a:80/b", "http://a:80/b"),
@@ -120,7 +124,7 @@ mod tests {
         }
     }
 
-    /// The URL's error must not have the password in it, if it has one.
+    /// Asserts that the parse error for `url`, if any, does not contain the password.
     fn assert_hidden(url: &str) {
         if let Err(error) = url.parse::<NodeConfig>() {
             let text = format!("{error} {error:?}");
@@ -131,7 +135,7 @@ mod tests {
     proptest! {
         #[test]
         fn user_info_is_never_shown(
-            // After `unix:/` comes a path, and what is in it is no user info.
+            // Exclude `unix:/`, which is followed by a path and not by user info.
             scheme in "((redis|rediss|[a-z]{0,3}):?/{0,3}|unix:(//)?[a-z@:])",
             user in "[a-z%?&/#@:]{0,3}",
             before in "[a-z%?&/#@:]{0,3}",

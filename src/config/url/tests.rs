@@ -1,4 +1,4 @@
-//! What each part of a URL may be, and why others are refused.
+//! Tests of the URLs that the parser accepts and of its error messages.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::{
 };
 use crate::config::{Credentials, Secret};
 
-/// Everything a URL says: address, user, password, database.
+/// Parses `url` and returns its address, user, password and database.
 fn parts(url: &str) -> (String, Option<String>, Option<String>, u32) {
     let node: NodeConfig = url.parse().expect(url);
     let text = |secret: &Option<Secret>| {
@@ -69,7 +69,7 @@ fn good_addresses() {
 }
 
 #[test]
-fn services_and_their_sentinels() {
+fn sentinel_urls() {
     for (url, address, db, written) in [
         ("redis+sentinel://a/svc", "a:26379/svc", 0, "redis+sentinel://a:26379/svc"),
         (
@@ -96,9 +96,9 @@ fn services_and_their_sentinels() {
 }
 
 #[test]
-fn bad_services() {
+fn bad_sentinel_urls() {
     let many: Vec<_> = (0..16).map(|number| format!("a{number}")).collect();
-    assert_refused(&[
+    assert_rejected(&[
         ("redis+sentinel://a,b,c", BAD_SERVICE),
         ("redis+sentinel://a/", BAD_SERVICE),
         ("redis+sentinel://a/s%20", BAD_SERVICE),
@@ -106,7 +106,7 @@ fn bad_services() {
         ("redis+sentinel:///s", NO_HOST),
         ("redis+sentinel://a,/s", NO_HOST),
         ("redis+sentinel://a:x,b/s", BAD_PORT),
-        ("redis+sentinel://a,b:26379,B./s", SENTINEL_TWICE),
+        ("redis+sentinel://a,b:26379,B./s", DUPLICATE_SENTINEL),
         (&format!("redis+sentinel://{}/s", many.join(",")), BAD_SENTINELS),
         ("redis+sentinel://a/s/x", BAD_DB),
         ("redis+sentinel://a/s/1/2", BAD_DB),
@@ -120,7 +120,7 @@ fn bad_services() {
 }
 
 #[test]
-fn clusters_and_their_servers() {
+fn cluster_urls() {
     for (url, name, written) in [
         ("redis+cluster://a", "cluster a:6379", "redis+cluster://a:6379"),
         (
@@ -132,14 +132,14 @@ fn clusters_and_their_servers() {
         let node: NodeConfig = url.parse().expect(url);
         assert_eq!((node.name(), &*node.to_string()), (name, written), "{url}");
         assert!(node.fails_over() && node.master().is_none());
-        let led = node.led_by(Address::told("a", 6379).unwrap());
-        assert_eq!((led.name(), led.master().as_deref()), (name, Some("a:6379")));
+        let resolved = node.led_by(Address::told("a", 6379).unwrap());
+        assert_eq!((resolved.name(), resolved.master().as_deref()), (name, Some("a:6379")));
     }
-    assert_refused(&[
+    assert_rejected(&[
         ("redis+cluster:a", BAD_SCHEME),
         ("redis+cluster://", NO_HOST),
         ("redis+cluster://a,,b", NO_HOST),
-        ("redis+cluster://a,A.:6379", SERVER_TWICE),
+        ("redis+cluster://a,A.:6379", DUPLICATE_SEED),
         ("redis+cluster://a/x", BAD_DB),
         ("redis+cluster://u:hunter2@a,b:x", BAD_PORT),
     ]);
@@ -166,8 +166,8 @@ fn good_credentials_and_databases() {
     }
 }
 
-/// Each URL is refused for its reason, and nothing of the error has a password in it.
-fn assert_refused(table: &[(&str, &str)]) {
+/// Asserts that each URL is rejected with the given reason, and that the error hides the password.
+fn assert_rejected(table: &[(&str, &str)]) {
     for &(url, reason) in table {
         let error = url.parse::<NodeConfig>().expect_err(url);
         let text = format!("{error} {error:?} {error:#?}");
@@ -181,7 +181,7 @@ fn assert_refused(table: &[(&str, &str)]) {
 
 #[test]
 fn bad_schemes() {
-    assert_refused(&[
+    assert_rejected(&[
         ("", BAD_SCHEME),
         ("10.0.0.1", BAD_SCHEME),
         ("localhost:6379", BAD_SCHEME),
@@ -202,7 +202,7 @@ fn bad_schemes() {
 fn bad_hosts() {
     let label = "a".repeat(64);
     let name = ["aaaaaaa"; 32].join(".");
-    assert_refused(&[
+    assert_rejected(&[
         ("redis://", NO_HOST),
         ("redis://.", NO_HOST),
         ("redis://:6379", NO_HOST),
@@ -225,7 +225,7 @@ fn bad_hosts() {
         ("redis://\u{fc}", BAD_HOST),
         ("redis://a%20b", BAD_HOST),
         ("redis://a,b", BAD_HOST),
-        ("redis://a:1,redis://b:1", SEVERAL),
+        ("redis://a:1,redis://b:1", MULTIPLE_URLS),
         ("redis://a]", BAD_HOST),
         (&format!("redis://{label}"), BAD_HOST),
         (&format!("redis://{name}"), BAD_HOST),
@@ -235,7 +235,7 @@ fn bad_hosts() {
 
 #[test]
 fn bad_ipv6_hosts() {
-    assert_refused(&[
+    assert_rejected(&[
         ("redis://::1", NO_BRACKETS),
         ("redis://2001:db8::1", NO_BRACKETS),
         ("redis://::1:6379", NO_BRACKETS),
@@ -256,7 +256,7 @@ fn bad_ipv6_hosts() {
 
 #[test]
 fn bad_ports_and_databases() {
-    assert_refused(&[
+    assert_rejected(&[
         ("redis://a:", BAD_PORT),
         ("redis://a:0", BAD_PORT),
         ("redis://a:65536", BAD_PORT),
@@ -278,7 +278,7 @@ fn bad_ports_and_databases() {
 
 #[test]
 fn bad_user_info() {
-    assert_refused(&[
+    assert_rejected(&[
         ("redis://@a", NO_PASSWORD),
         ("redis://hunter2@a", NO_PASSWORD),
         ("redis://u:@a", NO_PASSWORD),
@@ -294,7 +294,7 @@ fn bad_user_info() {
 
 #[test]
 fn bad_characters() {
-    assert_refused(&[
+    assert_rejected(&[
         ("redis://u:hunter2%@a", BAD_ESCAPE),
         ("redis://u:hunter2%4@a", BAD_ESCAPE),
         ("redis://u%zz:hunter2@a", BAD_ESCAPE),
@@ -325,7 +325,7 @@ fn every_parameter() {
 
 #[test]
 fn bad_parameters() {
-    assert_refused(&[
+    assert_rejected(&[
         ("unix:/a?pass=x&hunter2", BAD_PAIR),
         ("unix:/a?db=1&", BAD_PAIR),
         ("redis://a?client=me", "unknown parameter; the nearest that there is is client_name"),
@@ -342,7 +342,7 @@ fn bad_parameters() {
 #[test]
 fn bad_paths() {
     let path = format!("unix:/{}", "a".repeat(107));
-    assert_refused(&[
+    assert_rejected(&[
         ("unix:", BAD_PATH_RELATIVE),
         ("unix://", BAD_PATH_RELATIVE),
         ("unix:a", BAD_PATH_RELATIVE),
@@ -361,7 +361,7 @@ fn bad_paths() {
 
 proptest! {
     #[test]
-    fn nothing_is_lost_by_escaping(password in prop::collection::vec(any::<u8>(), 1..20)) {
+    fn percent_encoding_preserves_any_password(password in prop::collection::vec(any::<u8>(), 1..20)) {
         let escaped: String = password.iter().map(|byte| format!("%{byte:02x}")).collect();
         let expected = Some(password.escape_ascii().to_string());
         prop_assert_eq!(&parts(&format!("redis://:{escaped}@a")).2, &expected);

@@ -1,4 +1,5 @@
-//! Whom to trust, who we are, and which name to expect. Files are named here and read by whoever connects.
+//! TLS settings: trusted authorities, client certificate and server name. This module only stores
+//! file paths. The driver reads the files when it connects.
 
 use std::{
     ffi::OsString,
@@ -12,18 +13,19 @@ use rustls::ClientConfig;
 
 use crate::{config::credentials::Secret, error::ConfigError};
 
-/// How nodes at `rediss://` URLs are known to be the right ones, and we to them.
+/// The TLS configuration for nodes with a `rediss://` URL.
 ///
-/// By default a node's certificate must be from an authority that the system trusts and name the URL's host, and it is
-/// shown none of ours. Where nodes differ, a node's URL says what is different: `?ca=/path`, `cert`, `key` and
-/// `server_name`, each as the method that is called so.
+/// By default, a node's certificate must be issued by an authority that the system trusts and must
+/// be valid for the host in the URL. No client certificate is presented. A node's URL can override
+/// these settings with the query parameters `ca`, `cert`, `key` and `server_name`.
 ///
-/// Files are PEM. Each time a node is connected to, those that have changed are read again, so that renewing a
-/// certificate takes no restart; connections that there are stay. What cannot be read in time, or not be used, leaves the
-/// former in use, and [`NodeStats::stale_certificates`](crate::NodeStats::stale_certificates) says why.
+/// All files are in PEM format. Changed files are reloaded each time a node is connected, so a
+/// renewed certificate needs no restart. Existing connections are not affected. If a file is
+/// invalid or cannot be read in time, the previous version stays in use and
+/// [`NodeStats::stale_certificates`](crate::NodeStats::stale_certificates) reports the reason.
 ///
-/// The cryptography is rustls' default of the process (`CryptoProvider::install_default`), else ring's where the feature
-/// `tls-ring` is on.
+/// Connections use the process-wide rustls provider (`CryptoProvider::install_default`). If none is
+/// installed and the `tls-ring` feature is enabled, they use ring.
 ///
 /// # Examples
 ///
@@ -38,15 +40,18 @@ use crate::{config::credentials::Secret, error::ConfigError};
 #[derive(Clone, Debug, Default)]
 #[must_use = "it does nothing until a builder has it"]
 pub struct Tls {
-    /// `None` is whom the system trusts.
+    /// Trusted authorities, or `None` for the system's root certificates.
     pub(crate) ca: Option<Pem>,
-    /// Invariant, once parsed: there is a key for it, and none without.
+    /// Client certificate chain. After validation, `cert` and `key` are both set or both `None`.
     pub(crate) cert: Option<Pem>,
     pub(crate) key: Option<Pem>,
-    /// `None` is the URL's host.
+    /// Name expected in the server certificate, or `None` for the host in the URL.
     pub(crate) server_name: Option<String>,
+    /// Whether TLS 1.2 is disabled.
+    // @rename only_tls13
     pub(crate) is_modern: bool,
-    /// Invariant, once parsed: in place of all but the name.
+    /// A complete rustls configuration from the user. After validation, it excludes all other
+    /// settings except `server_name`.
     pub(crate) config: Option<Arc<ClientConfig>>,
 }
 
@@ -55,7 +60,7 @@ pub struct Tls {
 impl RefUnwindSafe for Tls {}
 impl UnwindSafe for Tls {}
 
-/// A PEM file, or what is in one.
+/// PEM data, given as a file path or in memory.
 #[derive(Clone, Debug)]
 pub(crate) enum Pem {
     File(PathBuf),
@@ -63,46 +68,58 @@ pub(crate) enum Pem {
 }
 
 impl Tls {
-    /// The defaults.
+    /// Creates a configuration that trusts the system's root certificates and presents no client
+    /// certificate.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Trusts the authorities in this file, and no others.
+    /// Trusts only the certificate authorities in the given PEM file.
     ///
-    /// They are the issuers of the nodes' certificates. A node's own certificate does not do.
+    /// The file must contain the issuers of the nodes' certificates. A node's own certificate is
+    /// not sufficient. By default, the system's root certificates are trusted.
     pub fn ca(mut self, file: impl Into<PathBuf>) -> Self {
         self.ca = Some(Pem::File(file.into()));
         self
     }
 
-    /// The same with what would be in the file.
+    /// Trusts only the certificate authorities in the given PEM data.
+    ///
+    /// This is the in-memory equivalent of [`ca`](Self::ca).
     pub fn ca_pem(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.ca = Some(Pem::Text(Secret::new(pem.into())));
         self
     }
 
-    /// Shows the nodes the certificate in the first file, with those between it and its authority behind it, whose key
-    /// is in the second.
+    /// Sets the client certificate and its private key from PEM files, for mutual TLS.
+    ///
+    /// The `cert` file contains the certificate followed by any intermediate certificates. By
+    /// default, no client certificate is presented.
+    #[doc(alias("mtls", "client_certificate"))]
     pub fn cert(mut self, cert: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         (self.cert, self.key) = (Some(Pem::File(cert.into())), Some(Pem::File(key.into())));
         self
     }
 
-    /// The same with what would be in the files.
+    /// Sets the client certificate and its private key from PEM data, for mutual TLS.
+    ///
+    /// This is the in-memory equivalent of [`cert`](Self::cert).
     pub fn cert_pem(mut self, cert: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
         let text = |pem| Some(Pem::Text(Secret::new(pem)));
         (self.cert, self.key) = (text(cert.into()), text(key.into()));
         self
     }
 
-    /// The name or address that a node's certificate must have, in place of the URL's host.
+    /// Sets the host name or IP address for which a node's certificate must be valid.
+    ///
+    /// The default is the host in the node's URL.
+    #[doc(alias = "sni")]
     pub fn server_name(mut self, name: impl Into<String>) -> Self {
         self.server_name = Some(name.into());
         self
     }
 
-    /// Speaks TLS 1.3 alone. By default it may be 1.2.
+    /// Requires TLS 1.3. By default, TLS 1.2 is also allowed.
     pub fn only_tls13(mut self) -> Self {
         self.is_modern = true;
         self
@@ -118,8 +135,10 @@ impl Pem {
     }
 }
 
-/// A ready configuration of rustls 0.23, which replaces everything here but the [`server_name`](Tls::server_name). Only
-/// how sessions are resumed is not taken from it: each node has a store of its own.
+/// Uses an existing rustls 0.23 configuration, which can be combined only with
+/// [`server_name`](Tls::server_name).
+///
+/// Its session resumption settings are ignored, because each node has its own session store.
 impl From<Arc<ClientConfig>> for Tls {
     fn from(config: Arc<ClientConfig>) -> Self {
         Self { config: Some(config), ..Self::default() }
@@ -127,31 +146,31 @@ impl From<Arc<ClientConfig>> for Tls {
 }
 
 impl Tls {
-    /// What a URL says where it says no more than that there is to be TLS.
+    /// Returns the initial settings for a TLS URL. Fails only in builds without the `tls` feature.
     pub(crate) fn for_url() -> Result<Self, &'static str> {
         Ok(Self::default())
     }
 
-    /// What settings say, if they say anything.
+    /// Builds the configuration from the TLS fields of `Settings`. Returns `None` if none is set.
     #[cfg(feature = "serde")]
-    pub(crate) fn of_files(
+    pub(crate) fn from_files(
         ca: Option<PathBuf>,
         cert: Option<PathBuf>,
         key: Option<PathBuf>,
         server_name: Option<String>,
     ) -> Option<Self> {
         let [ca, cert, key] = [ca, cert, key].map(|file| file.map(Pem::File));
-        let is_said = ca.is_some() || cert.is_some() || key.is_some() || server_name.is_some();
-        is_said.then_some(Self { ca, cert, key, server_name, ..Self::default() })
+        let is_set = ca.is_some() || cert.is_some() || key.is_some() || server_name.is_some();
+        is_set.then_some(Self { ca, cert, key, server_name, ..Self::default() })
     }
 
-    /// Whether any of it is in a file.
+    /// Returns `true` if a certificate or key has to be read from a file.
     pub(crate) fn has_files(&self) -> bool {
         let pems = [&self.ca, &self.cert, &self.key];
         pems.into_iter().any(|pem| matches!(pem, Some(Pem::File(_))))
     }
 
-    /// What a URL says of it, by name.
+    /// Returns the name and value of each TLS URL parameter. In-memory PEM data has no value.
     pub(crate) fn parameters(&self) -> [(&'static str, Option<&[u8]>); 4] {
         let [ca, cert, key] =
             [&self.ca, &self.cert, &self.key].map(|pem| pem.as_ref().and_then(Pem::file));
@@ -159,7 +178,7 @@ impl Tls {
         [("ca", ca), ("cert", cert), ("key", key), ("server_name", server_name)]
     }
 
-    /// Takes a parameter of a URL.
+    /// Applies the URL parameter `ca`, `cert`, `key` or `server_name`.
     pub(crate) fn set(&mut self, name: &str, value: Vec<u8>) -> Result<(), &'static str> {
         if value.is_empty() {
             return Err(BAD_EMPTY);
@@ -177,7 +196,8 @@ impl Tls {
         Ok(())
     }
 
-    /// What a node's URL says, and for the rest what is said of all nodes.
+    /// Fills in the settings that a node's URL omits from the builder's `common` settings, and
+    /// validates the result.
     pub(crate) fn parse(self, common: Option<&Self>) -> Result<Self, ConfigError> {
         let common = common.cloned().unwrap_or_default();
         let (cert, key) = match (self.cert, self.key) {
@@ -192,7 +212,7 @@ impl Tls {
             is_modern: common.is_modern,
             config: common.config,
         };
-        let fault = if tls.cert.is_some() != tls.key.is_some() {
+        let reason = if tls.cert.is_some() != tls.key.is_some() {
             "a certificate (cert) and its key (key) are given together"
         } else if tls.config.is_some() && (tls.ca.is_some() || tls.cert.is_some() || tls.is_modern)
         {
@@ -200,7 +220,7 @@ impl Tls {
         } else {
             return Ok(tls);
         };
-        Err(ConfigError::setting("tls", fault.into()))
+        Err(ConfigError::setting("tls", reason.into()))
     }
 }
 
@@ -228,23 +248,23 @@ mod tests {
     }
 
     #[test]
-    fn a_nodes_url_comes_before_what_is_said_of_all() {
+    fn url_parameters_override_builder_settings() {
         let common = || Some(Tls::new().ca("/ca").cert_pem("c", "k").server_name("n"));
-        for (url, of_one, of_all) in [
+        for (url, url_only, merged) in [
             ("rediss://a", ["", "", "", ""], ["/ca", "text", "text", "n"]),
             ("valkeys://a/2?ca=/o%26wn", ["/o&wn", "", "", ""], ["/o&wn", "text", "text", "n"]),
             ("rediss://:p@a?cert=c&key=k", ["", "c", "k", ""], ["/ca", "c", "k", "n"]),
             ("rediss://a/?server_name=m", ["", "", "", "m"], ["/ca", "text", "text", "m"]),
         ] {
-            assert_eq!(shown(&parsed(url, None).unwrap()), of_one, "{url}");
-            assert_eq!(shown(&parsed(url, common()).unwrap()), of_all, "{url}");
+            assert_eq!(shown(&parsed(url, None).unwrap()), url_only, "{url}");
+            assert_eq!(shown(&parsed(url, common()).unwrap()), merged, "{url}");
         }
         let clear = Builder::new().node("redis://a").tls(Tls::new()).parse().unwrap();
         assert!(clear.nodes[0].tls.is_none());
     }
 
     #[test]
-    fn what_does_not_go_together_is_refused() {
+    fn cert_and_key_must_be_given_together() {
         for (url, common, reason) in [
             ("rediss://a?cert=c", None, "given together"),
             ("rediss://a?key=k", Some(Tls::new().cert("c", "k")), "given together"),
@@ -255,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_parameters_are_refused_by_the_name_that_there_is() {
+    fn bad_parameters_are_rejected_with_a_hint() {
         for (query, reason) in [
             ("ssl_ca_certs=/ca", "called ca"),
             ("tls-key=k", "called key"),
@@ -272,10 +292,10 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_never_shown() {
+    fn debug_redacts_the_private_key() {
         let text = format!("{:?}", Tls::new().cert_pem("hunter1", "hunter2"));
         assert!(!text.contains("hunter") && text.contains("***"), "{text}");
-        // As numbers, neither.
+        // The bytes must not appear as a list of numbers either.
         assert!(!text.contains("104, 117"), "{text}");
     }
 }

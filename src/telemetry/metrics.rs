@@ -1,6 +1,7 @@
-//! Numbers for dashboards, by `metrics`: what each is called, its unit and what it says are in [`describe`].
+//! Lock and node metrics for the `metrics` crate. [`describe`] lists their names and units.
 //!
-//! Gauges go up and down by one, so that the lockers of a process add up. Without a recorder nothing here allocates.
+//! Gauges are incremented and decremented instead of set, so the values of all lockers in a process
+//! add up. Recording a lock does not allocate unless a recorder is installed.
 
 use std::{mem, slice, time::Duration};
 
@@ -9,7 +10,7 @@ use metrics::{
     describe_gauge, describe_histogram, labels, with_recorder,
 };
 
-use super::kinds::Kind;
+use super::labels::ErrorLabel;
 use crate::{
     callbacks::contained,
     config::Naming,
@@ -17,19 +18,20 @@ use crate::{
     types::{stats::NodeStats, time::Time},
 };
 
+/// The metrics state of one lock, from its request until it ends.
 #[derive(Debug)]
-pub(super) struct Trail {
+pub(super) struct LockMetrics {
     resource: LabelSet,
-    /// The gauge that it counts in, unless it is over.
+    /// The gauge that currently counts this lock (`WAITING` or `HELD`), or `None` after it ended.
     state: Option<&'static str>,
-    /// Since when.
+    /// The time at which the lock entered its current state.
     since: Time,
     clock: fn() -> Time,
 }
 
-impl Trail {
+impl LockMetrics {
     pub(super) fn begin(naming: &Naming, resource: &[u8], clock: fn() -> Time) -> Self {
-        let label = naming.in_metrics.as_ref().and_then(|names| names.of(resource));
+        let label = naming.in_metrics.as_ref().and_then(|namer| namer.name(resource));
         let resource = label.map_or_else(LabelSet::default, |label| labels!("resource" => label));
         add(WAITING, &resource, 1.0);
         Self { resource, state: Some(WAITING), since: clock(), clock }
@@ -38,84 +40,88 @@ impl Trail {
     pub(super) fn attempted(&self, attempt: &Attempt) {
         for (node, vote) in attempt.votes() {
             if let Some(error) = vote.error() {
-                let labels = labels!("node" => node.to_owned(), "reason" => error.kind());
+                let labels = labels!("node" => node.to_owned(), "reason" => error.label());
                 count(NODE_FAILURES, labels, 1);
             }
         }
     }
 
     pub(super) fn acquired(&mut self) {
-        self.settled("acquired");
+        self.count_outcome("acquired");
         self.enter(Some(HELD), WAIT);
     }
 
     pub(super) fn not_acquired(mut self, error: &AcquireError) {
-        self.settled(error.kind());
+        self.count_outcome(error.label());
         self.leave();
     }
 
     pub(super) fn cancelled(mut self) {
-        self.settled("cancelled");
+        self.count_outcome("cancelled");
         self.leave();
     }
 
     pub(super) fn ended(mut self, reason: &impl Fn() -> LostReason) {
         let reason = reason();
         if reason != LostReason::Released {
-            let reason = labels!("reason" => reason.kind());
+            let reason = labels!("reason" => reason.label());
             count(LOST, self.resource.with_extra_labels(reason), 1);
         }
         self.enter(None, HOLD);
     }
 
-    fn settled(&self, outcome: &'static str) {
-        let kept = OUTCOMES.iter().find(|label| label.value() == outcome);
-        let outcome = kept.map_or_else(
+    /// Counts the request under `outcome`.
+    fn count_outcome(&self, outcome: &'static str) {
+        let cached = OUTCOMES.iter().find(|label| label.value() == outcome);
+        let outcome = cached.map_or_else(
             || labels!("outcome" => outcome),
             |label| LabelSet::const_slice(slice::from_ref(label)),
         );
         count(REQUESTS, self.resource.with_extra_labels(outcome), 1);
     }
 
-    /// What it did until now has taken so long.
-    fn enter(&mut self, state: Option<&'static str>, took: &'static str) {
+    /// Records the time spent in the current state in `histogram`, and moves the lock to `state`.
+    fn enter(&mut self, state: Option<&'static str>, histogram: &'static str) {
         let now = (self.clock)();
         let since = mem::replace(&mut self.since, now);
-        record(&Key::from_parts(took, &self.resource), now.since(since));
+        record(&Key::from_parts(histogram, &self.resource), now.since(since));
         self.leave();
         self.state = state;
         state.into_iter().for_each(|gauge| add(gauge, &self.resource, 1.0));
     }
 
+    /// Removes the lock from the gauge that currently counts it.
     fn leave(&mut self) {
         self.state.take().into_iter().for_each(|gauge| add(gauge, &self.resource, -1.0));
     }
 }
 
-impl Drop for Trail {
-    /// The locker is closed.
+impl Drop for LockMetrics {
+    /// Removes the lock from its gauge. A request that is still waiting counts as closed.
     fn drop(&mut self) {
         if self.state == Some(WAITING) {
-            self.settled(AcquireError::Closed.kind());
+            self.count_outcome(AcquireError::Closed.label());
         }
         self.leave();
     }
 }
 
+/// The metrics state of one node of a locker.
 #[derive(Debug)]
-pub(super) struct Node {
+pub(super) struct NodeMetrics {
     name: SharedString,
-    /// Made once, for what is recorded at every lock.
+    /// Key of the round-trip histogram, cached because every lock records to it.
     round_trips: Key,
     is_down: bool,
-    /// Why it was connected to last, if it had been before.
-    ended_by: Option<&'static str>,
+    /// Label of the error that ended the last connection, until the reconnect is counted.
+    disconnect_reason: Option<&'static str>,
     restarts: u64,
-    is_held_back: bool,
+    is_quarantined: bool,
+    /// Whether the node currently has each of the `PROBLEMS`.
     problems: [bool; PROBLEMS.len()],
 }
 
-impl Node {
+impl NodeMetrics {
     pub(super) fn new(name: &str) -> Self {
         let name = SharedString::from_shared(name.into());
         add(NODE_DOWN, &labels!("node" => name.clone()), 1.0);
@@ -123,69 +129,70 @@ impl Node {
             round_trips: Key::from_parts(ROUND_TRIP, labels!("node" => name.clone())),
             name,
             is_down: true,
-            ended_by: None,
+            disconnect_reason: None,
             restarts: 0,
-            is_held_back: false,
+            is_quarantined: false,
             problems: Default::default(),
         }
     }
 
-    pub(super) fn answered(&self, after: Duration) {
-        record(&self.round_trips, after);
+    pub(super) fn record_round_trip(&self, elapsed: Duration) {
+        record(&self.round_trips, elapsed);
     }
 
-    pub(super) fn changed(&mut self, is: &NodeStats) {
+    /// Updates the node's gauges and counters after its connection state has changed.
+    pub(super) fn changed(&mut self, stats: &NodeStats) {
         let node = labels!("node" => self.name.clone());
-        if self.is_down == is.ready {
-            self.is_down = !is.ready;
-            add(NODE_DOWN, &node, if is.ready { -1.0 } else { 1.0 });
-            if !is.ready {
-                self.ended_by = is.last_error.as_ref().map(Kind::kind);
-            } else if let Some(reason) = self.ended_by.take() {
+        if self.is_down == stats.ready {
+            self.is_down = !stats.ready;
+            add(NODE_DOWN, &node, if stats.ready { -1.0 } else { 1.0 });
+            if !stats.ready {
+                self.disconnect_reason = stats.last_error.as_ref().map(ErrorLabel::label);
+            } else if let Some(reason) = self.disconnect_reason.take() {
                 count(RECONNECTS, labels!(&node, "reason" => reason), 1);
             }
         }
-        if !is.ready {
-            return; // What it was when it was last there is known.
+        if !stats.ready {
+            return; // Keep the values from the last connection.
         }
-        let restarts = is.restarts - mem::replace(&mut self.restarts, is.restarts);
-        let was_held_back = mem::replace(&mut self.is_held_back, is.stays_away.is_some());
+        let restarts = stats.restarts - mem::replace(&mut self.restarts, stats.restarts);
+        let was_quarantined = mem::replace(&mut self.is_quarantined, stats.stays_away.is_some());
         if restarts > 0 {
             count(RESTARTS, node.clone(), restarts);
         }
-        if self.is_held_back && (restarts > 0 || !was_held_back) {
-            count(HELD_BACK, node, 1);
+        if self.is_quarantined && (restarts > 0 || !was_quarantined) {
+            count(QUARANTINES, node, 1);
         }
-        self.look_for_problems([
-            is.evicts,
-            is.login_error.is_some(),
-            is.stale_certificates.is_some(),
-            !is.identified,
+        self.update_problems([
+            stats.evicts,
+            stats.login_error.is_some(),
+            stats.stale_certificates.is_some(),
+            !stats.identified,
         ]);
     }
 
-    fn look_for_problems(&mut self, problems: [bool; PROBLEMS.len()]) {
+    fn update_problems(&mut self, problems: [bool; PROBLEMS.len()]) {
         let before = mem::replace(&mut self.problems, problems);
-        for ((problem, was), is) in PROBLEMS.into_iter().zip(before).zip(problems) {
-            if was != is {
+        for ((problem, was_present), is_present) in PROBLEMS.into_iter().zip(before).zip(problems) {
+            if was_present != is_present {
                 let labels = labels!("node" => self.name.clone(), "problem" => problem);
-                add(NODE_PROBLEMS, &labels, if is { 1.0 } else { -1.0 });
+                add(NODE_PROBLEMS, &labels, if is_present { 1.0 } else { -1.0 });
             }
         }
     }
 }
 
-impl Drop for Node {
-    /// The locker is closed, and counts no more.
+impl Drop for NodeMetrics {
+    /// Removes this locker's contribution from the node gauges.
     fn drop(&mut self) {
         if self.is_down {
             add(NODE_DOWN, &labels!("node" => self.name.clone()), -1.0);
         }
-        self.look_for_problems(Default::default());
+        self.update_problems(Default::default());
     }
 }
 
-/// Says what there is, to a recorder that is there by now.
+/// Registers the unit and description of each metric with the currently installed recorder.
 pub(super) fn describe() {
     describe_gauge!(WAITING, Unit::Count, "Requests that wait for a lock");
     describe_gauge!(HELD, Unit::Count, "Locks that are held");
@@ -199,7 +206,7 @@ pub(super) fn describe() {
     describe_histogram!(ROUND_TRIP, Unit::Seconds, "From sending a command to its answer");
     describe_counter!(RECONNECTS, Unit::Count, "Connections made again, by what ended the last");
     describe_counter!(RESTARTS, Unit::Count, "Restarts of the node that were seen");
-    describe_counter!(HELD_BACK, Unit::Count, "Times that the restart guard held the node back");
+    describe_counter!(QUARANTINES, Unit::Count, "Times that the restart guard held the node back");
 }
 
 const WAITING: &str = "quorlock_waiting";
@@ -214,11 +221,11 @@ const NODE_FAILURES: &str = "quorlock_node_failures_total";
 const ROUND_TRIP: &str = "quorlock_node_round_trip_seconds";
 const RECONNECTS: &str = "quorlock_node_reconnects_total";
 const RESTARTS: &str = "quorlock_node_restarts_total";
-const HELD_BACK: &str = "quorlock_node_held_back_total";
+const QUARANTINES: &str = "quorlock_node_held_back_total";
 
 const PROBLEMS: [&str; 4] = ["evicts", "login_refused", "stale_certificates", "unidentified"];
 
-/// Those that come by the thousand: their labels are kept.
+/// Static labels for the frequent outcomes, so that counting them does not allocate.
 static OUTCOMES: [Label; 5] = [
     Label::from_static_parts("outcome", "acquired"),
     Label::from_static_parts("outcome", "cancelled"),
@@ -229,21 +236,22 @@ static OUTCOMES: [Label; 5] = [
 
 fn add(gauge: &'static str, labels: &LabelSet, change: f64) {
     let key = Key::from_parts(gauge, labels);
-    tell(|recorder| recorder.register_gauge(&key, &METADATA).increment(change));
+    call_recorder(|recorder| recorder.register_gauge(&key, &METADATA).increment(change));
 }
 
-fn count(counter: &'static str, labels: LabelSet, more: u64) {
+fn count(counter: &'static str, labels: LabelSet, increment: u64) {
     let key = Key::from_parts(counter, labels);
-    tell(|recorder| recorder.register_counter(&key, &METADATA).increment(more));
+    call_recorder(|recorder| recorder.register_counter(&key, &METADATA).increment(increment));
 }
 
 fn record(histogram: &Key, time: Duration) {
-    tell(|recorder| recorder.register_histogram(histogram, &METADATA).record(time));
+    call_recorder(|recorder| recorder.register_histogram(histogram, &METADATA).record(time));
 }
 
-/// At once, as recorders are made for that, but a panic of theirs is not to be ours.
-fn tell(what: impl FnOnce(&dyn Recorder)) {
-    contained(|| with_recorder(what));
+/// Calls the recorder and contains any panic in it. Unlike trace events, the call is not deferred,
+/// because recorders are designed for hot paths.
+fn call_recorder(call: impl FnOnce(&dyn Recorder)) {
+    contained(|| with_recorder(call));
 }
 
 static METADATA: Metadata<'static> = Metadata::new("quorlock", Level::INFO, None);

@@ -1,5 +1,6 @@
-//! No TLS: what has the face of the real one, and can never be had.
-#![allow(clippy::needless_pass_by_ref_mut)] // as the real one takes it
+//! A stand-in for the TLS settings in builds without the `tls` feature. The type has the same
+//! internal methods but no values.
+#![allow(clippy::needless_pass_by_ref_mut)] // signatures match the real type
 
 use crate::error::ConfigError;
 

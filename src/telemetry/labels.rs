@@ -1,18 +1,19 @@
-//! A short word for each way in which something can go wrong: the same in traces and metrics, and no more of them than
-//! there are here.
+//! Short labels for errors. Traces and metrics share this fixed set, which bounds the number of
+//! metric series.
 
 use crate::error::{AcquireError, ConnectError, ExtendError, LostReason, NodeError, ReleaseError};
 
-pub(crate) trait Kind {
-    fn kind(&self) -> &'static str;
+/// An error or loss reason that has a telemetry label.
+pub(crate) trait ErrorLabel {
+    fn label(&self) -> &'static str;
 }
 
-impl Kind for AcquireError {
-    fn kind(&self) -> &'static str {
+impl ErrorLabel for AcquireError {
+    fn label(&self) -> &'static str {
         match self {
             Self::Closed => "closed",
             Self::Contended(_) => "contended",
-            // Nobody was in the way.
+            // The request timed out because nodes failed, not because the lock was held.
             Self::DeadlineExceeded(Some(_)) if !self.is_contended() => "no_quorum",
             Self::DeadlineExceeded(_) => "timed_out",
             Self::Expired(_) => "expired",
@@ -23,20 +24,20 @@ impl Kind for AcquireError {
     }
 }
 
-impl Kind for ConnectError {
-    fn kind(&self) -> &'static str {
+impl ErrorLabel for ConnectError {
+    fn label(&self) -> &'static str {
         match self {
             Self::Closed => "closed",
             Self::Config(_) => "config",
-            Self::Group { error, .. } => error.kind(),
+            Self::Group { error, .. } => error.label(),
             Self::Io(_) => "io",
             Self::NoQuorum(_) => "no_quorum",
         }
     }
 }
 
-impl Kind for ExtendError {
-    fn kind(&self) -> &'static str {
+impl ErrorLabel for ExtendError {
+    fn label(&self) -> &'static str {
         match self {
             Self::Closed => "closed",
             Self::Expired => "expired",
@@ -47,8 +48,8 @@ impl Kind for ExtendError {
     }
 }
 
-impl Kind for LostReason {
-    fn kind(&self) -> &'static str {
+impl ErrorLabel for LostReason {
+    fn label(&self) -> &'static str {
         match self {
             Self::Closed => "closed",
             Self::Expired => "expired",
@@ -58,8 +59,8 @@ impl Kind for LostReason {
     }
 }
 
-impl Kind for NodeError {
-    fn kind(&self) -> &'static str {
+impl ErrorLabel for NodeError {
+    fn label(&self) -> &'static str {
         match self {
             Self::Auth(_) => "auth",
             Self::Backlog => "backlog",
@@ -77,8 +78,8 @@ impl Kind for NodeError {
     }
 }
 
-impl Kind for ReleaseError {
-    fn kind(&self) -> &'static str {
+impl ErrorLabel for ReleaseError {
+    fn label(&self) -> &'static str {
         match self {
             Self::Closed => "closed",
             Self::NoQuorum(_) => "no_quorum",

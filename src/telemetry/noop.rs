@@ -1,5 +1,5 @@
-//! Nobody watches: what has the face of `traces` and of `measures`, and does nothing.
-#![allow(clippy::needless_pass_by_ref_mut, clippy::unused_self, dead_code)] // as the real ones take it
+//! No-op replacements for the `traces` and `metrics` modules, used if their features are disabled.
+#![allow(clippy::needless_pass_by_ref_mut, clippy::unused_self, dead_code)] // signatures must match
 
 use std::time::Duration;
 
@@ -10,10 +10,12 @@ use crate::{
 };
 
 #[derive(Debug)]
-pub(super) struct Trail;
+pub(super) struct LockTrace;
 
-impl Trail {
-    /// Each takes one thing more.
+pub(super) type LockMetrics = LockTrace;
+
+impl LockTrace {
+    /// Generic over the last argument, whose type differs between traces and metrics.
     pub(super) fn begin<T>(_: &Naming, _: &[u8], _: T) -> Self {
         Self
     }
@@ -30,9 +32,9 @@ impl Trail {
 }
 
 #[derive(Debug)]
-pub(crate) struct Step;
+pub(crate) struct OperationSpan;
 
-impl Step {
+impl OperationSpan {
     pub(crate) fn connect() -> Self {
         Self
     }
@@ -49,20 +51,20 @@ impl Step {
 }
 
 #[derive(Debug)]
-pub(super) struct Node;
+pub(super) struct NodeMetrics;
 
-impl Node {
+impl NodeMetrics {
     pub(super) fn new(_: &str) -> Self {
         Self
     }
 
-    pub(super) fn answered(&self, _: Duration) {}
+    pub(super) fn record_round_trip(&self, _: Duration) {}
 
     pub(super) fn changed(&mut self, _: &NodeStats) {}
 }
 
-pub(super) fn away(_: &NodeStats) {}
+pub(super) fn node_down(_: &NodeStats) {}
 
-pub(super) fn back(_: &NodeStats) {}
+pub(super) fn node_up(_: &NodeStats) {}
 
 pub(super) fn describe() {}
