@@ -1,25 +1,26 @@
-//! What can be said of nodes: a name for programs, and words for people.
+//! The findings of a health check, each with a machine-readable kind and human-readable text.
 
-/// Something that is wrong with nodes, or worth knowing.
+/// A problem or remark in a [`Report`](crate::Report).
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Finding {
-    /// How bad it is.
+    /// The severity of the finding.
     pub severity: Severity,
-    /// Its name.
+    /// The machine-readable category of the finding.
     pub kind: FindingKind,
-    /// The nodes that it is true of, by their addresses. None if it is of all together, or of this machine.
+    /// The names of the affected nodes. Empty if the finding concerns the set of nodes as a whole,
+    /// or the local machine.
     pub nodes: Vec<Box<str>>,
-    /// What is so.
+    /// A description of what was observed.
     pub what: Box<str>,
-    /// What that means for locks.
+    /// The consequence for locks.
     pub means: Box<str>,
-    /// What to do about it.
+    /// The suggested fix.
     pub remedy: Box<str>,
 }
 
-/// Of which node it is true is said by whoever asks.
+/// Creates a finding with an empty node list, which the caller fills in.
 pub(super) fn finding(
     severity: Severity,
     kind: FindingKind,
@@ -31,72 +32,79 @@ pub(super) fn finding(
     Finding { severity, kind, nodes: Vec::new(), what, means: means.into(), remedy }
 }
 
-/// How bad a finding is. The worst comes first.
+/// The severity of a [`Finding`]. More severe values sort first.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
 pub enum Severity {
-    /// A node has no vote, or two may hold one lock.
+    /// A node cannot vote, or two clients could hold the same lock.
     Fault,
-    /// Locks work now, and something may change that.
+    /// Locks work now, but are at risk.
     Warning,
-    /// Nothing is wrong.
+    /// Information that requires no action.
     Remark,
 }
 
-/// The names of findings. Of two that are equally bad, the first comes first.
+/// The category of a [`Finding`].
+///
+/// A report sorts findings of equal severity in the order of these variants.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
 pub enum FindingKind {
-    /// An address leads to several servers.
+    /// One address leads to several servers, for example through a load balancer.
     SeveralServers,
-    /// Two addresses lead to one server, or to two that copy each other.
+    /// Two nodes are the same server, or replicate the same data.
     SameServer,
-    /// A node is one of several masters of a cluster, or the cluster is not well.
+    /// A node is one of several masters of a Redis Cluster but is not configured as a cluster, or
+    /// the cluster is unhealthy.
     Cluster,
-    /// A node is another's replica.
+    /// A node is a replica instead of a master.
     Replica,
-    /// A name cannot be looked up.
+    /// A node's host name cannot be resolved.
     UnknownHost,
-    /// A node's sentinels name no master.
+    /// A node's sentinels do not report a master.
     Sentinels,
-    /// Files with a node's password or certificates are not read in time.
+    /// Reading a node's password file or certificate files timed out.
     UnreadFiles,
-    /// There is no connection, or no answer.
+    /// A node does not accept connections or does not reply.
     Unreachable,
-    /// A port hangs up on clear text.
+    /// A node closes plain-text connections, so it probably requires TLS.
     WantsTls,
-    /// TLS does not come about.
+    /// The TLS handshake with a node failed.
     Tls,
-    /// A user or a password is wrong or missing.
+    /// Authentication failed because the user or password is wrong or missing.
     Login,
-    /// The user may not do what locks take, or not all.
+    /// The ACL user lacks permissions that some or all lock operations need.
+    #[doc(alias("permissions", "acl"))]
     Rights,
-    /// A node takes no locks, for a reason of its own.
+    /// A node rejects locks for a reason that no other kind covers.
     Refuses,
-    /// A node was restarted, and may have forgotten locks that are still held.
+    /// A node restarted or failed over recently, and may have lost locks that are still held.
+    #[doc(alias("restarted", "quarantine"))]
     Young,
-    /// A node takes longer to answer than it is given.
+    /// A node's round-trip time reaches or exceeds the node timeout.
     Slow,
-    /// A node throws keys away when its memory is full.
+    /// A node evicts keys when its memory is full.
     Eviction,
-    /// A node's memory is nearly full.
+    /// A node is close to its `maxmemory` limit.
     Memory,
-    /// A clock is wrong.
+    /// The clock of a node or of the local machine differs from the others by more than a second.
     Clock,
-    /// A certificate ends soon.
+    /// A node's TLS certificate expires soon.
     Certificate,
-    /// A node forgets locks when it fails over.
+    /// A node can lose locks in a failover, and the restart guard is off.
     Failover,
-    /// A node has no vote after a failover, until another server copies it.
+    /// A node requires a replica for writes but has at most one, so after a failover it cannot vote
+    /// until a replica is attached.
     LoneReplica,
-    /// A node forgets locks when it is restarted.
+    /// A node can lose locks in a restart because of its persistence settings.
     NoPersistence,
-    /// The number of nodes is even.
+    /// The number of nodes is even, which tolerates no more failures than one node fewer.
     EvenNodes,
-    /// A node's URL does not list each sentinel once by its own address, or this cannot be verified.
+    /// A node's URL does not list each sentinel once by its own address, or this cannot be
+    /// verified.
     SentinelAddresses,
 }

@@ -1,4 +1,5 @@
-//! What each node is, what is wrong with it, and whether locks can be had: asked by whoever runs a service.
+//! Health checks for operators: inspects each node, reports problems, and determines whether a
+//! quorum is available.
 
 mod finding;
 mod rules;
@@ -19,49 +20,57 @@ use crate::{
     types::node_report::NodeReport,
 };
 
-/// What nodes are, and what is wrong with them. Made by [`Builder::inspect`] and [`Locker::inspect`].
+/// The result of a health check of all nodes.
+///
+/// Returned by [`Builder::inspect`] and [`Locker::inspect`].
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Report {
-    /// How many nodes have a vote for a new lock now.
+    /// The number of nodes that can currently vote on a new lock.
     pub votes: usize,
-    /// How many it takes.
+    /// The number of votes needed to acquire a lock.
     pub quorum: usize,
-    /// What is to be said, the worst first.
+    /// The problems and remarks found, most severe first.
     pub findings: Vec<Finding>,
-    /// Each node, in the configured order.
+    /// The details of each node, in the configured order.
     pub nodes: Vec<NodeReport>,
 }
 
 impl Report {
-    /// Whether locks can be had.
+    /// Returns `true` if enough nodes can vote to form a quorum.
     pub fn has_quorum(&self) -> bool {
         self.votes >= self.quorum
     }
 
-    /// The worst that was found, if anything was.
+    /// Returns the severity of the most severe finding, or `None` if there are no findings.
     pub fn severity(&self) -> Option<Severity> {
         self.findings.first().map(|finding| finding.severity)
     }
 }
 
 impl Builder {
-    /// Asks every node what it is, tries there what locks take, and says what is wrong.
+    /// Checks the health and configuration of every node and returns a report.
     ///
-    /// For people and for alerts. Each call makes its own connections, two to a node, or a few more. It tries
-    /// rights on a key with a random name behind the [key prefix](Self::key_prefix), which is deleted, and ends by itself where
-    /// that fails. Nothing else is changed, but that a node which fails over has a marker from the first visit on; and what a
-    /// node refuses to say is unknown, and no error. Of a cluster all masters are asked, and the report is about the worst.
+    /// This is meant for operators and monitoring. Each call opens its own connections, usually two
+    /// per node. For a Redis Cluster, it checks all masters and reports the one in the worst state.
+    /// If a node refuses to reveal a detail, that detail is reported as unknown and not as an
+    /// error.
+    ///
+    /// To test ACL permissions, the check writes a key with a random name under the [key
+    /// prefix](Self::key_prefix) and deletes it again. The key expires if the deletion fails. The
+    /// only other write is the failover marker, which is created on a Sentinel or cluster node that
+    /// does not have one yet.
     ///
     /// # Errors
     ///
-    /// The builder's own mistakes.
+    /// Returns an error if the builder's configuration is invalid. Problems with the nodes are
+    /// reported as [findings](Report::findings) instead.
     ///
     /// # Blocking
     ///
-    /// Until every node has answered, at most for twice the [connect timeout](Self::connect_timeout) and a moment, or three
-    /// times where a node is a cluster.
+    /// Blocks until every node has replied, for at most slightly more than twice the [connect
+    /// timeout](Self::connect_timeout), or three times if a node is a cluster.
     ///
     /// # Examples
     ///
@@ -76,77 +85,90 @@ impl Builder {
     /// assert_eq!(*report.findings[0].nodes, ["127.0.0.1:1".into()]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[doc(alias("health_check", "check"))]
     pub fn inspect(self) -> Result<Report, ConfigError> {
         Ok(inspect(&self.parse()?, &[]))
     }
 
-    /// As [`inspect`](Self::inspect), for a task of any executor. It is under way from the moment it was made.
+    /// Checks the health of every node without blocking. See [`inspect`](Self::inspect).
+    ///
+    /// The check starts immediately on its own thread, before the future is polled. The future
+    /// works with any executor.
     ///
     /// # Cancel safety
     ///
-    /// Dropping it changes nothing: it ends by itself, and leaves nothing behind.
+    /// If the future is dropped, the check still runs to completion and cleans up after itself.
     pub fn inspect_async(
         self,
     ) -> impl Future<Output = Result<Report, ConfigError>> + Send + 'static {
-        let begun = self.parse().map(|config| begin(config, Vec::new()));
-        async { Ok(begun?.await) }
+        let started = self.parse().map(|config| spawn_inspection(config, Vec::new()));
+        async { Ok(started?.await) }
     }
 }
 
 impl Locker {
-    /// As [`Builder::inspect`], with this locker's settings and present credentials. A node that this locker holds back,
-    /// as it was restarted, has no vote.
+    /// Checks the health of every node, using this locker's settings and current credentials.
+    ///
+    /// A node that this locker has quarantined after a restart is reported as unable to vote. See
+    /// [`Builder::inspect`] for details of the check.
     ///
     /// # Blocking
     ///
-    /// As [`Builder::inspect`]. The locker's own connections have no part in it, and locks go on meanwhile.
+    /// Blocks for as long as [`Builder::inspect`] does. The check uses separate connections, so
+    /// lock operations continue in the meantime.
+    #[doc(alias("health_check", "check"))]
     pub fn inspect(&self) -> Report {
-        inspect(&self.config(), &self.held_back())
+        inspect(&self.config(), &self.quarantines())
     }
 
-    /// As [`inspect`](Self::inspect), for a task of any executor. It is under way from the moment it was made.
+    /// Checks the health of every node without blocking. See [`inspect`](Self::inspect).
+    ///
+    /// The check starts immediately on its own thread, before the future is polled. The future
+    /// works with any executor.
     ///
     /// # Cancel safety
     ///
-    /// As [`Builder::inspect_async`].
+    /// If the future is dropped, the check still runs to completion and cleans up after itself.
     pub fn inspect_async(&self) -> impl Future<Output = Report> + Send + use<> {
-        begin(self.config(), self.held_back())
+        spawn_inspection(self.config(), self.quarantines())
     }
 
-    /// For how long yet, node by node.
-    fn held_back(&self) -> Vec<Option<Duration>> {
+    /// Returns the remaining quarantine of each node, in the configured order.
+    fn quarantines(&self) -> Vec<Option<Duration>> {
         let nodes = self.stats().unwrap_or_default().nodes;
         nodes.iter().map(|node| node.stays_away).collect()
     }
 }
 
-/// Has a thread do it.
-fn begin(
+/// Runs `inspect` on a new thread and returns a future for its report.
+fn spawn_inspection(
     config: Config,
-    held_back: Vec<Option<Duration>>,
+    quarantines: Vec<Option<Duration>>,
 ) -> impl Future<Output = Report> + Send + 'static {
-    let (promise, answer) = Promise::new();
-    let asked = (config.clone(), held_back.clone());
-    let ask = move || promise.complete(inspect(&asked.0, &asked.1));
-    let _ = thread::Builder::new().name("quorlock-inspect".into()).spawn(ask);
+    let (promise, completion) = Promise::new();
+    let (thread_config, thread_quarantines) = (config.clone(), quarantines.clone());
+    let run = move || promise.complete(inspect(&thread_config, &thread_quarantines));
+    let _ = thread::Builder::new().name("quorlock-inspect".into()).spawn(run);
     async move {
-        let report = poll_fn(|context| answer.poll(context)).await;
-        // Where the system refuses a thread, it refuses those for the nodes too, and the report says so at once.
-        report.unwrap_or_else(|| inspect(&config, &held_back))
+        let report = poll_fn(|context| completion.poll(context)).await;
+        // If the thread could not be spawned, inspect here. Spawning the per-node threads then
+        // fails too, so this returns a report of that failure without blocking.
+        report.unwrap_or_else(|| inspect(&config, &quarantines))
     }
 }
 
-/// For how long a locker holds nodes back, if there is one, it knows best.
-fn inspect(config: &Config, held_back: &[Option<Duration>]) -> Report {
+/// Inspects all nodes and applies the rules. `quarantines` holds a locker's remaining quarantine
+/// for each node, which overrides the inspection's estimate. It is empty if there is no locker.
+fn inspect(config: &Config, quarantines: &[Option<Duration>]) -> Report {
     let census = |node| start_census(node, config.connect_timeout_of(node));
     let censuses: Vec<_> = config.nodes.iter().map(census).collect();
-    let worst = |of_one| rules::worst(of_one, config);
+    let worst = |masters| rules::worst_master(masters, config);
     let mut nodes: Vec<_> = visit(config).into_iter().map(worst).collect();
-    for (node, stays_away) in nodes.iter_mut().zip(held_back) {
-        node.stays_away = *stays_away;
+    for (node, remaining) in nodes.iter_mut().zip(quarantines) {
+        node.stays_away = *remaining;
     }
-    for place in 0..nodes.len() {
-        nodes[place].has_vote = rules::has_vote(&nodes[place], &nodes[..place], config);
+    for index in 0..nodes.len() {
+        nodes[index].has_vote = rules::has_vote(&nodes[index], &nodes[..index], config);
     }
     let mut findings = rules::findings(&nodes, config);
     for (node, census) in nodes.iter().zip(censuses) {

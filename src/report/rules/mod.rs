@@ -1,34 +1,38 @@
-//! What follows from what nodes are: facts in, findings out. Each rule is a function of its own.
+//! The rules that derive findings from node reports. Each rule is a pure function.
 //!
-//! A rule finds nothing that is not so, and nothing about which nobody need do or know anything: a check that cries wolf
-//! is not read. What is not known is no finding.
+//! Operators ignore a check that raises false alarms. A rule therefore reports only what is both
+//! certain and useful, and never treats an unknown value as a problem.
 
-mod failover;
-mod permissions;
 #[cfg(test)]
 mod tests;
 
 use std::{io, time::Duration};
 
-pub(super) use self::failover::sentinel_addresses;
-use self::permissions::rights;
 use super::finding::{Finding, FindingKind as Kind, Severity, finding};
 use crate::{
     config::{Config, RestartGuard},
+    driver::sentinels::Census,
     error::{NodeError, ProtocolError},
-    redlock::wire::{acl::LACKS, server_error::ServerError},
+    redlock::wire::{
+        acl::{FEATURES, Feature, LACKS, LOCKS, Permission, SCRIPTS, SLOT_MIGRATION, Scope},
+        server_error::ServerError,
+    },
     types::node_report::{Clock, NodeReport, Reached},
 };
 
-/// All findings, the worst first. What is said of several nodes in the same words is said once.
+/// Applies all rules and returns the findings, most severe first. Identical findings for several
+/// nodes are merged into one.
 pub(super) fn findings(nodes: &[NodeReport], config: &Config) -> Vec<Finding> {
     let mut found: Vec<Finding> = Vec::new();
-    let of_each = nodes.iter().flat_map(|node| {
-        let rules = OF_ONE.iter().filter_map(|rule| rule(node, config));
-        rules.chain(rights(node)).map(|finding| about(node, finding))
+    let per_node = nodes.iter().flat_map(|node| {
+        let rules = NODE_RULES.iter().filter_map(|rule| rule(node, config));
+        rules.chain(missing_permissions(node)).map(|finding| for_node(node, finding))
     });
-    let of_all = twins(nodes).into_iter().chain(clocks(nodes)).chain(young(nodes, config));
-    for finding in of_each.chain(of_all).chain(even(nodes.len())) {
+    let cross_node = duplicate_servers(nodes)
+        .into_iter()
+        .chain(clocks(nodes))
+        .chain(recent_restarts(nodes, config));
+    for finding in per_node.chain(cross_node).chain(even_node_count(nodes.len())) {
         let is_same = |known: &&mut Finding| {
             (known.kind, &known.what, &known.remedy)
                 == (finding.kind, &finding.what, &finding.remedy)
@@ -42,25 +46,29 @@ pub(super) fn findings(nodes: &[NodeReport], config: &Config) -> Vec<Finding> {
     found
 }
 
-/// Of a node's masters the one of which there is the worst to say. Each has a part of the locks.
-pub(super) fn worst(masters: Vec<NodeReport>, config: &Config) -> NodeReport {
+/// Returns the report of the master in the worst state. It represents the whole node, because each
+/// master of a cluster stores some of the locks.
+pub(super) fn worst_master(masters: Vec<NodeReport>, config: &Config) -> NodeReport {
     let severity = |node: &NodeReport| {
-        let rules = OF_ONE.iter().filter_map(|rule| rule(node, config));
-        let worst = rules.chain(rights(node)).map(|finding| finding.severity).min();
-        // What is not there comes first.
-        // Among equals, prefer a master that was restarted recently.
-        (has_vote(node, &[], config), worst.is_none(), worst, !is_young(node, config))
+        let rules = NODE_RULES.iter().filter_map(|rule| rule(node, config));
+        let worst = rules.chain(missing_permissions(node)).map(|finding| finding.severity).min();
+        // Rank masters that cannot vote first, then by their most severe finding. Among equals,
+        // prefer a master that was restarted recently.
+        (has_vote(node, &[], config), worst.is_none(), worst, !restarted_recently(node, config))
     };
     masters.into_iter().min_by_key(severity).unwrap_or_default()
 }
 
-/// Whether a node has a vote for a new lock. A server that was there before has had it.
-pub(super) fn has_vote(node: &NodeReport, before: &[NodeReport], config: &Config) -> bool {
-    let is_free = node.error.is_none() && node.stays_away.is_none() && slow(node, config).is_none();
-    is_free && !before.iter().any(|other| are_twins(other, node))
+/// Returns `true` if `node` can vote on a new lock. It cannot if it is the same server as one of
+/// the `earlier` nodes, because a server has only one vote.
+pub(super) fn has_vote(node: &NodeReport, earlier: &[NodeReport], config: &Config) -> bool {
+    let is_usable =
+        node.error.is_none() && node.stays_away.is_none() && slow(node, config).is_none();
+    is_usable && !earlier.iter().any(|other| are_same_server(other, node))
 }
 
-const OF_ONE: [fn(&NodeReport, &Config) -> Option<Finding>; 9] = [
+/// The rules that examine one node at a time and yield at most one finding.
+const NODE_RULES: [fn(&NodeReport, &Config) -> Option<Finding>; 9] = [
     no_vote,
     several_servers,
     slow,
@@ -68,41 +76,53 @@ const OF_ONE: [fn(&NodeReport, &Config) -> Option<Finding>; 9] = [
     memory,
     certificate,
     persistence,
-    failover::unguarded,
-    failover::lone_replica,
+    unguarded_failover,
+    lone_replica,
 ];
 
-fn about(node: &NodeReport, finding: Finding) -> Finding {
+/// Attributes `finding` to `node`.
+fn for_node(node: &NodeReport, finding: Finding) -> Finding {
     Finding { nodes: vec![node.name.clone()], ..finding }
 }
 
+/// Reports the error that prevents a node from voting.
 fn no_vote(node: &NodeReport, config: &Config) -> Option<Finding> {
     let error = node.error.as_ref()?;
-    let (kind, remedy) = failover::unled(node, config).or_else(|| cause(node, error))?;
+    let (kind, remedy) = discovery_failure(node, config).or_else(|| classify_error(node, error))?;
     let means = "Without its vote fewer of the others may fail.";
     Some(finding(Severity::Fault, kind, error.to_string(), means, remedy))
 }
 
-/// `None` is that a right is missing, which is said by itself.
-fn cause(node: &NodeReport, error: &NodeError) -> Option<(Kind, &'static str)> {
-    let told = ServerError::told(error);
-    let is_of_cluster =
-        matches!(told, Some(ServerError::Apart | ServerError::Cluster | ServerError::Moved));
-    // Or gone since it was first asked.
+/// Classifies a node's error and returns the finding kind with its remedy. Returns `None` if the
+/// cause is a missing permission that `missing_permissions` already reports.
+fn classify_error(node: &NodeReport, error: &NodeError) -> Option<(Kind, &'static str)> {
+    let server_error = ServerError::told(error);
+    let is_cluster_error = matches!(
+        server_error,
+        Some(ServerError::Apart | ServerError::Cluster | ServerError::Moved)
+    );
+    // A refused connection means that the node went down after the first connection.
     let is_silent = match error {
         NodeError::Io(error) => error.kind() == io::ErrorKind::ConnectionRefused,
         error => matches!(error, NodeError::Timeout),
     };
-    // What the system says of a connect that took too long is no more than silence.
-    let is_unread =
+    // Connect timeouts are reported as `NodeError::Timeout`, so an I/O timeout comes from reading a
+    // password or certificate file.
+    let is_file_timeout =
         matches!(error, NodeError::Io(error) if error.kind() == io::ErrorKind::TimedOut);
-    // How TLS begins, or nothing.
+    // A TLS port responds to plain text with an alert (0x15) or handshake (0x16) record, or closes
+    // the connection.
     let is_hung_up = match error {
         NodeError::Protocol(error) => matches!(error, ProtocolError::BadTypeByte(0x15 | 0x16)),
         error => matches!(error, NodeError::Closed | NodeError::Io(_)),
     };
     Some(match node.reached {
-        _ if rights(node).iter().any(|finding| finding.severity == Severity::Fault) => return None,
+        _ if missing_permissions(node)
+            .iter()
+            .any(|finding| finding.severity == Severity::Fault) =>
+        {
+            return None;
+        }
         _ if matches!(error, NodeError::Auth(text) if text.contains(LACKS) || text.contains("NOPERM")) => {
             (Kind::Rights, "Grant the permission with ACL SETUSER, on every server of the node.")
         }
@@ -114,24 +134,25 @@ fn cause(node: &NodeReport, error: &NodeError) -> Option<(Kind, &'static str)> {
             Kind::UnknownHost,
             "See to the name in its URL, and to how this machine looks names up.",
         ),
-        Reached::Address if is_unread => (
+        Reached::Address if is_file_timeout => (
             Kind::UnreadFiles,
             "See that they can be read: a network mount that they are on may have died.",
         ),
-        Reached::Port => (Kind::Tls, MEND_TLS),
-        // By TLS 1.3 a node says what it thinks of us after we think that all is well.
-        Reached::Channel if matches!(error, NodeError::Config(_)) => (Kind::Tls, MEND_TLS),
-        Reached::Address => (Kind::Unreachable, MEND_WAY),
-        Reached::Channel if is_silent => (Kind::Unreachable, MEND_WAY),
+        Reached::Port => (Kind::Tls, TLS_REMEDY),
+        // In TLS 1.3, the server rejects a client certificate only after the client has finished
+        // its handshake.
+        Reached::Channel if matches!(error, NodeError::Config(_)) => (Kind::Tls, TLS_REMEDY),
+        Reached::Address => (Kind::Unreachable, UNREACHABLE_REMEDY),
+        Reached::Channel if is_silent => (Kind::Unreachable, UNREACHABLE_REMEDY),
         Reached::Channel if is_hung_up && node.tls.is_none() => {
             (Kind::WantsTls, "If the port speaks TLS, begin its URL with rediss://.")
         }
-        _ if is_of_cluster || node.cluster == Some(true) && error.is_permanent() => (
+        _ if is_cluster_error || node.cluster == Some(true) && error.is_permanent() => (
             Kind::Cluster,
             "Name the whole cluster as one node, by redis+cluster://, or a server that is part of none.",
         ),
         _ if node.role.as_ref().is_some_and(|role| **role != *"master")
-            || told == Some(ServerError::Replica) =>
+            || server_error == Some(ServerError::Replica) =>
         {
             (Kind::Replica, "Name a master that is nobody's replica in its place.")
         }
@@ -139,9 +160,9 @@ fn cause(node: &NodeReport, error: &NodeError) -> Option<(Kind, &'static str)> {
     })
 }
 
-const MEND_TLS: &str =
+const TLS_REMEDY: &str =
     "See that the port speaks TLS, and that `ca`, `cert`, `key` and `server_name` are right.";
-const MEND_WAY: &str = "See that the server runs and is not stopped, and that its port is right and open to this machine.";
+const UNREACHABLE_REMEDY: &str = "See that the server runs and is not stopped, and that its port is right and open to this machine.";
 
 fn several_servers(node: &NodeReport, _: &Config) -> Option<Finding> {
     (node.run_ids.len() > 1).then(|| {
@@ -156,17 +177,18 @@ fn several_servers(node: &NodeReport, _: &Config) -> Option<Finding> {
 }
 
 fn slow(node: &NodeReport, config: &Config) -> Option<Finding> {
-    let given = config.node_timeout_for(config.ttl);
-    let taken = node.round_trip.filter(|taken| *taken >= given)?;
+    let timeout = config.node_timeout_for(config.ttl);
+    let round_trip = node.round_trip.filter(|round_trip| *round_trip >= timeout)?;
     Some(finding(
         Severity::Fault,
         Kind::Slow,
-        format!("a round trip takes {taken:.1?}, and it is given {given:.1?}"),
+        format!("a round trip takes {round_trip:.1?}, and it is given {timeout:.1?}"),
         "Its votes come too late, and count as failed.",
         "Set `node_timeout` to several round trips, or use nodes that are nearer.",
     ))
 }
 
+/// Returns the node's eviction policy if the node can evict keys.
 fn evicts(node: &NodeReport) -> Option<&str> {
     let policy = node.eviction_policy.as_deref().filter(|policy| *policy != "noeviction");
     policy.filter(|_| node.memory_bytes_max.is_some_and(|max| max > 0))
@@ -197,7 +219,8 @@ fn memory(node: &NodeReport, _: &Config) -> Option<Finding> {
     })
 }
 
-/// Those who renew in time do so long before that, be it every year or every day.
+/// Warns if a certificate has less than 14 days and less than a fifth of its lifetime left. Routine
+/// renewal happens earlier than that, for both yearly and daily certificates.
 fn certificate(node: &NodeReport, _: &Config) -> Option<Finding> {
     let tls = node.tls.as_ref().filter(|tls| tls.left < DAY * 14 && tls.left < tls.lifetime / 5)?;
     let left = match tls.left.as_secs() / DAY.as_secs() {
@@ -215,7 +238,10 @@ fn certificate(node: &NodeReport, _: &Config) -> Option<Finding> {
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// What a guard sees to is no finding. No file has what was not copied when a node failed over.
+/// Reports persistence settings that can lose locks, unless the restart guard covers the risk.
+///
+/// `TrustPersisted` is not reported for a node that fails over, because no persistence setting
+/// preserves writes that were not replicated.
 fn persistence(node: &NodeReport, config: &Config) -> Option<Finding> {
     let forgets = !node.append_only?;
     let (severity, means, remedy) = match config.restart_guard {
@@ -245,12 +271,14 @@ fn persistence(node: &NodeReport, config: &Config) -> Option<Finding> {
     Some(finding(severity, Kind::NoPersistence, what, means, remedy))
 }
 
-/// Nodes that were started so late that locks from before may still be held. That all were is how a cluster begins.
-fn young(nodes: &[NodeReport], config: &Config) -> Vec<Finding> {
+/// Reports nodes that started so recently that locks from before the restart may still be held. If
+/// all nodes did, it is probably a new deployment, and nodes that are not quarantined get only a
+/// remark.
+fn recent_restarts(nodes: &[NodeReport], config: &Config) -> Vec<Finding> {
     let longest = config.longest();
-    let is_young = |node: &&NodeReport| is_young(node, config);
-    let is_beginning = nodes.iter().all(|node| node.uptime.is_none() || is_young(&node));
-    let found = nodes.iter().filter(is_young).map(|node| {
+    let restarted_recently = |node: &&NodeReport| restarted_recently(node, config);
+    let all_restarted = nodes.iter().all(|node| node.uptime.is_none() || restarted_recently(&node));
+    let found = nodes.iter().filter(restarted_recently).map(|node| {
         let finding = match node.stays_away {
             Some(left) => finding(
                 Severity::Warning,
@@ -260,65 +288,68 @@ fn young(nodes: &[NodeReport], config: &Config) -> Vec<Finding> {
                 "Wait.",
             ),
             None => finding(
-                if is_beginning { Severity::Remark } else { Severity::Warning },
+                if all_restarted { Severity::Remark } else { Severity::Warning },
                 Kind::Young,
                 format!("started less than {longest:.0?} ago, the longest ttl"),
                 "If it has forgotten locks that are held, it gives them to others.",
                 "Let a server that has stopped stay down for the longest ttl, or set `restart_guard` to always, with `ttl_max`.",
             ),
         };
-        about(node, finding)
+        for_node(node, finding)
     });
     found.collect()
 }
 
-fn is_young(node: &NodeReport, config: &Config) -> bool {
+/// Returns `true` if the node is quarantined, or started recently without an append-only file.
+fn restarted_recently(node: &NodeReport, config: &Config) -> bool {
     let is_new = node.uptime.is_some_and(|uptime| uptime < config.longest());
     node.stays_away.is_some() || is_new && node.append_only == Some(false)
 }
 
-fn twins(nodes: &[NodeReport]) -> Vec<Finding> {
-    let found = nodes.iter().enumerate().filter_map(|(place, node)| {
-        let twin = nodes[..place].iter().find(|other| are_twins(other, node))?;
+/// Reports each node that is the same server as an earlier node, or a copy of it.
+fn duplicate_servers(nodes: &[NodeReport]) -> Vec<Finding> {
+    let found = nodes.iter().enumerate().filter_map(|(index, node)| {
+        let original = nodes[..index].iter().find(|other| are_same_server(other, node))?;
         let found = finding(
             Severity::Fault,
             Kind::SameServer,
-            format!("the same server as {}, or a copy of it", twin.name),
+            format!("the same server as {}, or a copy of it", original.name),
             "They fail together, and have one vote.",
             "Name independent masters, each on a machine of its own.",
         );
-        Some(about(node, found))
+        Some(for_node(node, found))
     });
     found.collect()
 }
 
-fn are_twins(one: &NodeReport, other: &NodeReport) -> bool {
+/// Returns `true` if the nodes share a replication ID or a run ID.
+fn are_same_server(one: &NodeReport, other: &NodeReport) -> bool {
     let is_known = one.replication_id.is_some() && one.replication_id == other.replication_id;
     is_known || one.run_ids.iter().any(|run_id| other.run_ids.contains(run_id))
 }
 
-/// What most clocks say is right, and ours if there is no telling.
+/// Reports clocks that disagree with the majority. The local clock takes part and wins ties.
 fn clocks(nodes: &[NodeReport]) -> Vec<Finding> {
-    let ours = Clock { ahead_secs: 0.0, uncertainty_secs: 0.0 };
+    let local = Clock { ahead_secs: 0.0, uncertainty_secs: 0.0 };
     let known = nodes.iter().filter_map(|node| Some((Some(node), node.clock?)));
-    let known: Vec<_> = known.chain([(None, ours)]).collect();
+    let known: Vec<_> = known.chain([(None, local)]).collect();
     let agreeing = |(_, clock): &&(_, Clock)| {
-        known.iter().filter(|(_, other)| apart(*clock, *other).is_none()).count()
+        known.iter().filter(|(_, other)| skew(*clock, *other).is_none()).count()
     };
-    // The last of those that are equal.
-    let Some((_, right)) = known.iter().max_by_key(agreeing) else {
+    // `max_by_key` returns the last maximum, and the local clock is last.
+    let Some((_, reference)) = known.iter().max_by_key(agreeing) else {
         return Vec::new();
     };
     let found = known.iter().filter_map(|(node, clock)| {
-        let apart = apart(*clock, *right)?;
-        let way = if clock.ahead_secs > right.ahead_secs { "ahead" } else { "behind" };
+        let skew = skew(*clock, *reference)?;
+        let direction = if clock.ahead_secs > reference.ahead_secs { "ahead" } else { "behind" };
         Some(match node {
-            Some(node) => about(
+            Some(node) => for_node(
                 node,
                 finding(
                     Severity::Warning,
                     Kind::Clock,
-                    format!("its clock is {apart:.1} s {way}"),
+                    format!("its clock is {skew:.1} s {direction}"),
                     "Locks end by it. When it is put right at a stroke they end too early, or late; and fencing tokens \
                      need clocks that agree.",
                     "Have it kept right by NTP. Put it right while the node holds no locks.",
@@ -327,7 +358,7 @@ fn clocks(nodes: &[NodeReport]) -> Vec<Finding> {
             None => finding(
                 Severity::Remark,
                 Kind::Clock,
-                format!("this machine's clock is {apart:.1} s {way}"),
+                format!("this machine's clock is {skew:.1} s {direction}"),
                 "No lock goes by it, but certificates do.",
                 "Have it kept right by NTP.",
             ),
@@ -336,13 +367,14 @@ fn clocks(nodes: &[NodeReport]) -> Vec<Finding> {
     found.collect()
 }
 
-/// By how many seconds two clocks differ, if that is surely more than one.
-fn apart(one: Clock, other: Clock) -> Option<f64> {
-    let apart = (one.ahead_secs - other.ahead_secs).abs();
-    (apart - one.uncertainty_secs - other.uncertainty_secs > 1.0).then_some(apart)
+/// Returns the difference between two clocks in seconds, if it exceeds one second even after
+/// subtracting the measurement uncertainty.
+fn skew(one: Clock, other: Clock) -> Option<f64> {
+    let skew = (one.ahead_secs - other.ahead_secs).abs();
+    (skew - one.uncertainty_secs - other.uncertainty_secs > 1.0).then_some(skew)
 }
 
-fn even(nodes: usize) -> Option<Finding> {
+fn even_node_count(nodes: usize) -> Option<Finding> {
     (nodes % 2 == 0).then(|| {
         finding(
             Severity::Remark,
@@ -352,4 +384,121 @@ fn even(nodes: usize) -> Option<Finding> {
             "Add a node, or leave one out.",
         )
     })
+}
+
+/// Classifies errors in finding the master of a Sentinel or cluster node. Without this, they would
+/// be reported as an unknown host or as a cluster that is not configured as one.
+fn discovery_failure(node: &NodeReport, config: &Config) -> Option<(Kind, &'static str)> {
+    let configured = config.nodes.iter().find(|configured| configured.name() == &*node.name)?;
+    let server_error = node.error.as_ref().and_then(ServerError::told);
+    if configured.is_cluster() {
+        let is_unhealthy = matches!(server_error, Some(ServerError::Cluster | ServerError::Moved));
+        return is_unhealthy.then_some((
+            Kind::Cluster,
+            "See that each slot has a master that the others reach: CLUSTER INFO, CLUSTER NODES.",
+        ));
+    }
+    (configured.fails_over() && node.reached == Reached::Nothing).then_some((
+        Kind::Sentinels,
+        "See that most of its sentinels run, are open to this machine, and know the service by its name.",
+    ))
+}
+
+/// Warns if a node can fail over while the restart guard is off.
+fn unguarded_failover(node: &NodeReport, config: &Config) -> Option<Finding> {
+    let is_unguarded = node.master.is_some() && config.restart_guard == RestartGuard::Off;
+    is_unguarded.then(|| {
+        finding(
+            Severity::Warning,
+            Kind::Failover,
+            "it fails over, and votes again at once",
+            "Locks that were not copied by then are given to others, and so are those that the master before still grants.",
+            "Set `restart_guard`, and `ttl_max`.",
+        )
+    })
+}
+
+/// Warns if `min-replicas-to-write` would block a node's writes after a failover.
+fn lone_replica(node: &NodeReport, _: &Config) -> Option<Finding> {
+    let is_at_risk = node.master.is_some() && node.needs_replicas? && node.replicas? <= 1;
+    is_at_risk.then(|| {
+        finding(
+            Severity::Warning,
+            Kind::LoneReplica,
+            "it takes no locks without its only replica (min-replicas-to-write)",
+            "When it fails over there is none, and no vote until the server before is back as one.",
+            "CONFIG SET min-replicas-to-write 0 on both, or add a replica. Locks do without that setting.",
+        )
+    })
+}
+
+/// Reports sentinel addresses that let a minority of sentinels choose the master.
+pub(super) fn sentinel_addresses(node: &NodeReport, census: &Census) -> Option<Finding> {
+    let found = match census.warning() {
+        Some(warning) => finding(
+            Severity::Warning,
+            Kind::SentinelAddresses,
+            warning,
+            "A minority of sentinels can choose the master. Clients that reach different sentinels can hold the same lock.",
+            "List each sentinel once, by its own address and not through a load balancer. SENTINEL RESET clears removed sentinels.",
+        ),
+        None if census.is_unverified() => finding(
+            Severity::Remark,
+            Kind::SentinelAddresses,
+            "a sentinel refuses INFO or SENTINEL MASTER",
+            "A load balancer or a quick restart of the master can go unnoticed, and the first client after a failover waits out the whole quarantine.",
+            "On each sentinel: ACL SETUSER USER +info +sentinel|master",
+        ),
+        None => return None,
+    };
+    Some(for_node(node, found))
+}
+
+/// Returns one finding for each group of missing ACL rules that have the same effect.
+fn missing_permissions(node: &NodeReport) -> Vec<Finding> {
+    let mut groups: Vec<(Severity, String, Vec<&str>)> = Vec::new();
+    for rule in &node.missing_rights {
+        let (severity, means) = missing_rule_effect(rule, node);
+        match groups.iter_mut().find(|(_, known, _)| *known == means) {
+            Some((.., rules)) => rules.push(rule),
+            None => groups.push((severity, means, vec![rule])),
+        }
+    }
+    let findings = groups.into_iter().map(|(severity, means, rules)| {
+        let rules = rules.join(" ");
+        let remedy = match severity {
+            Severity::Warning if rules.starts_with('~') => {
+                "To lock other resources: ACL SETUSER USER ~PATTERN".into()
+            }
+            Severity::Fault | Severity::Warning => format!("ACL SETUSER USER {rules}"),
+            Severity::Remark => format!("If that matters: ACL SETUSER USER {rules}"),
+        };
+        finding(severity, Kind::Rights, format!("{LACKS} {rules}"), &means, remedy)
+    });
+    findings.collect()
+}
+
+/// Returns the severity and the consequence of lacking one ACL rule, from the permission table.
+fn missing_rule_effect(rule: &str, node: &NodeReport) -> (Severity, String) {
+    let no_vote = || (Severity::Fault, LOCKS.without.into());
+    let permission = match Permission::ALL.iter().find(|permission| permission.rule() == rule) {
+        Some(permission) => *permission,
+        // With a closing brace, it is the pattern of a key prefix that starts with a hash tag.
+        None if rule.starts_with("~{") && !rule.contains('}') => Permission::CounterKeys,
+        None if rule.starts_with('~') => {
+            let means = "Only resources that the user's key patterns cover can be locked.";
+            return (Severity::Warning, means.into());
+        }
+        None => return no_vote(),
+    };
+    let needs_it = |feature: &Feature| feature.needs.contains(&permission);
+    if needs_it(&LOCKS) || needs_it(&SCRIPTS) && node.scripts != Some(true) {
+        return no_vote();
+    }
+    let severity = if needs_it(&SLOT_MIGRATION) { Severity::Warning } else { Severity::Remark };
+    // A node that lacks the permissions for failover detection fails its handshake instead.
+    let affected = FEATURES
+        .iter()
+        .filter(|it| matches!(it.scope, Scope::All | Scope::Cluster) && needs_it(it));
+    (severity, affected.map(|feature| feature.without).collect::<Vec<_>>().join(" "))
 }

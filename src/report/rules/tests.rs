@@ -1,10 +1,10 @@
-//! Each rule by itself, on one node of three that is not as the others are.
+//! Tests of the rules. Most change one of three healthy nodes and check the findings.
 
 use super::*;
 use crate::{config::Builder, types::node_report::Encryption};
 
-/// One about which there is nothing to say.
-fn well(number: u8) -> NodeReport {
+/// Returns the report of a node that causes no findings.
+fn healthy(number: u8) -> NodeReport {
     NodeReport {
         name: number.to_string().into(),
         reached: Reached::Server,
@@ -35,32 +35,35 @@ fn config(guard: RestartGuard) -> Config {
     builder.restart_guard(guard).parse().unwrap()
 }
 
-type Said = (Severity, Kind, Vec<Box<str>>);
+type Summary = (Severity, Kind, Vec<Box<str>>);
 type Change = fn(&mut NodeReport);
 
-fn said(nodes: &[NodeReport], guard: RestartGuard) -> Vec<Said> {
+fn summarize(nodes: &[NodeReport], guard: RestartGuard) -> Vec<Summary> {
     let findings = findings(nodes, &config(guard));
     findings.into_iter().map(|finding| (finding.severity, finding.kind, finding.nodes)).collect()
 }
 
-/// What is said if the second of three nodes is changed so.
-fn of_the_second(change: impl FnOnce(&mut NodeReport)) -> Vec<Said> {
-    of_the_second_with(RestartGuard::default(), change)
+/// Returns the findings after applying `change` to the second of three healthy nodes.
+fn with_second_changed(change: impl FnOnce(&mut NodeReport)) -> Vec<Summary> {
+    with_guard_and_second_changed(RestartGuard::default(), change)
 }
 
-fn of_the_second_with(guard: RestartGuard, change: impl FnOnce(&mut NodeReport)) -> Vec<Said> {
-    let mut nodes = [well(1), well(2), well(3)];
+fn with_guard_and_second_changed(
+    guard: RestartGuard,
+    change: impl FnOnce(&mut NodeReport),
+) -> Vec<Summary> {
+    let mut nodes = [healthy(1), healthy(2), healthy(3)];
     change(&mut nodes[1]);
-    said(&nodes, guard)
+    summarize(&nodes, guard)
 }
 
-fn second(severity: Severity, kind: Kind) -> Vec<Said> {
+fn second(severity: Severity, kind: Kind) -> Vec<Summary> {
     vec![(severity, kind, vec!["2".into()])]
 }
 
 #[test]
-fn nothing_is_said_of_what_is_well_or_unknown() {
-    assert_eq!(of_the_second(|_| {}), []);
+fn healthy_or_unknown_values_cause_no_findings() {
+    assert_eq!(with_second_changed(|_| {}), []);
     let silent = |node: &mut NodeReport| {
         *node = NodeReport { reached: Reached::Server, name: "2".into(), ..NodeReport::default() };
     };
@@ -70,12 +73,12 @@ fn nothing_is_said_of_what_is_well_or_unknown() {
         RestartGuard::Always,
         RestartGuard::TrustPersisted,
     ] {
-        assert_eq!(of_the_second_with(guard, silent), []);
+        assert_eq!(with_guard_and_second_changed(guard, silent), []);
     }
 }
 
 #[test]
-fn each_reason_for_having_no_vote_has_its_name() {
+fn node_errors_map_to_finding_kinds() {
     let io = || NodeError::from(io::Error::other("x"));
     let server = |text: &str| NodeError::Server(text.into());
     let tls = || NodeError::Config("x".into());
@@ -95,11 +98,11 @@ fn each_reason_for_having_no_vote_has_its_name() {
         (Reached::Server, server("OOM x"), Kind::Refuses),
     ] {
         let shown = format!("{reached:?}, {error:?}");
-        let found = of_the_second(|node| (node.reached, node.error) = (reached, Some(error)));
+        let found = with_second_changed(|node| (node.reached, node.error) = (reached, Some(error)));
         assert_eq!(found, second(Severity::Fault, kind), "{shown}");
     }
-    // Over TLS it is not that.
-    let found = of_the_second(|node| {
+    // A connection that already uses TLS is not reported as `WantsTls`.
+    let found = with_second_changed(|node| {
         let (left, lifetime) = (DAY * 80, DAY * 90);
         node.tls = Some(Encryption { version: "".into(), issuer: "".into(), left, lifetime });
         (node.reached, node.error) = (Reached::Channel, Some(io()));
@@ -110,7 +113,7 @@ fn each_reason_for_having_no_vote_has_its_name() {
         (|node| node.role = Some("active-replica".into()), Kind::Replica),
     ];
     for (change, kind) in cases {
-        let found = of_the_second(|node| {
+        let found = with_second_changed(|node| {
             node.error = Some(NodeError::Config("no independent master".into()));
             change(node);
         });
@@ -119,34 +122,34 @@ fn each_reason_for_having_no_vote_has_its_name() {
 }
 
 #[test]
-fn a_missing_right_is_as_bad_as_what_it_is_for() {
-    let of = |rights: &[&str], scripts| {
-        of_the_second(|node| {
-            node.missing_rights = rights.iter().map(|right| (*right).into()).collect();
+fn missing_permission_severity_depends_on_the_feature() {
+    let check = |missing: &[&str], scripts| {
+        with_second_changed(|node| {
+            node.missing_rights = missing.iter().map(|rule| (*rule).into()).collect();
             node.scripts = Some(scripts);
-            // What the server says is not said beside it.
-            let is_bad = !scripts || rights.contains(&"+del");
+            // The server's error must not produce a second finding.
+            let is_bad = !scripts || missing.contains(&"+del");
             node.error = is_bad.then(|| NodeError::Auth("the user may not".into()));
         })
     };
-    assert_eq!(of(&["+del"], true), second(Severity::Fault, Kind::Rights));
-    assert_eq!(of(&["+eval", "+evalsha"], false), second(Severity::Fault, Kind::Rights));
-    for right in ["+evalsha", "+hset", "+info", "+mget", "+pttl", "+script|load", "+time"] {
-        assert_eq!(of(&[right], true), second(Severity::Remark, Kind::Rights), "{right}");
+    assert_eq!(check(&["+del"], true), second(Severity::Fault, Kind::Rights));
+    assert_eq!(check(&["+eval", "+evalsha"], false), second(Severity::Fault, Kind::Rights));
+    for rule in ["+evalsha", "+hset", "+info", "+mget", "+pttl", "+script|load", "+time"] {
+        assert_eq!(check(&[rule], true), second(Severity::Remark, Kind::Rights), "{rule}");
     }
-    let mut node = well(1);
+    let mut node = healthy(1);
     node.missing_rights = ["+get", "+hget", "+del"].map(Into::into).into();
-    let found = rights(&node);
-    let said: Vec<_> = found.iter().map(|finding| &*finding.what).collect();
-    assert_eq!(said, ["the user lacks +get +del", "the user lacks +hget"]);
+    let found = missing_permissions(&node);
+    let texts: Vec<_> = found.iter().map(|finding| &*finding.what).collect();
+    assert_eq!(texts, ["the user lacks +get +del", "the user lacks +hget"]);
     assert!(found[0].remedy.ends_with("ACL SETUSER USER +get +del"));
-    // The script that counts asks who the server is.
+    // The fencing script runs `INFO` to identify the server.
     node.missing_rights = ["+info"].map(Into::into).into();
-    assert!(rights(&node)[0].means.contains("fencing tokens"));
+    assert!(missing_permissions(&node)[0].means.contains("fencing tokens"));
 }
 
 #[test]
-fn what_may_go_wrong_is_a_warning() {
+fn risks_are_warnings() {
     let cases: [(Change, Kind); 5] = [
         (|node| node.memory_bytes_max = Some(1 << 30), Kind::Eviction),
         (
@@ -168,10 +171,10 @@ fn what_may_go_wrong_is_a_warning() {
         ),
     ];
     for (change, kind) in cases {
-        assert_eq!(of_the_second(change), second(Severity::Warning, kind), "{kind:?}");
+        assert_eq!(with_second_changed(change), second(Severity::Warning, kind), "{kind:?}");
     }
-    // Renewed each day, and not late.
-    let found = of_the_second(|node| {
+    // A one-day certificate with a third of its lifetime left is not overdue.
+    let found = with_second_changed(|node| {
         let (left, lifetime) = (DAY / 3, DAY);
         node.tls = Some(Encryption { version: "".into(), issuer: "".into(), left, lifetime });
     });
@@ -179,36 +182,36 @@ fn what_may_go_wrong_is_a_warning() {
 }
 
 #[test]
-fn what_the_guard_sees_to_is_no_warning() {
-    let forgetful = |node: &mut NodeReport| node.append_only = Some(false);
+fn persistence_findings_depend_on_the_restart_guard() {
+    let no_persistence = |node: &mut NodeReport| node.append_only = Some(false);
     for (guard, expected) in [
         (RestartGuard::Off, second(Severity::Warning, Kind::NoPersistence)),
         (RestartGuard::AfterChange, second(Severity::Remark, Kind::NoPersistence)),
         (RestartGuard::Always, vec![]),
         (RestartGuard::TrustPersisted, vec![]),
     ] {
-        assert_eq!(of_the_second_with(guard, forgetful), expected, "{guard:?}");
+        assert_eq!(with_guard_and_second_changed(guard, no_persistence), expected, "{guard:?}");
     }
     let late = |node: &mut NodeReport| node.appendfsync = Some("everysec".into());
-    assert_eq!(of_the_second(late), []);
-    let trusted = of_the_second_with(RestartGuard::TrustPersisted, late);
+    assert_eq!(with_second_changed(late), []);
+    let trusted = with_guard_and_second_changed(RestartGuard::TrustPersisted, late);
     assert_eq!(trusted, second(Severity::Remark, Kind::NoPersistence));
 }
 
 #[test]
-fn of_a_node_that_fails_over_other_things_matter() {
-    let led = |node: &mut NodeReport| {
+fn failover_nodes_are_checked_for_guard_and_replicas() {
+    let with_master = |node: &mut NodeReport| {
         (node.master, node.append_only) = (Some("10.0.0.7:6379".into()), Some(true));
         (node.replicas, node.needs_replicas) = (Some(1), Some(false));
     };
     for guard in [RestartGuard::AfterChange, RestartGuard::Always, RestartGuard::TrustPersisted] {
-        assert_eq!(of_the_second_with(guard, led), [], "{guard:?}");
+        assert_eq!(with_guard_and_second_changed(guard, with_master), [], "{guard:?}");
     }
-    let unguarded = of_the_second_with(RestartGuard::Off, led);
+    let unguarded = with_guard_and_second_changed(RestartGuard::Off, with_master);
     assert_eq!(unguarded, second(Severity::Warning, Kind::Failover));
     let needing = |replicas| {
-        of_the_second(|node| {
-            led(node);
+        with_second_changed(|node| {
+            with_master(node);
             (node.replicas, node.needs_replicas) = (Some(replicas), Some(true));
         })
     };
@@ -217,34 +220,34 @@ fn of_a_node_that_fails_over_other_things_matter() {
 }
 
 #[test]
-fn one_young_node_is_a_warning_and_a_young_cluster_is_none() {
+fn recent_restart_is_a_warning_unless_all_nodes_restarted() {
     let start: Change = |node| {
         (node.uptime, node.append_only) = (Some(Duration::from_secs(10)), Some(false));
     };
-    let of = |change: Change| {
-        let found = of_the_second_with(RestartGuard::Always, change);
+    let check = |change: Change| {
+        let found = with_guard_and_second_changed(RestartGuard::Always, change);
         assert_eq!(found, second(Severity::Warning, Kind::Young));
     };
-    of(start);
-    of(|node| node.stays_away = Some(Duration::from_secs(3)));
-    let kept = of_the_second(|node| node.uptime = Some(Duration::ZERO));
-    assert_eq!(kept, [], "it has kept its locks");
-    let mut nodes = [well(1), well(2), NodeReport { uptime: None, ..well(3) }];
+    check(start);
+    check(|node| node.stays_away = Some(Duration::from_secs(3)));
+    let kept = with_second_changed(|node| node.uptime = Some(Duration::ZERO));
+    assert_eq!(kept, [], "a node with an append-only file keeps its locks");
+    let mut nodes = [healthy(1), healthy(2), NodeReport { uptime: None, ..healthy(3) }];
     nodes[..2].iter_mut().for_each(start);
     let all = ["1", "2"].map(Into::into).to_vec();
-    assert_eq!(said(&nodes, RestartGuard::Always), [(Severity::Remark, Kind::Young, all)]);
+    assert_eq!(summarize(&nodes, RestartGuard::Always), [(Severity::Remark, Kind::Young, all)]);
 }
 
 fn votes(nodes: &[NodeReport]) -> Vec<bool> {
     let config = config(RestartGuard::default());
-    (0..nodes.len()).map(|place| has_vote(&nodes[place], &nodes[..place], &config)).collect()
+    (0..nodes.len()).map(|index| has_vote(&nodes[index], &nodes[..index], &config)).collect()
 }
 
 #[test]
-fn who_answers_too_late_has_no_vote() {
-    let mut nodes = [well(1), well(2), well(3)];
+fn slow_node_has_no_vote() {
+    let mut nodes = [healthy(1), healthy(2), healthy(3)];
     nodes[1].round_trip = Some(Duration::from_millis(50));
-    assert_eq!(said(&nodes, RestartGuard::default()), second(Severity::Fault, Kind::Slow));
+    assert_eq!(summarize(&nodes, RestartGuard::default()), second(Severity::Fault, Kind::Slow));
     assert_eq!(votes(&nodes), [true, false, true]);
 }
 
@@ -253,48 +256,48 @@ fn one_server_has_one_vote() {
     let ways: [Change; 2] =
         [|node| node.run_ids = vec!["1".into()], |node| node.replication_id = Some("r1".into())];
     for change in ways {
-        let mut nodes = [well(1), well(2), well(3)];
+        let mut nodes = [healthy(1), healthy(2), healthy(3)];
         change(&mut nodes[1]);
         let expected = second(Severity::Fault, Kind::SameServer);
-        assert_eq!(said(&nodes, RestartGuard::default()), expected);
+        assert_eq!(summarize(&nodes, RestartGuard::default()), expected);
         assert_eq!(votes(&nodes), [true, false, true]);
     }
-    let found = of_the_second(|node| node.run_ids.push("other".into()));
+    let found = with_second_changed(|node| node.run_ids.push("other".into()));
     assert_eq!(found, second(Severity::Fault, Kind::SeveralServers));
 }
 
 #[test]
-fn the_clock_that_is_alone_is_wrong() {
-    let of = |clocks: &[f64]| {
+fn clock_that_disagrees_with_the_majority_is_reported() {
+    let check = |clocks: &[f64]| {
         let nodes = clocks
             .iter()
             .zip(1..)
-            .map(|(ahead, number)| NodeReport { clock: Some(clock(*ahead)), ..well(number) });
+            .map(|(ahead, number)| NodeReport { clock: Some(clock(*ahead)), ..healthy(number) });
         let findings = super::clocks(&nodes.collect::<Vec<_>>());
         findings
             .into_iter()
             .map(|finding| (finding.nodes.concat(), finding.what))
             .collect::<Vec<_>>()
     };
-    let clocks_said = |expected: &[(&str, &str)]| -> Vec<(String, Box<str>)> {
+    let owned = |expected: &[(&str, &str)]| -> Vec<(String, Box<str>)> {
         expected.iter().map(|(node, what)| ((*node).into(), (*what).into())).collect()
     };
-    assert_eq!(of(&[0.9, 0.0, -0.1]), []);
-    assert_eq!(of(&[5.0]), clocks_said(&[("1", "its clock is 5.0 s ahead")]));
-    assert_eq!(of(&[0.0, -5.0, 0.1]), clocks_said(&[("2", "its clock is 5.0 s behind")]));
-    assert_eq!(of(&[5.0, 5.0, 5.0]), clocks_said(&[("", "this machine's clock is 5.0 s behind")]));
+    assert_eq!(check(&[0.9, 0.0, -0.1]), []);
+    assert_eq!(check(&[5.0]), owned(&[("1", "its clock is 5.0 s ahead")]));
+    assert_eq!(check(&[0.0, -5.0, 0.1]), owned(&[("2", "its clock is 5.0 s behind")]));
+    assert_eq!(check(&[5.0, 5.0, 5.0]), owned(&[("", "this machine's clock is 5.0 s behind")]));
 }
 
 #[test]
-fn the_worst_comes_first_and_the_same_is_said_once() {
-    let mut nodes = [well(1), well(2), well(3), well(4)];
+fn findings_are_sorted_by_severity_and_merged() {
+    let mut nodes = [healthy(1), healthy(2), healthy(3), healthy(4)];
     nodes[0].append_only = Some(false);
     nodes[2].append_only = Some(false);
     nodes[1].memory_bytes_max = Some(1 << 30);
     nodes[3].error = Some(NodeError::Server("OOM x".into()));
     let names = |names: &[&str]| names.iter().map(|name| (*name).into()).collect();
     assert_eq!(
-        said(&nodes, RestartGuard::default()),
+        summarize(&nodes, RestartGuard::default()),
         [
             (Severity::Fault, Kind::Refuses, names(&["4"])),
             (Severity::Warning, Kind::Eviction, names(&["2"])),
