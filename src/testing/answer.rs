@@ -1,4 +1,4 @@
-//! Asking a server something, apart from any locker.
+//! A minimal blocking RESP2 client for sending commands directly to a test server.
 
 use std::{
     io::{self, BufRead, BufReader, Write},
@@ -7,27 +7,28 @@ use std::{
     time::Duration,
 };
 
-/// A server's answer to [`Server::command`](super::Server::command).
+/// A server's reply to [`Server::command`](super::Server::command).
 #[derive(Clone, Debug, Eq, PartialEq)]
-#[allow(clippy::exhaustive_enums)] // these are all that RESP2 has
+#[allow(clippy::exhaustive_enums)] // RESP2 has no other types
 pub enum Answer {
-    /// An array.
+    /// An array of replies.
     Array(Vec<Self>),
-    /// An error's text.
+    /// An error reply, with its message.
     Error(String),
-    /// An integer.
+    /// An integer reply.
     Integer(i64),
-    /// The null of a bulk or an array.
+    /// A null bulk string or a null array.
     Null,
-    /// A bulk or a simple string, as far as it is UTF-8.
+    /// A bulk string or a simple string. Invalid UTF-8 in a bulk string is replaced with `U+FFFD`.
     Text(String),
 }
 
 impl Answer {
-    pub(super) fn ask(socket: &Path, args: &[&str]) -> io::Result<Self> {
+    /// Sends one command over a new connection to `socket` and returns the reply.
+    pub(super) fn request(socket: &Path, args: &[&str]) -> io::Result<Self> {
         let mut stream = UnixStream::connect(socket)?;
-        stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
-        stream.set_write_timeout(Some(ANSWER_TIMEOUT))?;
+        stream.set_read_timeout(Some(IO_TIMEOUT))?;
+        stream.set_write_timeout(Some(IO_TIMEOUT))?;
         let mut request = format!("*{}\r\n", args.len());
         for arg in args {
             request.push_str(&format!("${}\r\n{arg}\r\n", arg.len()));
@@ -36,7 +37,8 @@ impl Answer {
         Self::read(&mut BufReader::new(stream))
     }
 
-    /// Reads RESP2, trusting the server: this is for tests. The product's decoder does not.
+    /// Reads one RESP2 reply. Unlike the locker's decoder, this trusts the lengths that the server
+    /// sends, so it is only suitable for tests.
     fn read(from: &mut impl BufRead) -> io::Result<Self> {
         let bad = || io::Error::new(io::ErrorKind::InvalidData, "not an answer");
         let mut line = String::new();
@@ -63,4 +65,4 @@ impl Answer {
     }
 }
 
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const IO_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,7 +1,7 @@
-//! What a service needs to test how it uses locks: nodes without servers, real servers, and what can go wrong with either.
+//! Utilities for testing code that uses locks: in-process nodes, real servers and fault injection.
 //!
-//! In a unit test a [`Cluster`] stands for the nodes. It is in the test's own process, and its [`Outcome`] says what becomes of
-//! locks:
+//! For unit tests, a [`Cluster`] simulates the nodes inside the test process. Set its [`Outcome`]
+//! to control how lock requests end:
 //!
 //! ```
 //! use quorlock::{AcquireError, Locker, testing::{Cluster, Outcome}};
@@ -17,22 +17,23 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! `examples/tested_service.rs` has a service with such tests. In a build without optimization most of their time goes into
-//! computing; `opt-level = 1` for this crate alone, under `[profile.dev.package.quorlock]` in your `Cargo.toml`, makes that a
-//! quarter.
+//! See `examples/tested_service.rs` for a service with such tests. In an unoptimized build these
+//! tests are CPU-bound. They run about four times as fast with `opt-level = 1` under
+//! `[profile.dev.package.quorlock]` in your `Cargo.toml`.
 //!
 //! # Real servers
 //!
-//! [`Servers`] are started on demand and never left behind. What goes wrong with them has a name each:
+//! [`Servers`] starts `redis-server` or `valkey-server` processes and stops them when it is
+//! dropped. These methods simulate failures:
 //!
-//! | what | how |
+//! | Failure | Method |
 //! | --- | --- |
-//! | a lock is lost now | [`Locker::lose`](crate::Locker::lose) |
-//! | a lock's key is gone | [`Servers::take_away`] |
-//! | connections are cut, slow, silent or refused | [`Network::cause`] |
-//! | a server hangs, and goes on | [`Server::pause`], [`Server::resume`] |
-//! | a server dies | [`Server::kill`] |
-//! | servers are restarted, with their data or without | [`Servers::restart`] |
+//! | A held lock is lost immediately | [`Locker::lose`](crate::Locker::lose) |
+//! | A lock's key disappears | [`Servers::take_away`] |
+//! | Connections are cut, delayed, unresponsive or refused | [`Network::cause`] |
+//! | A server hangs and recovers | [`Server::pause`], [`Server::resume`] |
+//! | A server crashes | [`Server::kill`] |
+//! | Servers restart, with or without their data | [`Servers::restart`] |
 //!
 //! ```
 //! use std::time::Duration;
@@ -48,31 +49,37 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! Each server has a directory of its own, a Unix socket in it, and a free port on loopback. It runs under a
-//! shell that waits for a pipe from this process to close: when the process ends, in whatever way, the server
-//! is killed and its directory removed.
+//! Each server has its own temporary directory, a Unix socket in that directory, and a free
+//! loopback port. A supervisor shell kills the server and removes the directory when the test
+//! process exits, even if it crashes or is killed.
 
 mod answer;
-mod builder;
 mod cluster;
-#[doc(hidden)]
-pub mod model;
 mod network;
-mod place;
 mod process;
-#[doc(hidden)]
-pub mod proxy;
-#[doc(hidden)]
-pub mod random;
 mod server;
 mod servers;
 
+// These modules are public only for this crate's own tests, benchmarks and fuzz targets.
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub mod model;
+#[cfg(not(feature = "internals"))]
+mod model;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub mod proxy;
+#[cfg(not(feature = "internals"))]
+mod proxy;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub mod random;
+
 pub use self::{
     answer::Answer,
-    builder::ServerBuilder,
     cluster::{Cluster, Node, Outcome},
     network::Network,
     proxy::{Fault, Proxy},
-    server::{Data, Server},
+    server::{Data, Server, ServerBuilder},
     servers::Servers,
 };

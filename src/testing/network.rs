@@ -1,10 +1,14 @@
-//! A way to real nodes on which things go wrong when a test wants it.
+//! Fault injection between lockers and a set of real servers.
 
 use std::{io, ops::Deref};
 
 use super::proxy::{Fault, Proxy};
 
-/// A [`Proxy`] before each node. Derefs to a slice of them.
+/// A set of proxies, one in front of each node, that inject network faults.
+///
+/// A `Network` dereferences to a slice of [`Proxy`], so indexing selects a single node.
+///
+/// # Examples
 ///
 /// ```
 /// use std::time::Duration;
@@ -29,35 +33,36 @@ pub struct Network {
 }
 
 impl Network {
-    /// To the nodes at these URLs, with no faults yet.
+    /// Starts a proxy in front of each of the given node URLs. No fault is active initially.
     ///
     /// # Errors
     ///
-    /// As [`Proxy::start`].
+    /// See [`Proxy::start`].
     pub fn before(urls: impl IntoIterator<Item: AsRef<str>>) -> io::Result<Self> {
         let proxies = urls.into_iter().map(Proxy::start).collect::<io::Result<_>>()?;
         Ok(Self { proxies })
     }
 
-    /// Where lockers are to connect in place of the nodes, in order.
+    /// Returns the URLs that lockers should use instead of the nodes' own, in the same order.
     pub fn urls(&self) -> Vec<String> {
         self.iter().map(Proxy::url).collect()
     }
 
-    /// From now on this happens to all connections, in place of what was before.
+    /// Injects `fault` into the connections to all nodes, replacing any previous fault.
     ///
     /// # Errors
     ///
-    /// As [`Proxy::cause`].
+    /// See [`Proxy::cause`].
+    #[doc(alias = "inject")]
     pub fn cause(&self, fault: Fault) -> io::Result<()> {
         self.iter().try_for_each(|proxy| proxy.cause(fault))
     }
 
-    /// From now on all passes, and so does what was held up.
+    /// Removes the faults from all proxies and delivers any data that they held back.
     ///
     /// # Errors
     ///
-    /// As [`Proxy::cause`].
+    /// See [`Proxy::cause`].
     pub fn heal(&self) -> io::Result<()> {
         self.iter().try_for_each(Proxy::heal)
     }

@@ -1,5 +1,5 @@
-//! A server's process, and the shell that it runs under, which sees to it and its directory should we be gone, in
-//! whatever way.
+//! A test server's process, and the supervisor shell that kills it and removes its directory if the
+//! test process dies.
 
 use std::{
     fs,
@@ -16,18 +16,20 @@ pub(super) struct Process {
     pub(super) pid: Pid,
 }
 
-/// The shell with the server to start, which lacks only its arguments.
-pub(super) fn watched(server: &Path, dir: &Path) -> Command {
+/// Returns the command that runs `server` under a supervisor shell. The caller appends the server's
+/// arguments.
+pub(super) fn supervised(server: &Path, dir: &Path) -> Command {
     let mut shell = Command::new("/bin/sh");
-    shell.arg("-c").arg(WATCH).arg("quorlock-server").arg(dir).arg(server);
+    shell.arg("-c").arg(SUPERVISOR).arg("quorlock-server").arg(dir).arg(server);
     shell.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-    // Apart from our group: a Ctrl-C at the terminal is for us, and we see to the server.
+    // Use a separate process group, so that Ctrl-C reaches only the test process and the supervisor
+    // can clean up afterwards.
     shell.process_group(0);
     shell
 }
 
 impl Process {
-    /// What the shell says that it has started.
+    /// Reads the server's process ID from the supervisor's output.
     pub(super) fn read(shell: &mut Child) -> io::Result<Self> {
         let mut line = String::new();
         if let Some(stdout) = &mut shell.stdout {
@@ -38,8 +40,10 @@ impl Process {
         Ok(Self { pid })
     }
 
-    /// Nobody waits for the server but a shell that does not, so it may be there as a zombie, which a signal
-    /// would still reach.
+    /// Returns `true` if the process exists and is not a zombie.
+    ///
+    /// The supervisor reaps the server only on request, so a server that has exited can remain as a
+    /// zombie, which still accepts signals.
     pub(super) fn is_alive(self) -> bool {
         if test_kill_process(self.pid).is_err() {
             return false;
@@ -47,16 +51,19 @@ impl Process {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid.as_raw_nonzero()));
         match stat {
             Ok(stat) => !stat.rsplit(')').next().is_some_and(|rest| rest.starts_with(" Z")),
-            // No such file, or no such file system.
+            // The process is gone, unless this system has no `/proc`.
             Err(_) => !Path::new("/proc/self/stat").exists(),
         }
     }
 }
 
-/// Starts the server, says its pid, and outlives us by as long as it takes to kill it. The server's pid is
-/// nobody else's until the shell has waited for it. With the server buried it goes on to look after the
-/// directory, until it is told to keep it.
-const WATCH: &str = "
+/// The supervisor's shell script.
+///
+/// It starts the server, prints its process ID, and waits for a line or end of file on stdin. It
+/// then kills and reaps the server. The ID cannot be reused before that, so the signal cannot reach
+/// another process. After the line `reap`, it waits for a second line. Finally it removes the
+/// directory, unless the last line was `keep`.
+const SUPERVISOR: &str = "
     trap '' INT TERM HUP
     dir=$1
     shift
@@ -66,6 +73,6 @@ const WATCH: &str = "
     read -r word
     kill -9 $!
     wait $!
-    [ \"$word\" != bury ] || read -r word
+    [ \"$word\" != reap ] || read -r word
     [ \"$word\" = keep ] || rm -rf \"$dir\"
 ";

@@ -1,6 +1,7 @@
-//! A stream of numbers that is its seed, and nothing else: SplitMix64 (Steele, Lea and Flood, 2014).
-#![allow(clippy::as_conversions, clippy::exhaustive_structs, clippy::should_implement_trait)] // for tests that draw small numbers
+//! A deterministic random number generator for tests: SplitMix64 (Steele, Lea and Flood, 2014).
+#![allow(clippy::as_conversions, clippy::exhaustive_structs, clippy::should_implement_trait)] // test-only code
 
+/// A generator whose output depends only on its seed.
 #[derive(Clone, Debug)]
 pub struct Random(pub u64);
 
@@ -13,16 +14,17 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// Evenly from `0..n`; 0 for an empty range.
+    /// Returns a uniform value in `0..n`, or 0 if `n` is 0.
     pub fn below(&mut self, n: u64) -> u64 {
         ((u128::from(self.next()) * u128::from(n)) >> 64) as u64
     }
 
-    /// Evenly from `min..=max`.
+    /// Returns a uniform value in `min..=max`.
     pub fn between(&mut self, min: u64, max: u64) -> u64 {
         min + self.below(max.saturating_sub(min) + 1)
     }
 
+    /// Returns `true` with a probability of `chance` in 1000.
     pub fn permille(&mut self, chance: u32) -> bool {
         self.below(1000) < u64::from(chance)
     }
@@ -35,7 +37,8 @@ impl Random {
         from[self.below(from.len() as u64) as usize]
     }
 
-    /// Around `mean`, and now and then much more or next to nothing.
+    /// Returns a value that is usually within 50% of `mean`, but occasionally near zero or up to
+    /// four times as large.
     pub fn about(&mut self, mean: u64) -> u64 {
         match self.below(16) {
             0 => self.below(mean / 8 + 1),

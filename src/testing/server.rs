@@ -1,11 +1,12 @@
-//! One server, with its process, its directory and its port, from the first start to the drop.
+//! One test server, with its options, process, temporary directory and port.
 
 use std::{
     ffi::OsString,
     fs,
     io::{self, Write},
-    os::unix::fs::FileTypeExt,
-    path::PathBuf,
+    net::{Ipv4Addr, TcpListener},
+    os::unix::fs::{DirBuilderExt, FileTypeExt},
+    path::{Path, PathBuf},
     process::{Child, Command},
     thread,
     time::{Duration, Instant},
@@ -15,111 +16,198 @@ use rustix::process::{Signal, kill_process};
 
 use super::{
     answer::Answer,
-    place::{PORTS_TRIED_MAX, free_port, has_ipv6, new_dir},
-    process::{Process, watched},
+    process::{Process, supervised},
 };
 
-/// A running `redis-server` or `valkey-server`. Dropping it kills the server and removes its directory.
+/// A `redis-server` or `valkey-server` process for tests.
+///
+/// Dropping it kills the server and removes its directory.
 ///
 /// # Blocking
 ///
-/// Whatever starts, ends or asks it waits until that is done, for some seconds at most.
+/// Methods that start, stop or query the server block until they finish or time out, which takes
+/// seconds at most.
 #[derive(Debug)]
 pub struct Server {
     binary: PathBuf,
     args: Vec<OsString>,
-    /// Whether the port speaks TLS.
+    /// Whether the TCP port uses TLS.
     tls: bool,
     dir: PathBuf,
     port: u16,
-    /// The server's process, while it runs.
+    /// The server's process, or `None` after it was stopped.
     process: Option<Process>,
-    /// Sees to the server and the directory should we be gone. There is one from the first start on.
+    /// The supervisor shell, which cleans up if the test process dies. Set on the first start.
     shell: Option<Child>,
 }
 
-/// What becomes of a server's data when it is restarted.
+/// Whether a restarted server keeps its data.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-#[allow(clippy::exhaustive_enums)] // there is no third way
+#[allow(clippy::exhaustive_enums)] // data is either kept or not
 pub enum Data {
-    /// What was written to disk is loaded again: with [`ServerBuilder::persistent`], everything.
-    ///
-    /// [`ServerBuilder::persistent`]: super::ServerBuilder::persistent
+    /// The server reloads its data from disk. This preserves all keys if it was started with
+    /// [`ServerBuilder::persistent`].
     Keep,
-    /// The server has forgotten everything.
+    /// The server starts empty.
     Wipe,
 }
 
+/// A builder for a [`Server`] with custom options. Created by [`Server::builder`].
+#[derive(Clone, Debug)]
+#[must_use = "a builder does nothing until the server is started"]
+pub struct ServerBuilder {
+    binary: Option<PathBuf>,
+    args: Vec<OsString>,
+    persistent: bool,
+    tls: bool,
+}
+
+impl ServerBuilder {
+    /// Sets the server executable.
+    ///
+    /// By default, the executable is located as described in [`Server::builder`].
+    pub fn binary(mut self, binary: impl Into<PathBuf>) -> Self {
+        self.binary = Some(binary.into());
+        self
+    }
+
+    /// Sets a server configuration directive, as in `config("maxclients", "1")`.
+    pub fn config(mut self, directive: &str, value: &str) -> Self {
+        self.args.extend([format!("--{directive}").into(), value.into()]);
+        self
+    }
+
+    /// Makes the server's TCP port accept only TLS connections. By default, it uses plain text.
+    ///
+    /// The arguments are PEM files with the server's certificate, its private key, and the
+    /// authorities that issue client certificates. Clients need no certificate unless you also call
+    /// `config("tls-auth-clients", "yes")` afterwards. The server must have been built with TLS
+    /// support.
+    pub fn tls(mut self, cert: &Path, key: &Path, ca: &Path) -> Self {
+        self.tls = true;
+        for (what, file) in [("cert-file", cert), ("key-file", key), ("ca-cert-file", ca)] {
+            self.args.extend([format!("--tls-{what}").into(), file.into()]);
+        }
+        self.config("tls-auth-clients", "no")
+    }
+
+    /// Sets whether the server keeps an append-only file, so that a [`restart`](Server::restart)
+    /// can preserve its data.
+    ///
+    /// The file is synced once per second. The default is `false`.
+    pub fn persistent(mut self, persistent: bool) -> Self {
+        self.persistent = persistent;
+        self
+    }
+
+    /// Starts the server and waits until it has loaded its data and replies to commands.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if no server executable is found, or if the server exits or does not reply
+    /// within 10 s. In the latter cases, the error includes the last lines of the server's log.
+    pub fn start(self) -> io::Result<Server> {
+        let binary = self.binary.map_or_else(find_binary, Ok)?;
+        let append_only = if self.persistent { "yes" } else { "no" };
+        let mut args: Vec<OsString> = Vec::new();
+        args.extend(["--appendonly", append_only, "--appendfsync", "everysec"].map(Into::into));
+        args.extend(["--save", ""].map(Into::into));
+        // The caller's directives go last, so that they override the defaults above.
+        args.extend(self.args);
+        Server::launch(binary, args, self.tls)
+    }
+}
+
 impl Server {
-    /// `redis://127.0.0.1:port`, or `rediss://` where it speaks TLS.
+    /// Starts a server with default options and no persistence.
+    ///
+    /// # Errors
+    ///
+    /// See [`ServerBuilder::start`].
+    pub fn start() -> io::Result<Self> {
+        Self::builder().start()
+    }
+
+    /// Returns a builder for a server with custom options.
+    ///
+    /// By default, the executable is the path in the `QUORLOCK_SERVER` environment variable. If
+    /// that is not set, it is `redis-server` or `valkey-server` from the `PATH`.
+    pub fn builder() -> ServerBuilder {
+        ServerBuilder { binary: None, args: Vec::new(), persistent: false, tls: false }
+    }
+
+    /// Returns the server's TCP URL: `redis://127.0.0.1:port`, or `rediss://…` if it uses TLS.
     pub fn tcp_url(&self) -> String {
         let scheme = if self.tls { "rediss" } else { "redis" };
         format!("{scheme}://127.0.0.1:{}", self.port)
     }
 
-    /// `unix:/path`.
+    /// Returns the URL of the server's Unix socket, in the form `unix:/path`.
     pub fn unix_url(&self) -> String {
         format!("unix:{}", self.socket_path().display())
     }
 
-    /// The port on 127.0.0.1, and on ::1 where there is IPv6. Kept over restarts.
+    /// Returns the port on which the server listens at 127.0.0.1, and at ::1 if IPv6 is available.
+    ///
+    /// The port stays the same across restarts.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// Where its Unix socket is. Kept over restarts.
+    /// Returns the path of the server's Unix socket, which stays the same across restarts.
     pub fn socket_path(&self) -> PathBuf {
         self.dir.join("s")
     }
 
-    /// The server's process, while it runs.
+    /// Returns the server's process ID, or `None` if the server was killed or terminated.
     pub fn pid(&self) -> Option<u32> {
         let process = self.process?;
         u32::try_from(process.pid.as_raw_nonzero().get()).ok()
     }
 
-    /// Kills it as a power cut would kill its process (`SIGKILL`), and waits until it is gone.
+    /// Kills the server with `SIGKILL` to simulate a crash, and waits for it to exit.
     ///
     /// # Errors
     ///
-    /// If it will not go.
+    /// Returns an error if the process does not exit within 10 s.
     pub fn kill(&mut self) -> io::Result<()> {
-        self.end(Signal::KILL)
+        self.stop(Signal::KILL)
     }
 
-    /// Asks it to end (`SIGTERM`), and waits until it has.
+    /// Shuts the server down with `SIGTERM` and waits for it to exit.
     ///
     /// # Errors
     ///
-    /// If it does not end within 10 s.
+    /// Returns an error if the process does not exit within 10 s.
     pub fn terminate(&mut self) -> io::Result<()> {
-        self.end(Signal::TERM)
+        self.stop(Signal::TERM)
     }
 
-    /// Stops its process (`SIGSTOP`): the system goes on taking connections and data for it, and nothing is
-    /// answered.
+    /// Suspends the server with `SIGSTOP`.
+    ///
+    /// The kernel still accepts connections and data, but the server does not reply.
     ///
     /// # Errors
     ///
-    /// If it does not run.
+    /// Returns an error if the server is not running.
     pub fn pause(&self) -> io::Result<()> {
         self.signal(Signal::STOP)
     }
 
-    /// Lets it go on after a [`pause`](Self::pause).
+    /// Resumes the server after a [`pause`](Self::pause).
     ///
     /// # Errors
     ///
-    /// If it does not run.
+    /// Returns an error if the server is not running.
     pub fn resume(&self) -> io::Result<()> {
         self.signal(Signal::CONT)
     }
 
-    /// Starts it again, on the same port and socket. A server that still runs is killed first.
+    /// Restarts the server on the same port and socket. If it is still running, it is killed first.
     ///
     /// # Errors
     ///
-    /// As [`ServerBuilder::start`](super::ServerBuilder::start).
+    /// See [`ServerBuilder::start`].
     pub fn restart(&mut self, data: Data) -> io::Result<()> {
         self.kill()?;
         if data == Data::Wipe {
@@ -132,26 +220,28 @@ impl Server {
                 }
             }
         }
-        // Another process may have taken its port, for as long as that runs.
+        // Retry, because another process may be using the port temporarily.
         let until = Instant::now() + START_TIMEOUT;
         loop {
             match self.run() {
                 Err(error)
                     if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < until =>
                 {
-                    thread::sleep(PORT_PAUSE);
+                    thread::sleep(PORT_RETRY_DELAY);
                 }
                 result => return result,
             }
         }
     }
 
-    /// Whether its process is there, paused or not.
+    /// Returns `true` if the server's process is alive, even if it is paused.
     pub fn is_running(&self) -> bool {
         self.process.is_some_and(Process::is_alive)
     }
 
-    /// Asks it something, apart from any locker.
+    /// Sends a command to the server over a new connection and returns the reply.
+    ///
+    /// # Examples
     ///
     /// ```
     /// use quorlock::testing::{Answer, Server};
@@ -164,16 +254,17 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// If it does not answer within 5 s.
+    /// Returns an error if the connection fails or the server does not reply within 5 s. An error
+    /// reply is returned as [`Answer::Error`].
     pub fn command(&self, args: &[&str]) -> io::Result<Answer> {
-        Answer::ask(&self.socket_path(), args)
+        Answer::request(&self.socket_path(), args)
     }
 
-    /// What a string key holds, if there is one.
+    /// Returns the value of a string key, or `None` if the key does not exist.
     ///
     /// # Errors
     ///
-    /// As [`command`](Self::command), and if the server answers with an error.
+    /// Returns an error if [`command`](Self::command) fails or the server replies with an error.
     pub fn get(&self, key: &str) -> io::Result<Option<String>> {
         match self.command(&["GET", key])? {
             Answer::Text(value) => Ok(Some(value)),
@@ -182,23 +273,26 @@ impl Server {
         }
     }
 
-    /// Deletes a key: the resource's name, behind the locker's [prefix](crate::Builder::key_prefix) if it has one.
+    /// Deletes a key.
+    ///
+    /// A lock's key is the locker's [key prefix](crate::Builder::key_prefix) followed by the
+    /// resource name.
     ///
     /// # Errors
     ///
-    /// As [`command`](Self::command).
+    /// See [`command`](Self::command).
     pub fn take_away(&self, key: &str) -> io::Result<()> {
         self.command(&["DEL", key]).map(drop)
     }
 
-    /// Starts one for the first time, with these arguments beside our own.
-    pub(super) fn launch(binary: PathBuf, args: Vec<OsString>, tls: bool) -> io::Result<Self> {
+    /// Starts a new server in a new directory on a free port, with `args` as extra arguments.
+    fn launch(binary: PathBuf, args: Vec<OsString>, tls: bool) -> io::Result<Self> {
         let dir = new_dir()?;
         let mut server = Self { binary, args, tls, dir, port: 0, process: None, shell: None };
         for _ in 0..PORTS_TRIED_MAX {
             server.port = free_port()?;
             match server.run() {
-                // Somebody took the port in between.
+                // Another process took the port after `free_port` checked it.
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
                 Err(error) => return Err(error),
                 Ok(()) => return Ok(server),
@@ -207,14 +301,15 @@ impl Server {
         Err(io::Error::new(io::ErrorKind::AddrInUse, "no free port was found"))
     }
 
+    /// Spawns the server and waits until it is ready.
     fn run(&mut self) -> io::Result<()> {
-        self.dismiss_shell()?;
-        let mut shell = self.shell().spawn()?;
+        self.stop_supervisor()?;
+        let mut shell = self.supervisor_command().spawn()?;
         self.process = Some(Process::read(&mut shell)?);
         self.shell = Some(shell);
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
-            // A refusal is an answer too.
+            // Any reply except `LOADING` means that the server is ready, even an error.
             match self.command(&["PING"]) {
                 Ok(Answer::Error(text)) if text.starts_with("LOADING") => {}
                 Ok(_) => return Ok(()),
@@ -222,14 +317,14 @@ impl Server {
             }
             if !self.is_running() || Instant::now() > deadline {
                 self.kill()?;
-                return Err(self.failure());
+                return Err(self.start_error());
             }
             thread::sleep(Duration::from_millis(2));
         }
     }
 
-    fn shell(&self) -> Command {
-        let mut shell = watched(&self.binary, &self.dir);
+    fn supervisor_command(&self) -> Command {
+        let mut shell = supervised(&self.binary, &self.dir);
         let port = self.port.to_string();
         if self.tls {
             shell.args(["--port", "0", "--tls-port", &port]);
@@ -245,7 +340,8 @@ impl Server {
         shell
     }
 
-    fn failure(&self) -> io::Error {
+    /// Returns the error for a failed start, with the last lines of the server's log.
+    fn start_error(&self) -> io::Error {
         let log = fs::read_to_string(self.dir.join("log")).unwrap_or_default();
         let lines: Vec<_> = log.lines().rev().take(5).collect();
         let tail = lines.into_iter().rev().collect::<Vec<_>>().join("\n");
@@ -257,16 +353,17 @@ impl Server {
         io::Error::new(kind, format!("{} does not start: {tail}", self.binary.display()))
     }
 
-    fn end(&mut self, signal: Signal) -> io::Result<()> {
+    /// Sends `signal` to the server and waits for it to exit.
+    fn stop(&mut self, signal: Signal) -> io::Result<()> {
         let Some(process) = self.process else {
             return Ok(());
         };
         if process.is_alive() {
             let _ = kill_process(process.pid, signal);
-            // A process that is stopped acts on no other signal than KILL.
+            // A paused process handles no signal except `SIGKILL` until it is resumed.
             let _ = kill_process(process.pid, Signal::CONT);
         }
-        let deadline = Instant::now() + END_TIMEOUT;
+        let deadline = Instant::now() + STOP_TIMEOUT;
         while process.is_alive() {
             if Instant::now() > deadline {
                 return Err(io::Error::new(io::ErrorKind::TimedOut, "the server does not end"));
@@ -274,18 +371,18 @@ impl Server {
             thread::sleep(Duration::from_millis(1));
         }
         self.process = None;
-        self.tell_shell("bury")
+        self.send_to_supervisor("reap")
     }
 
-    /// The directory is ours again, to use or to remove.
-    fn dismiss_shell(&mut self) -> io::Result<()> {
-        self.tell_shell("keep")?;
+    /// Stops the supervisor shell without letting it remove the directory.
+    fn stop_supervisor(&mut self) -> io::Result<()> {
+        self.send_to_supervisor("keep")?;
         self.shell.take().map_or(Ok(()), |mut shell| shell.wait().map(drop))
     }
 
-    fn tell_shell(&mut self, word: &str) -> io::Result<()> {
+    fn send_to_supervisor(&mut self, line: &str) -> io::Result<()> {
         let stdin = self.shell.as_mut().and_then(|shell| shell.stdin.as_mut());
-        stdin.map_or(Ok(()), |stdin| stdin.write_all(format!("{word}\n").as_bytes()))
+        stdin.map_or(Ok(()), |stdin| stdin.write_all(format!("{line}\n").as_bytes()))
     }
 
     fn signal(&self, signal: Signal) -> io::Result<()> {
@@ -297,12 +394,68 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        let _ = self.end(Signal::KILL);
-        let _ = self.dismiss_shell();
+        let _ = self.stop(Signal::KILL);
+        let _ = self.stop_supervisor();
         let _ = fs::remove_dir_all(&self.dir);
     }
 }
 
+fn find_binary() -> io::Result<PathBuf> {
+    if let Some(binary) = std::env::var_os("QUORLOCK_SERVER").filter(|path| !path.is_empty()) {
+        return Ok(binary.into());
+    }
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let names = ["redis-server", "valkey-server"];
+    let candidates = names.iter().flat_map(|name| {
+        std::env::split_paths(&path).map(move |dir| dir.join(name)).collect::<Vec<_>>()
+    });
+    candidates.into_iter().find(|candidate| candidate.is_file()).ok_or_else(|| {
+        let text = "neither redis-server nor valkey-server is on the PATH: install one (for example \
+                    `apt install redis-server` or `brew install valkey`), or set QUORLOCK_SERVER \
+                    to its path";
+        io::Error::new(io::ErrorKind::NotFound, text)
+    })
+}
+
+/// Creates a private temporary directory whose path is short enough to hold a Unix socket.
+fn new_dir() -> io::Result<PathBuf> {
+    let mut random = [0; 8];
+    getrandom::fill(&mut random)?;
+    let name = format!("quorlock-{:016x}", u64::from_le_bytes(random));
+    let dir = std::env::temp_dir().join(&name);
+    let fits = dir.as_os_str().len() < SOCKET_DIR_LEN_MAX;
+    let dir = if fits { dir } else { Path::new("/tmp").join(name) };
+    fs::DirBuilder::new().mode(0o700).create(&dir)?;
+    Ok(dir)
+}
+
+/// Returns a free loopback port below the ephemeral range. An ephemeral port could be taken by an
+/// outgoing connection while the server restarts.
+fn free_port() -> io::Result<u16> {
+    let mut last = Err(io::ErrorKind::AddrInUse.into());
+    for _ in 0..PORTS_TRIED_MAX {
+        let mut random = [0; 2];
+        getrandom::fill(&mut random)?;
+        let port = 10_000 + u16::from_le_bytes(random) % 22_000;
+        last = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map(|_| port);
+        if last.is_ok() {
+            break;
+        }
+    }
+    last
+}
+
+fn has_ipv6() -> bool {
+    TcpListener::bind("[::1]:0").is_ok()
+}
+
+/// Limit for the directory's path. A socket path has at most 104 to 108 bytes including the NUL,
+/// depending on the system.
+const SOCKET_DIR_LEN_MAX: usize = 98;
+
+/// Number of random ports to try. Collisions are rare.
+const PORTS_TRIED_MAX: u32 = 20;
+
 const START_TIMEOUT: Duration = Duration::from_secs(10);
-const PORT_PAUSE: Duration = Duration::from_millis(100);
-const END_TIMEOUT: Duration = Duration::from_secs(10);
+const PORT_RETRY_DELAY: Duration = Duration::from_millis(100);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,53 +1,55 @@
-//! Several servers at once.
+//! A set of test servers.
 
 use std::{
     io,
     ops::{Deref, DerefMut},
 };
 
-use super::{
-    builder::ServerBuilder,
-    server::{Data, Server},
-};
+use super::server::{Data, Server, ServerBuilder};
 
-/// Several servers. Derefs to a slice of them.
+/// A set of `redis-server` or `valkey-server` processes for tests.
+///
+/// `Servers` dereferences to a slice of [`Server`]. Dropping it kills all of them.
 #[derive(Debug)]
 pub struct Servers {
     servers: Vec<Server>,
 }
 
 impl Servers {
-    /// Starts so many servers without persistence.
+    /// Starts `count` servers with default options and no persistence.
     ///
     /// # Errors
     ///
-    /// As [`ServerBuilder::start`].
+    /// See [`ServerBuilder::start`].
     pub fn start(count: usize) -> io::Result<Self> {
         Self::start_each(count, Server::builder())
     }
 
-    /// Starts so many servers, each as `builder` says.
+    /// Starts `count` servers with the options of `builder`.
     ///
     /// # Errors
     ///
-    /// As [`ServerBuilder::start`].
+    /// See [`ServerBuilder::start`].
     pub fn start_each(count: usize, builder: ServerBuilder) -> io::Result<Self> {
         let servers = (0..count).map(|_| builder.clone().start()).collect::<io::Result<_>>()?;
         Ok(Self { servers })
     }
 
-    /// Starts all of them again, one after another.
+    /// Restarts all servers, one after another.
     ///
     /// # Errors
     ///
-    /// As [`Server::restart`].
+    /// See [`Server::restart`].
     pub fn restart(&mut self, data: Data) -> io::Result<()> {
         self.iter_mut().try_for_each(|server| server.restart(data))
     }
 
-    /// Deletes a key on all of them, as [`Server::take_away`] does.
+    /// Deletes a key on all servers. See [`Server::take_away`].
     ///
-    /// A lock is lost with it: whoever asks next has it, and its holder learns of that when it is next extended.
+    /// Another client can then acquire the lock. The previous holder notices the loss the next time
+    /// it extends the lock.
+    ///
+    /// # Examples
     ///
     /// ```
     /// use std::time::Duration;
@@ -64,12 +66,12 @@ impl Servers {
     ///
     /// # Errors
     ///
-    /// As [`Server::command`].
+    /// See [`Server::command`].
     pub fn take_away(&self, key: &str) -> io::Result<()> {
         self.iter().try_for_each(|server| server.take_away(key))
     }
 
-    /// The TCP URLs of all of them, in order.
+    /// Returns the TCP URLs of all servers, in order.
     pub fn tcp_urls(&self) -> Vec<String> {
         self.iter().map(Server::tcp_url).collect()
     }
@@ -83,7 +85,7 @@ impl Servers {
         self.iter().map(Server::tcp_url).map(patient).collect()
     }
 
-    /// The Unix URLs of all of them, in order.
+    /// Returns the Unix socket URLs of all servers, in order.
     pub fn unix_urls(&self) -> Vec<String> {
         self.iter().map(Server::unix_url).collect()
     }

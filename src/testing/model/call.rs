@@ -1,24 +1,407 @@
-//! A script about several locks, or about one that several have.
+//! Models of the Lua scripts for shared, semaphore and multi-resource locks.
+//!
+//! Most methods mirror the file of the same name in `lua/`. The scripts for an exclusive lock on
+//! one resource are in [`scripts`](super::scripts).
 
-use crate::redlock::wire::script::Script;
+use super::{
+    bulk,
+    list::{List, millis},
+    scripts::{Answer, COUNT_MAX, Count, Counter, Slot},
+    server::{RUN, Server},
+};
+use crate::{redlock::wire::script::Script, types::time::Time};
 
-/// A script with its keys and arguments.
+/// A call of a script for a shared, semaphore or multi-resource lock.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Call {
     pub script: Script,
+    /// The lock keys.
     pub keys: Vec<Vec<u8>>,
+    /// The fencing counter of each lock key. Empty if the lock is not fenced.
     pub counters: Vec<Vec<u8>>,
     pub token: String,
-    /// All behind that.
+    /// The numeric arguments after the token. Their meaning depends on the script.
     pub rest: Vec<u64>,
+    /// Whether the script was sent with `EVAL` instead of `EVALSHA`.
     pub by_source: bool,
 }
 
 impl Call {
-    pub fn takes_the_lock(&self) -> bool {
-        matches!(
-            self.script,
-            Script::Acquire | Script::AcquireShared | Script::AcquireWriting | Script::Permit
-        )
+    /// Runs the script on `server` and returns the encoded reply.
+    pub fn run(&self, now: Time, server: &mut Server) -> Vec<u8> {
+        let id = &self.token[..8];
+        match self.script {
+            Script::Acquire => self.acquire_all(now, server),
+            Script::Confirm if self.keys.iter().any(|key| !self.holds(now, server, key)) => {
+                bulk(&format!("gone {id}"))
+            }
+            Script::Confirm => self.raise(server),
+            Script::ExtendAll => self.extend_all(now, server),
+            Script::ReleaseAll => self.release_all(now, server),
+            Script::ReleaseAny => {
+                let ours = self.keys.iter().find(|key| self.holds(now, server, key));
+                ours.into_iter().for_each(|key| drop(server.keys.remove(key)));
+                number(ours.is_some().into())
+            }
+            Script::AcquireShared => self.acquire_shared(now, server),
+            Script::AcquireWriting => self.acquire_writing(now, server),
+            Script::ConfirmShared => match self.list(now, server).own {
+                Some(own) if own.kind == 'r' => self.raise(server),
+                _ => bulk(&format!("gone {id}")),
+            },
+            Script::Permit => self.permit(now, server),
+            Script::ExtendListed => self.extend_listed(now, server),
+            Script::ReleaseListed => self.release_listed(now, server),
+            Script::ExtendPermit => self.extend_permit(now, server),
+            Script::Repair => self.repair_all(now, server),
+            Script::RepairListed => self.repair_listed(now, server),
+            Script::Extend | Script::Release => {
+                unreachable!("single-key scripts are not parsed as a `Call`")
+            }
+        }
     }
 }
+
+// Multi-resource locks.
+impl Call {
+    fn acquire_all(&self, now: Time, server: &mut Server) -> Vec<u8> {
+        let id = &self.token[..8];
+        if let Some(taken) = self.keys.iter().position(|key| server.live(now, key).is_some()) {
+            let index = if taken > 0 { format!(" {}", taken + 1) } else { String::new() };
+            return bulk(&format!("taken {id}{index}"));
+        }
+        self.advance_counters(server, |server, count| {
+            for key in &self.keys {
+                server.hold(now, key, self.token.as_bytes(), self.rest[0]);
+            }
+            bulk(&format!("set {count} {id}"))
+        })
+    }
+
+    fn extend_all(&self, now: Time, server: &mut Server) -> Vec<u8> {
+        let lost = self.keys.iter().find(|key| !self.holds(now, server, key));
+        if let Some(key) = lost {
+            return number(if server.live(now, key).is_some() { -3 } else { -2 });
+        }
+        for key in &self.keys {
+            server.hold(now, key, self.token.as_bytes(), self.rest[0]);
+        }
+        number(2)
+    }
+
+    fn repair_all(&self, now: Time, server: &mut Server) -> Vec<u8> {
+        let absent: Vec<_> = self.keys.iter().filter(|key| !self.holds(now, server, key)).collect();
+        if !absent.iter().all(|key| server.is_vacant(now, key)) {
+            return number(-4);
+        }
+        for name in &self.counters {
+            let counter = server.counters.get(name).copied().unwrap_or(Counter::NONE);
+            let mut slot = Slot::<()> { key: None, counter };
+            if let Err(error) =
+                slot.raise(i64::try_from(self.rest[1]).expect("a count should fit in i64"))
+            {
+                return error.reply(b"");
+            }
+            server.counters.insert(name.clone(), slot.counter);
+        }
+        absent.iter().for_each(|key| server.hold(now, key, self.token.as_bytes(), self.rest[0]));
+        number(4)
+    }
+
+    fn release_all(&self, now: Time, server: &mut Server) -> Vec<u8> {
+        let mut done = 1;
+        for key in &self.keys {
+            if !self.holds(now, server, key) {
+                done = if server.live(now, key).is_some() { -1 } else { done.min(0) };
+            } else if let Some(hold_ms) = self.rest.first() {
+                server.hold(now, key, self.token.as_bytes(), *hold_ms);
+            } else {
+                server.keys.remove(key);
+            }
+        }
+        number(done)
+    }
+}
+
+// Shared locks and semaphores, whose key stores a list of holders.
+impl Call {
+    fn acquire_shared(&self, now: Time, server: &mut Server) -> Vec<u8> {
+        let id = &self.token[..8];
+        if !self.is_list_or_absent(now, server, SHARED) {
+            return bulk(&format!("taken {id}"));
+        }
+        if self.counters.is_empty() && server.live(now, &self.keys[0]).is_none() {
+            self.write_sole_entry(now, server, (SHARED, 'r'), 0);
+            return bulk(&format!("set 0 {id}"));
+        }
+        let mut list = self.list(now, server);
+        if list.own.is_some() || list.reserved_until() > 0 || list.holders() >= index(self.rest[1])
+        {
+            return bulk(&format!("taken {id} 1"));
+        }
+        self.advance_counters(server, |server, count| {
+            list.add(now, 'r', self.rest[0], &self.entry_tail(millis(now)));
+            server.write(&self.keys[0], list.written(SHARED));
+            bulk(&format!("set {count} {id}"))
+        })
+    }
+
+    fn acquire_writing(&self, now: Time, server: &mut Server) -> Vec<u8> {
+        let id = &self.token[..8];
+        if !self.is_list_or_absent(now, server, SHARED) {
+            return bulk(&format!("taken {id}"));
+        }
+        let mut list = self.list(now, server);
+        if list.own.as_ref().is_some_and(|own| own.kind == 'r') {
+            return bulk(&format!("taken {id} 1"));
+        }
+        if list.holders() > 0 {
+            if list.reserved_until() < millis(now) + self.rest[1].div_ceil(2) {
+                list.add(now, 'w', self.rest[1], &self.entry_tail(millis(now)));
+                server.write(&self.keys[0], list.written(SHARED));
+            }
+            return bulk(&format!("taken {id} 1"));
+        }
+        self.advance_counters(server, |server, count| {
+            server.hold(now, &self.keys[0], self.token.as_bytes(), self.rest[0]);
+            bulk(&format!("set {count} {id}"))
+        })
+    }
+
+    fn permit(&self, now: Time, server: &mut Server) -> Vec<u8> {
+        let id = &self.token[..8];
+        let [ttl, permits, waited, round, reservation_ttl] = self.rest[..] else {
+            panic!("permit.lua takes five numbers")
+        };
+        if !self.is_list_or_absent(now, server, PERMITS) {
+            return bulk(&format!("taken {id}"));
+        }
+        if server.live(now, &self.keys[0]).is_none() {
+            self.write_sole_entry(now, server, (PERMITS, 'p'), waited);
+            return bulk(&format!("in {round} {id}"));
+        }
+        let mut list = self.list(now, server);
+        if list.own.is_some() {
+            return bulk(&format!("taken {id}"));
+        }
+        let since = millis(now).saturating_sub(waited);
+        let is_first = list.earliest_reservation().is_none_or(|first| since < first + 10);
+        if list.holders() + usize::from(!is_first) >= index(permits) {
+            if is_first
+                && reservation_ttl > 0
+                && list.reserved_until() < millis(now) + reservation_ttl.div_ceil(2)
+            {
+                list.add(now, 'w', reservation_ttl, &self.entry_tail(since));
+                server.write(&self.keys[0], list.written(PERMITS));
+            }
+            return bulk(&format!("taken {id}{}", if is_first { " 1" } else { "" }));
+        }
+        list.retain(|line| line.kind != 'w' || line.since + 10 <= since);
+        let reply = self.permit_reply(now, round, &list);
+        list.add(now, 'p', ttl, &self.entry_tail(since));
+        server.write(&self.keys[0], list.written(PERMITS));
+        reply
+    }
+
+    fn extend_permit(&self, now: Time, server: &mut Server) -> Vec<u8> {
+        let mut list = self.list(now, server);
+        let Some(own) = list.own.take().filter(|own| own.kind == 'p') else {
+            return bulk(&format!("gone {}", &self.token[..8]));
+        };
+        let reply = self.permit_reply(now, self.rest[1], &list);
+        list.add(now, 'p', self.rest[0], &own.rest);
+        server.write(&self.keys[0], list.written(PERMITS));
+        reply
+    }
+
+    /// Returns the reply that names the other entries of a semaphore.
+    fn permit_reply(&self, now: Time, round: u64, list: &List) -> Vec<u8> {
+        let others =
+            list.others().iter().filter(|other| other.kind != 'w').map(|other| {
+                format!(" {}:{}", millis(now).saturating_sub(other.since), other.token)
+            });
+        bulk(&format!("in {round} {}{}", &self.token[..8], others.collect::<String>()))
+    }
+
+    fn repair_listed(&self, now: Time, server: &mut Server) -> Vec<u8> {
+        let (key, permits) = (&self.keys[0], self.rest.get(1));
+        let (heading, kind) = if permits.is_some() { (PERMITS, 'p') } else { (SHARED, 'r') };
+        let mut list = if self.is_list_or_absent(now, server, heading) {
+            self.list(now, server)
+        } else if server.is_vacant(now, key) {
+            List::default()
+        } else {
+            return number(if self.holds(now, server, key) { 4 } else { -4 });
+        };
+        if list.own.as_ref().is_none_or(|own| own.kind != kind) {
+            if permits.is_some_and(|permits| list.holders() >= index(*permits)) {
+                return number(-4);
+            }
+            list.add(now, kind, self.rest[0], &self.entry_tail(millis(now)));
+            server.write(key, list.written(heading));
+        }
+        number(4)
+    }
+
+    fn extend_listed(&self, now: Time, server: &mut Server) -> Vec<u8> {
+        let key = &self.keys[0];
+        let Some(value) = server.live(now, key).map(|(value, _)| value.clone()) else {
+            return number(-2);
+        };
+        let mut list = self.list(now, server);
+        let (heading, kind, rest) = match &list.own {
+            _ if value == self.token.as_bytes() => {
+                (SHARED.to_owned(), 'r', self.entry_tail(millis(now)))
+            }
+            Some(own) if own.kind == 'r' => (first_line(&value), own.kind, own.rest.clone()),
+            _ => return number(-3),
+        };
+        list.add(now, kind, self.rest[0], &rest);
+        server.write(key, list.written(&heading));
+        number(2)
+    }
+
+    fn release_listed(&self, now: Time, server: &mut Server) -> Vec<u8> {
+        let key = &self.keys[0];
+        let Some(value) = server.live(now, key).map(|(value, _)| value.clone()) else {
+            return number(0);
+        };
+        let (mut list, [hold_ms, reserve_ms]) = (
+            self.list(now, server),
+            [0, 1].map(|position| self.rest.get(position).copied().unwrap_or(0)),
+        );
+        let is_exclusive = value == self.token.as_bytes();
+        if List::sole_token(&value).is_some_and(|token| token == self.token)
+            && hold_ms + reserve_ms == 0
+        {
+            server.keys.remove(key);
+            return number(1);
+        }
+        match list.own.clone() {
+            _ if is_exclusive && hold_ms > 0 => {
+                server.hold(now, key, &value, hold_ms);
+                return number(1);
+            }
+            None if !is_exclusive => return number(-1),
+            Some(own) if hold_ms > 0 => list.add(now, own.kind, hold_ms, &own.rest),
+            _ => {}
+        }
+        if reserve_ms > 0 {
+            let rest = list.own.as_ref().map(|own| own.rest.clone());
+            list.add(now, 'w', reserve_ms, &rest.unwrap_or_else(|| self.entry_tail(millis(now))));
+        }
+        let heading = if is_exclusive { SHARED.to_owned() } else { first_line(&value) };
+        server.write(key, list.written(&heading));
+        number(1)
+    }
+}
+
+impl Call {
+    /// Writes a list with this client as its only entry to a key that does not exist yet. The entry
+    /// uses the short form that [`List::read`] expands.
+    fn write_sole_entry(
+        &self,
+        now: Time,
+        server: &mut Server,
+        (heading, kind): (&str, char),
+        waited: u64,
+    ) {
+        let list = format!("{heading}\n{kind} 0 {}", self.entry_tail(self.rest[0] + waited));
+        server.hold(now, &self.keys[0], list.as_bytes(), self.rest[0]);
+    }
+
+    /// Returns the `SINCE TOKEN` part of this client's list entry.
+    fn entry_tail(&self, since: u64) -> String {
+        format!("{since} {}", self.token)
+    }
+
+    /// Returns `true` if `key` is held exclusively by this call's token.
+    fn holds(&self, now: Time, server: &Server, key: &[u8]) -> bool {
+        server.live(now, key).is_some_and(|(value, _)| value == self.token.as_bytes())
+    }
+
+    /// Returns `true` if the key is absent or stores a list with this heading.
+    fn is_list_or_absent(&self, now: Time, server: &Server, heading: &str) -> bool {
+        let is_list_or_absent = |value: &[u8]| {
+            value.starts_with(heading.as_bytes()) && value.get(heading.len()) == Some(&b'\n')
+        };
+        server.live(now, &self.keys[0]).is_none_or(|(value, _)| is_list_or_absent(value))
+    }
+
+    /// Parses the list in the first key, and separates this client's entry from the others.
+    fn list(&self, now: Time, server: &Server) -> List {
+        let entry = server.live(now, &self.keys[0]);
+        entry
+            .map(|(value, until)| List::read(now, (value, *until), &self.token))
+            .unwrap_or_default()
+    }
+
+    /// Returns the number of consecutive fencing tokens that this call reserves.
+    pub fn holders(&self) -> u64 {
+        let holders = self.rest.get(2).filter(|_| self.script == Script::Acquire);
+        holders.copied().unwrap_or(1)
+    }
+
+    /// Advances the fencing counters, if any, and calls `grant` with the new count. Returns an
+    /// error reply instead if a counter cannot be advanced.
+    fn advance_counters(
+        &self,
+        server: &mut Server,
+        grant: impl FnOnce(&mut Server, i64) -> Vec<u8>,
+    ) -> Vec<u8> {
+        let (mut highest, step) =
+            (0, i64::try_from(self.holders()).expect("the number should be small"));
+        for name in &self.counters {
+            let counter = server.counters.get(name).copied().unwrap_or(Counter::NONE);
+            let Counter::Hash { count, run } = counter else {
+                return Answer::WrongType.reply(b"");
+            };
+            let is_known = run == Some(RUN);
+            let before = counter.number().max(if is_known { i64::MIN } else { server.clock });
+            if count == Count::Text || !(0..=COUNT_MAX - step).contains(&before) {
+                return Answer::CounterError.reply(b"");
+            }
+            highest = highest.max(before);
+        }
+        let count = highest + if self.counters.is_empty() { 0 } else { step };
+        self.counters.iter().for_each(|counter| server.count(counter, count));
+        grant(server, count)
+    }
+
+    /// Raises the fencing counters to the proposed value, as the confirmation scripts do.
+    fn raise(&self, server: &mut Server) -> Vec<u8> {
+        let proposed = i64::try_from(self.rest[0]).expect("a count should fit in i64");
+        let mut highest = proposed;
+        for name in &self.counters {
+            match server.counters.get(name).copied().unwrap_or(Counter::NONE) {
+                Counter::WrongType => return Answer::WrongType.reply(b""),
+                Counter::Hash { count: Count::Number(count), run: Some(RUN) } => {
+                    highest = highest.max(count);
+                }
+                Counter::Hash { run: Some(RUN), .. } => return Answer::CounterError.reply(b""),
+                Counter::Hash { .. } => return bulk(&format!("gone {}", &self.token[..8])),
+            }
+        }
+        for name in &self.counters {
+            let count = server.counters.get(name).map_or(0, |counter| counter.number());
+            server.count(name, count.max(proposed));
+        }
+        bulk(&format!("count {highest} {}", &self.token[..8]))
+    }
+}
+
+fn number(number: i64) -> Vec<u8> {
+    format!(":{number}\r\n").into()
+}
+
+fn index(number: u64) -> usize {
+    number.try_into().expect("the number should be small")
+}
+
+fn first_line(value: &[u8]) -> String {
+    let text = String::from_utf8_lossy(value);
+    text.split('\n').next().unwrap_or_default().into()
+}
+
+const SHARED: &str = "shared:1";
+const PERMITS: &str = "permits:1";

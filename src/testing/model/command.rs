@@ -1,4 +1,4 @@
-//! The bytes of a client, read as the commands they are.
+//! A parser for the commands that a locker sends.
 
 use std::ops::Deref;
 
@@ -8,11 +8,14 @@ use crate::{
     types::token::Token,
 };
 
+/// A command, classified by its purpose. In script commands, `by_source` is `true` for `EVAL` and
+/// `false` for `EVALSHA`.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Command {
     Auth,
-    /// `DELEX` or `DELIFEQ`: a release, for servers that have them.
+    /// `DELEX` or `DELIFEQ`, which release a lock without a script on servers that support them.
     DeleteIf(Key),
+    /// The script `confirm.lua`, which proposes `count` as the fencing token.
     Confirm {
         claim: Key,
         counter: Vec<u8>,
@@ -26,33 +29,42 @@ pub enum Command {
     },
     Hello,
     Info,
+    /// `CLIENT SETNAME` or `CLIENT SETINFO`.
+    // @rename SetClientInfo
     Introduce,
+    /// `SCRIPT LOAD`.
     Load,
-    /// Whether the connection is ours alone.
+    /// `CLIENT GETREDIR`, which checks that the connection is not shared through a proxy.
+    // @rename GetRedir
     Redirection,
-    /// `stay_ms` is how long the key is to stay, if it is not to be deleted.
+    /// The script `release.lua`. If `stay_ms` is set, the key gets that TTL instead of being
+    /// deleted.
     Release {
         claim: Key,
         stay_ms: Option<u64>,
         by_source: bool,
     },
+    /// `PTTL`.
     Remaining {
         key: Vec<u8>,
     },
-    /// With the counter and what it is to stand at, if the lock has a fencing token.
+    /// The script `repair.lua`. For a fenced lock, `fence` is the counter's key and its minimum
+    /// value.
     Repair {
         claim: Key,
         ttl_ms: u64,
         fence: Option<(Vec<u8>, u64)>,
         by_source: bool,
     },
-    /// Whether scripts run.
+    /// A script call that only tests whether scripts can run.
     Probe,
-    /// Whether the user may change a key that nobody has.
+    /// A harmless command that only tests an ACL permission.
+    // @rename PermissionProbe
     ProbeWriting,
+    /// `GET` or `GETRANGE`.
     Read {
         key: Vec<u8>,
-        /// So much of it at the most.
+        /// Maximum number of bytes to return.
         len: usize,
     },
     Select,
@@ -60,60 +72,70 @@ pub enum Command {
         claim: Key,
         ttl_ms: u64,
     },
+    /// The script `acquire.lua` for one resource with a fencing counter.
     SetFenced {
         claim: Key,
         counter: Vec<u8>,
         ttl_ms: u64,
-        /// How many in a row it is counted for.
+        /// Number of consecutive fencing tokens to reserve.
         holders: u64,
         by_source: bool,
     },
-    /// About several locks, or one that several have.
+    /// A script for a shared, semaphore or multi-resource lock.
+    // @rename ScriptCall
     Together(Call),
     Track(Track),
-    /// Somebody waits in vain for the lock with this key.
+    /// Sets the contention marker of the lock `key`, to signal that a waiter keeps losing it.
+    // @rename SetContentionMarker
     LeaveWord {
         key: Vec<u8>,
     },
-    /// Whether anybody does.
+    /// Deletes the contention marker of the lock `key`. The reply shows whether it was set.
+    // @rename TakeContentionMarker
     TakeWord {
         key: Vec<u8>,
     },
 }
 
-/// A key and the token that is to be in it.
+/// A lock's key and the token that a command writes to it or expects in it.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
+// @rename KeyAndToken
 pub struct Key {
     pub key: Vec<u8>,
     pub token: Vec<u8>,
 }
 
 impl Command {
-    pub fn parse(words: &[&[u8]]) -> Self {
-        let unknown = || panic!("an unknown command: {}", words.concat().escape_ascii());
-        Self::known(words).unwrap_or_else(unknown)
+    /// Parses a command, and panics if lockers never send it.
+    #[cfg(feature = "internals")]
+    pub fn parse(args: &[&[u8]]) -> Self {
+        let unknown = || panic!("an unknown command: {}", args.concat().escape_ascii());
+        Self::known(args).unwrap_or_else(unknown)
     }
 
-    /// None for what a lock does not take.
-    pub fn known(words: &[&[u8]]) -> Option<Self> {
-        Some(match *words {
+    /// Parses a command, or returns `None` if lockers never send it.
+    // @rename try_parse
+    pub fn known(args: &[&[u8]]) -> Option<Self> {
+        Some(match *args {
             [b"AUTH", _] | [b"AUTH", _, _] => Self::Auth,
             [b"HELLO", b"3", ..] => Self::Hello,
             [b"SELECT", _] => Self::Select,
             [b"CLIENT", b"SETNAME", _] | [b"CLIENT", b"SETINFO", _, _] => Self::Introduce,
             [b"CLIENT", b"GETREDIR"] => Self::Redirection,
-            [b"CLIENT", b"TRACKING" | b"CACHING", ..] => Self::Track(Track::known(words)?),
+            [b"CLIENT", b"TRACKING" | b"CACHING", ..] => Self::Track(Track::known(args)?),
             [b"INFO", b"server" | b"memory" | b"replication"] => Self::Info,
             [b"SCRIPT", b"LOAD", _] => Self::Load,
-            [b"SET", word, b"1", b"NX", b"PX", _] => Self::LeaveWord { key: beside(word) },
-            [b"DEL", word] if word.ends_with(WORD_SUFFIX) => Self::TakeWord { key: beside(word) },
+            [b"SET", marker, b"1", b"NX", b"PX", _] => Self::LeaveWord { key: beside(marker) },
+            [b"DEL", marker] if marker.ends_with(WORD_SUFFIX) => {
+                Self::TakeWord { key: beside(marker) }
+            }
             [b"DELEX", key, b"IFEQ", value] | [b"DELIFEQ", key, value] => {
                 Self::DeleteIf(Key::new(key, value))
             }
             [b"GET", key] => Self::Read { key: key.into(), len: usize::MAX },
             [b"GETRANGE", key, b"0", last] => Self::Read {
                 key: key.into(),
-                len: usize::try_from(number(last) + 1).expect("a few"),
+                len: usize::try_from(number(last) + 1).expect("the number should be small"),
             },
             [b"PEXPIRE", _, b"1"] | [b"DEL", _] => Self::ProbeWriting,
             // Permission probes, whose values the client ignores.
@@ -122,18 +144,20 @@ impl Command {
             [b"SET", key, token, b"NX", b"PX", millis] => {
                 Self::Set { claim: Key::new(key, token), ttl_ms: number(millis) }
             }
-            // About no key, or about one where scripts have to be.
+            // A probe script takes no arguments and at most one key.
             [b"EVAL" | b"EVALSHA", _, b"0"] | [b"EVAL" | b"EVALSHA", _, b"1", _] => Self::Probe,
             [eval @ (b"EVAL" | b"EVALSHA"), body, ref rest @ ..] => {
-                Self::of_script(known_script(body)?, eval == b"EVAL", rest)
+                Self::parse_script(known_script(body)?, eval == b"EVAL", rest)
             }
             _ => return None,
         })
     }
 
-    fn of_script(script: Script, by_source: bool, words: &[&[u8]]) -> Self {
-        let [count, rest @ ..] = words else { panic!("without keys") };
-        let (keys, rest) = rest.split_at(number(count).try_into().expect("a few"));
+    /// Parses the key count, keys and arguments of a script call.
+    fn parse_script(script: Script, by_source: bool, args: &[&[u8]]) -> Self {
+        let [count, rest @ ..] = args else { panic!("a script call should have a key count") };
+        let (keys, rest) =
+            rest.split_at(number(count).try_into().expect("the number should be small"));
         let is_fenced = match script {
             Script::Acquire | Script::Repair => rest.len() > 2,
             Script::Confirm | Script::ConfirmShared => true,
@@ -147,37 +171,38 @@ impl Command {
             _ => false,
         };
         if is_one_lock {
-            return Self::of_one(script, by_source, words);
+            return Self::parse_single_lock_script(script, by_source, args);
         }
         let (keys, counters) = keys.split_at(if is_fenced { keys.len() / 2 } else { keys.len() });
         let owned = |keys: &[&[u8]]| keys.iter().map(|key| key.to_vec()).collect();
         let (token, rest) = (&rest[0][..Token::LEN], &rest[1..]);
-        // Last stands the server's run.
+        // The last argument of a fenced acquire or confirmation is the server's run ID.
         let numbers = &rest[..rest.len() - usize::from(is_fenced && script != Script::Repair)];
         Self::Together(Call {
             script,
             keys: owned(keys),
             counters: owned(counters),
             token: String::from_utf8_lossy(token).into(),
-            rest: numbers.iter().map(|word| number(word)).collect(),
+            rest: numbers.iter().map(|arg| number(arg)).collect(),
             by_source,
         })
     }
 
-    fn of_one(script: Script, by_source: bool, words: &[&[u8]]) -> Self {
-        let (counter, claim, rest) = match *words {
+    /// Parses a script call for an exclusive lock on one resource.
+    fn parse_single_lock_script(script: Script, by_source: bool, args: &[&[u8]]) -> Self {
+        let (counter, claim, rest) = match *args {
             [b"1", key, token, ref rest @ ..] => (None, Key::new(key, token), rest),
             [b"2", key, counter, token, ref rest @ ..] => {
                 (Some(counter.to_vec()), Key::new(key, token), rest)
             }
-            _ => panic!("one key or two"),
+            _ => panic!("a single-resource script should have one or two keys"),
         };
-        // Behind the numbers stands the server's run, which is always the same here.
+        // Skip the trailing run ID, which never changes in the model.
         let numbers = match script {
             Script::Acquire | Script::Confirm => &rest[..rest.len() - 1],
             _ => rest,
         };
-        let rest: Vec<_> = numbers.iter().map(|word| number(word)).collect();
+        let rest: Vec<_> = numbers.iter().map(|arg| number(arg)).collect();
         match (script, counter, &rest[..]) {
             (Script::Acquire, Some(counter), &[ttl_ms, _, ref holders @ ..]) => {
                 let holders = holders.first().copied().unwrap_or(1);
@@ -200,7 +225,7 @@ impl Command {
         }
     }
 
-    /// Which lock it is about.
+    /// Returns the key and token of a `SET` or script call for an exclusive lock on one resource.
     pub fn claim(&self) -> Option<&Key> {
         match self {
             Self::Confirm { claim, .. }
@@ -213,7 +238,7 @@ impl Command {
         }
     }
 
-    /// Which key it is about, if that is one that locks have.
+    /// Returns the lock key that the command accesses, or the first one if there are several.
     pub fn key(&self) -> Option<&[u8]> {
         match self {
             Self::Read { key, .. } | Self::Remaining { key } => Some(key),
@@ -223,7 +248,7 @@ impl Command {
         }
     }
 
-    /// The fencing counter that it may raise.
+    /// Returns the key of the fencing counter that the command may raise.
     pub fn counter(&self) -> Option<&[u8]> {
         match self {
             Self::Confirm { counter, .. }
@@ -233,41 +258,45 @@ impl Command {
         }
     }
 
+    /// Returns `true` if the command can create the key of an exclusive lock on one resource.
+    #[cfg(feature = "internals")]
     pub fn sets_the_key(&self) -> bool {
         matches!(self, Self::Repair { .. } | Self::Set { .. } | Self::SetFenced { .. })
     }
 }
 
 impl Key {
-    /// A label may stand behind the token. The scripts pass over it.
+    /// Extracts the token from `value`. Like the scripts, this ignores a label after the token.
     fn new(key: &[u8], value: &[u8]) -> Self {
         let token = value.split(|byte| *byte == b' ').next().unwrap_or_default();
         Self { key: key.into(), token: token.into() }
     }
 
-    /// How much of the token a reply repeats.
+    /// Returns the prefix of the token that script replies echo.
     pub fn id(&self) -> &[u8] {
         &self.token[..ID_LEN]
     }
 }
 
-/// The words of one command.
+/// The name and arguments of one command, borrowed from the input.
 #[derive(Clone, Copy, Debug)]
+// @rename CommandArgs
 pub struct Words<'a> {
-    words: [&'a [u8]; WORDS_MAX],
+    args: [&'a [u8]; ARGS_MAX],
     count: usize,
 }
 
 impl<'a> Words<'a> {
-    /// Takes one whole command off the front: an array of bulks.
+    /// Parses one command, an array of bulk strings, and advances `bytes` past it. Returns `None`
+    /// and consumes nothing if the command is incomplete.
     #[inline(always)] // Avoids copying the array out; the simulator calls this for every command.
     pub fn next(bytes: &mut &'a [u8]) -> Option<Self> {
         let mut rest = *bytes;
-        let mut words = [&[][..]; WORDS_MAX];
+        let mut args = [&[][..]; ARGS_MAX];
         let count = length(&mut rest, b'*')?;
-        for word in &mut words[..count] {
+        for arg in &mut args[..count] {
             let len = length(&mut rest, b'$')?;
-            *word = rest.get(..len)?;
+            *arg = rest.get(..len)?;
             assert!(
                 b"\r\n".starts_with(&rest[len..rest.len().min(len + 2)]),
                 "a bulk ends in CRLF"
@@ -275,11 +304,12 @@ impl<'a> Words<'a> {
             rest = rest.get(len + 2..)?;
         }
         *bytes = rest;
-        Some(Self { words, count })
+        Some(Self { args, count })
     }
 
+    #[cfg(feature = "internals")]
     pub fn to_vecs(self) -> Vec<Vec<u8>> {
-        self.iter().map(|word| word.to_vec()).collect()
+        self.iter().map(|arg| arg.to_vec()).collect()
     }
 }
 
@@ -287,40 +317,43 @@ impl<'a> Deref for Words<'a> {
     type Target = [&'a [u8]];
 
     fn deref(&self) -> &Self::Target {
-        &self.words[..self.count]
+        &self.args[..self.count]
     }
 }
 
+/// Parses a RESP length line that starts with `sign`.
 fn length(bytes: &mut &[u8], sign: u8) -> Option<usize> {
     assert_eq!(*bytes.first()?, sign, "only arrays of bulks are ever sent");
     let end = bytes.windows(2).position(|pair| pair == b"\r\n")?;
     let value = number(&bytes[1..end]);
     *bytes = &bytes[end + 2..];
-    Some(usize::try_from(value).expect("a length"))
+    Some(usize::try_from(value).expect("a length should fit in usize"))
 }
 
-/// The key of the lock that a word is about.
-pub fn beside(word: &[u8]) -> Vec<u8> {
-    word.strip_suffix(WORD_SUFFIX).expect("a word").into()
+/// Returns the key of the lock to which a contention marker belongs.
+// @rename marker_lock_key
+pub fn beside(marker: &[u8]) -> Vec<u8> {
+    marker.strip_suffix(WORD_SUFFIX).expect("the key should be a contention marker").into()
 }
 
-/// By its source or its digest. `tests/fencing_model` holds what they do here against real servers.
+/// Identifies a script by its source or SHA-1 digest, and panics if it is unknown.
+#[cfg(feature = "internals")]
 pub fn script(body: &[u8]) -> Script {
     known_script(body).unwrap_or_else(|| panic!("an unknown script: {}", body.escape_ascii()))
 }
 
 fn known_script(body: &[u8]) -> Option<Script> {
-    let is = |script: &Script| script.source().as_bytes() == body || script.digest() == body;
-    Script::ALL.into_iter().find(is)
+    let matches = |script: &Script| script.source().as_bytes() == body || script.digest() == body;
+    Script::ALL.into_iter().find(matches)
 }
 
 pub fn number(digits: &[u8]) -> u64 {
-    assert!(!digits.is_empty() && digits.iter().all(u8::is_ascii_digit), "a number");
+    assert!(!digits.is_empty() && digits.iter().all(u8::is_ascii_digit), "expected decimal digits");
     digits.iter().fold(0, |number, digit| number * 10 + u64::from(digit - b'0'))
 }
 
-/// How much of a token a reply repeats.
+/// Length of the token prefix that script replies echo.
 pub const ID_LEN: usize = 8;
 
-/// No command has more, but one about many locks.
-const WORDS_MAX: usize = 48;
+/// Maximum number of arguments in a command, including its name. A longer command panics.
+const ARGS_MAX: usize = 48;

@@ -1,43 +1,53 @@
-//! Those who have a lock together, as `lua/parts/list.lua` keeps them in its key.
+//! A model of the holder list that `lua/parts/list.lua` stores in the key of a shared lock or
+//! semaphore.
+//!
+//! The value is a heading (`shared:1` or `permits:1`) followed by one `KIND END SINCE TOKEN LABEL`
+//! line per entry. Times are in milliseconds of the server's clock.
 
 use std::{fmt::Write, time::Duration};
 
 use crate::types::time::Time;
 
-/// Who is there, but for one who is asked about.
+/// The unexpired entries of a list, with the calling client's entry kept separately.
 #[derive(Debug, Default)]
 pub struct List {
+    /// The entries of all other clients.
     lines: Vec<Line>,
+    /// The calling client's entry. `written` omits it unless it is added again.
     pub own: Option<Line>,
 }
 
+/// One entry of a list.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Line {
+    /// `r` for a reader, `p` for a permit holder, or `w` for a waiter's reservation.
     pub kind: char,
+    /// The time at which the entry expires.
     pub ends: u64,
+    /// The time at which the client started waiting.
     pub since: u64,
     pub token: String,
-    /// "SINCE TOKEN LABEL".
+    /// The `SINCE TOKEN LABEL` part of the line.
     pub rest: String,
 }
 
 impl List {
-    /// Of a key that ends then.
+    /// Parses the `value` of a key that expires at `until`, for the client with `token`.
     pub fn read(now: Time, (value, until): (&[u8], Time), token: &str) -> Self {
         let text = String::from_utf8_lossy(value);
         let (heading, lines) = text.split_once('\n').unwrap_or_default();
-        let lines = lines.split('\n').enumerate().filter_map(|(place, line)| {
+        let lines = lines.split('\n').enumerate().filter_map(|(index, line)| {
             let line = Line::read(line)?;
-            let is_alone = place == 0 && line.ends == 0 && is_heading(heading);
-            Some(if is_alone { line.until(until) } else { line })
+            let is_short_form = index == 0 && line.ends == 0 && is_heading(heading);
+            Some(if is_short_form { line.expand(until) } else { line })
         });
         let lines = lines.filter(|line| line.ends >= millis(now));
         let (own, lines): (Vec<_>, Vec<_>) = lines.partition(|line| line.token == token);
         Self { lines, own: own.into_iter().next_back() }
     }
 
-    /// The token of the only one in it, be he past his end.
-    pub fn alone(value: &[u8]) -> Option<String> {
+    /// Returns the token of the list's only entry, even if that entry has expired.
+    pub fn sole_token(value: &[u8]) -> Option<String> {
         let (heading, line) = std::str::from_utf8(value).ok()?.split_once('\n')?;
         let line = Some(line).filter(|line| is_heading(heading) && !line.contains('\n'))?;
         Line::read(line).map(|line| line.token)
@@ -55,37 +65,39 @@ impl List {
         &self.lines
     }
 
-    pub fn keep(&mut self, is_kept: impl Fn(&Line) -> bool) {
+    pub fn retain(&mut self, is_kept: impl Fn(&Line) -> bool) {
         self.lines.retain(is_kept);
     }
 
-    /// Since when the first of those who wait has done so.
-    pub fn first(&self) -> Option<u64> {
+    /// Returns the time at which the longest-waiting client with a reservation started waiting.
+    pub fn earliest_reservation(&self) -> Option<u64> {
         self.lines.iter().filter(|line| line.kind == 'w').map(|line| line.since).min()
     }
 
-    /// How many have the lock.
+    /// Returns the number of other clients that hold the lock.
     pub fn holders(&self) -> usize {
         self.lines.iter().filter(|line| line.kind != 'w').count()
     }
 
-    /// Until when somebody waits to write.
-    pub fn wish(&self) -> u64 {
-        self.last(|kind| kind == 'w')
+    /// Returns the time at which the last reservation expires, or 0 if there is none.
+    pub fn reserved_until(&self) -> u64 {
+        self.latest_expiry(|kind| kind == 'w')
     }
 
+    /// Appends an entry that expires in `left` milliseconds.
     pub fn add(&mut self, now: Time, kind: char, left: u64, rest: &str) {
         let line = format!("{kind} {} {rest}", millis(now) + left);
         self.lines.extend(Line::read(&line));
     }
 
-    /// The key's value and its end, if there is anybody.
-    pub fn written(&self, what: &str) -> Option<(Vec<u8>, Time)> {
-        let ends = match self.last(|kind| kind != 'w') {
-            0 => self.wish(),
+    /// Returns the key's new value and expiry, or `None` if the list is empty. The key expires with
+    /// the last holder, or with the last reservation if there are no holders.
+    pub fn written(&self, heading: &str) -> Option<(Vec<u8>, Time)> {
+        let ends = match self.latest_expiry(|kind| kind != 'w') {
+            0 => self.reserved_until(),
             ends => ends,
         };
-        let mut text = what.to_owned();
+        let mut text = heading.to_owned();
         for Line { kind, ends, rest, .. } in &self.lines {
             let _ = write!(text, "\n{kind} {ends} {rest}");
         }
@@ -93,25 +105,28 @@ impl List {
         (ends > 0).then(|| (text.into(), until))
     }
 
-    fn last(&self, is: impl Fn(char) -> bool) -> u64 {
-        self.lines.iter().filter(|line| is(line.kind)).map(|line| line.ends).max().unwrap_or(0)
+    fn latest_expiry(&self, matches: impl Fn(char) -> bool) -> u64 {
+        self.lines.iter().filter(|line| matches(line.kind)).map(|line| line.ends).max().unwrap_or(0)
     }
 }
 
 impl Line {
-    /// Who was alone ends with the key, and has told for how long he came.
-    fn until(self, until: Time) -> Self {
+    /// Expands the short form of a sole entry. Its `END` is 0, meaning that it expires with the key
+    /// at `until`, and its `SINCE` counts backwards from that time.
+    fn expand(self, until: Time) -> Self {
         let (ends, since) = (millis(until), millis(until).saturating_sub(self.since));
-        let (_, named) = self.rest.split_once(' ').expect("a token");
-        Self { ends, since, rest: format!("{since} {named}"), ..self }
+        let (_, token_and_label) = self.rest.split_once(' ').expect("an entry should have a token");
+        Self { ends, since, rest: format!("{since} {token_and_label}"), ..self }
     }
 
     fn read(line: &str) -> Option<Self> {
         let (kind, line) = line.split_once(' ')?;
         let (ends, rest) = line.split_once(' ')?;
-        let (since, named) = rest.split_once(' ')?;
+        let (since, token_and_label) = rest.split_once(' ')?;
         let kind = kind.parse().ok().filter(char::is_ascii_lowercase)?;
-        let token = named[..named.bytes().take_while(u8::is_ascii_hexdigit).count()].to_owned();
+        let token = token_and_label
+            [..token_and_label.bytes().take_while(u8::is_ascii_hexdigit).count()]
+            .to_owned();
         let (ends, since, rest) = (digits(ends)?, digits(since)?, rest.into());
         (!token.is_empty()).then_some(Self { kind, ends, since, token, rest })
     }

@@ -1,52 +1,59 @@
-//! What the scripts in `lua/` do on one node to one resource, written once more for models of nodes.
+//! Models of the scripts in `lua/` for an exclusive lock on one resource.
 //!
-//! `tests/fencing_model` holds it against real servers.
+//! `tests/fencing_model` compares them with the real scripts on real servers.
 
 use super::bulk;
 
-/// One resource on one node: which token has the key, and the counter beside it.
+/// The state of one resource on one node: the token in its key, and its fencing counter.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Slot<T> {
     pub key: Option<T>,
     pub counter: Counter,
 }
 
-/// The hash that outlives the key.
+/// A fencing counter, which is stored in a hash that outlives the lock's key.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Counter {
     Hash {
         count: Count,
+        /// The run ID of the server process that last advanced the counter.
         run: Option<u32>,
     },
-    /// The key holds something else.
+    /// The counter's key holds a value that is not a hash.
+    #[cfg_attr(not(feature = "internals"), allow(dead_code))] // only tests construct it
     WrongType,
 }
 
+/// The count field of a fencing counter.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Count {
     None,
     Number(i64),
-    /// A text that is no number.
+    /// A value that is not a number.
     Text,
 }
 
+/// The result of a script.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Answer {
-    /// `acquire.lua`: the key is ours, with the counter at this.
+    /// `acquire.lua` granted the lock and advanced the counter to this value.
     Set(i64),
+    /// `acquire.lua` found the lock held.
     Taken,
-    /// `confirm.lua`: the key is still ours, with the counter at this.
+    /// `confirm.lua` found the lock still held by the caller, with the counter at this value.
     Count(i64),
+    /// `confirm.lua` found that the caller does not hold the lock, or that the server has
+    /// restarted.
     Gone,
-    /// `extend.lua`, `release.lua` and `repair.lua` reply with a number.
+    /// The status code of `extend.lua`, `release.lua` or `repair.lua`.
     Number(i64),
-    /// The counter is no number that can go up.
+    /// The counter is not a number or cannot be advanced.
     CounterError,
     WrongType,
 }
 
 impl Answer {
-    /// As it goes over the wire. `id` is the beginning of the token that was asked about.
+    /// Encodes the result as a RESP reply. `id` is the prefix of the caller's token.
     pub fn reply(self, id: &[u8]) -> Vec<u8> {
         let id = id.escape_ascii();
         match self {
@@ -64,7 +71,7 @@ impl Answer {
 impl Counter {
     pub const NONE: Self = Self::Hash { count: Count::None, run: None };
 
-    /// Zero where there is none, or no number.
+    /// Returns the counter's value, or 0 if it is absent or not a number.
     pub fn number(self) -> i64 {
         match self {
             Self::Hash { count: Count::Number(number), .. } => number,
@@ -87,12 +94,14 @@ impl Counter {
 }
 
 impl<T: Copy + Eq> Slot<T> {
-    /// `run` is the server's, and `time` its clock in microseconds.
+    /// Models `acquire.lua`. `run` is the server's run ID, and `time` returns its clock in
+    /// microseconds.
+    #[cfg(feature = "internals")]
     pub fn acquire(&mut self, token: T, run: u32, time: impl FnOnce() -> i64) -> Answer {
         self.acquire_for(1, token, run, time)
     }
 
-    /// For so many holders in a row.
+    /// Models `acquire.lua`, reserving `holders` consecutive fencing tokens.
     pub fn acquire_for(
         &mut self,
         holders: i64,
@@ -135,7 +144,7 @@ impl<T: Copy + Eq> Slot<T> {
 
     pub fn extend(&self, token: T) -> Answer {
         match self.key {
-            Some(there) if there == token => Answer::Number(2),
+            Some(current) if current == token => Answer::Number(2),
             Some(_) => Answer::Number(-3),
             None => Answer::Number(-2),
         }
@@ -143,7 +152,7 @@ impl<T: Copy + Eq> Slot<T> {
 
     pub fn release(&mut self, token: T) -> Answer {
         match self.key {
-            Some(there) if there == token => {
+            Some(current) if current == token => {
                 self.key = None;
                 Answer::Number(1)
             }
@@ -152,9 +161,9 @@ impl<T: Copy + Eq> Slot<T> {
         }
     }
 
-    /// `fencing` is the lock's fencing token, if it has one.
+    /// Models `repair.lua`. `fencing` is the lock's fencing token, if it has one.
     pub fn repair(&mut self, token: T, fencing: Option<i64>) -> Answer {
-        if self.key.is_some_and(|there| there != token) {
+        if self.key.is_some_and(|current| current != token) {
             return Answer::Number(-4);
         }
         if let Some(Err(error)) = fencing.map(|fencing| self.raise(fencing)) {
@@ -164,7 +173,7 @@ impl<T: Copy + Eq> Slot<T> {
         Answer::Number(4)
     }
 
-    /// Raises the counter to `least`, and gives what it is then.
+    /// Raises the counter to at least `least` and returns its new value.
     pub fn raise(&mut self, least: i64) -> Result<i64, Answer> {
         let count = match self.counter.count()? {
             Count::None => 0,
@@ -178,5 +187,5 @@ impl<T: Copy + Eq> Slot<T> {
     }
 }
 
-/// 2^53 - 1: beyond it Lua's numbers skip some.
+/// The highest counter value, 2^53 - 1. Lua numbers cannot represent all integers above it.
 pub const COUNT_MAX: i64 = (1 << 53) - 1;

@@ -1,4 +1,4 @@
-//! A server in good order: its keys and counters, what commands do to them, and the answers.
+//! A model of a healthy server, which stores keys and counters and executes commands on them.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -13,19 +13,24 @@ use super::{
 };
 use crate::types::time::Time;
 
+/// The state of one model server.
 #[derive(Clone, Debug)]
 pub struct Server {
-    /// Whether it takes connections.
+    /// Whether the server accepts connections.
+    #[cfg(feature = "internals")]
     pub up: bool,
     pub run_id: String,
-    /// Who holds what there, and until when.
+    /// The value and expiry time of each lock key. Expired keys may remain in the map.
     pub keys: BTreeMap<Vec<u8>, (Vec<u8>, Time)>,
+    /// The fencing counters by key.
     pub counters: HashMap<Vec<u8>, Counter>,
-    /// Locks that somebody waits for in vain.
+    /// The lock keys whose contention marker is set.
+    // @rename contention_markers
     pub wanted: HashSet<Vec<u8>>,
-    /// What its clock says: counters that it does not know go on from there.
+    /// The server's clock, from which a new fencing counter starts.
     pub clock: i64,
-    /// Whether it has the commands that compare without a script.
+    /// Whether the server supports `DELEX` and `DELIFEQ`.
+    // @rename has_compare_commands
     pub compares: bool,
 }
 
@@ -33,6 +38,7 @@ impl Server {
     pub fn new(run_id: impl ToString) -> Self {
         let (keys, counters, wanted) = Default::default();
         Self {
+            #[cfg(feature = "internals")]
             up: true,
             run_id: run_id.to_string(),
             keys,
@@ -43,18 +49,21 @@ impl Server {
         }
     }
 
-    /// The highest that it has counted to.
+    /// Returns the highest value of any fencing counter or of the clock.
+    #[cfg(feature = "internals")]
     pub fn highest(&self) -> i64 {
         self.counters.values().map(|counter| counter.number()).max().unwrap_or(0).max(self.clock)
     }
 
-    /// A counter comes to stand at this.
+    /// Sets a fencing counter and marks it as written by the current server process.
+    // @rename set_counter
     pub fn count(&mut self, counter: &[u8], count: i64) {
         let count = Counter::Hash { count: Count::Number(count), run: Some(RUN) };
         self.counters.insert(counter.to_vec(), count);
     }
 
-    /// It loses all that it knew, and its clock goes on.
+    /// Deletes all data and sets the clock, as a restart without persistence does.
+    #[cfg(feature = "internals")]
     pub fn wipe(&mut self, clock: i64) {
         self.keys.clear();
         self.counters.clear();
@@ -62,15 +71,15 @@ impl Server {
         self.clock = clock;
     }
 
-    /// Does what it is asked, and gives its answer.
+    /// Executes `command` and returns the encoded reply.
     pub fn execute(&mut self, now: Time, command: &Command) -> Vec<u8> {
         match command {
             Command::DeleteIf(_) if !self.compares => b"-ERR unknown command\r\n".into(),
             Command::DeleteIf(claim) => {
-                let is_there =
+                let is_owner =
                     self.live(now, &claim.key).is_some_and(|(token, _)| *token == claim.token);
-                self.write(&claim.key, self.live(now, &claim.key).filter(|_| !is_there).cloned());
-                format!(":{}\r\n", u8::from(is_there)).into()
+                self.write(&claim.key, self.live(now, &claim.key).filter(|_| !is_owner).cloned());
+                format!(":{}\r\n", u8::from(is_owner)).into()
             }
             Command::Hello => HELLO.into(),
             Command::Info => {
@@ -117,7 +126,7 @@ impl Server {
         }
     }
 
-    /// Runs a script.
+    /// Runs a script for an exclusive lock on one resource.
     fn run(&mut self, now: Time, command: &Command, claim: &Key) -> Answer {
         let is_repair = matches!(command, Command::Repair { .. });
         let key = self.live(now, &claim.key).map(|(token, _)| token.clone());
@@ -136,7 +145,7 @@ impl Server {
             Command::Repair { fence, .. } => {
                 slot.repair(token, fence.as_ref().map(|(_, count)| signed(*count)))
             }
-            _ => unreachable!("no script"),
+            _ => unreachable!("not a script command"),
         };
         let (is_held, counter) = (slot.key.is_some(), slot.counter);
         if let Some(name) = command.counter() {
@@ -158,7 +167,7 @@ impl Server {
         answer
     }
 
-    /// Who holds a key now, and until when.
+    /// Returns the value and expiry time of `key`, unless it is absent or has expired.
     pub fn live(&self, now: Time, key: &[u8]) -> Option<&(Vec<u8>, Time)> {
         self.keys.get(key).filter(|(_, until)| now <= *until)
     }
@@ -172,12 +181,13 @@ impl Server {
         self.hold(now, &claim.key, &claim.token, ttl_ms);
     }
 
+    /// Sets `key` to `value` with a TTL.
     pub fn hold(&mut self, now: Time, key: &[u8], value: &[u8], ttl_ms: u64) {
         let until = now.after(Duration::from_millis(ttl_ms));
         self.write(key, Some((value.into(), until)));
     }
 
-    /// What is in a key from now on, and until when.
+    /// Sets the value and expiry time of `key`, or deletes the key if `value` is `None`.
     pub fn write(&mut self, key: &[u8], value: Option<(Vec<u8>, Time)>) {
         match value {
             Some(value) => drop(self.keys.insert(key.into(), value)),
@@ -187,8 +197,9 @@ impl Server {
 }
 
 fn signed(count: u64) -> i64 {
-    i64::try_from(count).expect("a count")
+    i64::try_from(count).expect("a count should fit in i64")
 }
 
-/// Which process counts: always the same, as one that is another knows no counters here.
+/// The run ID stored in fencing counters. A constant is enough, because a restart of the model
+/// server also deletes its counters.
 pub const RUN: u32 = 1;

@@ -1,18 +1,25 @@
-//! What a server remembers of the keys that a connection reads, to tell of them.
+//! A model of the `CLIENT TRACKING` state of one connection.
 
-/// What it is told.
+/// A command that changes the tracking state.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Track {
+    /// `CLIENT TRACKING ON`, which tracks every key that the connection reads.
     All,
-    /// The keys of a command behind `CLIENT CACHING YES`, which is [`Next`](Self::Next).
+    /// `CLIENT TRACKING ON OPTIN`, which tracks only the keys of a command that follows
+    /// `CLIENT CACHING YES`.
+    // @rename OptIn
     Named,
+    /// `CLIENT CACHING YES`.
     Next,
+    /// `CLIENT TRACKING OFF`.
     Off,
 }
 
 impl Track {
-    pub fn known(words: &[&[u8]]) -> Option<Self> {
-        Some(match *words {
+    /// Parses a tracking command, or returns `None` if `args` is another command.
+    // @rename try_parse
+    pub fn known(args: &[&[u8]]) -> Option<Self> {
+        Some(match *args {
             [b"CLIENT", b"CACHING", b"YES"] => Self::Next,
             [b"CLIENT", b"TRACKING", b"OFF"] => Self::Off,
             [b"CLIENT", b"TRACKING", b"ON", b"NOLOOP"] => Self::All,
@@ -22,28 +29,33 @@ impl Track {
     }
 }
 
+/// The tracking state of one connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tracking {
-    way: Option<Track>,
+    mode: Option<Track>,
+    /// Whether the previous command was `CLIENT CACHING YES`.
     next: bool,
 }
 
 impl Tracking {
-    /// Does as it is told, where that is possible, and gives the answer.
-    pub fn take(&mut self, told: Track) -> &'static [u8] {
-        match told {
-            Track::Next if self.way == Some(Track::Named) => self.next = true,
-            Track::Off => self.way = None,
-            Track::All | Track::Named if self.way.is_none_or(|way| way == told) => {
-                self.way = Some(told);
+    /// Applies `command` and returns the reply, which is an error if the current mode forbids it.
+    // @rename apply
+    pub fn take(&mut self, command: Track) -> &'static [u8] {
+        match command {
+            Track::Next if self.mode == Some(Track::Named) => self.next = true,
+            Track::Off => self.mode = None,
+            Track::All | Track::Named if self.mode.is_none_or(|mode| mode == command) => {
+                self.mode = Some(command);
             }
             _ => return b"-ERR not in this mode\r\n",
         }
         b"+OK\r\n"
     }
 
-    /// Whether the keys are remembered that the command reads which comes now.
+    /// Returns `true` if the keys of the next command are tracked. Call this once before each
+    /// command, because it consumes a pending `CLIENT CACHING YES`.
+    // @rename tracks_next_command
     pub fn remembers(&mut self) -> bool {
-        std::mem::take(&mut self.next) || self.way == Some(Track::All)
+        std::mem::take(&mut self.next) || self.mode == Some(Track::All)
     }
 }

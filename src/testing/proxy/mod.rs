@@ -1,18 +1,14 @@
-//! A TCP proxy on loopback that breaks things, byte by byte and in each direction by itself.
+//! A loopback TCP proxy that injects faults, at exact byte offsets and separately in each
+//! direction.
 //!
-//! Each connection follows the plan that its number is given, until [`Proxy::set_live`] gives it another. A
-//! chunk that is read at `t` with a delay of `d` is written at `t + d`: delays do not add up.
-#![allow(clippy::as_conversions)] // of small numbers
+//! Each new connection gets a `Plan`, which can be replaced while the connection is open. A chunk
+//! that is read at time `t` with delay `d` is written at `t + d`, so the delays of consecutive
+//! chunks do not accumulate.
+#![allow(clippy::as_conversions)] // the values are small
 #![allow(clippy::exhaustive_enums, clippy::exhaustive_structs)] // plans are for this crate's own tests
 
-mod carrier;
-mod fault;
 mod plan;
-
-pub use self::{
-    fault::Fault,
-    plan::{Accept, Chaos, Cut, Flow, Plan},
-};
+mod relay;
 
 use std::{
     fmt, io,
@@ -22,24 +18,50 @@ use std::{
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     thread::{self, JoinHandle},
+    time::Duration,
 };
 
-/// What stands between lockers and one node, and breaks their connections. Four threads serve each of them.
+pub use self::plan::{Accept, Plan};
+#[cfg(feature = "internals")]
+pub use self::plan::{Chaos, Cut, Flow};
+
+/// A TCP proxy in front of one node that injects network faults.
 ///
-/// A [`Network`](super::Network) has one for each node.
+/// The proxy uses four threads per connection. To put a proxy in front of each node, use a
+/// [`Network`](super::Network).
 pub struct Proxy {
     shared: Arc<Shared>,
     acceptor: Option<JoinHandle<()>>,
 }
 
+/// A network fault to inject with [`Proxy::cause`] or [`Network::cause`](super::Network::cause).
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub enum Fault {
+    /// Closes all existing connections. New connections work normally.
+    Cut,
+    /// Adds this much latency to every round trip, half in each direction.
+    Delay(Duration),
+    /// Closes all existing connections and refuses new ones.
+    Refuse,
+    /// Stops forwarding data in both directions but keeps connections open, like a network
+    /// partition.
+    #[doc(alias("partition", "blackhole"))]
+    Silence,
+}
+
+/// A function that returns the plan for a new connection, given its index.
 type Script = Box<dyn FnMut(usize) -> Plan + Send>;
 
+/// The state shared between a [`Proxy`] and its threads.
 struct Shared {
     scheme: String,
     upstream: SocketAddr,
     address: SocketAddr,
+    /// The listening socket, or `None` while the proxy refuses connections.
     listener: Mutex<Option<TcpListener>>,
     script: Mutex<Script>,
+    /// Every connection accepted so far, including closed ones.
     connections: Mutex<Vec<Arc<Connection>>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
     stop: AtomicBool,
@@ -49,17 +71,20 @@ struct Shared {
 struct Connection {
     plan: Mutex<Plan>,
     dead: AtomicBool,
-    /// What has passed, up and down.
+    /// The bytes forwarded to the server (index 0) and to the client (index 1).
     log: [Mutex<Vec<u8>>; 2],
     chunks: AtomicUsize,
 }
 
 impl Proxy {
-    /// In front of `redis://127.0.0.1:port`, or `rediss://`, with no faults yet. What is encrypted passes as it is.
+    /// Starts a proxy for the node at `upstream`. No fault is active initially.
+    ///
+    /// The URL must have the form `redis://ip:port` or `rediss://ip:port`. TLS traffic is forwarded
+    /// without being decrypted.
     ///
     /// # Errors
     ///
-    /// If the URL is no such one, or the system has no port.
+    /// Returns an error if the URL has another form or if no local port is available.
     pub fn start(upstream: impl AsRef<str>) -> io::Result<Self> {
         let (scheme, upstream) =
             upstream.as_ref().split_once("://").ok_or(io::ErrorKind::InvalidInput)?;
@@ -80,126 +105,155 @@ impl Proxy {
         Ok(Self { shared, acceptor })
     }
 
-    /// Where lockers are to connect in place of the node.
+    /// Returns the URL that lockers should use instead of the node's own.
     pub fn url(&self) -> String {
         format!("{}://{}", self.shared.scheme, self.shared.address)
     }
 
-    /// From now on this happens to connections, old and new, in place of what was before.
+    /// Injects `fault` into existing and new connections, replacing any previous fault.
     ///
     /// # Errors
     ///
-    /// If it has refused connections, and somebody else has taken its port meanwhile.
+    /// Returns an error if the previous fault was [`Fault::Refuse`] and another socket has taken
+    /// the proxy's port in the meantime.
+    #[doc(alias = "inject")]
     pub fn cause(&self, fault: Fault) -> io::Result<()> {
-        // First, so that nothing passes that was held up.
+        // Close connections before healing, so that data held back by the previous fault is never
+        // delivered.
         if matches!(fault, Fault::Cut | Fault::Refuse) {
-            self.cut_all();
+            self.shared.cut_all();
         }
         self.heal()?;
         match fault {
-            Fault::Cut => self.cut_all(),
-            Fault::Delay(delay) => self.set_live(Plan::delay(delay)),
+            Fault::Cut => self.shared.cut_all(),
+            Fault::Delay(delay) => self.shared.set_live(Plan::delay(delay)),
             Fault::Refuse => {
-                // For one that has been taken, and is not in the list yet.
-                self.set(Plan { accept: Accept::Reset, ..Plan::default() });
-                self.refuse();
-                self.cut_all();
+                // Reset any connection that was accepted but is not registered yet.
+                self.shared.set(Plan { accept: Accept::Reset, ..Plan::default() });
+                *lock(&self.shared.listener) = None;
+                self.shared.cut_all();
             }
-            // New connections too, so that what is sent over them passes when this is over.
-            Fault::Silence => self.set_live(Plan { accept: Accept::Connect, ..Plan::silent() }),
+            // Connect new clients to the server too, so that their data is delivered after `heal`.
+            Fault::Silence => {
+                self.shared.set_live(Plan { accept: Accept::Connect, ..Plan::silent() })
+            }
         }
         Ok(())
     }
 
-    /// From now on all passes, and so does what was held up.
+    /// Removes the current fault and delivers any data that it held back.
     ///
     /// # Errors
     ///
-    /// As [`cause`](Self::cause).
+    /// See [`cause`](Self::cause).
     pub fn heal(&self) -> io::Result<()> {
-        self.set_live(Plan::default());
-        if lock(&self.shared.listener).is_none() { self.admit() } else { Ok(()) }
+        self.shared.set_live(Plan::default());
+        if lock(&self.shared.listener).is_none() { self.shared.listen_again() } else { Ok(()) }
     }
 }
 
-// To the byte, for this crate's own tests.
+// Byte-level control and inspection for this crate's own tests.
+#[cfg(feature = "internals")]
 #[doc(hidden)]
 impl Proxy {
     pub fn port(&self) -> u16 {
         self.shared.address.port()
     }
 
-    /// The plan for connections from now on.
+    /// Sets the plan for new connections.
     pub fn set(&self, plan: Plan) {
-        self.script(move |_| plan.clone());
+        self.shared.set(plan);
     }
 
-    /// A plan for each connection by its number, from 0.
+    /// Sets a function that chooses the plan for each new connection from its zero-based index.
     pub fn script(&self, script: impl FnMut(usize) -> Plan + Send + 'static) {
         *lock(&self.shared.script) = Box::new(script);
     }
 
-    /// The plan from now on, for connections that there are as well.
+    /// Sets the plan for both existing and new connections.
     pub fn set_live(&self, plan: Plan) {
-        for connection in lock(&self.shared.connections).iter() {
-            *lock(&connection.plan) = plan.clone();
-        }
-        self.set(plan);
+        self.shared.set_live(plan);
     }
 
-    /// Takes no more connections; its port refuses them.
+    /// Closes the listening socket, so that new connections are refused.
     pub fn refuse(&self) {
         *lock(&self.shared.listener) = None;
     }
 
-    /// Takes connections again, on the same port.
+    /// Listens again on the same port after `refuse`.
     pub fn admit(&self) -> io::Result<()> {
-        self.shared.listen(TcpListener::bind(self.shared.address)?)
+        self.shared.listen_again()
     }
 
-    /// Cuts all connections that there are.
+    /// Closes all existing connections.
     pub fn cut_all(&self) {
-        for connection in lock(&self.shared.connections).iter() {
-            connection.dead.store(true, Ordering::SeqCst);
-        }
+        self.shared.cut_all();
     }
 
+    /// Returns the number of connections accepted so far.
     pub fn connections(&self) -> usize {
         lock(&self.shared.connections).len()
     }
 
-    /// How many chunks were read from either side of any connection.
+    /// Returns the number of chunks read so far, over all connections and both directions.
     pub fn chunks(&self) -> usize {
         let connections = lock(&self.shared.connections);
         connections.iter().map(|connection| connection.chunks.load(Ordering::SeqCst)).sum()
     }
 
-    /// How many connections have ended.
+    /// Returns the number of connections that have closed.
     pub fn ended(&self) -> usize {
         let connections = lock(&self.shared.connections);
         connections.iter().filter(|connection| connection.dead.load(Ordering::SeqCst)).count()
     }
 
-    /// Whether these bytes have passed up a connection that there still is.
+    /// Returns `true` if `bytes` were forwarded to the server on a connection that is still open.
+    // @rename has_sent_on_open_connection
     pub fn has_sent_on_a_survivor(&self, bytes: &[u8]) -> bool {
         let connections = lock(&self.shared.connections);
-        let survivors = connections.iter().filter(|of| !of.dead.load(Ordering::SeqCst));
-        survivors.into_iter().any(|survivor| {
-            let log = lock(&survivor.log[0]);
+        let mut open =
+            connections.iter().filter(|connection| !connection.dead.load(Ordering::SeqCst));
+        open.any(|connection| {
+            let log = lock(&connection.log[0]);
             log.windows(bytes.len()).any(|window| window == bytes)
         })
     }
 
-    /// How many bytes have passed down the last connection.
+    /// Returns the number of bytes forwarded to the client on the newest connection.
     pub fn replied(&self) -> usize {
         let connections = lock(&self.shared.connections);
         connections.last().map_or(0, |connection| lock(&connection.log[1]).len())
     }
 
-    /// What has passed up each connection.
+    /// Returns the bytes forwarded to the server on each connection.
     pub fn sent(&self) -> Vec<Vec<u8>> {
         let connections = lock(&self.shared.connections);
         connections.iter().map(|connection| lock(&connection.log[0]).clone()).collect()
+    }
+}
+
+impl Shared {
+    /// Sets the plan for new connections.
+    fn set(&self, plan: Plan) {
+        *lock(&self.script) = Box::new(move |_| plan.clone());
+    }
+
+    /// Sets the plan for both existing and new connections.
+    fn set_live(&self, plan: Plan) {
+        for connection in lock(&self.connections).iter() {
+            *lock(&connection.plan) = plan.clone();
+        }
+        self.set(plan);
+    }
+
+    fn listen_again(&self) -> io::Result<()> {
+        self.listen(TcpListener::bind(self.address)?)
+    }
+
+    fn cut_all(&self) {
+        for connection in lock(&self.connections).iter() {
+            connection.dead.store(true, Ordering::SeqCst);
+        }
     }
 }
 

@@ -1,94 +1,108 @@
-//! What a proxy does to connections, as data: to each direction by itself, and to the byte.
+//! Plans, which describe the faults that a proxy applies to a connection.
 
 use std::time::Duration;
 
-/// What happens to a connection.
+/// The faults to apply to one connection.
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
     pub accept: Accept,
-    /// From the client to the server.
+    /// Faults in the direction from the client to the server.
     pub up: Flow,
-    /// From the server to the client.
+    /// Faults in the direction from the server to the client.
     pub down: Flow,
 }
 
+/// The way in which the proxy handles a new connection.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Accept {
+    /// Connect to the server and forward data.
     #[default]
     Connect,
-    /// Take the connection, and never say or do anything.
+    /// Keep the connection open, but never read from it or connect to the server.
     Silent,
+    /// Reset the connection immediately.
     Reset,
 }
 
-/// What happens to the bytes in one direction. Places are counted from the connection's first byte.
+/// The faults to apply in one direction. Offsets count from the connection's first byte.
 #[derive(Clone, Debug, Default)]
 pub struct Flow {
+    /// Time for which each chunk is held back.
     pub delay: Duration,
-    /// One byte at a time, with this much time in between.
+    /// If set, bytes are forwarded one at a time at this interval.
     pub trickle: Option<Duration>,
-    /// After so many bytes nothing moves any more, until another plan lets it.
+    /// Offset at which forwarding pauses until the plan is replaced.
     pub stall_after: Option<usize>,
+    /// Offset at which to close the connection, and how to close it.
     pub cut_after: Option<(usize, Cut)>,
-    /// What comes is read, and gone.
+    /// Whether to discard the data instead of forwarding it.
     pub swallow: bool,
+    /// Offset at which to insert extra bytes, and the bytes to insert.
     pub inject: Option<(usize, Vec<u8>)>,
+    #[cfg(feature = "internals")]
     pub chaos: Option<Chaos>,
 }
 
+/// The way in which to close a connection: with a TCP FIN or a reset.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[cfg_attr(not(feature = "internals"), allow(dead_code))] // no `Fault` cuts at an offset
 pub enum Cut {
     Fin,
     Rst,
 }
 
-/// Delays, stalls and cuts, drawn for each chunk.
+/// Random delays, stalls and cuts, drawn independently for each chunk.
+#[cfg(feature = "internals")]
 #[derive(Clone, Copy, Debug)]
 pub struct Chaos {
     pub seed: u64,
     pub delay_max: Duration,
-    /// Chunks in a thousand that wait this much longer.
+    /// Probability per thousand that a chunk stalls, and the extra delay if it does.
     pub stall: (u64, Duration),
-    /// Chunks in a thousand in the middle of which the connection is cut.
+    /// Probability per thousand that the connection is cut in the middle of a chunk.
     pub cut: u64,
 }
 
 impl Plan {
+    /// Returns a plan that keeps connections open but forwards nothing.
     pub fn silent() -> Self {
         let stall = Flow { stall_after: Some(0), ..Flow::default() };
         Self { accept: Accept::Silent, up: stall.clone(), down: stall }
     }
 
-    /// So much each way together: half of it up, half of it down.
+    /// Returns a plan that adds `delay` to each round trip, half in each direction.
     pub fn delay(delay: Duration) -> Self {
         let half = Flow { delay: delay / 2, ..Flow::default() };
         Self { up: half.clone(), down: half, ..Self::default() }
     }
 
+    #[cfg(feature = "internals")]
     pub fn up(up: Flow) -> Self {
         Self { up, ..Self::default() }
     }
 
+    #[cfg(feature = "internals")]
     pub fn down(down: Flow) -> Self {
         Self { down, ..Self::default() }
     }
 
-    /// Up is 0, and down is 1.
-    pub(super) fn flow_mut(&mut self, way: usize) -> &mut Flow {
-        if way == 0 { &mut self.up } else { &mut self.down }
+    /// Returns the flow towards the server for direction 0, and towards the client for 1.
+    pub(super) fn flow_mut(&mut self, direction: usize) -> &mut Flow {
+        if direction == 0 { &mut self.up } else { &mut self.down }
     }
 }
 
 impl Flow {
-    /// How many of the next `len` bytes may go in one write.
-    pub(super) fn next_stop(&self, place: usize, len: usize) -> usize {
+    /// Returns how many of the `len` bytes at `offset` can be written before the next fault
+    /// applies.
+    pub(super) fn next_stop(&self, offset: usize, len: usize) -> usize {
         let stops = [
-            self.trickle.map(|_| place + 1),
+            self.trickle.map(|_| offset + 1),
             self.stall_after,
             self.cut_after.map(|(at, _)| at),
             self.inject.as_ref().map(|(at, _)| *at),
         ];
-        let ahead = stops.into_iter().flatten().filter(|stop| *stop > place);
-        ahead.map(|stop| stop - place).min().unwrap_or(len).min(len)
+        let ahead = stops.into_iter().flatten().filter(|stop| *stop > offset);
+        ahead.map(|stop| stop - offset).min().unwrap_or(len).min(len)
     }
 }

@@ -1,4 +1,6 @@
-//! The threads that take connections, and carry their bytes as the plans say.
+//! The proxy's threads, which accept connections and forward their bytes according to each
+//! connection's plan. In this module, direction 0 is towards the server and 1 is towards the
+//! client.
 
 use std::{
     io::{self, ErrorKind, Read, Write},
@@ -12,10 +14,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+#[cfg(feature = "internals")]
+use super::{super::random::Random, plan::Chaos};
 use super::{
-    super::random::Random,
     Connection, Shared, lock,
-    plan::{Accept, Chaos, Cut, Flow},
+    plan::{Accept, Cut, Flow},
 };
 
 impl Shared {
@@ -36,7 +39,8 @@ impl Shared {
     }
 
     fn connect(self: &Arc<Self>, client: TcpStream) {
-        // In one step: whoever gives another plan, and then looks at all connections, misses none with an old one.
+        // Choose the plan and register the connection under one lock. A caller that sets a new plan
+        // and then visits all connections thus cannot miss one with the old plan.
         let mut connections = lock(&self.connections);
         let plan = lock(&self.script)(connections.len());
         let accept = plan.accept;
@@ -51,7 +55,7 @@ impl Shared {
             Accept::Silent => {
                 let shared = self.clone();
                 let hold = move || {
-                    while shared.goes_on(&connection) {
+                    while shared.is_active(&connection) {
                         thread::sleep(TICK);
                     }
                     drop(client);
@@ -60,13 +64,13 @@ impl Shared {
             }
             Accept::Connect => {}
         }
-        if self.carry_on(&connection, client).is_err() {
+        if self.start_relay(&connection, client).is_err() {
             connection.dead.store(true, Ordering::SeqCst);
         }
     }
 
-    /// Connects to the node, and starts to carry bytes in both directions.
-    fn carry_on(
+    /// Connects to the server and starts forwarding in both directions.
+    fn start_relay(
         self: &Arc<Self>,
         connection: &Arc<Connection>,
         client: TcpStream,
@@ -77,150 +81,174 @@ impl Shared {
             stream.set_nodelay(true)?;
             stream.set_read_timeout(Some(TICK))?;
         }
-        self.carry(connection, 0, client.try_clone()?, server.try_clone()?);
-        self.carry(connection, 1, server, client);
+        self.spawn_relay(connection, 0, client.try_clone()?, server.try_clone()?);
+        self.spawn_relay(connection, 1, server, client);
         Ok(())
     }
 
-    fn carry(
+    /// Spawns the reader and writer threads for one direction.
+    fn spawn_relay(
         self: &Arc<Self>,
         connection: &Arc<Connection>,
-        way: usize,
+        direction: usize,
         from: TcpStream,
         to: TcpStream,
     ) {
         let (chunks, due) = channel();
-        let (shared, of) = (self.clone(), connection.clone());
-        let reader = thread::spawn(move || shared.read(&of, way, from, &chunks));
-        let (shared, of) = (self.clone(), connection.clone());
-        let writer = thread::spawn(move || shared.write(&of, way, to, &due));
+        let (shared, conn) = (self.clone(), connection.clone());
+        let reader = thread::spawn(move || shared.read(&conn, direction, from, &chunks));
+        let (shared, conn) = (self.clone(), connection.clone());
+        let writer = thread::spawn(move || shared.write(&conn, direction, to, &due));
         lock(&self.threads).extend([reader, writer]);
     }
 
-    fn goes_on(&self, connection: &Connection) -> bool {
+    fn is_active(&self, connection: &Connection) -> bool {
         !self.stop.load(Ordering::SeqCst) && !connection.dead.load(Ordering::SeqCst)
     }
 
-    fn read(&self, of: &Connection, way: usize, mut from: TcpStream, chunks: &Sender<Chunk>) {
+    /// Reads chunks from `from` and queues each one with the time at which it is due.
+    fn read(
+        &self,
+        conn: &Connection,
+        direction: usize,
+        mut from: TcpStream,
+        chunks: &Sender<Chunk>,
+    ) {
         let mut buffer = [0; 4096];
-        let mut random = of.flow(way).chaos.map(|chaos| Random(chaos.seed ^ u64::MAX));
-        while self.goes_on(of) {
+        #[cfg(feature = "internals")]
+        let mut random = conn.flow(direction).chaos.map(|chaos| Random(chaos.seed ^ u64::MAX));
+        while self.is_active(conn) {
             let len = match from.read(&mut buffer) {
                 Ok(0) => return,
                 Ok(len) => len,
-                Err(error) if is_pause(&error) => continue,
+                Err(error) if is_retryable(&error) => continue,
                 Err(_) => return,
             };
-            of.chunks.fetch_add(1, Ordering::SeqCst);
-            let flow = of.flow(way);
+            conn.chunks.fetch_add(1, Ordering::SeqCst);
+            let flow = conn.flow(direction);
             let (bytes, delay) = (buffer[..len].into(), flow.delay);
-            let mut chunk = Chunk { bytes, due: Instant::now() + delay, delay, cut: None };
-            if let Some(chaos) = flow.chaos {
-                let random = random.get_or_insert(Random(chaos.seed));
-                chaos.strike(&mut chunk, random);
-            }
+            let chunk = Chunk { bytes, due: Instant::now() + delay, delay, cut: None };
+            #[cfg(feature = "internals")]
+            let chunk = match flow.chaos {
+                Some(chaos) => chaos.disturb(chunk, random.get_or_insert(Random(chaos.seed))),
+                None => chunk,
+            };
             if chunks.send(chunk).is_err() {
                 return;
             }
         }
     }
 
-    fn write(&self, of: &Connection, way: usize, mut to: TcpStream, chunks: &Receiver<Chunk>) {
-        let mut place = 0;
-        while self.goes_on(of) {
+    /// Writes the queued chunks to `to` when they are due.
+    fn write(
+        &self,
+        conn: &Connection,
+        direction: usize,
+        mut to: TcpStream,
+        chunks: &Receiver<Chunk>,
+    ) {
+        let mut offset = 0;
+        while self.is_active(conn) {
             let chunk = match chunks.recv_timeout(TICK) {
                 Ok(chunk) => chunk,
                 Err(RecvTimeoutError::Timeout) => continue,
                 Err(RecvTimeoutError::Disconnected) => break,
             };
-            // Unless the connection is over, or healed, before that.
-            while self.goes_on(of)
+            // Wait until the chunk is due, unless the connection closes or the delay is reduced.
+            while self.is_active(conn)
                 && Instant::now() < chunk.due
-                && of.flow(way).delay >= chunk.delay
+                && conn.flow(direction).delay >= chunk.delay
             {
                 thread::sleep(chunk.due.saturating_duration_since(Instant::now()).min(TICK));
             }
-            if self.pass(of, way, &mut to, &mut place, &chunk).is_err() {
+            if self.forward(conn, direction, &mut to, &mut offset, &chunk).is_err() {
                 break;
             }
         }
-        // One direction ending ends both, as with most middleboxes.
-        of.dead.store(true, Ordering::SeqCst);
+        // When one direction ends, close both, as most middleboxes do.
+        conn.dead.store(true, Ordering::SeqCst);
     }
 
-    /// Writes a chunk, as far as the plan lets it.
-    fn pass(
+    /// Writes a chunk to `to`, applying the plan's stalls, cuts and injections. `offset` counts the
+    /// bytes handled so far in this direction.
+    fn forward(
         &self,
-        of: &Connection,
-        way: usize,
+        conn: &Connection,
+        direction: usize,
         to: &mut TcpStream,
-        place: &mut usize,
+        offset: &mut usize,
         chunk: &Chunk,
     ) -> io::Result<()> {
         let mut rest = &chunk.bytes[..];
         if let Some((keep, _)) = chunk.cut {
             rest = &rest[..keep];
         }
-        let mut flow = of.flow(way);
+        let mut flow = conn.flow(direction);
         loop {
-            if !self.goes_on(of) {
+            if !self.is_active(conn) {
                 return Err(ErrorKind::ConnectionAborted.into());
             }
             match &flow {
-                Flow { cut_after: Some((at, cut)), .. } if *place >= *at => return end(to, *cut),
-                Flow { stall_after: Some(at), .. } if *place >= *at => {
+                Flow { cut_after: Some((at, cut)), .. } if *offset >= *at => {
+                    return close(to, *cut);
+                }
+                Flow { stall_after: Some(at), .. } if *offset >= *at => {
                     thread::sleep(Duration::from_millis(1));
-                    flow = of.flow(way);
+                    flow = conn.flow(direction);
                     continue;
                 }
-                Flow { inject: Some((at, bytes)), .. } if *place == *at => {
+                Flow { inject: Some((at, bytes)), .. } if *offset == *at => {
                     to.write_all(bytes)?;
-                    lock(&of.plan).flow_mut(way).inject = None;
+                    lock(&conn.plan).flow_mut(direction).inject = None;
                     flow.inject = None;
                     continue;
                 }
                 _ if rest.is_empty() => break,
                 _ => {}
             }
-            let (piece, tail) = rest.split_at(flow.next_stop(*place, rest.len()));
+            let (piece, tail) = rest.split_at(flow.next_stop(*offset, rest.len()));
             if !flow.swallow {
-                // First, so that who has received it finds it there.
-                lock(&of.log[way]).extend_from_slice(piece);
+                // Log before writing, so that a test that has received the bytes finds them in the
+                // log.
+                lock(&conn.log[direction]).extend_from_slice(piece);
                 to.write_all(piece)?;
             }
-            *place += piece.len();
+            *offset += piece.len();
             rest = tail;
             thread::sleep(flow.trickle.unwrap_or_default());
-            // What happens at a chunk's end is by the plan that it came under: whoever has received it may give
-            // another.
+            // Do not reload the plan at the end of a chunk. A test that has just received the chunk
+            // may already have set a plan that is meant for the next one.
             if !rest.is_empty() {
-                flow = of.flow(way);
+                flow = conn.flow(direction);
             }
         }
         match chunk.cut {
-            Some((_, cut)) => end(to, cut),
+            Some((_, cut)) => close(to, cut),
             None => Ok(()),
         }
     }
 }
 
+/// The bytes from one read, waiting to be forwarded.
 struct Chunk {
     bytes: Box<[u8]>,
     due: Instant,
-    /// That of the plan, for which it is held back at least.
+    /// The plan's delay at the time of the read, which is the minimum for this chunk.
     delay: Duration,
-    /// After how many of its bytes the connection ends, and how.
+    /// The number of bytes after which to close the connection, and how to close it.
     cut: Option<(usize, Cut)>,
 }
 
 impl Connection {
-    fn flow(&self, way: usize) -> Flow {
-        lock(&self.plan).flow_mut(way).clone()
+    fn flow(&self, direction: usize) -> Flow {
+        lock(&self.plan).flow_mut(direction).clone()
     }
 }
 
+#[cfg(feature = "internals")]
 impl Chaos {
-    fn strike(&self, chunk: &mut Chunk, random: &mut Random) {
+    /// Applies a random delay, stall and cut to `chunk`.
+    fn disturb(&self, mut chunk: Chunk, random: &mut Random) -> Chunk {
         chunk.due += self.delay_max.mul_f64(f64::from(random.below(1000) as u32) / 1000.0);
         if random.below(1000) < self.stall.0 {
             chunk.due += self.stall.1;
@@ -229,11 +257,12 @@ impl Chaos {
             let keep = random.below(chunk.bytes.len() as u64) as usize;
             chunk.cut = Some((keep, if random.below(2) == 0 { Cut::Fin } else { Cut::Rst }));
         }
+        chunk
     }
 }
 
-/// Ends a connection: cleanly, or by a reset.
-fn end(stream: &TcpStream, cut: Cut) -> io::Result<()> {
+/// Closes a connection with a FIN or a reset. Always returns an error, which stops the writer.
+fn close(stream: &TcpStream, cut: Cut) -> io::Result<()> {
     match cut {
         Cut::Fin => stream.shutdown(std::net::Shutdown::Write)?,
         Cut::Rst => reset(stream),
@@ -241,15 +270,15 @@ fn end(stream: &TcpStream, cut: Cut) -> io::Result<()> {
     Err(ErrorKind::ConnectionAborted.into())
 }
 
-/// Has the stream end with a reset instead of an orderly close, once nobody holds it any more.
+/// Makes the socket send a reset instead of a FIN when its last handle is dropped.
 fn reset(stream: &TcpStream) {
-    // Fails for what is no socket.
+    // This fails only if the descriptor is not a socket.
     let _ = rustix::net::sockopt::set_socket_linger(stream, Some(Duration::ZERO));
 }
 
-fn is_pause(error: &io::Error) -> bool {
+fn is_retryable(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted)
 }
 
-/// How soon a thread notices that it is no longer wanted.
+/// The interval at which blocked threads check whether they should stop.
 const TICK: Duration = Duration::from_millis(10);

@@ -1,0 +1,337 @@
+//! In-process nodes for unit tests. They need no server, thread or port, and the test controls the
+//! outcome of lock requests.
+
+use std::{
+    fmt,
+    ops::Deref,
+    path::PathBuf,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use super::model::{
+    command::{Command, Words},
+    invalidation,
+    server::Server,
+    tracking::Tracking,
+};
+use crate::{
+    driver::{
+        clock,
+        near::{self, Answers, Hear},
+    },
+    types::{time::Time, token::Token},
+};
+
+/// A set of simulated nodes that run inside the test process.
+///
+/// Lockers in the same process connect to the [`urls`](Self::urls) and use the same protocol as
+/// with real servers. Each command is executed immediately on the thread that sends it, so even an
+/// unoptimized build handles thousands of locks per second. The nodes are independent masters,
+/// unrelated to Redis Cluster.
+///
+/// A `Cluster` dereferences to a slice of [`Node`]. After it is dropped, existing connections keep
+/// working but new ones fail.
+///
+/// Operations that open their own connections, such as [`Builder::status`](crate::Builder::status),
+/// cannot reach these nodes.
+///
+/// # Examples
+///
+/// ```
+/// use quorlock::{AcquireError, Locker, testing::{Cluster, Outcome}};
+///
+/// let cluster = Cluster::new(3);
+/// let locker = Locker::connect(cluster.urls())?;
+/// let guard = locker.lock("r").try_acquire()?;
+/// assert!(matches!(locker.lock("r").try_acquire(), Err(AcquireError::Contended(_))));
+/// guard.release()?;
+///
+/// cluster.set(Outcome::NoQuorum);
+/// assert!(matches!(locker.lock("r").try_acquire(), Err(AcquireError::NoQuorum(_))));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug)]
+#[doc(alias("mock", "fake"))]
+pub struct Cluster {
+    nodes: Vec<Node>,
+}
+
+/// One simulated node of a [`Cluster`].
+pub struct Node {
+    /// The socket path under which the node is registered. No such file exists.
+    path: PathBuf,
+    state: Arc<Mutex<State>>,
+}
+
+/// The simulated result of lock operations on a [`Cluster`] or on one of its [`Node`]s.
+///
+/// [`Granted`](Self::Granted) and [`NoQuorum`](Self::NoQuorum) affect only exclusive locks on a
+/// single resource. Shared, semaphore and multi-resource locks then behave as with
+/// [`Exclusive`](Self::Exclusive).
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+/// use quorlock::{KeepAlive, Locker, LostReason, testing::{Cluster, Outcome}};
+///
+/// let cluster = Cluster::new(1);
+/// let locker = Locker::connect(cluster.urls())?;
+/// cluster.set(Outcome::Granted);
+/// let both = [locker.lock("r").try_acquire()?, locker.lock("r").try_acquire()?];
+/// assert!(both.iter().all(|guard| guard.is_valid()));
+///
+/// cluster.set(Outcome::LostAfter(Duration::from_millis(10)));
+/// let request = locker.lock("other").ttl(Duration::from_millis(300));
+/// let guard = request.keep_alive(KeepAlive::default()).try_acquire()?;
+/// assert_eq!(guard.lost_signal().wait(), LostReason::Refused);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[non_exhaustive]
+pub enum Outcome {
+    /// Every free lock appears to be held by another client. Locks that are already held are not
+    /// affected.
+    Contended,
+    /// The first client to request a lock gets it, as on healthy servers. This is the default.
+    #[default]
+    Exclusive,
+    /// Every request and extension succeeds, even if another client holds the lock.
+    Granted,
+    /// Like [`Exclusive`](Self::Exclusive), but each lock's key disappears this long after it was
+    /// acquired.
+    ///
+    /// As with a real node, the holder notices the loss the next time it extends the lock.
+    /// [`KeepAlive`](crate::KeepAlive) does that after a third of the TTL.
+    LostAfter(Duration),
+    /// The nodes reject acquires and extensions with an out-of-memory error.
+    NoQuorum,
+}
+
+impl Cluster {
+    /// Creates `count` healthy nodes that hold no locks.
+    pub fn new(count: usize) -> Self {
+        Self { nodes: (0..count).map(|_| Node::new()).collect() }
+    }
+
+    /// Returns the URLs of all nodes, in order. They work only in this process.
+    pub fn urls(&self) -> Vec<String> {
+        self.iter().map(Node::url).collect()
+    }
+
+    /// Sets the outcome of subsequent lock operations on all nodes.
+    ///
+    /// The default is [`Outcome::Exclusive`].
+    pub fn set(&self, outcome: Outcome) {
+        self.iter().for_each(|node| node.set(outcome));
+    }
+
+    /// Deletes a key on all nodes.
+    ///
+    /// A lock's key is the locker's [key prefix](crate::Builder::key_prefix) followed by the
+    /// resource name. Waiters are notified immediately. The holder notices the loss the next time
+    /// it extends the lock.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use quorlock::{ExtendError, LocalLocker, testing::Cluster};
+    ///
+    /// let cluster = Cluster::new(3);
+    /// let locker = LocalLocker::connect(cluster.urls())?;
+    /// let guard = locker.lock("orders/42").try_acquire()?;
+    /// cluster.take_away("orders/42");
+    /// assert!(matches!(guard.extend(Duration::from_secs(9)), Err(ExtendError::Lost(_))));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn take_away(&self, key: impl AsRef<[u8]>) {
+        self.iter().for_each(|node| node.take_away(key.as_ref()));
+    }
+}
+
+impl Node {
+    fn new() -> Self {
+        static COUNT: AtomicUsize = AtomicUsize::new(0);
+        let number = COUNT.fetch_add(1, Ordering::Relaxed);
+        let path = PathBuf::from(format!("/quorlock-testing/{number}"));
+        let state = Arc::new(Mutex::new(State::new(number)));
+        let shared = state.clone();
+        near::put(path.clone(), Box::new(move |replies| open_connection(shared.clone(), replies)));
+        Self { path, state }
+    }
+
+    /// Returns the node's URL. It has the form `unix:/path`, but works only in this process.
+    pub fn url(&self) -> String {
+        format!("unix:{}", self.path.display())
+    }
+
+    /// Sets the outcome of subsequent lock operations on this node.
+    pub fn set(&self, outcome: Outcome) {
+        lock(&self.state).set(outcome);
+    }
+
+    /// Deletes a key on this node. See [`Cluster::take_away`].
+    pub fn take_away(&self, key: impl AsRef<[u8]>) {
+        lock(&self.state).delete(key.as_ref());
+    }
+}
+
+impl Deref for Cluster {
+    type Target = [Node];
+
+    fn deref(&self) -> &[Node] {
+        &self.nodes
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        near::remove(&self.path);
+    }
+}
+
+impl fmt::Debug for Node {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Node").field("path", &self.path).finish_non_exhaustive()
+    }
+}
+
+fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Opens a connection to a node. Returns the callback that receives the client's bytes, executes
+/// the complete commands in them, and appends the replies to `replies`.
+fn open_connection(state: Arc<Mutex<State>>, replies: Arc<Answers>) -> Hear {
+    let (mut inbox, mut tracking) = (Vec::new(), Tracking::default());
+    Box::new(move |bytes| {
+        let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
+        inbox.extend_from_slice(bytes);
+        let mut rest = inbox.as_slice();
+        while let Some(args) = Words::next(&mut rest) {
+            let is_tracked = tracking.remembers();
+            match Command::known(&args) {
+                None => replies.add(b"-ERR unknown command\r\n"),
+                Some(Command::Track(command)) => replies.add(tracking.take(command)),
+                Some(command) => {
+                    if let Some(key) = command.key().filter(|_| is_tracked) {
+                        state.track(key, &replies);
+                    }
+                    replies.add(&state.execute(clock::now(), &command, &replies));
+                }
+            }
+        }
+        let consumed = inbox.len() - rest.len();
+        inbox.drain(..consumed);
+    })
+}
+
+/// The state of one simulated node: a model server whose behaviour is adjusted by an [`Outcome`].
+#[derive(Debug)]
+struct State {
+    server: Server,
+    outcome: Outcome,
+    /// The tracked keys, each with the connection to notify once when it changes.
+    trackers: Vec<(Vec<u8>, Weak<Answers>)>,
+}
+
+impl State {
+    /// Creates an empty node. `run_id` must be unique among the nodes.
+    fn new(run_id: impl ToString) -> Self {
+        let (server, outcome) = (Server::new(run_id), Outcome::default());
+        Self { server, outcome, trackers: Vec::new() }
+    }
+
+    /// Sets the outcome, and deletes the keys that `Outcome::Contended` created.
+    fn set(&mut self, outcome: Outcome) {
+        self.outcome = outcome;
+        let others = self.server.keys.iter().filter(|(_, (token, _))| *token == OTHER_TOKEN);
+        let others: Vec<_> = others.map(|(key, _)| key.clone()).collect();
+        others.iter().for_each(|key| self.delete(key));
+    }
+
+    fn delete(&mut self, key: &[u8]) {
+        self.server.keys.remove(key);
+        self.notify(key, None);
+    }
+
+    fn track(&mut self, key: &[u8], connection: &Arc<Answers>) {
+        self.trackers.push((key.into(), Arc::downgrade(connection)));
+    }
+
+    /// Executes a command from the connection `sender` and returns the reply.
+    fn execute(&mut self, now: Time, command: &Command, sender: &Arc<Answers>) -> Vec<u8> {
+        let Some(key) = command.key() else {
+            return self.server.execute(now, command);
+        };
+        if self.outcome == Outcome::NoQuorum && needs_memory(command) {
+            return NO_MEMORY.into();
+        }
+        let before = self.server.live(now, key).cloned();
+        self.apply_outcome(now, key, command);
+        let reply = self.server.execute(now, command);
+        if let Outcome::LostAfter(time) = self.outcome {
+            let end = before.as_ref().map_or_else(|| now.after(time), |(_, end)| *end);
+            self.cap_expiry(key, end);
+        }
+        if self.server.live(now, key) != before.as_ref() {
+            self.notify(key, Some(sender));
+        }
+        reply
+    }
+
+    /// Modifies `key` before `command` runs, so that the command has the configured outcome.
+    fn apply_outcome(&mut self, now: Time, key: &[u8], command: &Command) {
+        let keys = &mut self.server.keys;
+        match (self.outcome, command) {
+            (Outcome::Granted, Command::Set { .. } | Command::SetFenced { .. }) => {
+                keys.remove(key);
+            }
+            (Outcome::Granted, _) => {
+                let token = command.claim().map(|claim| claim.token.clone());
+                keys.extend(token.map(|token| (key.to_vec(), (token, now.after(LONG_TTL)))));
+            }
+            (Outcome::Contended, _) if self.server.live(now, key).is_none() => {
+                self.server.keys.insert(key.into(), (OTHER_TOKEN.into(), now.after(LONG_TTL)));
+            }
+            _ => {}
+        }
+    }
+
+    /// Makes `key` expire no later than `end`.
+    fn cap_expiry(&mut self, key: &[u8], end: Time) {
+        if let Some((_, until)) = self.server.keys.get_mut(key) {
+            *until = end.min(*until);
+        }
+    }
+
+    /// Sends an invalidation to each connection that tracks `key`, except `sender`, and stops
+    /// tracking the key.
+    fn notify(&mut self, key: &[u8], sender: Option<&Arc<Answers>>) {
+        self.trackers.retain(|(tracked, connection)| {
+            let is_other =
+                sender.is_none_or(|sender| !std::ptr::eq(Arc::as_ptr(sender), connection.as_ptr()));
+            let listener = connection.upgrade().filter(|_| tracked == key && is_other);
+            listener.iter().for_each(|listener| listener.add_unasked(&invalidation(key)));
+            tracked != key
+        });
+    }
+}
+
+/// Returns `true` for the commands that fail under `Outcome::NoQuorum`.
+fn needs_memory(command: &Command) -> bool {
+    command.claim().is_some() && !matches!(command, Command::Release { .. })
+}
+
+const NO_MEMORY: &[u8] = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n";
+
+/// The token of the simulated other client. It is well-formed, but never generated in practice.
+const OTHER_TOKEN: [u8; Token::LEN] = [b'0'; Token::LEN];
+
+/// The TTL of the keys that an outcome creates, which outlasts any test.
+const LONG_TTL: Duration = Duration::from_secs(60 * 60);
