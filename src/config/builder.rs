@@ -467,7 +467,7 @@ impl Builder {
     /// # Examples
     ///
     /// ```
-    /// // Keep customer IDs out of traces: `customers/42` becomes `customers`.
+    /// // Keep customer IDs out of traces: "customers/42" becomes "customers".
     /// let builder = quorlock::Builder::new().resource_in_traces(|resource| {
     ///     let kind = resource.split(|byte| *byte == b'/').next()?;
     ///     Some(String::from_utf8_lossy(kind).into_owned())
