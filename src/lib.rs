@@ -1,10 +1,12 @@
 //! Distributed locks over N independent Redis or Valkey masters, in one network round trip.
 //!
-//! This is the [Redlock algorithm](https://redis.io/docs/latest/develop/clients/patterns/distributed-locks/).
-//! An acquire writes `SET key token NX PX ttl` to all N nodes first and only then reads replies; it is settled
-//! as soon as N/2+1 nodes have granted it, or as soon as that has become impossible. One dead, silent or slow
-//! node changes neither the outcome nor the latency of a round that a majority answers. With N = 1 it is the
-//! plain single-instance lock.
+//! quorlock implements the [Redlock algorithm]. To acquire a lock, it writes
+//! `SET key token NX PX ttl` to all N servers, called *nodes*, before it reads any reply. The
+//! attempt succeeds as soon as a *quorum* of N/2+1 nodes has granted the lock, and fails as soon as
+//! a quorum is impossible. While a majority replies, a dead, silent or slow node affects neither
+//! the outcome nor the latency. With N = 1, this is the plain single-instance lock.
+//!
+//! # Examples
 //!
 //! ```
 //! # let servers = quorlock::testing::Servers::start(3)?;
@@ -20,39 +22,58 @@
 //!     .acquire()?;
 //! assert!(guard.validity() > Duration::from_secs(9));
 //!
-//! guard.extend(Duration::from_secs(20))?; // from now, not added
+//! guard.extend(Duration::from_secs(20))?; // the lock now expires in 20 s
 //! assert!(guard.validity() > Duration::from_secs(19));
 //!
-//! guard.release()?; // or drop it, which does not wait
+//! guard.release()?; // dropping the guard also releases the lock, without waiting
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! What waits has a future beside it, for any executor: [`acquire_async`](LockRequest::acquire_async) and so on. A thread that
-//! does all of its locking alone has the least latency from a [`LocalLocker`].
+//! The lock's keys expire after the *TTL*. The holder may rely on the lock for its *validity*,
+//! which is the TTL minus the elapsed time and an allowance for [clock drift](Drift). A failed
+//! operation reports the vote of each node in an [`Attempt`].
 //!
-//! # What no lock of this kind can promise
+//! # Choosing a locker
 //!
-//! - A holder that is paused past its validity (a suspended machine, a page fault, `SIGSTOP`) does not know
-//!   it. Checking [`is_valid`](LocalGuard::is_valid) just before the write does not close the gap (Kleppmann,
-//!   "How to do distributed locking", 2016).
-//! - Servers expire keys by their wall clock. Whoever sets a server's clock forward frees its locks early.
-//! - A restarted server may have forgotten its keys, and then grants them again.
+//! - [`Locker`] suits most programs. It is shared between threads and tasks, and offers both
+//!   blocking methods and futures, such as [`acquire_async`](LockRequest::acquire_async), that work
+//!   on any executor.
+//! - [`LocalLocker`] serves a single thread and has the lowest latency.
+//! - [`ShardedLocker`] spreads resources over several groups of nodes for higher throughput.
 //!
-//! Within these limits it is safe as long as clocks run at the same rate to within the
-//! [drift allowance](Drift), nodes are independent masters, and all clients are given the same nodes.
+//! Besides exclusive locks, each locker provides [shared (read) locks](LockRequest::shared),
+//! [semaphores](Locker::semaphore), [numbered slots](Locker::slots) and [multi-resource
+//! locks](Locker::lock_all). [`KeepAlive`] extends a lock automatically, and [`Leader`] implements
+//! leader election.
 //!
-//! # Where to read on
+//! # Limitations
 //!
-//! - [`manual::faq`]: what a drop does, what happens when a node is down or a process is paused, how many nodes to take, and what
-//!   else somebody new asks.
-//! - [`manual::howto`]: jobs on many hosts, SQL, readers and writers, permits, several resources, shutting down, tasks, tests.
-//! - [`manual::guarantees`]: what is promised under which assumption.
-//! - [`manual::defaults`]: every setting, and what it buys.
+//! These limits apply to every lock that expires:
 //!
-//! Every outcome says what each node said: see [`Attempt`].
+//! - A holder can be paused past the lock's validity without noticing, for example by a suspended
+//!   machine, a page fault or `SIGSTOP`. Checking [`is_valid`](LockGuard::is_valid) just before a
+//!   write does not prevent this (Kleppmann, "How to do distributed locking", 2016). Protect such
+//!   writes with a [`FencingToken`].
+//! - Servers expire keys by their wall clock. Setting a server's clock forward frees its locks
+//!   early.
+//! - A restarted server may have lost its keys and can then grant the same locks again. See
+//!   [`RestartGuard`].
 //!
+//! Within these limits, a lock is safe if clock rates differ by no more than the [drift
+//! allowance](Drift), the nodes are independent masters, and all clients use the same nodes.
+//!
+//! # Further reading
+//!
+//! - [`manual::faq`] answers common questions about drops, node failures, paused processes and the
+//!   number of nodes.
+//! - [`manual::howto`] has recipes for scheduled jobs, SQL, reader-writer locks, semaphores,
+//!   multi-resource locks, shutdown, async tasks and tests.
+//! - [`manual::guarantees`] states each guarantee and its assumptions.
+//! - [`manual::defaults`] lists every setting with its default and trade-offs.
+//!
+//! [Redlock algorithm]: https://redis.io/docs/latest/develop/clients/patterns/distributed-locks/
 #![doc = include_str!("manual/features.md")]
-// An example must not drop a guard by accident.
+// Reject doctests that drop a guard by accident.
 #![doc(test(attr(allow(unused), deny(unused_must_use))))]
 #![forbid(unsafe_code)]
 // Items that `internal` re-exports are `pub`, and are unreachable without that module.

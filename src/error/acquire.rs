@@ -1,36 +1,40 @@
-//! Why a lock was not acquired: somebody else has it, too few nodes answered, or time was up.
+//! The errors of the individual operations: connect, acquire, extend, release and close.
 
 use std::{fmt, io};
 
 use super::{attempt::Attempt, request::InvalidRequest};
 
-/// Why a lock was not acquired.
+/// The error returned when a lock cannot be acquired.
 ///
-/// Which variant it is follows from the votes alone: with more than `N - quorum` nodes failed it is
-/// [`NoQuorum`](Self::NoQuorum), with enough working nodes it is [`Contended`](Self::Contended), and with a
-/// quorum that came too late it is [`Expired`](Self::Expired).
+/// The nodes' votes determine why an attempt failed. If more than `N - quorum` nodes failed, the
+/// error is [`NoQuorum`](Self::NoQuorum). If enough nodes worked but too few granted the lock, it
+/// is [`Contended`](Self::Contended). If a quorum granted the lock too late, it is
+/// [`Expired`](Self::Expired).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum AcquireError {
-    /// The locker was closed.
+    /// The locker is closed.
     Closed,
-    /// Somebody else holds the resource on so many nodes that no quorum was left.
+    /// Another holder has the resource on enough nodes to prevent a quorum.
+    #[doc(alias("WouldBlock", "Busy"))]
     Contended(Box<Attempt>),
-    /// The caller's deadline came first. Carries the last attempt that was settled, if there was one.
+    /// The request's timeout or deadline passed. Contains the last completed attempt, if any.
+    #[doc(alias("Timeout", "TimedOut"))]
     DeadlineExceeded(Option<Box<Attempt>>),
-    /// A quorum granted the lock, but too late: no validity, or less than the caller's minimum, was left.
+    /// A quorum granted the lock too late: no validity was left, or less than the requested
+    /// [minimum](crate::LockRequest::min_validity).
     Expired(Box<Attempt>),
-    /// The request was refused before anything was sent.
+    /// The request is invalid. Nothing was sent.
     InvalidRequest(InvalidRequest),
-    /// Too few nodes answered.
+    /// Too many nodes failed or did not reply, so no quorum was possible.
     NoQuorum(Box<Attempt>),
-    /// A lock that was to be [adopted](crate::LockRequest::adopt) is no longer there: it expired, or was released, and
-    /// somebody else may have it. [`Builder::status`](crate::Builder::status) says who.
+    /// The lock to be [adopted](crate::LockRequest::adopt) has expired or been released. Another
+    /// client may hold it now, which [`Builder::status`](crate::Builder::status) can show.
     NotHeld(Box<Attempt>),
 }
 
 impl AcquireError {
-    /// The record of the last attempt, where one was made.
+    /// Returns the nodes' votes in the last attempt, or `None` if no attempt completed.
     pub fn attempt(&self) -> Option<&Attempt> {
         match self {
             Self::Contended(attempt)
@@ -42,7 +46,9 @@ impl AcquireError {
         }
     }
 
-    /// Whether somebody else holds the resource: true also where the deadline came while waiting for them.
+    /// Returns `true` if the request failed because the resource was already locked.
+    ///
+    /// This includes a timeout that expired while waiting for another holder.
     pub fn is_contended(&self) -> bool {
         match self {
             Self::Contended(_) => true,

@@ -1,4 +1,4 @@
-//! The record of one attempt, as callers are shown it: what each node said, and what that adds up to.
+//! The record of one attempt, with the vote of each node.
 
 use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
 
@@ -6,72 +6,83 @@ use smallvec::SmallVec;
 
 use super::node::NodeError;
 
-/// Nodes by their places, and a resource each.
+/// Pairs of a node index and the resource that was already locked on that node.
+// @rename ContendedResources
 pub(crate) type Taken = Arc<[(usize, Box<[u8]>)]>;
 
-/// The record of one attempt: one command to all nodes, and what each of them said.
+/// The record of one attempt to acquire, extend or release a lock, with each node's [`Vote`].
+///
+/// Its `Display` output summarizes the votes on one line and includes the error of each failed
+/// node.
 #[derive(Clone)]
 pub struct Attempt {
     pub(crate) elapsed: Duration,
-    /// What stands behind a name, and a space, is for people: the server that is the node's master, where that changes.
+    /// The node names. A name may be followed by a space and a note for display, which identifies
+    /// the current master of a node that can fail over.
     pub(crate) names: Arc<[Box<str>]>,
     pub(crate) number: u32,
-    /// Which of several resources nodes have refused.
+    /// For a multi-resource lock, the resource that caused each node's refusal.
     pub(crate) taken: Option<Taken>,
     pub(crate) votes: SmallVec<[Vote; 7]>,
 }
 
 impl Attempt {
-    /// From the first byte sent to the vote that settled it.
+    /// Returns the time from the first byte sent until the vote that decided the attempt.
     pub fn elapsed(&self) -> Duration {
         self.elapsed
     }
 
-    /// Which attempt of its request this was, from 1. It is 0 where the request made none that counts, as the lock was
-    /// [handed over](crate::Builder::hand_overs) to it: then this is the attempt of the first who had it.
+    /// Returns the number of this attempt within its request, starting at 1.
+    ///
+    /// Returns 0 if the lock was [handed over](crate::Builder::hand_overs) by another guard. This
+    /// record then describes the attempt that originally acquired the lock.
     pub fn number(&self) -> u32 {
         self.number
     }
 
-    /// Every node's name (its address as configured, without credentials) and vote, in the configured order.
+    /// Returns each node's name and vote, in the configured order.
+    ///
+    /// The name is the node's configured address without credentials.
     pub fn votes(&self) -> impl ExactSizeIterator<Item = (&str, &Vote)> {
         let names = self.names.iter().map(|name| name.split(' ').next().unwrap_or_default());
         names.zip(&self.votes)
     }
 
-    /// Of a lock on [several resources](crate::Locker::lock_all): each node that has refused it, and the first of them that was
-    /// taken there. Nothing for any other.
+    /// Returns each node that refused a [multi-resource lock](crate::Locker::lock_all), with the
+    /// first resource that was already locked there.
+    ///
+    /// The iterator is empty for other kinds of lock.
     pub fn taken(&self) -> impl Iterator<Item = (&str, &[u8])> {
         let taken = self.taken.iter().flat_map(|taken| &**taken);
         taken.map(|(node, resource)| (&*self.names[*node], &**resource))
     }
 
-    /// How many nodes granted it.
+    /// Returns the number of nodes that granted the request.
     pub fn granted(&self) -> usize {
         self.count(|vote| matches!(vote, Vote::Granted))
     }
 
-    /// How many nodes refused it.
+    /// Returns the number of nodes that refused the request.
     pub fn refused(&self) -> usize {
         self.count(|vote| matches!(vote, Vote::Refused))
     }
 
-    /// How many nodes failed: an error, no answer in time, or not reached at all.
+    /// Returns the number of nodes that replied with an error, timed out or were not reached.
     pub fn failed(&self) -> usize {
         self.count(|vote| vote.error().is_some())
     }
 
-    /// How many nodes had to grant it: `N / 2 + 1` of the configured N.
+    /// Returns the number of grants needed, which is `N / 2 + 1` for N configured nodes.
     pub fn quorum(&self) -> usize {
         self.votes.len() / 2 + 1
     }
 
-    /// How many nodes will not vote until a person has changed something.
+    /// Returns the number of nodes with a [permanent](NodeError::is_permanent) error.
     pub(crate) fn permanently_failed(&self) -> usize {
         self.count(|vote| vote.error().is_some_and(NodeError::is_permanent))
     }
 
-    /// Whether it would have been won but for somebody else.
+    /// Returns `true` if at least one node refused and enough nodes worked to form a quorum.
     pub(crate) fn is_contended(&self) -> bool {
         self.refused() > 0 && self.failed() <= self.votes.len() - self.quorum()
     }
@@ -82,7 +93,7 @@ impl Attempt {
 }
 
 impl fmt::Display for Attempt {
-    /// The arithmetic in one line, then each failed node with its cause.
+    /// Writes the vote counts, followed by each failed node and its error, on one line.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} of {} nodes granted", self.granted(), self.votes.len())?;
         if self.refused() > 0 {
@@ -116,28 +127,29 @@ impl fmt::Debug for Attempt {
     }
 }
 
-/// What one node said, or did not say, in one attempt.
+/// One node's outcome in an [`Attempt`].
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
 pub enum Vote {
-    /// The node answered with an error: the command was not run.
+    /// The node replied with an error and did not run the command.
     Failed(NodeError),
-    /// The node granted it.
+    /// The node granted the request.
     Granted,
     /// The command was not sent to the node.
     NotSent(NodeError),
-    /// The attempt was settled before the node had answered.
+    /// The attempt was decided before the node replied.
     Pending,
-    /// The node refused: another token is there, or ours is not.
+    /// The node refused, because the key contains another token or does not contain this lock's
+    /// token.
     Refused,
-    /// The command was sent and no answer came: it may or may not have been run.
+    /// The command was sent but no reply arrived, so it may or may not have run.
     Unknown(NodeError),
 }
 
 impl Vote {
-    /// Why the node gave no vote, where it gave none.
+    /// Returns the node's error, or `None` if the vote is granted, refused or pending.
     pub fn error(&self) -> Option<&NodeError> {
         match self {
             Self::Failed(error) | Self::NotSent(error) | Self::Unknown(error) => Some(error),

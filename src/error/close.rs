@@ -1,16 +1,16 @@
-//! What closing a locker left behind.
 
 use std::fmt;
 
-/// What closing a locker left behind.
+/// The error returned when a locker does not close cleanly.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub enum CloseError {
-    /// It was closed before, or its driver failed.
+    /// The locker was already closed, or its event loop has failed.
     Closed,
-    /// Some nodes have not confirmed so many releases. Their keys are gone when their ttl is over.
+    /// Some releases were not confirmed by every node in time. Any remaining keys expire with their
+    /// TTL.
     Unconfirmed {
-        /// How many locks' releases.
+        /// The number of locks with an unconfirmed release.
         releases: usize,
     },
 }

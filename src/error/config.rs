@@ -1,60 +1,62 @@
-//! The mistakes that a configuration can have. None of them shows a password.
+//! Errors in a locker's configuration. They never contain a password.
 
 use std::{borrow::Cow, fmt};
 
-/// A mistake in a locker's configuration, found before any node is connected to. No variant carries a password.
+/// An error in a locker's configuration.
+///
+/// These errors are detected before any connection is made. They never contain a password.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// A node's URL cannot be read.
+    /// A node's URL is invalid.
     BadUrl {
-        /// The URL, without its user and password.
+        /// The URL, without its user name and password.
         url: Box<str>,
-        /// What is wrong with it.
+        /// The reason why the URL is invalid.
         reason: Cow<'static, str>,
     },
-    /// Two groups have one name.
+    /// Two groups have the same name.
     DuplicateGroup(Box<str>),
-    /// Two nodes have one address. A server that is counted twice would have two votes.
+    /// Two nodes have the same address, which would give one server two votes.
     DuplicateNode(Box<str>),
-    /// The nodes of one group of a [`ShardedLocker`](crate::ShardedLocker) were refused.
+    /// A group of a [`ShardedLocker`](crate::ShardedLocker) has an invalid list of nodes.
     Group {
         /// The group's name.
         group: Box<str>,
-        /// Why.
+        /// The error in the group's configuration.
         error: Box<Self>,
     },
-    /// A node has a mistake among its own settings.
+    /// A setting of an individual node is invalid.
     Node {
-        /// Its address, without credentials.
+        /// The node's address, without credentials.
         node: Box<str>,
-        /// What is wrong.
+        /// The error in the node's settings.
         error: Box<Self>,
     },
-    /// No group was given.
+    /// No groups are configured.
     NoGroups,
-    /// No node was given.
+    /// No nodes are configured.
     NoNodes,
-    /// A setting is out of its range: its name, and what was wrong.
+    /// A setting has an invalid value.
     Setting {
-        /// The setter's name.
+        /// The name of the method that sets the value.
         name: &'static str,
-        /// The value refused, and the range.
+        /// A description of the rejected value and the allowed range.
         reason: Box<str>,
     },
-    /// A node was given to two groups: it would carry the load of both.
+    /// A node is in two groups, so it would carry the load of both.
     SharedNode {
-        /// Its address, without credentials.
+        /// The node's address, without credentials.
         node: Box<str>,
-        /// The groups' names.
+        /// The names of the two groups.
         groups: [Box<str>; 2],
     },
-    /// More than 15 nodes were given.
+    /// More than 15 nodes are configured. Contains their number.
     TooManyNodes(usize),
 }
 
 impl ConfigError {
-    /// A setting that is refused, by its setter's name.
+    /// Creates a [`Setting`](Self::Setting) error for the builder method `name`.
     pub(crate) fn setting(name: &'static str, reason: String) -> Self {
         Self::Setting { name, reason: reason.into() }
     }
@@ -94,7 +96,8 @@ impl fmt::Display for ConfigError {
 
 impl std::error::Error for ConfigError {}
 
-/// What somebody has written, as far as it tells what is meant.
+/// Shortens user input for an error message to [`DISPLAY_CHARS_MAX`] characters and an ellipsis.
+// @rename truncated
 pub(crate) fn clipped(text: &str) -> Cow<'_, str> {
     match text.char_indices().nth(SHOWN_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]).into(),
@@ -102,8 +105,10 @@ pub(crate) fn clipped(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// Longer than any host's name in use.
+/// Maximum number of characters of user input in an error message. Enough for any realistic host
+/// name.
 const SHOWN_MAX: usize = 100;
 
-/// The most nodes. More buy nothing: each adds load and a straggler, and seven already outlive three.
+/// Maximum number of nodes. Each extra node adds load and a potential straggler for little benefit,
+/// because seven nodes already tolerate three failures.
 pub(crate) const NODES_MAX: usize = 15;

@@ -1,27 +1,27 @@
-//! Why a locker could not be built or connected.
 
 use std::{fmt, io, sync::Arc};
 
 use super::{attempt::Attempt, config::ConfigError};
 
-/// Why a locker could not be built or connected.
+/// The error returned when a locker cannot be created or cannot connect to its nodes.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum ConnectError {
-    /// The locker was closed, or its driver failed.
+    /// The locker is closed, or its event loop has failed.
     Closed,
-    /// The configuration was refused before any node is connected to.
+    /// The configuration is invalid. No connection was made.
     Config(ConfigError),
-    /// A group of a [`ShardedLocker`](crate::ShardedLocker) could not be connected.
+    /// A group of a [`ShardedLocker`](crate::ShardedLocker) failed to connect.
     Group {
         /// The group's name.
         group: Box<str>,
-        /// Why.
+        /// The group's error.
         error: Box<Self>,
     },
     /// The event loop could not be set up.
     Io(Arc<io::Error>),
-    /// No quorum of nodes was ready in time, or too many need a person's help. Says of each node why.
+    /// Too few nodes became ready in time, or [permanent errors](crate::NodeError::is_permanent)
+    /// rule out a quorum. Contains each node's outcome.
     NoQuorum(Box<Attempt>),
 }
 

@@ -1,32 +1,36 @@
-//! Why a lock was not extended, and whether it is still valid.
 
 use std::{fmt, time::Duration};
 
 use super::{attempt::Attempt, lost::LostReason, request::InvalidRequest};
 
-/// Why a lock was not extended. Nothing is released by a failed extension.
+/// The error returned when a lock cannot be extended.
+///
+/// A failed extension never releases the lock.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum ExtendError {
-    /// The locker was closed.
+    /// The locker is closed.
     Closed,
-    /// The lock's own validity was over, before or while the nodes were asked.
+    /// The lock's validity ended before or during the extension.
     Expired,
-    /// The request was refused before anything was sent.
+    /// The request is invalid. Nothing was sent.
     InvalidRequest(InvalidRequest),
-    /// A quorum of nodes says that it does not hold this lock: it is lost now, whatever validity was left.
+    /// A quorum of nodes reported that it does not hold the lock. The lock is lost, regardless of
+    /// its remaining validity.
     Lost(Box<Attempt>),
-    /// Too few nodes answered. The lock stays valid for the time given, and may be extended again in it.
+    /// Too few nodes replied. The lock remains valid for `validity`, and you can retry within that
+    /// time.
     NoQuorum {
-        /// Who voted what.
+        /// The nodes' votes.
         attempt: Box<Attempt>,
-        /// How long the lock was still valid when the attempt was settled.
+        /// The lock's remaining validity when the extension failed.
         validity: Duration,
     },
 }
 
 impl ExtendError {
-    /// Who voted what, where the nodes were asked and this is what they said.
+    /// Returns the nodes' votes if the error is [`Lost`](Self::Lost) or
+    /// [`NoQuorum`](Self::NoQuorum).
     pub fn attempt(&self) -> Option<&Attempt> {
         match self {
             Self::Lost(attempt) | Self::NoQuorum { attempt, .. } => Some(attempt),
@@ -34,7 +38,9 @@ impl ExtendError {
         }
     }
 
-    /// Why the lock is lost by now, if that is what the nodes or the clock have said.
+    /// Returns the reason for the loss if this error means that the lock has expired or was denied
+    /// by the nodes.
+    // @rename lost_reason
     pub(crate) fn loss(&self) -> Option<LostReason> {
         match self {
             Self::Expired => Some(LostReason::Expired),

@@ -1,18 +1,17 @@
-//! Why a lock that was held can no longer be relied on.
 
 use std::{error::Error, fmt};
 
-/// Why a lock can no longer be relied on.
+/// The reason why a lock is no longer held. Reported by a [`LostSignal`](crate::LostSignal).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub enum LostReason {
-    /// The locker was closed, or its driver failed.
+    /// The locker was closed, or its event loop failed.
     Closed,
-    /// The lock's validity is over.
+    /// The lock's validity ended.
     Expired,
-    /// A quorum of nodes says that it does not hold this lock.
+    /// A quorum of nodes reported that it does not hold the lock.
     Refused,
-    /// It was released.
+    /// The holder released or detached the lock.
     Released,
 }
 

@@ -1,8 +1,8 @@
-//! What can go wrong: one file per operation, one for mistakes of a configuration and one for those of a request, and
-//! the record of an attempt, which says of each node what it answered or why it did not.
+//! The crate's error types, and the per-node record of an attempt that many of them contain.
 //!
-//! The lowest room: it knows no other. No error has a `source`: its one line has all its causes in it, and whoever
-//! prints the sources too would say them twice.
+//! This is the lowest layer and depends on no other module. No error has a `source`. Each `Display`
+//! message already includes its causes, so a reporter that walks the source chain would print them
+//! twice.
 
 mod acquire;
 mod attempt;

@@ -1,51 +1,62 @@
-//! Why a node gave no vote, and how it broke the protocol if it did.
+//! Errors of a single node, including protocol violations.
 
 use std::{fmt, io, sync::Arc, time::Duration};
 
-/// Why a node gave no vote.
+/// The reason why a node could not vote.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum NodeError {
-    /// The server refuses the credentials, wants some, or does not let this user do what locks need. While
-    /// logging in its own words are not repeated: some servers echo the password in them.
+    /// The server rejected the credentials, requires authentication, or denies this user a command
+    /// that locks need.
+    ///
+    /// The server's own message is omitted for login errors, because some servers echo the password
+    /// in it.
     Auth(Arc<str>),
     /// The node closed the connection.
     Closed,
-    /// The server is not usable as a node as it is configured, and retrying will not help.
+    /// The server's configuration makes it unusable as a node. Retrying will not help.
     Config(Arc<str>),
-    /// The connection to the node was still being made.
+    /// The connection to the node was still being established.
     Connecting,
-    /// The connection failed.
+    /// The connection failed with an I/O error.
     Io(Arc<io::Error>),
-    /// The node broke the protocol; the connection was closed.
+    /// The node violated the protocol, and the connection was closed.
     Protocol(ProtocolError),
-    /// The server answered with an error. These are its words, escaped and cut to 200 bytes. The first word
-    /// is its class: `LOADING`, `READONLY`, `OOM`, `NOPERM` …
+    /// The server replied with an error.
+    ///
+    /// Contains the server's message, escaped and truncated to 200 bytes. Its first word is the
+    /// error code, such as `LOADING`, `READONLY`, `OOM` or `NOPERM`.
     Server(Arc<str>),
-    /// Nothing came in time.
+    /// The node did not respond in time.
     Timeout,
-    /// More was waiting to be sent to this node than it is allowed to.
+    /// Too much data was already queued for this node.
     Backlog,
-    /// The node holds the lock but does not count yet. It got the lock late or by repair, and counts
-    /// after a later extension. For a permit, the nodes may also list too many other clients.
+    /// The node holds the lock but does not count towards the quorum yet.
+    ///
+    /// It received the lock late or through a repair, and counts after a later extension. For a
+    /// permit, this can also mean that the nodes list too many other clients.
     Joining,
-    /// The node cannot count: it did not grant the lock in time, or an earlier, shorter extension
-    /// may still reach it.
+    /// The node cannot count towards the quorum. Either it did not grant the lock in time, or an
+    /// earlier extension with a shorter TTL may still reach it.
     LeftOut,
-    /// The server was restarted and may have forgotten what it granted: it is asked for no new lock while an old one
-    /// may still be held. See [`RestartGuard`](crate::RestartGuard).
+    /// The node is quarantined, because its server restarted and may have lost its locks.
+    ///
+    /// It receives no requests for new locks while an old lock may still be held. See
+    /// [`RestartGuard`](crate::RestartGuard).
     ///
     /// After a [failover](crate::manual::guarantees#failover), this quarantine may start only when
     /// the first client connects. Acquire with a timeout longer than `stays_away`.
+    #[doc(alias = "Quarantined")]
     Restarted {
-        /// For how long yet.
+        /// The remaining duration of the quarantine.
+        #[doc(alias = "quarantine_remaining")]
         stays_away: Duration,
     },
 }
 
 impl NodeError {
-    /// Whether asking again is no use before a person has changed something: the credentials, or the server's
-    /// configuration.
+    /// Returns `true` if retrying cannot succeed until an operator changes the credentials or the
+    /// server's configuration.
     pub fn is_permanent(&self) -> bool {
         matches!(self, Self::Auth(_) | Self::Config(_))
     }
@@ -84,35 +95,36 @@ impl From<io::Error> for NodeError {
     }
 }
 
-/// How a node broke the protocol.
+/// A violation of the Redis protocol (RESP) by a node.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub enum ProtocolError {
     /// A boolean was neither `t` nor `f`.
     BadBoolean,
-    /// A floating-point number cannot be read.
+    /// A floating-point number was malformed.
     BadDouble,
-    /// An integer is not an optional sign and digits, or does not fit.
+    /// An integer was malformed or out of range.
     BadInteger,
-    /// A length is negative, or otherwise impossible for its type.
+    /// A length was negative or otherwise invalid for its type.
     BadLength,
-    /// A line or a bulk does not end in CRLF.
+    /// A line or bulk string did not end in CRLF.
     BadLineEnd,
-    /// A null carries something.
+    /// A null reply had a payload.
     BadNull,
-    /// No reply starts with this byte.
+    /// A reply started with this byte, which is not a RESP type marker.
     BadTypeByte(u8),
-    /// A verbatim string is not three bytes, a colon and text.
+    /// A verbatim string did not start with a three-byte format and a colon.
     BadVerbatim,
-    /// Replies are nested too deep.
+    /// A reply was nested too deeply.
     DepthExceeded,
-    /// A reply came that nothing was asked for.
+    /// A reply arrived although no command was pending.
     Unasked,
-    /// A reply, or a part of it, is larger than allowed.
+    /// A reply, or part of one, exceeded the size limit.
     ReplyTooLarge,
-    /// A streamed type of RESP3. No server sends them and this client does not read them.
+    /// A reply used a streamed RESP3 type. Servers do not send these, and this client does not
+    /// support them.
     Streamed,
-    /// The reply has another shape than the command's replies have.
+    /// A reply had the wrong type or structure for its command.
     UnexpectedReply,
 }
 
@@ -125,7 +137,7 @@ impl fmt::Display for ProtocolError {
             Self::BadLength => "bad length",
             Self::BadLineEnd => "a line does not end in CRLF",
             Self::BadNull => "a null carries something",
-            // How a record of TLS begins: an alert, or a handshake.
+            // These bytes start a TLS alert record and a TLS handshake record.
             Self::BadTypeByte(0x15 | 0x16) => "the port speaks TLS (rediss://)",
             Self::BadTypeByte(byte) => {
                 return write!(

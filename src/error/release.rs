@@ -1,18 +1,19 @@
-//! Why a release could not be confirmed.
 
 use std::fmt;
 
 use super::attempt::Attempt;
 
-/// Why a release could not be confirmed. Whatever it says, the keys are gone at the latest after the ttl.
+/// The error returned when a release cannot be confirmed.
+///
+/// In every case, any remaining keys expire with their TTL.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum ReleaseError {
-    /// The locker was closed.
+    /// The locker is closed.
     Closed,
-    /// Too few nodes answered.
+    /// Too few nodes replied.
     NoQuorum(Box<Attempt>),
-    /// Too few nodes still held this lock: it had expired, or was removed by somebody else, before.
+    /// Too few nodes still held the lock. It had already expired or been deleted.
     NotHeld(Box<Attempt>),
 }
 

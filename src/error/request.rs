@@ -1,50 +1,54 @@
-//! The mistakes that a single request can have.
+//! Errors in the arguments of a single request.
 
 use std::{fmt, time::Duration};
 
-/// A request's mistake, decided by the request alone and before any I/O.
+/// An error in the arguments of a request, detected before anything is sent.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub enum InvalidRequest {
-    /// Others were to be kept from a lock for longer than locks may live: 24 h, or
+    /// The [minimum hold time](crate::LockGuard::at_least) exceeds 24 h or
     /// [`Builder::ttl_max`](crate::Builder::ttl_max).
     AtLeast(Duration),
-    /// The resource was empty.
+    /// The resource name or the list of resources is empty.
     EmptyResource,
-    /// A permit was to have a fencing token. Several have one at a time, so that none is the latest.
+    /// Fencing was requested for a semaphore permit. Permits have no fencing tokens, because none
+    /// of several concurrent holders is the latest.
     FencedPermit,
-    /// The step of a keep-alive was zero, or not shorter than the validity.
+    /// The keep-alive interval is zero or is not shorter than the lock's validity.
     KeepAlive(Duration),
-    /// More validity was asked for than the ttl leaves.
+    /// The minimum validity exceeds the TTL minus the drift allowance.
     MinValidity(Duration),
-    /// There were no permits, or more than 100.
+    /// The number of permits is not between 1 and 100.
     Permits(u32),
-    /// One resource was to be given up of a lock that is not on several, or not on that.
+    /// The resource cannot be released separately, because it is not part of the lock or is the
+    /// lock's only resource.
     NotOneOfSeveral,
-    /// A permit, a lock on several resources, or the lead of a [campaign](crate::LockRequest::campaign) was to be shared.
+    /// Shared mode was requested for a permit, a slot, a multi-resource lock or a
+    /// [campaign](crate::LockRequest::campaign).
     NotShared,
     /// The resource ends in a suffix that quorlock uses for its own keys: `:fencing-counter`,
     /// `:somebody-waits` or, if any node is a Sentinel service or a cluster, `quorlock:run`.
     ResourceReserved,
-    /// The resource was longer than 4 KiB; gives its length in bytes.
+    /// The resource name is longer than 4 KiB. Contains its length in bytes.
     ResourceTooLong(usize),
-    /// The pauses between attempts were out of range; says how.
+    /// The retry delays are out of range. Contains a description of the problem.
     Retry(String),
-    /// The resources of one lock belonged to several groups of a [`ShardedLocker`](crate::ShardedLocker); names two of them.
+    /// The resources belong to different groups of a [`ShardedLocker`](crate::ShardedLocker).
+    /// Contains the names of two of the groups.
     SeveralGroups(Box<[Box<str>; 2]>),
-    /// There were no slots, or more than 16.
+    /// The number of slots is not between 1 and 16.
     Slots(u32),
-    /// A token was not the 40 hex digits, in small letters, that a [`Token`](crate::Token) is written as.
+    /// The text is not a valid [`Token`](crate::Token), which consists of 40 lowercase hex digits.
     Token,
-    /// A lock was to be on more than 16 resources; gives how many.
+    /// The lock has more than 16 resources. Contains their number.
     TooManyResources(usize),
-    /// The ttl was not within 10 ms and 24 h, or not longer than the drift allowance.
+    /// The TTL is not between 10 ms and 24 h, or does not exceed the drift allowance.
     Ttl(Duration),
-    /// The ttl was longer than [`Builder::ttl_max`](crate::Builder::ttl_max) allows.
+    /// The TTL exceeds [`Builder::ttl_max`](crate::Builder::ttl_max).
     TtlAboveMax {
-        /// What was asked for.
+        /// The requested TTL.
         ttl: Duration,
-        /// What is allowed.
+        /// The configured maximum.
         max: Duration,
     },
 }
@@ -92,7 +96,7 @@ impl fmt::Display for InvalidRequest {
                 groups[0], groups[1]
             ),
             Self::Retry(reason) => write!(f, "retry: {reason}"),
-            // It may be one but for a typing error, and is not repeated.
+            // Do not echo the input, which may be a real token with a typo.
             Self::Token => f.write_str("the token is not 40 hex digits, as 0 to 9 and a to f"),
             Self::TtlAboveMax { ttl, max } => {
                 write!(
@@ -110,5 +114,5 @@ impl fmt::Display for InvalidRequest {
 
 impl std::error::Error for InvalidRequest {}
 
-/// The longest resource, in bytes. Keys this long still fit one packet or two.
+/// Maximum length of a resource name in bytes. A key of this length still fits in a few packets.
 pub(crate) const RESOURCE_LEN_MAX: usize = 4096;

@@ -1,4 +1,4 @@
-//! What each error says, in one line, and what holds of all of them.
+//! Tests of the error messages and of properties that all error types share.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -177,7 +177,7 @@ fn all_errors() -> Vec<Box<dyn std::error::Error>> {
     errors
 }
 
-/// Whoever prints an error and then its sources, as many do, says nothing twice.
+/// Printing an error followed by its source chain, as many reporters do, must not repeat any text.
 #[test]
 fn no_error_repeats_its_source() {
     for error in all_errors() {

@@ -1,7 +1,11 @@
-//! A campaign: a lock that is asked for, held until it is lost, and asked for again. It needs no thread and no executor, as
-//! whoever wakes it takes its next step.
+//! The state machine behind a [`Leader`](super::Leader): acquire the lock, hold it until it is
+//! lost, and repeat.
 //!
-//! Invariant: with the state locked nobody is woken and no locker is called, as either may lead back here.
+//! A campaign needs no thread or executor. It is its own waker, so the thread that wakes it also
+//! polls it.
+//!
+//! Invariant: never wake a waiter or call the locker while the state mutex is held, because either
+//! can re-enter the campaign.
 
 use std::{
     future::Future,
@@ -26,13 +30,14 @@ pub(super) struct Campaign {
     state: Mutex<State>,
 }
 
-/// What a campaign comes to: for now, as it goes on after each but the locker's end.
+/// The result of one acquisition. The campaign continues after every outcome except
+/// [`AcquireError::Closed`].
 pub(super) type Outcome = Result<Term, AcquireError>;
 
 #[derive(Debug)]
 struct State {
     stage: Stage,
-    /// Those who want to know of the next outcome.
+    /// Callers that are waiting for the next outcome.
     waiting: Vec<Promise<Outcome>>,
 }
 
@@ -40,9 +45,9 @@ struct State {
 enum Stage {
     Asking(Acquire),
     Leading(Box<LockGuard>, Lost),
-    /// Whoever has taken the last step is about to ask again.
+    /// The thread that ran the last step is about to start a new acquisition.
     Between,
-    /// Resigned, or the locker is closed.
+    /// The candidate has resigned or the locker is closed.
     Over,
 }
 
@@ -67,13 +72,14 @@ impl Campaign {
         self.state().stage.term()
     }
 
-    /// The term of now, or else what comes next.
+    /// Returns a completion that yields the current term if this candidate leads, and the next
+    /// outcome otherwise.
     pub(super) fn outcome(&self) -> Arc<Completion<Outcome>> {
         let (promise, answer) = Promise::new();
         let mut state = self.state();
         match state.stage.term() {
             Some(term) => promise.complete(Ok(term)),
-            // Dropped, which tells that there will be none.
+            // Dropping the promise signals to the caller that there will be no outcome.
             None if matches!(state.stage, Stage::Over) => {}
             None => {
                 let all = mem::take(&mut state.waiting).into_iter().chain([promise]);
@@ -86,7 +92,7 @@ impl Campaign {
         answer
     }
 
-    /// Goes as far as it can. What it then waits for wakes it.
+    /// Runs the state machine until it has to wait. The pending future wakes the campaign again.
     fn advance(self: &Arc<Self>) {
         let waker = Waker::from(self.clone());
         while self.step(&mut Context::from_waker(&waker)).is_ready() {}
@@ -103,7 +109,7 @@ impl Campaign {
                 ready!(Pin::new(lost).poll(context));
                 let lost = mem::replace(&mut state.stage, Stage::Between);
                 drop(state);
-                // Which releases what may be left of it.
+                // Dropping the guard releases any keys that remain on the nodes.
                 drop(lost);
                 self.ask(Duration::ZERO);
             }
@@ -132,7 +138,8 @@ impl Campaign {
         }
     }
 
-    /// Asks for the lock, after a rest. It may have been ended meanwhile.
+    /// Starts acquiring the lock after `delay`. Cancels the acquisition if the campaign has ended
+    /// in the meantime.
     fn ask(&self, rest: Duration) {
         let acquire = self.request.clone().rest(rest).acquire_apart();
         let mut state = self.state();
@@ -164,5 +171,6 @@ impl Wake for Campaign {
     }
 }
 
-/// After a failure that waiting does not end: too many nodes need a person, who takes longer.
+/// Delay before retrying a failed acquisition. A campaign has no timeout, so it fails only on
+/// permanent node errors, which take an operator time to fix.
 const REST: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! Leader election: of many processes one has a lock for as long as it can, and each knows whether it is the one.
+//! Leader election, in which the process that holds a kept-alive lock is the leader.
 
 mod campaign;
 mod term;
@@ -14,30 +14,35 @@ use crate::{
     redlock::wire::kind::Kind,
 };
 
-/// One candidate of an election: of all who campaign for a name, one leads at a time. Made by
-/// [`LockRequest::campaign`].
+/// A candidate in a leader election.
 ///
-/// It waits for the lock of that name, keeps it alive, and campaigns again whenever it has lost it. All of that is done by the
-/// locker's thread, or whoever else drives the locker, and goes on until this is dropped. That resigns: the next one leads
-/// about a round trip later. [`Locker::flush`] waits until the nodes have heard of it, as before a process ends.
+/// Created by [`LockRequest::campaign`]. Of all candidates for a resource, at most one leads at a
+/// time. The candidate waits for the lock, keeps it alive, and campaigns again whenever it loses
+/// the lock. The locker does this in the background, so you do not have to poll the candidate.
 ///
-/// # When the next one leads
+/// Dropping the `Leader` resigns, and another candidate takes over about one round trip later. If
+/// the process is about to exit, call [`Locker::flush`] to wait until the nodes have received the
+/// release.
 ///
-/// A leader that dies without a word, as by `kill -9`, leaves its lock to its ttl. So the next one leads at the latest after one
-/// ttl, the milliseconds that servers take to expire a key, and one attempt: two round trips, each of them at most as long as
-/// the node timeout. (Where nodes do not [tell](crate::Builder::tracking) of it, there is a pause of
-/// [`retry`](crate::LockRequest::retry) before that.) A leader that is cut off from the nodes knows that it is none before
-/// anybody else leads.
+/// # Takeover time
 ///
-/// # Who leads
+/// If a leader dies without resigning, for example from `kill -9`, its lock has to expire. The next
+/// leader is elected within one TTL, plus the few milliseconds that servers need to expire a key,
+/// plus one attempt. That attempt takes two round trips, each limited by the node timeout. If the
+/// nodes do not send [notifications](crate::Builder::tracking), add one
+/// [`retry`](crate::LockRequest::retry) delay.
 ///
-/// That is for everybody to see, with [`Builder::status`](crate::Builder::status): the holder's
-/// [label](crate::Builder::label), on a majority of the nodes.
+/// A leader that is cut off from the nodes loses its term before another candidate is elected.
 ///
-/// # What it cannot promise
+/// # Finding the leader
 ///
-/// As with any lock, a leader that is paused past its validity does not know it. Send the term's
-/// [fencing token](Term::fencing_token) with all that it writes.
+/// Any client can find the leader with [`Builder::status`](crate::Builder::status). A majority of
+/// the nodes report the leader's [label](crate::Builder::label).
+///
+/// # Limitations
+///
+/// Like any lock holder, a leader can be paused past its lock's validity without noticing. Send the
+/// term's [fencing token](Term::fencing_token) with every write.
 ///
 /// # Examples
 ///
@@ -76,6 +81,7 @@ use crate::{
 /// }
 /// # }
 /// ```
+#[doc(alias("election", "Candidate"))]
 #[derive(Debug)]
 #[must_use = "dropping it resigns"]
 pub struct Leader {
@@ -83,15 +89,17 @@ pub struct Leader {
 }
 
 impl LockRequest<'static, Locker> {
-    /// Campaigns for the name of this request, which all candidates must be given alike.
+    /// Enters a leader election for this request's resource.
     ///
-    /// A [`timeout`](Self::timeout) means nothing here. The lock is [kept alive](Self::keep_alive) and has a
-    /// [fencing token](Self::fencing), whether or not that was asked for.
+    /// All candidates must use the same resource name. The request's [`timeout`](Self::timeout) is
+    /// ignored. The lock is always [kept alive](Self::keep_alive) and always has a [fencing
+    /// token](Self::fencing), even if the request did not enable them.
     ///
     /// # Errors
     ///
-    /// A mistake in the request, as that the lead would be [shared](Self::shared). What keeps nodes from electing anybody,
-    /// [`Leader::elected`] tells.
+    /// Returns [`InvalidRequest`] if the request is invalid, for example because it is
+    /// [shared](Self::shared). Node failures are reported later, by [`Leader::elected`].
+    #[doc(alias("leader_election", "elect"))]
     pub fn campaign(self) -> Result<Leader, InvalidRequest> {
         if self.released_as() == Kind::Shared {
             return Err(InvalidRequest::NotShared);
@@ -103,27 +111,35 @@ impl LockRequest<'static, Locker> {
 }
 
 impl Leader {
-    /// Whether this candidate leads now, by our own clock. Asks nobody.
+    /// Returns `true` if this candidate is currently the leader.
+    ///
+    /// This checks the local clock and does not contact the nodes.
     pub fn is_leader(&self) -> bool {
         self.term().is_some()
     }
 
-    /// The term for which this candidate leads, if it does. Asks nobody.
+    /// Returns the current term, or `None` if this candidate is not the leader.
+    ///
+    /// This checks the local clock and does not contact the nodes.
     pub fn term(&self) -> Option<Term> {
         self.campaign.term()
     }
 
-    /// Waits until this candidate leads, which may be now. That it no longer does, [`Term::lost_signal`] tells.
+    /// Waits until this candidate is the leader, and returns its term.
+    ///
+    /// Returns immediately if it already leads. Use [`Term::lost_signal`] to detect the end of the
+    /// term.
     ///
     /// # Errors
     ///
-    /// [`DeadlineExceeded`](AcquireError::DeadlineExceeded) after `timeout`, [`NoQuorum`](AcquireError::NoQuorum) if too many
-    /// nodes need a person's help (refused credentials, for one), and [`Closed`](AcquireError::Closed) once the locker is
-    /// closed. But for the last, the campaign goes on.
+    /// - [`AcquireError::DeadlineExceeded`] if `timeout` expires. The campaign continues.
+    /// - [`AcquireError::NoQuorum`] if [permanent errors](crate::NodeError::is_permanent), such as
+    ///   rejected credentials, rule out a quorum. The campaign continues.
+    /// - [`AcquireError::Closed`] if the locker is closed, which ends the campaign.
     ///
     /// # Blocking
     ///
-    /// Until then.
+    /// Blocks for at most `timeout`.
     pub fn elected(&self, timeout: Duration) -> Result<Term, AcquireError> {
         let outcome = self.campaign.outcome();
         outcome.wait_for(timeout).unwrap_or_else(|| match outcome.abandon() {
@@ -132,11 +148,13 @@ impl Leader {
         })
     }
 
-    /// As [`elected`](Self::elected), for a task of any executor, and without a timeout.
+    /// Waits without a timeout until this candidate is the leader, and returns its term.
+    ///
+    /// This is the async version of [`elected`](Self::elected) and works on any executor.
     ///
     /// # Cancel safety
     ///
-    /// Dropping it changes nothing: the campaign goes on.
+    /// Dropping the future does not affect the campaign.
     pub async fn elected_async(&self) -> Result<Term, AcquireError> {
         let outcome = self.campaign.outcome();
         poll_fn(|context| outcome.poll(context)).await.unwrap_or(Err(AcquireError::Closed))

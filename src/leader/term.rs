@@ -1,11 +1,12 @@
-//! One candidate's time as leader.
 
 use crate::{
     locker::{LockGuard, LostSignal},
     types::fencing::FencingToken,
 };
 
-/// The time for which one candidate leads.
+/// One uninterrupted period of leadership.
+///
+/// Returned by [`Leader::elected`] and [`Leader::term`].
 #[derive(Clone, Debug)]
 pub struct Term {
     fencing_token: FencingToken,
@@ -18,12 +19,14 @@ impl Term {
         Self { fencing_token, lost: guard.lost_signal() }
     }
 
-    /// A number that is higher than that of any term before, for stores to refuse who led earlier.
+    /// Returns the term's fencing token, which is higher than those of all earlier terms.
+    ///
+    /// A store can use it to reject writes from former leaders.
     pub fn fencing_token(&self) -> FencingToken {
         self.fencing_token
     }
 
-    /// The signal that says when this term is over.
+    /// Returns a signal that fires when this term ends.
     pub fn lost_signal(&self) -> LostSignal {
         self.lost.clone()
     }

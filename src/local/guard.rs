@@ -1,4 +1,4 @@
-//! A lock held through a `LocalLocker`.
+//! The guard for a lock held through a [`LocalLocker`](crate::LocalLocker).
 
 use std::{cell::Cell, fmt, mem, rc::Rc, time::Duration};
 
@@ -16,31 +16,37 @@ use crate::{
     types::{fencing::FencingToken, time::Time, token::Token, ttl::Ttl},
 };
 
-/// A lock held through a [`LocalLocker`](crate::LocalLocker). Dropping it releases the lock.
+/// A guard for a lock held through a [`LocalLocker`](crate::LocalLocker). Dropping it releases the
+/// lock.
 ///
-/// The drop queues the release and writes it as far as the sockets take it at once; it waits for no reply (but that
-/// of the last handle does, see [`LocalLocker`](crate::LocalLocker)), never panics, and works while a panic unwinds.
-/// [`release`](Self::release) is the way to learn what came of it. A guard whose process is killed leaves its keys until
-/// their ttl is over, and so does one that gives its lock to another process ([`into_token`](Self::into_token)).
+/// Dropping the guard queues the release and writes as much of it as the sockets accept without
+/// blocking. The drop never panics and is safe during unwinding. It does not wait for replies,
+/// unless the guard is the locker's [last handle](crate::LocalLocker#shutdown). To find out whether
+/// the release succeeded, call [`release`](Self::release) instead.
 ///
-/// # What a guard cannot promise
+/// If the process is killed, the lock's keys remain until their TTL expires. To pass the lock to
+/// another process without releasing it, use [`into_token`](Self::into_token).
 ///
-/// [`is_valid`](Self::is_valid) speaks of this machine's clock at that moment. A holder that is paused after
-/// asking does not know that its validity ends meanwhile; servers expire keys by their wall clock, which may
-/// be set; and a server that was restarted may have forgotten its keys.
+/// # Limitations
+///
+/// [`is_valid`](Self::is_valid) only checks the local clock at the moment of the call. The lock can
+/// expire unnoticed if the holder is paused after the check. A server can also lose the key early,
+/// if its wall clock is set forward or it restarts. Use a [`FencingToken`] to protect a store from
+/// stale holders.
 #[must_use = "if unused the lock is released immediately"]
 pub struct LocalGuard {
     shared: Rc<Shared>,
     lease: LeaseId,
     kind: Kind,
     slot: Option<usize>,
-    /// All of the [names](Kind::each), if there are several. Its buffer goes back to the locker, for the next guard.
+    /// The resource name, or the encoded list of names if there are several. On drop, the buffer
+    /// returns to the locker's pool for the next guard.
     resource: Vec<u8>,
     token: Token,
     valid_until: Cell<Time>,
     fencing_token: Option<FencingToken>,
     attempt: Attempt,
-    /// Until it is released or known to be lost.
+    /// The lock's telemetry. `None` once the lock has been reported as released or lost.
     trail: Cell<Option<Trail>>,
     at_least: Ttl,
     released: bool,
@@ -68,46 +74,61 @@ impl LocalGuard {
         }
     }
 
-    /// How long the lock may still be relied on: `ttl - elapsed - drift`, and zero once that is over.
+    /// Returns how much longer the lock can be relied on.
     ///
-    /// Computed from our own clock on each call; asks no node.
+    /// The validity is `ttl - elapsed - drift`, or zero if the lock has expired. Each call computes
+    /// it from the local clock, without contacting the nodes.
+    #[doc(alias = "remaining")]
     pub fn validity(&self) -> Duration {
         self.valid_until.get().since(clock::now())
     }
 
-    /// Whether any validity is left. As [`validity`](Self::validity), a statement about this moment.
+    /// Returns `true` if the lock has any [`validity`](Self::validity) left at this moment.
+    #[doc(alias("is_held", "is_locked"))]
     pub fn is_valid(&self) -> bool {
         !self.validity().is_zero()
     }
 
-    /// Sets the keys' remaining time to `ttl` from now, on the nodes that hold this lock, and returns the new
-    /// validity. The ttl is set, not added; a shorter one shortens the lock.
+    /// Resets the lock to expire `ttl` from now, and returns the new validity.
     ///
-    /// Keys that are gone are not created again, and after the lock's own deadline nothing is sent at all:
-    /// somebody else may have had it in between.
+    /// The TTL replaces the remaining time, so a short `ttl` can shorten the lock.
+    ///
+    /// An extension does not revive a lock, because another client may have held it in the
+    /// meantime. Only nodes that still hold the lock count, and nothing is sent once the validity
+    /// has ended.
     ///
     /// # Errors
     ///
-    /// [`ExtendError::NoQuorum`] leaves the lock as valid as it was (or as valid as a shorter `ttl` makes it)
-    /// and says for how long: there is time to try again. [`ExtendError::Lost`] and [`ExtendError::Expired`]
-    /// end it. Nothing is released by a failed extension.
+    /// - [`ExtendError::NoQuorum`] if too few nodes replied. The lock keeps its validity, or the
+    ///   shorter validity that `ttl` implies. The error reports how long you have to retry.
+    /// - [`ExtendError::Lost`] or [`ExtendError::Expired`] if the lock is no longer held.
+    /// - [`ExtendError::InvalidRequest`] if `ttl` is out of range.
+    /// - [`ExtendError::Closed`] if the guard was inherited across a `fork`.
+    ///
+    /// A failed extension never releases the lock.
     ///
     /// # Blocking
     ///
-    /// For one round trip to the fastest quorum, at most for the node timeout or the lock's validity.
+    /// Blocks for one round trip to the fastest quorum, at most for the node timeout or the
+    /// remaining validity.
+    #[doc(alias("renew", "refresh"))]
     pub fn extend(&self, ttl: Duration) -> Result<Duration, ExtendError> {
         self.extend_as(ttl, false)
     }
 
-    /// Goes on for reading alone, as [`LockGuard::downgrade`](crate::LockGuard::downgrade) does.
+    /// Converts an exclusive lock into a [shared](crate::LockRequest::shared) lock that expires
+    /// `ttl` from now, and returns the new validity.
+    ///
+    /// See [`LockGuard::downgrade`](crate::LockGuard::downgrade) for details.
     ///
     /// # Errors
     ///
-    /// As [`extend`](Self::extend), and [`InvalidRequest::NotShared`] for a permit and for a lock on several resources.
+    /// Returns the same errors as [`extend`](Self::extend), and [`InvalidRequest::NotShared`] for a
+    /// permit or a multi-resource lock.
     ///
     /// # Blocking
     ///
-    /// As [`extend`](Self::extend).
+    /// Blocks for one round trip, like [`extend`](Self::extend).
     pub fn downgrade(&mut self, ttl: Duration) -> Result<Duration, ExtendError> {
         if !self.kind.can_be_shared() {
             return Err(ExtendError::InvalidRequest(InvalidRequest::NotShared));
@@ -142,8 +163,8 @@ impl LocalGuard {
             driver.engine().downgrade(clock::now(), self.lease)?;
         }
         let begun = driver.engine().extend(clock::now(), self.lease, ttl, node_timeout);
-        // Before a byte is written: nodes whose answers we never see may act on a shorter ttl. Or they have denied
-        // the lock since we last heard.
+        // Update the validity before anything is written. A node may apply a shorter TTL even if
+        // its reply never arrives, and the nodes may have denied the lock since the last call.
         self.valid_until.set(driver.engine().valid_until(self.lease));
         begun?;
         let event = driver
@@ -156,16 +177,22 @@ impl LocalGuard {
         }
     }
 
-    /// Keeps others from this lock until `hold` after it was acquired, though it is released or dropped before: for work
-    /// that is to be done once for each tick, by machines whose clocks differ.
+    /// Keeps the resource locked until `hold` after its acquisition, even if the guard is released
+    /// or dropped earlier.
     ///
-    /// Nobody has to wait for that, nor to live as long: the lock's keys are left to end by themselves. A lock that is held
-    /// is not extended for it, and one that was lost does not stay. The last call counts, and
-    /// zero takes it back, so that another can try again where the work has failed.
+    /// Use this for a scheduled job that must run once per tick on machines whose clocks differ.
+    ///
+    /// Releasing the guard then leaves the keys to expire at that time. The release does not wait
+    /// for the expiry, and the process may exit. This method does not extend the lock while it is
+    /// held, and has no effect on a lock that was lost.
+    ///
+    /// Each call replaces the previous value. Pass zero to cancel the minimum, for example so that
+    /// another client can retry a failed job.
     ///
     /// # Errors
     ///
-    /// [`InvalidRequest::AtLeast`] if that is more than 24 hours, or than [`Builder::ttl_max`](crate::Builder::ttl_max).
+    /// Returns [`InvalidRequest::AtLeast`] if `hold` exceeds 24 hours or
+    /// [`Builder::ttl_max`](crate::Builder::ttl_max).
     ///
     /// # Examples
     ///
@@ -182,25 +209,29 @@ impl LocalGuard {
     /// assert!(locker.lock("report").try_acquire().unwrap_err().is_contended());
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[doc(alias("min_hold", "lock_at_least_for"))]
     pub fn at_least(&mut self, hold: Duration) -> Result<(), InvalidRequest> {
         self.at_least = self.shared.config.parse_at_least(hold)?;
         Ok(())
     }
 
-    /// Releases the lock and waits until a quorum has confirmed it. The other nodes' answers are not waited
-    /// for; [`LocalLocker::flush`](crate::LocalLocker::flush) does that.
+    /// Releases the lock and waits for a quorum to confirm it.
     ///
-    /// The release is sent whether or not the lock is still valid: it only ever deletes our own token.
+    /// To wait for the remaining nodes too, call [`LocalLocker::flush`](crate::LocalLocker::flush).
+    /// The release is sent even if the lock has expired. This is safe, because it only deletes keys
+    /// that still contain this guard's token.
     ///
     /// # Errors
     ///
-    /// [`ReleaseError::NotHeld`] if the lock was over before: expired, or removed by somebody.
-    /// [`ReleaseError::NoQuorum`] if too few nodes answered: the keys there are gone when their ttl is over, or
-    /// earlier, as what was queued is still sent.
+    /// - [`ReleaseError::NotHeld`] if the lock had already expired or been deleted.
+    /// - [`ReleaseError::NoQuorum`] if too few nodes replied. Queued releases are still sent, and
+    ///   any keys that they do not reach expire with their TTL.
+    /// - [`ReleaseError::Closed`] if the guard was inherited across a `fork`.
     ///
     /// # Blocking
     ///
-    /// For one round trip to the fastest quorum, at most for the node timeout.
+    /// Blocks for one round trip to the fastest quorum, at most for the node timeout.
+    #[doc(alias = "unlock")]
     pub fn release(mut self) -> Result<(), ReleaseError> {
         let mut step = Step::release(&self.shared.config.naming, self.resource());
         let result = self.give_back();
@@ -225,11 +256,15 @@ impl LocalGuard {
         }
     }
 
-    /// Gives up one of [several](crate::LocalLocker::lock_all) resources, and keeps the others. Waits for nobody.
+    /// Releases one resource of a [multi-resource lock](crate::LocalLocker::lock_all) and keeps the
+    /// others.
+    ///
+    /// This method does not wait for the nodes to reply.
     ///
     /// # Errors
     ///
-    /// [`InvalidRequest::NotOneOfSeveral`] if the lock is on no other, or not on this one.
+    /// Returns [`InvalidRequest::NotOneOfSeveral`] if `resource` is not part of the lock, or is its
+    /// only remaining resource.
     pub fn release_one(&mut self, resource: impl AsRef<[u8]>) -> Result<(), InvalidRequest> {
         let resource = resource.as_ref();
         let left = self.kind.others(&self.resource, resource);
@@ -243,7 +278,11 @@ impl LocalGuard {
         Ok(())
     }
 
-    /// Leaves the lock to another process, as [`LockGuard::into_token`](crate::LockGuard::into_token) does.
+    /// Detaches the guard without releasing the lock, and returns the lock's token.
+    ///
+    /// Another process can use the token to adopt the lock. See
+    /// [`LockGuard::into_token`](crate::LockGuard::into_token) for details.
+    #[doc(alias("detach", "forget", "leak"))]
     pub fn into_token(mut self) -> Token {
         self.released = true;
         self.given_up();
@@ -254,54 +293,65 @@ impl LocalGuard {
         self.token
     }
 
-    /// The name of what is locked; if that are [several](crate::LocalLocker::lock_all), of the first.
+    /// Returns the name of the locked resource.
+    ///
+    /// For a [multi-resource lock](crate::LocalLocker::lock_all), this is the first name in sorted
+    /// order.
     pub fn resource(&self) -> &[u8] {
         self.kind.first(&self.resource)
     }
 
-    /// The names of all that is locked.
+    /// Returns the names of all resources that this guard holds.
     pub fn resources(&self) -> impl Iterator<Item = &[u8]> {
         self.kind.each(&self.resource)
     }
 
-    /// The random value that stands in this lock's keys, in front of the [label](crate::Builder::label).
+    /// Returns the random token that identifies this lock on the nodes.
+    ///
+    /// The value of each key is the token followed by the [label](crate::Builder::label).
     pub fn token(&self) -> &Token {
         &self.token
     }
 
-    /// Which of the [slots](crate::LocalLocker::slots) this is, from 0, if it is one.
+    /// Returns the zero-based slot number if the lock came from
+    /// [`LocalLocker::slots`](crate::LocalLocker::slots), and `None` otherwise.
     pub fn slot(&self) -> Option<usize> {
         self.slot
     }
 
-    /// The number by which a store can tell this holder from earlier ones, if the request
-    /// [asked](crate::LockRequest::fencing) for one. It stays the same when the lock is extended.
+    /// Returns the lock's fencing token, if the request enabled
+    /// [fencing](crate::LockRequest::fencing).
+    ///
+    /// Extending the lock does not change the fencing token.
     pub fn fencing_token(&self) -> Option<FencingToken> {
         self.fencing_token
     }
 
-    /// Who voted what in the attempt that took the lock, and how long it took.
+    /// Returns the votes and the duration of the attempt that acquired the lock.
     ///
-    /// A node that had not answered when a quorum was there is [`Pending`](crate::Vote::Pending) in it.
+    /// A node that had not replied when the quorum was reached appears as
+    /// [`Vote::Pending`](crate::Vote::Pending).
     pub fn attempt(&self) -> &Attempt {
         &self.attempt
     }
 }
 
 impl LocalGuard {
-    /// The lock is over, as whoever watches is told, once.
+    /// Reports the end of the lock to tracing and metrics. Only the first call has an effect.
     fn ended(&self, reason: impl Fn() -> LostReason) {
         self.trail.take().into_iter().for_each(|trail| trail.ended(&reason));
     }
 
-    /// Nobody has looked after it: it may have been over before.
+    /// Reports the lock to tracing and metrics as released, or as expired if its validity has
+    /// already ended. No background thread watches a local lock, so an expiry may not have been
+    /// reported yet.
     fn given_up(&self) {
         self.ended(|| if self.is_valid() { LostReason::Released } else { LostReason::Expired });
     }
 
-    /// Queues the release, and writes it as far as the sockets take it.
+    /// Queues the release and writes as much of it as the sockets accept without blocking.
     fn let_go(&self) {
-        // The driver is in use only if a panic of its own is unwinding through here.
+        // The driver is already borrowed only if a panic inside it is unwinding through this drop.
         let driver = self.shared.driver.try_borrow_mut();
         let Some(mut driver) = driver.ok().filter(|driver| !driver.is_foreign()) else {
             return self.trail.take().map_or((), Trail::forget);

@@ -1,4 +1,4 @@
-//! A locker for one thread: the caller's thread drives the sockets.
+//! The single-threaded [`LocalLocker`], which runs the event loop on the caller's thread.
 
 mod guard;
 mod request;
@@ -17,18 +17,26 @@ use crate::{
     types::resource::Resource,
 };
 
-/// Locks over N independent masters, driven by the thread that uses them: the lowest latency there is, as
-/// nothing is handed to another thread.
+/// A single-threaded client for distributed locks on N independent Redis or Valkey masters.
 ///
-/// One connection to each node, however many locks are held. Any number of guards may be alive at a time.
-/// Work is done only while a method is called: between calls nothing is read, written or reconnected. (A
-/// short-lived thread looks up a node that is given by name, and reads passwords and certificates that are in files, as that
-/// blocks; and one that stays asks the sentinels of a node, if it has any.)
+/// A `LocalLocker` performs its I/O on the calling thread, so it has lower latency than a
+/// [`Locker`](crate::Locker). It uses one connection per node and can hold any number of locks.
+/// Neither the locker nor its guards can be sent to another thread.
 ///
-/// It cannot be sent to another thread, and after a `fork` the child's copy is closed: its acquires fail, and its
-/// guards' drops do nothing. Its guards keep it alive; dropping it closes nothing while there are
-/// any. The last drop of them all waits until the nodes that are connected have answered the releases, at most for
-/// [`Builder::linger`]: what a server has not read may be lost to it when the connection ends.
+/// The locker makes progress only during method calls. Between calls, it does not read, write or
+/// reconnect. Short-lived helper threads handle blocking work, namely DNS lookups and reading
+/// password and certificate files. Each Sentinel node also has a permanent thread that queries its
+/// sentinels.
+///
+/// After a `fork`, the child's copy of the locker is closed: acquiring fails, and dropping a guard
+/// does nothing.
+///
+/// # Shutdown
+///
+/// The locker closes when its last clone and its last guard have been dropped. That final drop
+/// blocks until the connected nodes have replied to all pending releases, for at most
+/// [`Builder::linger`]. It waits because a server may discard commands that it has not read when
+/// the connection closes.
 ///
 /// # Examples
 ///
@@ -56,37 +64,36 @@ pub struct LocalLocker {
 }
 
 impl LocalLocker {
-    /// Connects to the nodes with default settings. See [`Builder::connect_local`].
+    /// Connects to the nodes at `urls` with default settings.
     ///
     /// # Errors
     ///
-    /// As [`Builder::connect_local`].
+    /// Returns the same errors as [`Builder::connect_local`].
     ///
     /// # Blocking
     ///
-    /// As [`Builder::connect_local`].
+    /// Blocks until a quorum of nodes is ready, like [`Builder::connect_local`].
     pub fn connect(urls: impl IntoIterator<Item: AsRef<str>>) -> Result<Self, ConnectError> {
         Builder::new().nodes(urls).connect_local()
     }
 
-    /// A builder, for other than default settings.
+    /// Returns a [`Builder`] for configuring a locker. Finish it with [`Builder::connect_local`].
     pub fn builder() -> Builder {
         Builder::new()
     }
 
-    /// A request for the lock on `resource`: any bytes, 1 to 4096 of them.
+    /// Creates a request for an exclusive lock on `resource`.
+    ///
+    /// The resource name can be any sequence of 1 to 4096 bytes. Nothing is sent until you call one
+    /// of the request's acquire methods.
     pub fn lock<'a>(&self, resource: impl Into<Resource<'a>>) -> LockRequest<'a, Self> {
         LockRequest::new(self.clone(), resource.into())
     }
 
-    /// A request for the locks on all of these resources, 1 to 16 of them: it gets all or none, in one round trip and with one
-    /// [guard](crate::LocalGuard::release_one).
+    /// Creates a request that locks 1 to 16 resources together.
     ///
-    /// Nothing is held while it waits, so that nobody has to mind an order: two who want the same by turns never wait for each
-    /// other. Each resource is locked as by [`lock`](Self::lock), for whoever wants it alone. But it takes a moment at which
-    /// all are free, and keeps nobody from any of them before: where others always have one or another, or read, it waits in
-    /// vain. The lock is lost as a whole, as soon as one of them is lost on a majority of nodes. With
-    /// [fencing](crate::LockRequest::fencing) there is one number, above all that any of them had before.
+    /// The request acquires all of the resources or none, in one round trip, and returns a single
+    /// guard. See [`Locker::lock_all`](crate::Locker::lock_all) for details.
     ///
     /// # Examples
     ///
@@ -108,14 +115,10 @@ impl LocalLocker {
         LockRequest::several(self.clone(), resources)
     }
 
-    /// A request for one of so many permits, 1 to 100: at most so many holders have `name` at a time.
+    /// Creates a request for one permit of the semaphore `name`.
     ///
-    /// All who ask must name the same number: of those who do not, each believes its own. To have fewer or more, take another
-    /// name. Whoever locks `name` by [`lock`](Self::lock) has it alone.
-    ///
-    /// One round trip where nobody else has a permit or wants one, two where somebody does, and as many nodes may fail as with
-    /// a lock. The next one is kept for who has waited for longest, and for up to 0.75 s after he has given up. There is no
-    /// fencing token: several holders are right at once.
+    /// At most `permits` guards, 1 to 100, can hold the semaphore at once. All clients must pass
+    /// the same number. See [`Locker::semaphore`](crate::Locker::semaphore) for details.
     ///
     /// # Examples
     ///
@@ -139,12 +142,11 @@ impl LocalLocker {
         LockRequest::permit(self.clone(), name.into(), permits)
     }
 
-    /// A request for one of so many slots, 1 to 16: each is a lock of its own, on `name:0`, `name:1` and so on, and whichever is
-    /// free will do. The guard says [which](crate::LocalGuard::slot) it is.
+    /// Creates a request for any one of `slots` numbered locks.
     ///
-    /// As against a [semaphore](Self::semaphore) a slot can have a [fencing token](crate::LockRequest::fencing), and other clients can
-    /// take a slot by its name. But each that is taken costs a round trip, as slots are tried one after another, from one that is
-    /// drawn by lot. All who ask must name the same number.
+    /// There can be 1 to 16 slots, and all clients must pass the same number. [`LocalGuard::slot`]
+    /// returns the number of the slot that was acquired. See
+    /// [`Locker::slots`](crate::Locker::slots) for details.
     ///
     /// # Examples
     ///
@@ -169,15 +171,15 @@ impl LocalLocker {
         LockRequest::slots(self.clone(), &name.into(), slots)
     }
 
-    /// Waits until every release that is under way was answered by every node it went to, and returns how
-    /// many are not.
+    /// Waits for pending releases, and returns the number that remain unconfirmed.
     ///
-    /// A guard that is released or dropped does not wait for the slowest nodes, and need not: what is sent
-    /// arrives. Call this before the process ends without dropping the locker.
+    /// Releasing or dropping a guard does not wait for the slowest nodes, which is normally
+    /// harmless because the commands still reach them. Call this method if the process is about to
+    /// exit without dropping the locker.
     ///
     /// # Blocking
     ///
-    /// Until then, at most for `timeout`.
+    /// Blocks until each release has a reply from every node it was sent to, for at most `timeout`.
     pub fn flush(&self, timeout: Duration) -> usize {
         let mut driver = self.shared.driver.borrow_mut();
         if driver.is_foreign() {
@@ -192,14 +194,15 @@ impl LocalLocker {
         driver.engine().releasing()
     }
 
-    /// Logs in to all nodes as somebody else, or with another password, as
-    /// [`Locker::set_credentials`](crate::Locker::set_credentials) does: on open connections too, and without losing a lock.
+    /// Replaces the user name and password for all nodes.
     ///
-    /// It does not wait. What the nodes say to it is read by later calls.
+    /// Open connections reauthenticate, and no lock is lost. This method does not wait for the
+    /// nodes; later calls read their replies. See
+    /// [`Locker::set_credentials`](crate::Locker::set_credentials) for details.
     ///
     /// # Errors
     ///
-    /// [`ConfigError::Setting`] if the password is empty.
+    /// Returns [`ConfigError::Setting`] if the password is empty.
     pub fn set_credentials(
         &self,
         user: impl Into<Vec<u8>>,
@@ -209,11 +212,14 @@ impl LocalLocker {
         Ok(())
     }
 
-    /// As [`set_credentials`](Self::set_credentials), for one node by its [name](crate::NodeConfig::name).
+    /// Replaces the user name and password for the node with the given
+    /// [name](crate::NodeConfig::name).
+    ///
+    /// See [`set_credentials`](Self::set_credentials) for details.
     ///
     /// # Errors
     ///
-    /// [`ConfigError::Setting`] if the password is empty, or no node has this name.
+    /// Returns [`ConfigError::Setting`] if the password is empty or no node has that name.
     pub fn set_node_credentials(
         &self,
         node: &str,
@@ -233,13 +239,14 @@ impl LocalLocker {
         }
     }
 
-    /// System calls so far, for tests and benchmarks.
+    /// Returns the number of I/O system calls made so far.
     #[doc(hidden)]
     pub fn io_counts(&self) -> IoCounts {
         self.shared.driver.borrow().counts()
     }
 
-    /// Replies that came too late for anybody, and connections closed for replies that fit nothing.
+    /// Returns the number of replies that arrived after their operation had ended, and the number
+    /// of connections closed because of an unexpected reply.
     #[doc(hidden)]
     pub fn reply_counts(&self) -> (u64, u64) {
         let mut driver = self.shared.driver.borrow_mut();
@@ -249,18 +256,24 @@ impl LocalLocker {
 }
 
 impl Builder {
-    /// Connects to the nodes, for use by this thread.
+    /// Connects to the nodes and returns a [`LocalLocker`] for use on the current thread.
+    ///
+    /// Nodes that are not ready when this method returns are connected during later calls on the
+    /// locker.
     ///
     /// # Errors
     ///
-    /// [`ConnectError::Config`] before any node is connected to, [`ConnectError::NoQuorum`] with each node's reason.
+    /// - [`ConnectError::Config`] if the configuration is invalid. No connection is made.
+    /// - [`ConnectError::NoQuorum`], with each node's error, if too few nodes became ready.
+    /// - [`ConnectError::Io`] if the event loop cannot be created.
     ///
     /// # Blocking
     ///
-    /// Until a quorum of nodes is ready, and as long again for the others, at most for the connect timeout.
-    /// It ends at once where too many nodes need a person (refused credentials, for one); nodes that refuse
-    /// connections may be starting, and are tried again. Nodes that are not ready then are connected to by
-    /// later calls.
+    /// Blocks until a quorum of nodes is ready, and then waits up to the same time again for the
+    /// remaining nodes. The total is limited by the [connect timeout](Self::connect_timeout). Fails
+    /// early if [permanent errors](crate::NodeError::is_permanent), such as rejected credentials,
+    /// rule out a quorum. A node that refuses the connection is retried, because it may be starting
+    /// up.
     pub fn connect_local(self) -> Result<LocalLocker, ConnectError> {
         let config = self.parse()?;
         let mut step = Step::connect();

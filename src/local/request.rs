@@ -1,4 +1,4 @@
-//! The ways to acquire a lock from a `LocalLocker`.
+//! The [`LockRequest`] methods that acquire or adopt a lock through a [`LocalLocker`].
 
 use super::{LocalLocker, guard::LocalGuard};
 use crate::{
@@ -11,38 +11,52 @@ use crate::{
 };
 
 impl LockRequest<'_, LocalLocker> {
-    /// One attempt: sends to all nodes, and returns as soon as a quorum has granted the lock, or no longer
-    /// can. Never sleeps, and never tries again.
+    /// Makes a single attempt to acquire the lock.
+    ///
+    /// Sends the request to all nodes, and returns as soon as a quorum has granted the lock or a
+    /// quorum has become impossible. It does not retry or wait for the current holder. If the
+    /// attempt fails, any keys that it set are released.
     ///
     /// # Errors
     ///
-    /// [`Contended`](AcquireError::Contended), [`NoQuorum`](AcquireError::NoQuorum) and
-    /// [`Expired`](AcquireError::Expired), each with what every node said, and
-    /// [`InvalidRequest`](AcquireError::InvalidRequest) before anything was sent. Whatever was taken is
-    /// released, behind what was sent.
+    /// - [`AcquireError::Contended`] if the resource is already locked.
+    /// - [`AcquireError::NoQuorum`] if too few nodes replied.
+    /// - [`AcquireError::Expired`] if the quorum came too late to leave enough validity.
+    /// - [`AcquireError::InvalidRequest`] if the request is invalid. Nothing is sent.
+    /// - [`AcquireError::Closed`] if the locker was inherited across a `fork`.
     ///
     /// # Blocking
     ///
-    /// For one round trip to the fastest quorum, at most for the node timeout; twice that for a confirmed
-    /// [fencing token](LockRequest::fencing).
+    /// Blocks for one round trip to the fastest quorum, at most for the [node
+    /// timeout](crate::Builder::node_timeout). A confirmed [fencing token](LockRequest::fencing)
+    /// doubles both.
+    #[doc(alias = "try_lock")]
     pub fn try_acquire(self) -> Result<LocalGuard, AcquireError> {
         let spec = self.single(&self.locker.shared.config);
         self.locker.acquire(spec.map_err(AcquireError::InvalidRequest)?)
     }
 
-    /// Attempts until one succeeds or the request's deadline has come: as soon as the nodes
-    /// [tell](crate::Builder::tracking) that the lock may be free. Between attempts no lock is left behind;
-    /// word for other processes, in `RESOURCE:somebody-waits`, ends by itself after ten seconds.
+    /// Acquires the lock, waiting until it is free or the [timeout](Self::timeout) expires.
+    ///
+    /// After a failed attempt, the request retries as soon as the nodes
+    /// [notify](crate::Builder::tracking) it that the lock may be free. Without notifications, it
+    /// polls according to its [retry policy](Self::retry). It holds no lock between attempts. It
+    /// may set the key `RESOURCE:somebody-waits` to signal contention to other processes, and that
+    /// key expires after ten seconds.
     ///
     /// # Errors
     ///
-    /// [`DeadlineExceeded`](AcquireError::DeadlineExceeded) with the last attempt's record,
-    /// [`NoQuorum`](AcquireError::NoQuorum) at once if too many nodes need a person's help (refused
-    /// credentials, for one), and [`InvalidRequest`](AcquireError::InvalidRequest) before anything was sent.
+    /// - [`AcquireError::DeadlineExceeded`], with the last attempt, if the timeout expires.
+    /// - [`AcquireError::NoQuorum`], without waiting, if [permanent
+    ///   errors](crate::NodeError::is_permanent) such as rejected credentials rule out a quorum.
+    /// - [`AcquireError::InvalidRequest`] if the request is invalid. Nothing is sent.
+    /// - [`AcquireError::Closed`] if the locker was inherited across a `fork`.
+    ///
+    /// With a timeout of zero, the errors are those of [`try_acquire`](Self::try_acquire).
     ///
     /// # Blocking
     ///
-    /// Until then.
+    /// Blocks until the lock is acquired or the request fails.
     pub fn acquire(self) -> Result<LocalGuard, AcquireError> {
         let spec = self.repeated(&self.locker.shared.config, clock::now());
         self.locker.acquire(spec.map_err(AcquireError::InvalidRequest)?)
@@ -50,15 +64,21 @@ impl LockRequest<'_, LocalLocker> {
 }
 
 impl LockRequest<'_, LocalLocker> {
-    /// Takes over the lock with this token, as a [`Locker`](crate::Locker)'s [`adopt`](LockRequest::adopt) does.
+    /// Takes over a lock that another process acquired and [detached](LocalGuard::into_token).
+    ///
+    /// If the lock with this `token` is still held, its TTL is reset to this request's TTL, and an
+    /// ordinary guard is returned. The requirements are the same as for
+    /// [`adopt`](LockRequest::adopt) on a [`Locker`](crate::Locker).
     ///
     /// # Errors
     ///
-    /// As there.
+    /// Returns [`AcquireError::NotHeld`] if the token does not hold the lock on a quorum of nodes.
+    /// Otherwise it can fail like [`try_acquire`](Self::try_acquire). A failed adoption releases
+    /// nothing and can be retried.
     ///
     /// # Blocking
     ///
-    /// For one round trip to the fastest quorum, at most for the node timeout.
+    /// Blocks for one round trip to the fastest quorum, at most for the node timeout.
     pub fn adopt(self, token: &Token) -> Result<LocalGuard, AcquireError> {
         let spec = self.adoption(&self.locker.shared.config, token);
         self.locker.acquire(spec.map_err(AcquireError::InvalidRequest)?)

@@ -1,4 +1,3 @@
-//! What a `LocalLocker` and its guards have in common. The last of them to go sees the releases off.
 
 use std::{cell::RefCell, sync::Arc};
 
@@ -11,7 +10,7 @@ pub(super) struct Shared {
     pub(super) config: Config,
     pub(super) names: Arc<[Box<str>]>,
     pub(super) driver: RefCell<Driver>,
-    /// For the resources' names that guards keep: a lock costs no allocation.
+    /// Pool of buffers for the guards' resource names, so that acquiring a lock does not allocate.
     pub(super) buffers: RefCell<Vec<Vec<u8>>>,
 }
 

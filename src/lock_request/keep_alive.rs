@@ -1,4 +1,4 @@
-//! How a lock is kept alive.
+//! Settings for the automatic extension of a held lock.
 
 use std::time::Duration;
 
@@ -8,15 +8,20 @@ use crate::{
     types::{drift::Drift, ttl::Ttl},
 };
 
-/// Extension of a held lock by the locker itself, until it is released: for holders that cannot say how long
-/// their work takes.
+/// Settings for extending a lock automatically until it is released.
 ///
-/// It hides a holder that hangs: [`at_most`](Self::at_most) bounds for how long. And it does not make a lock
-/// hold as long as the process lives: nodes may be out of reach for longer than the validity, and then it is
-/// lost, which its [`LostSignal`](crate::LostSignal) says.
+/// Pass this to [`LockRequest::keep_alive`](crate::LockRequest::keep_alive) if you cannot predict
+/// how long the work will take. By default, the locker extends the lock every third of its TTL,
+/// with no time limit.
 ///
-/// A lock is kept with the ttl that its holder last asked for: after [`LockGuard::extend`](crate::LockGuard::extend)
-/// that is the new one, longer or shorter, and the steps are in proportion.
+/// A holder that hangs keeps its lock too. Use [`at_most`](Self::at_most) to limit that time.
+/// Conversely, the lock can still be lost while the process runs, for example if the nodes are
+/// unreachable for longer than its validity. Watch the [`LostSignal`](crate::LostSignal) to detect
+/// this.
+///
+/// Automatic extensions use the TTL that the holder requested last. After
+/// [`LockGuard::extend`](crate::LockGuard::extend), they use the new TTL, whether it is longer or
+/// shorter, and the interval scales in proportion.
 ///
 /// # Examples
 ///
@@ -33,6 +38,7 @@ use crate::{
 /// assert!(guard.is_valid());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+#[doc(alias("watchdog", "heartbeat", "auto_renew"))]
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct KeepAlive {
     every: Option<Duration>,
@@ -40,15 +46,22 @@ pub struct KeepAlive {
 }
 
 impl KeepAlive {
-    /// Extends in other steps than a third of the ttl, the default. They must be shorter than the validity;
-    /// a third leaves time for several tries.
+    /// Sets the interval between extensions. The default is a third of the TTL.
+    ///
+    /// The interval must be greater than zero and shorter than the lock's validity. The default
+    /// leaves time to retry a failed extension several times.
+    #[doc(alias = "interval")]
     pub const fn every(mut self, step: Duration) -> Self {
         self.every = Some(step);
         self
     }
 
-    /// Keeps the lock for this long at the most, counted from when it was acquired. After that it expires. A longer
-    /// ttl is cut to this from the start; an extension by the holder may go beyond it.
+    /// Limits how long the lock is kept alive, measured from its acquisition.
+    ///
+    /// The lock expires after `hold`. If the requested TTL is longer than `hold`, it is reduced to
+    /// `hold` from the start. An explicit [`extend`](crate::LockGuard::extend) can exceed the
+    /// limit.
+    #[doc(alias("max_hold", "lock_at_most_for"))]
     pub const fn at_most(mut self, hold: Duration) -> Self {
         self.at_most = Some(hold);
         self

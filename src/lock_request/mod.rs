@@ -1,4 +1,6 @@
-//! What a caller asks a locker for: one builder for every way to acquire. It sends nothing: that is the lockers'.
+//! The [`LockRequest`] builder and its validation, shared by all lockers.
+//!
+//! This module performs no I/O. Each locker implements the acquire methods in its own module.
 
 mod keep_alive;
 
@@ -18,13 +20,14 @@ use crate::{
     types::{fencing::Fencing, resource::Resource, time::Time, token::Token},
 };
 
-/// A lock to be acquired. Made by a locker's `lock`; what it is not told, it takes from the locker's
-/// [`Builder`](crate::Builder).
+/// A builder that describes a lock to acquire.
 ///
-/// Nothing is checked and nothing sent before one of its acquire methods is called.
+/// Created by [`Locker::lock`](crate::Locker::lock) and similar methods. Options that you do not
+/// set default to those of the locker's [`Builder`](crate::Builder). The request is not validated
+/// or sent until you call one of its acquire methods.
 ///
-/// It holds a clone of its locker, and borrows no more than the name: with one that is owned it goes anywhere, and may be kept
-/// and cloned for each lock.
+/// A request owns a clone of its locker, of type `L`, and borrows only the resource name. With an
+/// owned name it is `'static`, so you can store it and clone it for each acquisition.
 ///
 /// # Examples
 ///
@@ -46,11 +49,11 @@ use crate::{
 #[must_use = "a lock request does nothing until one of its acquire methods is called"]
 pub struct LockRequest<'a, L> {
     pub(crate) locker: L,
-    /// All of the [names](Kind::each), if there are several.
+    /// The resource name, or the encoded list of names for a multi-resource or slot request.
     pub(crate) resource: Resource<'a>,
     kind: Kind,
     is_shared: bool,
-    /// How many permits there are, if it is for one.
+    /// The number of semaphore permits or of slots. Zero for other kinds of lock.
     permits: u32,
     ttl: Option<Duration>,
     wait: Option<Wait>,
@@ -85,7 +88,7 @@ impl<'a, L> LockRequest<'a, L> {
         }
     }
 
-    /// For all of these resources, or none of them.
+    /// Creates a request that locks all of `resources` or none. Sorts and deduplicates the names.
     pub(crate) fn several<'n>(
         locker: L,
         resources: impl IntoIterator<Item: Into<Resource<'n>>>,
@@ -98,7 +101,7 @@ impl<'a, L> LockRequest<'a, L> {
         Self { kind: Kind::Several, ..Self::new(locker, names.into()) }
     }
 
-    /// For one of a few locks, whichever is free.
+    /// Creates a request for any one of the locks `name:0` to `name:{slots - 1}`.
     pub(crate) fn slots(locker: L, name: &Resource<'_>, slots: u32) -> Self {
         let mut resources = Vec::new();
         for slot in 0..slots.min(SLOTS_MAX) {
@@ -109,20 +112,25 @@ impl<'a, L> LockRequest<'a, L> {
         Self { kind: Kind::Any, permits: slots, ..Self::new(locker, resources.into()) }
     }
 
-    /// For one of a few permits.
+    /// Creates a request for one permit of a semaphore that has `permits` permits.
     pub(crate) fn permit(locker: L, name: Resource<'a>, permits: u32) -> Self {
         Self { kind: Kind::Permit, permits, ..Self::new(locker, name) }
     }
 
-    /// Takes the lock for reading: any number of holders, up to 100, may have it together, and nobody who does not ask for it
-    /// to be shared has it meanwhile, by whatever library.
+    /// Requests a shared (read) lock instead of an exclusive one.
     ///
-    /// Who waits for a lock that is shared keeps new readers out until he had it, or for up to 0.75 s after he has given up, so
-    /// that readers who come and go do not starve him; after him all start equal. A shared lock is extended, kept alive, lost
-    /// and released as any other, and no other client finds its own token in the key: that has a list of those who read.
+    /// Up to 100 readers can hold the lock at once. They block exclusive locks on the same key,
+    /// including those of other Redlock clients, because the key then contains a list of readers
+    /// that matches no other client's token. A shared lock is extended, kept alive, lost and
+    /// released like any other lock.
     ///
-    /// With a [fencing token](Self::fencing) those who read at a time may have the same number, and never that of one who
-    /// writes: a store refuses a writer below the highest number it has seen, and a reader below the highest of a writer.
+    /// A waiting writer blocks new readers until it has acquired the lock, so readers cannot starve
+    /// it. After that writer, readers and writers compete equally. If a writer stops waiting, it
+    /// can block new readers for up to 0.75 s more.
+    ///
+    /// With [fencing](Self::fencing), concurrent readers may have the same token, but a reader
+    /// never has the token of a writer. The store should reject a write whose token is below the
+    /// highest token it has seen, and a read whose token is below the highest writer's token.
     ///
     /// # Examples
     ///
@@ -138,56 +146,73 @@ impl<'a, L> LockRequest<'a, L> {
     /// # drop((reader, another));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[doc(alias("rwlock", "read", "read_lock"))]
     pub fn shared(mut self) -> Self {
         self.is_shared = true;
         self
     }
 
-    /// For how long to take the lock: the expiry of its keys, in whole milliseconds.
+    /// Sets the TTL, after which the lock's keys expire unless the lock is extended.
     ///
-    /// 10 ms to 24 h, and more than the drift allowance. The holder may rely on the lock for a little less, and for up to an
-    /// eighth less if it is [handed over](crate::Builder::hand_overs); see [`min_validity`](Self::min_validity).
+    /// The TTL must be between 10 ms and 24 h and exceed the [drift allowance](crate::Drift). It is
+    /// rounded down to whole milliseconds.
+    ///
+    /// The guard's validity is slightly shorter than the TTL. It can be up to an eighth shorter if
+    /// the lock is [handed over](crate::Builder::hand_overs); see
+    /// [`min_validity`](Self::min_validity).
+    #[doc(alias("expiry", "lease_time"))]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
         self
     }
 
-    /// How long `acquire` waits for others. Zero is one attempt, as by `try_acquire`; and however short it is, the
-    /// first attempt has the time that nodes are given, up to 50 ms.
+    /// Sets how long `acquire` waits for the lock.
+    ///
+    /// With a timeout of zero, `acquire` makes a single attempt, like `try_acquire`. However short
+    /// the timeout is, the first attempt may take the node timeout or 50 ms, whichever is less.
+    #[doc(alias = "wait")]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.wait = Some(Wait::For(timeout));
         self
     }
 
-    /// Until when `acquire` tries, in place of a [`timeout`](Self::timeout).
+    /// Sets the time at which `acquire` stops waiting. This replaces any
+    /// [`timeout`](Self::timeout).
     pub fn deadline(mut self, deadline: Instant) -> Self {
         self.wait = Some(Wait::Until(deadline));
         self
     }
 
-    /// How long `acquire` waits between attempts where the nodes do not tell when the lock is free, in place of
-    /// [`Builder::retry`](crate::Builder::retry).
+    /// Sets the delay between attempts, overriding [`Builder::retry`](crate::Builder::retry).
+    ///
+    /// `acquire` uses this delay if it has to poll because the nodes cannot notify it when the lock
+    /// is free.
+    #[doc(alias = "backoff")]
     pub fn retry(mut self, retry: RetryPolicy) -> Self {
         self.retry = Some(retry);
         self
     }
 
-    /// Refuses a lock that would be too short to be useful: one whose validity, `ttl - elapsed - drift`, is
-    /// less than this when a quorum has granted it. It is released and counts as expired.
+    /// Sets the minimum validity that a newly acquired lock must have.
     ///
-    /// A lock that another guard of the same locker [hands over](crate::Builder::hand_overs) has at least this much left, and at
-    /// least seven eighths of what its ttl gives, or half of that if it is kept alive.
+    /// If `ttl - elapsed - drift` is less than `min` when a quorum has granted the lock, the lock
+    /// is released and the attempt counts as expired. By default, any validity above zero is
+    /// accepted. A minimum greater than `ttl - drift` makes the request
+    /// [invalid](InvalidRequest::MinValidity).
     ///
-    /// By default any validity above zero is enough. More than `ttl - drift` is an
-    /// [`InvalidRequest`].
+    /// The minimum also applies to a lock that is [handed over](crate::Builder::hand_overs) by
+    /// another guard of the same locker. In addition, such a lock has at least seven eighths of its
+    /// full validity left, or half if it is kept alive.
     pub fn min_validity(mut self, min: Duration) -> Self {
         self.min_validity = min;
         self
     }
 
-    /// Whether the lock comes with a [fencing token](crate::FencingToken), for a store that refuses what is stale.
+    /// Sets whether the lock has a [fencing token](crate::FencingToken), which lets a store reject
+    /// stale holders.
     ///
-    /// All who lock this resource must ask for one, or tokens mean nothing: a lock without one is not counted.
+    /// All clients that lock the resource must enable fencing. A lock without fencing does not
+    /// advance the counter, so the tokens cannot protect against its holder.
     pub fn fencing(mut self, fencing: Fencing) -> Self {
         self.fencing = fencing;
         self
@@ -198,7 +223,7 @@ impl<'a, L> LockRequest<'a, L> {
         self
     }
 
-    /// For whoever wants the lock for as long as can be: waits without end, keeps it alive, and has a fencing token.
+    /// Configures the request for a leader election: no timeout, keep-alive and a fencing token.
     pub(crate) fn for_good(mut self) -> Self {
         self.wait = Some(Wait::For(Duration::MAX));
         self.keep_alive.get_or_insert_default();
@@ -208,18 +233,20 @@ impl<'a, L> LockRequest<'a, L> {
         self
     }
 
-    /// Has the first attempt begin later. Only one who waits can have it so.
+    /// Delays the first attempt by `delay`. This applies only to a request that waits.
     pub(crate) fn rest(mut self, rest: Duration) -> Self {
         self.rest = rest;
         self
     }
 
-    /// One attempt, which ends with the deadline of its nodes.
+    /// Validates the request and returns the spec for a single attempt, which is limited only by
+    /// the node timeout.
     pub(crate) fn single(&self, config: &Config) -> Result<Spec<'_>, InvalidRequest> {
         self.spec(config, None)
     }
 
-    /// One attempt to take over the lock that has this token. Who took it knows whether it has a fencing token.
+    /// Validates the request and returns the spec for one attempt to adopt the lock with `token`.
+    /// Fencing is off, because only the original acquisition can obtain a fencing token.
     pub(crate) fn adoption(
         &self,
         config: &Config,
@@ -228,7 +255,8 @@ impl<'a, L> LockRequest<'a, L> {
         Ok(Spec { token: Some(*token), fencing: Fencing::Off, ..self.single(config)? })
     }
 
-    /// Attempts until the request's deadline; one, if that has passed.
+    /// Validates the request and returns the spec for retrying until its deadline. If no time is
+    /// left, the spec is for a single attempt.
     pub(crate) fn repeated(&self, config: &Config, now: Time) -> Result<Spec<'_>, InvalidRequest> {
         let timeout = match self.wait {
             None => config.timeout,
@@ -265,7 +293,7 @@ impl<'a, L> LockRequest<'a, L> {
         })
     }
 
-    /// What it is to the nodes for who gives it up by its token.
+    /// Returns the lock kind to use when releasing by token. Does not validate the request.
     pub(crate) fn released_as(&self) -> Kind {
         if self.is_shared { Kind::Shared } else { self.kind }
     }
@@ -298,7 +326,9 @@ impl<'a, L> LockRequest<'a, L> {
         }
     }
 
-    /// What it is to the nodes, and how many may have it at a time.
+    /// Validates the options against the lock kind. Returns the kind to request from the nodes and
+    /// the maximum number of concurrent holders, which is zero for exclusive and multi-resource
+    /// locks.
     fn check_kind(&self) -> Result<(Kind, u32), InvalidRequest> {
         match self.kind {
             Kind::Permit if !(1..=PERMITS_MAX).contains(&self.permits) => {
@@ -312,14 +342,16 @@ impl<'a, L> LockRequest<'a, L> {
     }
 }
 
-/// Each reader costs the others' commands up to half a microsecond on each server.
+/// Maximum number of readers of a shared lock. Each reader adds up to half a microsecond of server
+/// time to every command on that lock.
 const READERS_MAX: u32 = 100;
 
-/// For the same reason.
+/// Maximum number of permits of a semaphore. Each holder adds up to half a microsecond of server
+/// time to every command on that semaphore.
 const PERMITS_MAX: u32 = 100;
 
-/// Each that is taken is one more round trip.
+/// Maximum number of slots. Each occupied slot can cost a request one more round trip.
 const SLOTS_MAX: u32 = 16;
 
-/// A server does nothing else while it takes them.
+/// Maximum number of resources in one lock. A server runs no other command while it locks them.
 const RESOURCES_MAX: usize = 16;

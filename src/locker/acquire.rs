@@ -1,6 +1,9 @@
-//! A lock on its way to a caller: as a future of any executor, or waited for.
+//! Futures for acquiring, extending and releasing a lock through a [`Locker`](crate::Locker).
 //!
-//! Invariant: what the core grants becomes a guard here, or is released.
+//! The blocking methods create the same futures and call `wait` on them.
+//!
+//! Invariant: every lock that the event loop grants either becomes a guard here or is returned to
+//! the event loop when its [`Acquire`] is dropped.
 
 use std::{
     future::Future,
@@ -18,17 +21,21 @@ use crate::{
     telemetry::Trail,
 };
 
-/// A lock being acquired, by [`acquire_async`](crate::LockRequest::acquire_async) or
-/// [`try_acquire_async`](crate::LockRequest::try_acquire_async), or adopted, by
+/// A future that acquires a lock and yields its guard.
+///
+/// Returned by [`acquire_async`](crate::LockRequest::acquire_async),
+/// [`try_acquire_async`](crate::LockRequest::try_acquire_async) and
 /// [`adopt_async`](crate::LockRequest::adopt_async).
 ///
-/// Works on any executor, and needs none: what it waits for is done by the locker's thread. It is under way
-/// from the moment it was made, polled or not: the call that makes it writes to the nodes if nobody else is about to.
+/// The future works on any executor, because the locker performs the I/O. Unlike most futures, it
+/// is not lazy: the acquisition starts when the future is created, whether or not it is polled. The
+/// call that creates it writes to the nodes, unless another thread is about to do so.
 ///
 /// # Cancel safety
 ///
-/// Dropping it cancels the acquisition. Whatever was taken, on however many nodes, is released behind what was
-/// sent; the drop itself waits for nobody. A lock that was to be adopted is not released: it stays with its token.
+/// Dropping the future cancels the acquisition and does not block. A release follows the acquire
+/// command to every node that may have granted the lock. A cancelled adoption releases nothing, so
+/// the lock can still be adopted with its token.
 #[derive(Debug)]
 #[must_use = "dropping it cancels the acquisition"]
 pub struct Acquire {
@@ -37,7 +44,8 @@ pub struct Acquire {
 }
 
 impl Acquire {
-    /// Has it begun, unless the request was refused.
+    /// Submits the request to the event loop. If `spec` is an error, the future yields that error
+    /// and nothing is sent.
     pub(super) fn start(
         handle: &Arc<Handle>,
         spec: Result<Spec<'_>, InvalidRequest>,
@@ -63,7 +71,7 @@ impl Acquire {
         self.guard(self.acquisition.answer().wait())
     }
 
-    /// Without an answer the locker is closed.
+    /// Converts the event loop's result into a guard. `None` means that the locker is closed.
     fn guard(&self, answer: Option<Acquired>) -> Result<LockGuard, AcquireError> {
         let granted = answer.unwrap_or(Err(AcquireError::Closed))?;
         Ok(LockGuard::new(self.handle.clone(), granted))
@@ -84,14 +92,15 @@ impl Drop for Acquire {
             Poll::Pending => {
                 self.handle.send(Message::Cancel { acquisition: self.acquisition.clone() });
             }
-            // It was granted and nobody has taken it.
+            // The lock was granted, but the caller never received the guard.
             Poll::Ready(Some(Ok(granted))) => self.handle.send(Message::decline(granted)),
             Poll::Ready(_) => {}
         }
     }
 }
 
-/// Signals tell of a loss, so that the holder need not look.
+/// Makes the engine track the lock's expiry even without keep-alive, so that the guard's lost
+/// signal fires without the holder having to poll.
 fn watched(care: Care) -> Care {
     match care {
         Care::Holder => Care::Engine { keep_alive: None },

@@ -1,4 +1,3 @@
-//! Locks that another process took, and whose token it has given away: taken over, or released.
 
 use super::{Locker, acquire::Acquire, guard::LockGuard, release::Release};
 use crate::{
@@ -10,12 +9,15 @@ use crate::{
 };
 
 impl LockRequest<'_, Locker> {
-    /// Takes over the lock with this token, which another process took and [left](LockGuard::into_token), in one round trip:
-    /// where it is still held, it is from now on for this request's ttl. The guard is like any other.
+    /// Takes over a lock that another process acquired and [detached](LockGuard::into_token).
     ///
-    /// Only the token is needed, whatever [label](crate::Builder::label) either process has. The
-    /// request must be for the same kind of lock, and the previous holder must have given up its
-    /// guard. The [fencing token](crate::FencingToken) is not recovered, so pass it on separately.
+    /// If the lock with this `token` is still held, its TTL is reset to this request's TTL in one
+    /// round trip, and an ordinary guard is returned.
+    ///
+    /// Only the token has to match; the processes may have different
+    /// [labels](crate::Builder::label). The request must be for the same kind of lock, and the
+    /// previous holder must have given up its guard. The [fencing token](crate::FencingToken) is
+    /// not recovered, so pass it on separately.
     ///
     /// A permit takes a second round trip if the semaphore has other holders. Give the semaphore's
     /// true number of permits: with a lower one, adoption succeeds only if some node lists all of
@@ -23,38 +25,48 @@ impl LockRequest<'_, Locker> {
     ///
     /// # Errors
     ///
-    /// [`NotHeld`](AcquireError::NotHeld) if a quorum does not have it (any more), [`NoQuorum`](AcquireError::NoQuorum) and
-    /// [`Expired`](AcquireError::Expired), each with what every node said, and
-    /// [`InvalidRequest`](AcquireError::InvalidRequest) before anything was sent. Nothing is released then: it can be tried
-    /// again. Nodes that had the lock may have it for the new ttl.
+    /// - [`AcquireError::NotHeld`] if the token does not hold the lock on a quorum of nodes.
+    /// - [`AcquireError::NoQuorum`] if too few nodes replied.
+    /// - [`AcquireError::Expired`] if the quorum came too late to leave enough validity.
+    /// - [`AcquireError::InvalidRequest`] if the request is invalid. Nothing is sent.
+    /// - [`AcquireError::Closed`] if the locker is closed.
+    ///
+    /// A failed adoption releases nothing and can be retried. Nodes that held the lock may already
+    /// have applied the new TTL.
     ///
     /// # Blocking
     ///
-    /// For one round trip to the fastest quorum, at most for the node timeout.
+    /// Blocks for one round trip to the fastest quorum, at most for the node timeout.
+    #[doc(alias("from_token", "attach"))]
     pub fn adopt(self, token: &Token) -> Result<LockGuard, AcquireError> {
         self.begin_adoption(token, Asker::Thread).wait()
     }
 
-    /// As [`adopt`](Self::adopt), as a future.
+    /// Starts taking over the lock with this `token`, and returns a future for its guard.
+    ///
+    /// This is the async version of [`adopt`](Self::adopt).
     ///
     /// # Cancel safety
     ///
-    /// Dropping it leaves the lock with its token, for what it was extended by at the most.
+    /// Dropping the future does not release the lock, which can still be adopted with the same
+    /// token. The new TTL may already have been applied.
     pub fn adopt_async(self, token: &Token) -> Acquire {
         self.begin_adoption(token, Asker::Task)
     }
 
-    /// Releases the lock with this token, whoever took it, on every node. Of the request nothing else counts but for what it is: one
-    /// that is [shared](Self::shared) releases whatever the token has there, also a permit, and one for several resources all of
-    /// them.
+    /// Releases the lock with this `token` on every node, even if another process acquired it.
+    ///
+    /// Only the request's resources and lock kind matter; options such as the TTL are ignored. A
+    /// [shared](Self::shared) request releases whatever the token holds on the resource, including
+    /// a permit. A multi-resource request releases all of its resources.
     ///
     /// # Errors
     ///
-    /// As [`LockGuard::release`].
+    /// Returns the same errors as [`LockGuard::release`].
     ///
     /// # Blocking
     ///
-    /// For one round trip to the fastest quorum, at most for the node timeout.
+    /// Blocks for one round trip to the fastest quorum, at most for the node timeout.
     ///
     /// # Examples
     ///
@@ -74,11 +86,13 @@ impl LockRequest<'_, Locker> {
         self.begin_release(token, Asker::Thread).wait()
     }
 
-    /// As [`release`](Self::release), as a future.
+    /// Starts releasing the lock with this `token`, and returns a future for the result.
+    ///
+    /// This is the async version of [`release`](Self::release).
     ///
     /// # Cancel safety
     ///
-    /// Dropping it takes nothing back: the lock is released all the same.
+    /// Dropping the future does not cancel the release.
     pub fn release_async(self, token: &Token) -> Release {
         self.begin_release(token, Asker::Task)
     }

@@ -1,4 +1,4 @@
-//! From a configuration to a [`Locker`], which connects by itself, and waiting for its nodes.
+//! Creating a [`Locker`] and waiting for a quorum of its nodes to connect.
 
 use std::{future::Future, time::Duration};
 
@@ -11,31 +11,41 @@ use crate::{
 };
 
 impl Builder {
-    /// Connects to the nodes, and starts the locker's thread.
+    /// Connects to the nodes and returns a [`Locker`].
+    ///
+    /// This starts the locker's background thread. Nodes that are not ready when this method
+    /// returns are connected in the background.
     ///
     /// # Errors
     ///
-    /// [`ConnectError::Config`] before any node is connected to, [`ConnectError::NoQuorum`] with each node's reason.
+    /// - [`ConnectError::Config`] if the configuration is invalid. No connection is made.
+    /// - [`ConnectError::NoQuorum`], with each node's error, if too few nodes became ready.
+    /// - [`ConnectError::Io`] if the event loop or its thread cannot be created.
     ///
     /// # Blocking
     ///
-    /// Until a quorum of nodes is ready, and as long again for the others; at most for the connect timeout, and less
-    /// where too many nodes need a person's help (refused credentials, for one). Nodes that are not ready then are
-    /// connected to as they come.
+    /// Blocks until a quorum of nodes is ready, and then waits up to the same time again for the
+    /// remaining nodes. The total is limited by the [connect timeout](Self::connect_timeout). Fails
+    /// early if [permanent errors](crate::NodeError::is_permanent), such as rejected credentials,
+    /// rule out a quorum.
     pub fn connect(self) -> Result<Locker, ConnectError> {
         let (locker, connecting) = Locker::begin_connect(self.parse()?)?;
         connecting.wait().map(|()| locker)
     }
 
-    /// As [`connect`](Self::connect), for a task of any executor. It is under way from the moment it was made.
+    /// Starts connecting to the nodes, and returns a future that yields the [`Locker`].
+    ///
+    /// This is the async version of [`connect`](Self::connect) and works on any executor.
+    /// Connecting starts immediately, before the future is polled.
     ///
     /// # Blocking
     ///
-    /// The call itself, until files with certificates are read, at most for the connect timeout.
+    /// The call itself blocks while it reads TLS certificate files, for at most the connect
+    /// timeout.
     ///
     /// # Cancel safety
     ///
-    /// Dropping it closes all connections.
+    /// Dropping the future closes all connections.
     pub fn connect_async(
         self,
     ) -> impl Future<Output = Result<Locker, ConnectError>> + Send + 'static {
@@ -46,19 +56,21 @@ impl Builder {
         }
     }
 
-    /// Starts the locker's thread, which connects to the nodes as they come: for a service that is to start whether or
-    /// not they are up.
+    /// Returns a [`Locker`] that connects to the nodes in the background.
     ///
-    /// An acquire before there is a quorum waits for that within its own timeout, and then says of each node what kept
-    /// it. [`Locker::ready`] waits for the nodes alone.
+    /// Use this for a service that must start even if the nodes are down. An acquisition that
+    /// begins before a quorum is connected waits within its own timeout, and reports each node's
+    /// error if it fails. To wait for the nodes without acquiring a lock, call [`Locker::ready`].
     ///
     /// # Errors
     ///
-    /// [`ConnectError::Config`], or [`ConnectError::Io`] if the system refuses what the thread needs.
+    /// - [`ConnectError::Config`] if the configuration is invalid.
+    /// - [`ConnectError::Io`] if the event loop or its thread cannot be created.
     ///
     /// # Blocking
     ///
-    /// Until files with certificates are read, at most for the connect timeout. Never for a node.
+    /// Blocks while it reads TLS certificate files, for at most the connect timeout. It never waits
+    /// for a node.
     ///
     /// # Examples
     ///
@@ -78,25 +90,30 @@ impl Builder {
 }
 
 impl Locker {
-    /// Waits until a quorum of nodes is connected, which it is at once where there is one.
+    /// Waits until a quorum of nodes is connected.
+    ///
+    /// Returns immediately if a quorum is already connected.
     ///
     /// # Errors
     ///
-    /// [`ConnectError::NoQuorum`] with each node's reason: after `timeout`, or at once where too many nodes need a
-    /// person's help. The locker goes on trying.
+    /// Returns [`ConnectError::NoQuorum`], with each node's error, after `timeout`, or earlier if
+    /// [permanent errors](crate::NodeError::is_permanent) rule out a quorum. The locker keeps
+    /// trying to connect. Returns [`ConnectError::Closed`] if the locker is closed.
     ///
     /// # Blocking
     ///
-    /// Until then, at most for `timeout`.
+    /// Blocks for at most `timeout`.
     pub fn ready(&self, timeout: Duration) -> Result<(), ConnectError> {
         self.begin_ready(timeout).wait()
     }
 
-    /// As [`ready`](Self::ready), for a task of any executor.
+    /// Returns a future that waits until a quorum of nodes is connected.
+    ///
+    /// This is the async version of [`ready`](Self::ready).
     ///
     /// # Cancel safety
     ///
-    /// Dropping it changes nothing.
+    /// Dropping the future has no effect on the locker.
     pub fn ready_async(
         &self,
         timeout: Duration,
@@ -104,7 +121,7 @@ impl Locker {
         self.begin_ready(timeout)
     }
 
-    /// Has it connect in the background.
+    /// Creates a locker and starts its background thread, without waiting for any node.
     pub(crate) fn open(config: Config) -> Result<Self, ConnectError> {
         let (driver, _) = driver(&config, clock::now())?;
         let handle =
@@ -113,11 +130,11 @@ impl Locker {
         Ok(Self { handle })
     }
 
-    /// The same for whoever wants nothing of it before it is connected.
+    /// Creates a locker, and starts waiting for its nodes within the connect timeout.
     pub(crate) fn begin_connect(config: Config) -> Result<(Self, Connecting), ConnectError> {
         let (started, timeout) = (clock::now(), config.connect_timeout());
         let locker = Self::open(config)?;
-        // Certificates may have taken some of it.
+        // Reading the certificate files may have used part of the timeout.
         let timeout = timeout.saturating_sub(clock::now().since(started));
         let connecting = Connecting::begin(&locker.handle, timeout, timeout);
         Ok((locker, connecting))

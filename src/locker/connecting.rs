@@ -1,4 +1,3 @@
-//! Nodes on their way to a [`Locker`](crate::Locker): waited for by a thread, or as a future.
 
 use std::{
     future::Future,
@@ -19,10 +18,10 @@ use crate::{
     types::time::Time,
 };
 
-/// Nodes that are waited for.
+/// A pending wait for a quorum of connected nodes, which can be awaited or blocked on.
 #[derive(Debug)]
 pub(crate) struct Connecting {
-    /// Keeps the locker open.
+    /// Keeps the locker open during the wait.
     _handle: Arc<Handle>,
     started: Time,
     timeout: Duration,
@@ -31,7 +30,8 @@ pub(crate) struct Connecting {
 }
 
 impl Connecting {
-    /// A quorum is waited for at most for `timeout`, and the others at most for `others` from then on.
+    /// Starts waiting up to `timeout` for a quorum. Once a quorum is connected, the wait continues
+    /// for at most `straggler_timeout` so that the remaining nodes can connect too.
     pub(super) fn begin(handle: &Arc<Handle>, timeout: Duration, others: Duration) -> Self {
         let (step, (promise, answer)) = (Step::connect(), Promise::new());
         let started = clock::now();
@@ -45,7 +45,8 @@ impl Connecting {
         self.result(answer)
     }
 
-    /// Without an answer the locker is closed.
+    /// Ends the telemetry span and returns the outcome of the wait. A `result` of `None` means that
+    /// the locker is closed.
     fn result(&mut self, answer: Option<Connected>) -> Result<(), ConnectError> {
         let connected = answer.ok_or(ConnectError::Closed);
         let result = connected.and_then(|connected| connected.map_err(|why| self.why(why)));

@@ -1,4 +1,3 @@
-//! An extension on its way: as a future of any executor, or waited for.
 
 use std::{
     future::Future,
@@ -14,11 +13,14 @@ use crate::{
     telemetry::Step,
 };
 
-/// A lock being extended, by [`LockGuard::extend_async`](crate::LockGuard::extend_async).
+/// A future that extends a lock and yields its new validity.
+///
+/// Returned by [`LockGuard::extend_async`] and [`LockGuard::downgrade_async`]. The extension starts
+/// when the future is created.
 ///
 /// # Cancel safety
 ///
-/// Dropping it takes nothing back: the lock may be extended all the same.
+/// Dropping the future does not cancel the extension, which may still take effect.
 #[derive(Debug)]
 #[must_use = "the lock is extended all the same, and only the answer says for how long"]
 pub struct Extend {
@@ -37,7 +39,8 @@ impl Extend {
         self.validity(answer)
     }
 
-    /// Without an answer the locker is closed.
+    /// Ends the telemetry span and returns the lock's new validity. A `result` of `None` means that
+    /// the locker is closed.
     fn validity(&mut self, answer: Option<Extended>) -> Result<Duration, ExtendError> {
         let result = answer.unwrap_or(Err(ExtendError::Closed));
         self.step.end(&result);

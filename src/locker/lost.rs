@@ -1,4 +1,4 @@
-//! The signal that a lock can no longer be relied on.
+//! Notification that a held lock has been lost.
 
 use std::{
     future::Future,
@@ -13,24 +13,34 @@ use crate::{
     service::{Held, WakerId},
 };
 
-/// Tells when a lock is lost: once, and for good.
+/// A signal that fires when a lock is lost.
 ///
-/// That is at the earliest of: its validity is over by our own clock, a quorum of nodes says that it does not
-/// hold it, it was released, or the locker was closed or failed. It needs no reply from anybody: with every
-/// node out of reach it fires when the validity ends.
+/// Returned by [`LockGuard::lost_signal`](crate::LockGuard::lost_signal). The signal fires once and
+/// never resets. It fires at the first of these events:
 ///
-/// Clones tell of the same lock, and outlive its guard.
+/// - The lock's validity ends, according to the local clock.
+/// - A quorum of nodes reports that it does not hold the lock.
+/// - The lock is released.
+/// - The locker is closed or fails.
+///
+/// The signal does not depend on any reply. If every node is unreachable, it fires when the
+/// validity ends.
+///
+/// Clones observe the same lock and can outlive its guard.
+#[doc(alias("CancellationToken", "on_lost"))]
 #[derive(Clone, Debug)]
 pub struct LostSignal {
     held: Arc<Held>,
 }
 
-/// A future for a lock's loss, by [`LostSignal::lost`].
+/// A future that completes when a lock is lost.
+///
+/// Returned by [`LostSignal::lost`].
 #[derive(Debug)]
 #[must_use = "it tells of the loss only whoever waits for it"]
 pub struct Lost {
     held: Arc<Held>,
-    /// Where its waker is, once it was polled.
+    /// Key of this future's waker in `held`. `None` until a waker is registered.
     waker: Option<WakerId>,
 }
 
@@ -39,21 +49,21 @@ impl LostSignal {
         Self { held }
     }
 
-    /// Whether the lock is lost by now.
+    /// Returns `true` if the lock has been lost.
     pub fn is_lost(&self) -> bool {
         self.reason().is_some()
     }
 
-    /// Why it is lost, if it is.
+    /// Returns the reason why the lock was lost, or `None` if it is still held.
     pub fn reason(&self) -> Option<LostReason> {
         self.held.reason()
     }
 
-    /// Waits until the lock is lost.
+    /// Waits until the lock is lost, and returns the reason.
     ///
     /// # Blocking
     ///
-    /// Until then.
+    /// Blocks the current thread without a timeout.
     pub fn wait(&self) -> LostReason {
         loop {
             if let Some(reason) = self.held.wait(None) {
@@ -62,11 +72,13 @@ impl LostSignal {
         }
     }
 
-    /// Waits until the lock is lost, or until `deadline`: then it returns `None`.
+    /// Waits until the lock is lost or `deadline` passes.
+    ///
+    /// Returns the reason for the loss, or `None` if the lock is still held at the deadline.
     ///
     /// # Blocking
     ///
-    /// Until then.
+    /// Blocks the current thread until `deadline` at the latest.
     pub fn wait_until(&self, deadline: Instant) -> Option<LostReason> {
         loop {
             let reason = self.held.wait(Some(deadline));
@@ -76,11 +88,13 @@ impl LostSignal {
         }
     }
 
-    /// A future that is ready when the lock is lost. Works on any executor.
+    /// Returns a future that completes when the lock is lost.
+    ///
+    /// The future works on any executor.
     ///
     /// # Cancel safety
     ///
-    /// Dropping it changes nothing.
+    /// Dropping the future has no effect on the lock or the signal.
     pub fn lost(&self) -> Lost {
         Lost { held: self.held.clone(), waker: None }
     }
@@ -114,7 +128,8 @@ mod tests {
 
     use crate::{Locker, LostReason, driver::clock::SUSPENDED_SECS, testing::Server};
 
-    /// In a process of its own, as all that is in it goes by this clock.
+    /// Reruns itself in a child process, because the simulated suspend moves the clock for every
+    /// test in the process.
     #[test]
     fn a_lock_that_ended_while_the_machine_was_suspended_is_lost_when_that_wakes() {
         const APART: &str = "QUORLOCK_TEST_APART";
@@ -130,7 +145,7 @@ mod tests {
         let hour = Duration::from_secs(3600);
         let guard = locker.lock("r").ttl(hour).try_acquire().unwrap();
         let (sender, heard) = channel();
-        // By whoever waits, and by the driver.
+        // A blocked thread must notice the expiry itself, while a task is woken by the event loop.
         let (signal, waiter) = (guard.lost_signal(), sender.clone());
         thread::spawn(move || waiter.send(("waiter", signal.wait())));
         let lost = guard.lost_signal().lost();

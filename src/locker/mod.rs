@@ -1,4 +1,7 @@
-//! A locker for a whole service: any number of threads and tasks over one connection to each node.
+//! The thread-safe [`Locker`], with its guard and futures.
+//!
+//! These types are a front end: they send messages to the event loop in `crate::service` and wait
+//! for the results.
 
 mod acquire;
 mod adopt;
@@ -29,30 +32,35 @@ use crate::{
     types::{resource::Resource, stats::Stats},
 };
 
-/// Locks over N independent masters for a whole service: cloned and shared at will, used from threads and from
-/// tasks of any executor.
+/// A thread-safe client for distributed locks on N independent Redis or Valkey masters.
 ///
-/// One connection to each node and one thread, however many callers and locks there are. A blocking call drives the
-/// sockets itself if nobody else does. What callers want while somebody does leaves together: one write to each node.
+/// A `Locker` can be used from any thread and from tasks on any executor. Cloning it is cheap and
+/// returns another handle to the same locker.
 ///
-/// A thread that needs no other can have less latency from a [`LocalLocker`](crate::LocalLocker), and more locks
-/// per second than one group of servers can give are for a [`ShardedLocker`](crate::ShardedLocker).
+/// The locker uses one connection per node and one background thread, regardless of the number of
+/// callers and locks. A blocking call performs the I/O on the calling thread unless another thread
+/// is already doing so. Concurrent requests are batched into one write per node.
 ///
-/// Clones are the same locker. After a `fork` the child's copies are closed: its acquires fail, and its drops do
-/// nothing.
+/// For the lowest latency on a single thread, use [`LocalLocker`](crate::LocalLocker). For more
+/// throughput than one group of servers provides, use [`ShardedLocker`](crate::ShardedLocker).
 ///
-/// # The end
+/// After a `fork`, the child's copy of the locker is closed: acquiring fails, and dropping a guard
+/// does nothing.
 ///
-/// When the last clone and the last guard are dropped, the locker is closed. That drop alone **blocks**: until
-/// the nodes that are connected have answered the releases, which takes a round trip, at most for
-/// [`Builder::linger`] (100 ms), and for another 100 ms where the machine is too busy to run the locker's thread.
-/// In an async task it holds up the executor as long: [`close`](Self::close) the locker where blocking is
-/// allowed, or set a linger of zero.
+/// # Shutdown
 ///
-/// A locker in a `static` is never dropped. If the main thread has connected it, that thread waits in the same way
-/// when it returns from `main` or calls [`exit`](std::process::exit), on systems that then drop its thread-local
-/// variables, as Linux with glibc does. Anywhere else call [`flush`](Self::flush) before, or what was dropped last
-/// may stay locked for its ttl.
+/// The locker closes when its last clone and its last guard have been dropped. That final drop
+/// **blocks** until the connected nodes have replied to all pending releases, which normally takes
+/// one round trip. It waits for at most [`Builder::linger`] (100 ms by default), plus 100 ms if the
+/// machine is too busy to run the background thread. In an async task, the drop blocks the executor
+/// for that time. To avoid this, [`close`](Self::close) the locker from a context that may block,
+/// or set the linger to zero.
+///
+/// A locker in a `static` is never dropped. If the main thread connected it, that thread waits for
+/// pending releases in the same way when it returns from `main` or calls
+/// [`exit`](std::process::exit). This requires a platform that runs thread-local destructors at
+/// exit, such as Linux with glibc. In all other cases, call [`flush`](Self::flush) before exiting,
+/// or recently dropped locks may stay locked until their TTL expires.
 ///
 /// # Examples
 ///
@@ -79,43 +87,54 @@ use crate::{
 /// locker.close(Duration::from_secs(1))?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+#[doc(alias("Redlock", "LockManager", "Client"))]
 #[derive(Clone)]
 pub struct Locker {
     handle: Arc<Handle>,
 }
 
 impl Locker {
-    /// Connects to the nodes with default settings. See [`Builder::connect`].
+    /// Connects to the nodes at `urls` with default settings.
     ///
     /// # Errors
     ///
-    /// As [`Builder::connect`].
+    /// Returns the same errors as [`Builder::connect`].
     ///
     /// # Blocking
     ///
-    /// As [`Builder::connect`].
+    /// Blocks until a quorum of nodes is ready, like [`Builder::connect`].
     pub fn connect(urls: impl IntoIterator<Item: AsRef<str>>) -> Result<Self, ConnectError> {
         Builder::new().nodes(urls).connect()
     }
 
-    /// A builder, for other than default settings.
+    /// Returns a [`Builder`] for configuring a locker.
     pub fn builder() -> Builder {
         Builder::new()
     }
 
-    /// A request for the lock on `resource`: any bytes, 1 to 4096 of them.
+    /// Creates a request for an exclusive lock on `resource`.
+    ///
+    /// The resource name can be any sequence of 1 to 4096 bytes. Nothing is sent until you call one
+    /// of the request's acquire methods.
+    #[doc(alias = "mutex")]
     pub fn lock<'a>(&self, resource: impl Into<Resource<'a>>) -> LockRequest<'a, Self> {
         LockRequest::new(self.clone(), resource.into())
     }
 
-    /// A request for the locks on all of these resources, 1 to 16 of them: it gets all or none, in one round trip and with one
-    /// [guard](crate::LockGuard::release_one).
+    /// Creates a request that locks 1 to 16 resources together.
     ///
-    /// Nothing is held while it waits, so that nobody has to mind an order: two who want the same by turns never wait for each
-    /// other. Each resource is locked as by [`lock`](Self::lock), for whoever wants it alone. But it takes a moment at which
-    /// all are free, and keeps nobody from any of them before: where others always have one or another, or read, it waits in
-    /// vain. The lock is lost as a whole, as soon as one of them is lost on a majority of nodes. With
-    /// [fencing](crate::LockRequest::fencing) there is one number, above all that any of them had before.
+    /// The request acquires all of the resources or none, in one round trip, and returns a single
+    /// guard. Each resource is locked exclusively, as by [`lock`](Self::lock), and can be released
+    /// early with [`LockGuard::release_one`].
+    ///
+    /// The request holds nothing while it waits, so the order of the resources does not matter and
+    /// overlapping requests cannot deadlock. It also reserves nothing: it succeeds only when all
+    /// resources are free at the same moment, and can starve if other clients always hold one of
+    /// them, exclusively or shared.
+    ///
+    /// The whole lock is lost as soon as one resource is lost on a majority of nodes. With
+    /// [fencing](crate::LockRequest::fencing), the guard has one fencing token, which is higher
+    /// than every earlier token of any of the resources.
     ///
     /// # Examples
     ///
@@ -130,6 +149,7 @@ impl Locker {
     /// both.release()?;
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[doc(alias("multi_lock", "lock_many"))]
     pub fn lock_all<'n>(
         &self,
         resources: impl IntoIterator<Item: Into<Resource<'n>>>,
@@ -137,14 +157,19 @@ impl Locker {
         LockRequest::several(self.clone(), resources)
     }
 
-    /// A request for one of so many permits, 1 to 100: at most so many holders have `name` at a time.
+    /// Creates a request for one permit of the semaphore `name`.
     ///
-    /// All who ask must name the same number: of those who do not, each believes its own. To have fewer or more, take another
-    /// name. Whoever locks `name` by [`lock`](Self::lock) has it alone.
+    /// At most `permits` guards, 1 to 100, can hold the semaphore at once. All clients must pass
+    /// the same number, because each client enforces only its own. To change the number, use a new
+    /// name. An exclusive [`lock`](Self::lock) on `name` excludes all permit holders.
     ///
-    /// One round trip where nobody else has a permit or wants one, two where somebody does, and as many nodes may fail as with
-    /// a lock. The next one is kept for who has waited for longest, and for up to 0.75 s after he has given up. There is no
-    /// fencing token: several holders are right at once.
+    /// Acquiring takes one round trip if no other client holds or wants a permit, and two
+    /// otherwise. A semaphore tolerates as many failed nodes as a lock does. The next free permit
+    /// is reserved for the client that has waited longest. If that client stops waiting, its
+    /// reservation expires within 0.75 s.
+    ///
+    /// Permits have no fencing tokens, because several holders are valid at once. If you need them,
+    /// use [`slots`](Self::slots).
     ///
     /// # Examples
     ///
@@ -160,6 +185,7 @@ impl Locker {
     /// # drop((one, other));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[doc(alias = "permit")]
     pub fn semaphore<'a>(
         &self,
         name: impl Into<Resource<'a>>,
@@ -168,12 +194,16 @@ impl Locker {
         LockRequest::permit(self.clone(), name.into(), permits)
     }
 
-    /// A request for one of so many slots, 1 to 16: each is a lock of its own, on `name:0`, `name:1` and so on, and whichever is
-    /// free will do. The guard says [which](crate::LockGuard::slot) it is.
+    /// Creates a request for any one of `slots` numbered locks.
     ///
-    /// As against a [semaphore](Self::semaphore) a slot can have a [fencing token](crate::LockRequest::fencing), and other clients can
-    /// take a slot by its name. But each that is taken costs a round trip, as slots are tried one after another, from one that is
-    /// drawn by lot. All who ask must name the same number.
+    /// There can be 1 to 16 slots, and all clients must pass the same number. Each slot is an
+    /// ordinary exclusive lock, named `name:0`, `name:1` and so on. [`LockGuard::slot`] returns the
+    /// number of the slot that was acquired.
+    ///
+    /// Unlike a [semaphore](Self::semaphore) permit, a slot can have a [fencing
+    /// token](crate::LockRequest::fencing), and other clients can lock it by name. However, slots
+    /// are tried one at a time from a random starting point, so each occupied slot costs an extra
+    /// round trip.
     ///
     /// # Examples
     ///
@@ -198,31 +228,37 @@ impl Locker {
         LockRequest::slots(self.clone(), &name.into(), slots)
     }
 
-    /// Closes the locker, and with it all its clones: whatever is held is lost and released, whatever is waited for
-    /// fails. Waits until every release was answered by every node it went to. Whoever releases a guard meanwhile is
-    /// still told what the nodes say.
+    /// Closes the locker and all its clones, and waits for the nodes to confirm the releases.
     ///
-    /// If a connection was idle and stays silent for half of `timeout` and for the node timeout,
-    /// its releases are resent on a new connection. [`flush`](Self::flush) does the same, and so
-    /// does dropping the locker, within [`Builder::linger`].
+    /// Every held lock is marked as lost and released, and every pending request fails. A caller
+    /// that releases a guard while the locker is closing still receives the nodes' result.
+    ///
+    /// If a previously idle connection stays silent for both half of `timeout` and the node
+    /// timeout, its releases are resent on a new connection. [`flush`](Self::flush) does the same,
+    /// and so does dropping the locker, within [`Builder::linger`].
     ///
     /// # Errors
     ///
-    /// [`CloseError`] says how many releases are not confirmed after `timeout`. They were sent, or are gone
-    /// with their connections; the keys' ttl ends them.
+    /// - [`CloseError::Unconfirmed`] if some releases are still unconfirmed after `timeout`. They
+    ///   were either sent or lost with their connection. Any remaining keys expire with their TTL.
+    /// - [`CloseError::Closed`] if the locker was already closed or its event loop has failed.
     ///
     /// # Blocking
     ///
-    /// Until then, at most for `timeout`.
+    /// Blocks until each release has a reply from every node it was sent to, for at most `timeout`.
+    #[doc(alias = "shutdown")]
     pub fn close(self, timeout: Duration) -> Result<(), CloseError> {
         self.end_close(&self.begin_close(timeout))
     }
 
-    /// As [`close`](Self::close), for a task of any executor. It is under way from the moment it was made.
+    /// Closes the locker, and returns a future that waits for the releases to be confirmed.
+    ///
+    /// This is the async version of [`close`](Self::close). Closing starts immediately, before the
+    /// future is polled.
     ///
     /// # Cancel safety
     ///
-    /// Dropping it stops the waiting alone: the locker is closed all the same.
+    /// Dropping the future only stops the wait. The locker still closes.
     pub fn close_async(
         self,
         timeout: Duration,
@@ -235,24 +271,30 @@ impl Locker {
         }
     }
 
-    /// Waits until every release so far was answered by every node it went to, and returns how many are not: guards
-    /// that were dropped, also by other threads, and acquires that were cancelled. The locker goes on.
+    /// Waits for pending releases, and returns the number that remain unconfirmed.
     ///
-    /// Call this before the process ends where the locker is not dropped, as in a `static`. Returns 0 once the locker
-    /// is closed: it was [`close`](Self::close) that said what was left.
+    /// This covers all releases so far, including those of guards dropped on other threads and of
+    /// cancelled acquisitions. The locker stays open.
+    ///
+    /// Call this before the process exits if the locker is never dropped, for example because it is
+    /// in a `static`. Returns 0 if the locker is closed, because [`close`](Self::close) has already
+    /// reported the unconfirmed releases.
     ///
     /// # Blocking
     ///
-    /// Until then, at most for `timeout`.
+    /// Blocks until each release has a reply from every node it was sent to, for at most `timeout`.
     pub fn flush(&self, timeout: Duration) -> usize {
         self.end_flush(&self.begin_flush(timeout))
     }
 
-    /// As [`flush`](Self::flush), for a task of any executor. It counts what was released before it was made.
+    /// Returns a future that waits for pending releases and yields the number still unconfirmed.
+    ///
+    /// This is the async version of [`flush`](Self::flush). It covers the releases that were
+    /// started before this call.
     ///
     /// # Cancel safety
     ///
-    /// Dropping it changes nothing.
+    /// Dropping the future has no effect on the releases.
     pub fn flush_async(&self, timeout: Duration) -> impl Future<Output = usize> + Send + use<> {
         let (locker, flushing) = (self.clone(), self.begin_flush(timeout));
         async move {
@@ -262,20 +304,23 @@ impl Locker {
         }
     }
 
-    /// Logs in to all nodes as somebody else, or with another password; an empty `user` is the default one.
+    /// Replaces the user name and password for all nodes.
     ///
-    /// Returns at once. Connections that are open log in again behind what they were sent, and new ones with these. No
-    /// lock is lost to it: where the server refuses them, a connection goes on as it was for as long as the server lets
-    /// it, and [`NodeStats::login_error`](crate::NodeStats::login_error) says so.
+    /// An empty `user` selects the default user. The new credentials override those from the node
+    /// URLs and from a [password file](Builder::password_file).
     ///
-    /// They count in place of what the nodes' URLs or a [password file](Builder::password_file) say.
+    /// This method returns immediately, and no lock is lost. Open connections reauthenticate after
+    /// the commands already sent, and new connections use the new credentials. If a server rejects
+    /// them, its open connection keeps the previous login for as long as the server allows, and
+    /// [`NodeStats::login_error`](crate::NodeStats::login_error) reports the error.
     ///
-    /// Give these after the server knows them, and take the old ones from it when all lockers have new ones: a Redis user
-    /// may have two passwords at a time.
+    /// A Redis user can have several passwords at once. To rotate one, add the new password on the
+    /// servers, call this method on every locker, and then remove the old password.
     ///
     /// # Errors
     ///
-    /// [`ConfigError::Setting`] if the password is empty.
+    /// Returns [`ConfigError::Setting`] if the password is empty.
+    #[doc(alias("auth", "rotate_password"))]
     pub fn set_credentials(
         &self,
         user: impl Into<Vec<u8>>,
@@ -286,11 +331,14 @@ impl Locker {
         Ok(())
     }
 
-    /// As [`set_credentials`](Self::set_credentials), for one node by its [name](crate::NodeConfig::name).
+    /// Replaces the user name and password for the node with the given
+    /// [name](crate::NodeConfig::name).
+    ///
+    /// See [`set_credentials`](Self::set_credentials) for details.
     ///
     /// # Errors
     ///
-    /// [`ConfigError::Setting`] if the password is empty, or no node has this name.
+    /// Returns [`ConfigError::Setting`] if the password is empty or no node has that name.
     pub fn set_node_credentials(
         &self,
         node: &str,
@@ -303,21 +351,30 @@ impl Locker {
         Ok(())
     }
 
-    /// What the locker has done so far. `None` once it is closed.
+    /// Returns a snapshot of the locker's statistics, or `None` if the locker is closed.
     ///
     /// # Blocking
     ///
-    /// Until whoever drives it has a moment: microseconds.
+    /// Blocks until the event loop handles the request, which typically takes microseconds.
     pub fn stats(&self) -> Option<Stats> {
         let (promise, answer) = Promise::new();
         self.handle.ask(Message::Stats { answer: promise }, &answer, Asker::Thread);
         answer.wait()
     }
 
-    /// For your tests: whoever holds the lock on this resource by this locker has lost it when this returns, as if a
-    /// majority of nodes had said that somebody else has it. Says whether anybody did.
+    /// Simulates the loss of this locker's lock on `resource`, for use in tests.
     ///
-    /// The nodes are not asked. They have the lock until its guard is dropped, or its ttl is over.
+    /// When this method returns, the guard is lost, as if a majority of nodes had reported another
+    /// holder. Returns `true` if this locker held the lock.
+    ///
+    /// Nothing is sent to the nodes. They keep the keys until the guard is dropped or the TTL
+    /// expires.
+    ///
+    /// # Blocking
+    ///
+    /// Blocks until the event loop handles the request, which typically takes microseconds.
+    ///
+    /// # Examples
     ///
     /// ```
     /// use quorlock::{Locker, LostReason, testing::Cluster};
@@ -329,10 +386,6 @@ impl Locker {
     /// assert_eq!(guard.lost_signal().reason(), Some(LostReason::Refused));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    ///
-    /// # Blocking
-    ///
-    /// As [`stats`](Self::stats).
     #[cfg(feature = "testing")]
     pub fn lose<'a>(&self, resource: impl Into<Resource<'a>>) -> bool {
         let (promise, answer) = Promise::new();
@@ -344,29 +397,30 @@ impl Locker {
     #[doc(hidden)]
     #[cfg(feature = "internals")]
     pub fn panic_in_driver(&self) {
-        // To which there is no answer.
+        // This promise is never completed, because the message has no result.
         let (_promise, answer) = Promise::<()>::new();
         self.handle.ask(Message::Panic, &answer, Asker::Thread);
     }
 }
 
 impl Locker {
-    /// Its configuration, with the credentials of now.
+    /// Returns the locker's configuration, including any credentials set since it connected.
     pub(crate) fn config(&self) -> Config {
         self.handle.config_of_now()
     }
 
-    /// The first half of [`close`](Self::close), for a caller who closes several at a time.
+    /// Starts closing the locker without waiting, so that a caller can close several lockers
+    /// concurrently. Pass the result to [`end_close`](Self::end_close).
     pub(crate) fn begin_close(&self, timeout: Duration) -> Flushing {
         self.handle.begin_flush(true, WaitFor::All, timeout)
     }
 
-    /// The other half.
+    /// Blocks until a close started by [`begin_close`](Self::begin_close) finishes or times out.
     pub(crate) fn end_close(&self, closing: &Flushing) -> Result<(), CloseError> {
         closed(self.handle.end_flush(closing))
     }
 
-    /// As [`begin_close`](Self::begin_close), for [`flush`](Self::flush).
+    /// Starts a flush without waiting. Pass the result to [`end_flush`](Self::end_flush).
     pub(crate) fn begin_flush(&self, timeout: Duration) -> Flushing {
         self.handle.begin_flush(false, WaitFor::All, timeout)
     }

@@ -1,4 +1,3 @@
-//! A release on its way: as a future of any executor, or waited for.
 
 use std::{
     future::Future,
@@ -13,15 +12,19 @@ use crate::{
     telemetry::Step,
 };
 
-/// A lock being released, by [`LockGuard::release_async`](crate::LockGuard::release_async).
+/// A future that waits for the nodes to confirm a release.
+///
+/// Returned by [`LockGuard::release_async`] and
+/// [`LockRequest::release_async`](crate::LockRequest::release_async). The release starts when the
+/// future is created.
 ///
 /// # Cancel safety
 ///
-/// Dropping it takes nothing back: the lock is released all the same.
+/// Dropping the future does not cancel the release.
 #[derive(Debug)]
 #[must_use = "the lock is released all the same, and only the answer says whether it was"]
 pub struct Release {
-    /// Keeps the locker from being closed before it has answered.
+    /// Keeps the locker open until the release has a result.
     _handle: Arc<Handle>,
     held: Arc<Held>,
     step: Step,
@@ -37,7 +40,8 @@ impl Release {
         self.result(answer)
     }
 
-    /// Without an answer the locker is closed.
+    /// Ends the telemetry span and returns the release's result. `None` means that the locker is
+    /// closed.
     fn result(&mut self, answer: Option<Released>) -> Result<(), ReleaseError> {
         let result = answer.unwrap_or(Err(ReleaseError::Closed));
         self.step.end(&result);

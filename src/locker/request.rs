@@ -1,4 +1,4 @@
-//! The ways to acquire a lock from a `Locker`.
+//! The [`LockRequest`] methods that acquire, adopt or release a lock through a [`Locker`].
 
 use super::{Locker, acquire::Acquire, guard::LockGuard};
 use crate::{
@@ -9,68 +9,91 @@ use crate::{
 };
 
 impl LockRequest<'_, Locker> {
-    /// Has the locker extend the lock while it is held.
+    /// Extends the lock automatically while it is held. See [`KeepAlive`].
+    #[doc(alias("watchdog", "auto_renew", "auto_extend"))]
     pub fn keep_alive(self, keep_alive: KeepAlive) -> Self {
         self.keep(keep_alive)
     }
 
-    /// One attempt: sends to all nodes, and returns as soon as a quorum has granted the lock, or no longer
-    /// can. Never sleeps, and never tries again.
+    /// Makes a single attempt to acquire the lock.
+    ///
+    /// Sends the request to all nodes, and returns as soon as a quorum has granted the lock or a
+    /// quorum has become impossible. It does not retry or wait for the current holder. If the
+    /// attempt fails, any keys that it set are released.
     ///
     /// # Errors
     ///
-    /// [`Contended`](AcquireError::Contended), [`NoQuorum`](AcquireError::NoQuorum) and
-    /// [`Expired`](AcquireError::Expired), each with what every node said, and
-    /// [`InvalidRequest`](AcquireError::InvalidRequest) before anything was sent. Whatever was taken is
-    /// released, behind what was sent.
+    /// - [`AcquireError::Contended`] if the resource is already locked.
+    /// - [`AcquireError::NoQuorum`] if too few nodes replied.
+    /// - [`AcquireError::Expired`] if the quorum came too late to leave enough validity.
+    /// - [`AcquireError::InvalidRequest`] if the request is invalid. Nothing is sent.
+    /// - [`AcquireError::Closed`] if the locker is closed.
     ///
     /// # Blocking
     ///
-    /// For one round trip to the fastest quorum, at most for the node timeout; twice that for a confirmed [fencing
-    /// token](LockRequest::fencing). Where more is asked for at a time than nodes answer, it waits for its turn
-    /// before that.
+    /// Blocks for one round trip to the fastest quorum, at most for the [node
+    /// timeout](crate::Builder::node_timeout). A confirmed [fencing token](LockRequest::fencing)
+    /// doubles both. If the nodes have a backlog of unanswered commands, the attempt first waits
+    /// for its turn.
+    #[doc(alias = "try_lock")]
     pub fn try_acquire(self) -> Result<LockGuard, AcquireError> {
         self.try_once(Asker::Thread).wait()
     }
 
-    /// Attempts until one succeeds or the request's deadline has come: as soon as the nodes
-    /// [tell](crate::Builder::tracking) that the lock may be free. Between attempts no lock is left behind;
-    /// word for other processes, in `RESOURCE:somebody-waits`, ends by itself after ten seconds.
+    /// Acquires the lock, waiting until it is free or the [timeout](Self::timeout) expires.
     ///
-    /// Requests for one resource are served in order, those of one locker; between lockers there is none.
+    /// After a failed attempt, the request retries as soon as the nodes
+    /// [notify](crate::Builder::tracking) it that the lock may be free. Without notifications, it
+    /// polls according to its [retry policy](Self::retry). It holds no lock between attempts. It
+    /// may set the key `RESOURCE:somebody-waits` to signal contention to other processes, and that
+    /// key expires after ten seconds.
+    ///
+    /// Requests for the same resource on the same locker are served in FIFO order. There is no
+    /// order between different lockers.
     ///
     /// # Errors
     ///
-    /// [`DeadlineExceeded`](AcquireError::DeadlineExceeded) with the last attempt's record,
-    /// [`NoQuorum`](AcquireError::NoQuorum) at once if too many nodes need a person's help (refused
-    /// credentials, for one), and [`InvalidRequest`](AcquireError::InvalidRequest) before anything was sent.
+    /// - [`AcquireError::DeadlineExceeded`], with the last attempt, if the timeout expires.
+    /// - [`AcquireError::NoQuorum`], without waiting, if [permanent
+    ///   errors](crate::NodeError::is_permanent) such as rejected credentials rule out a quorum.
+    /// - [`AcquireError::InvalidRequest`] if the request is invalid. Nothing is sent.
+    /// - [`AcquireError::Closed`] if the locker is closed.
+    ///
+    /// With a timeout of zero, the errors are those of [`try_acquire`](Self::try_acquire).
     ///
     /// # Blocking
     ///
-    /// Until then.
+    /// Blocks until the lock is acquired or the request fails.
     pub fn acquire(self) -> Result<LockGuard, AcquireError> {
         self.try_on(Asker::Thread).wait()
     }
 
-    /// As [`try_acquire`](Self::try_acquire), as a future.
+    /// Starts a single attempt to acquire the lock, and returns a future for the result.
+    ///
+    /// This is the async version of [`try_acquire`](Self::try_acquire).
     ///
     /// # Cancel safety
     ///
-    /// Dropping it cancels the attempt, and leaves nothing behind.
+    /// Dropping the future cancels the attempt and releases any keys that it set.
     pub fn try_acquire_async(self) -> Acquire {
         self.try_once(Asker::Task)
     }
 
-    /// As [`acquire`](Self::acquire), as a future. The deadline counts from now.
+    /// Starts acquiring the lock, and returns a future that waits for it.
+    ///
+    /// This is the async version of [`acquire`](Self::acquire). The timeout runs from this call,
+    /// not from the first poll.
     ///
     /// # Cancel safety
     ///
-    /// Dropping it gives up the place in line, and leaves nothing behind.
+    /// Dropping the future cancels the request and releases any keys that it set. The request loses
+    /// its place in the queue.
     pub fn acquire_async(self) -> Acquire {
         self.try_on(Asker::Task)
     }
 
-    /// As [`acquire_async`](Self::acquire_async), and part of nothing that this thread is at.
+    /// Starts acquiring the lock like [`acquire_async`](Self::acquire_async), but does not make the
+    /// lock's tracing span a child of the current thread's span.
     pub(crate) fn acquire_apart(self) -> Acquire {
         self.try_on(Asker::Apart)
     }

@@ -1,4 +1,3 @@
-//! Work that is done while its lock is held, and no longer.
 
 use std::{
     future::{Future, poll_fn},
@@ -10,19 +9,22 @@ use super::{guard::LockGuard, lost::LostSignal};
 use crate::error::LostReason;
 
 impl LockGuard {
-    /// Does `work` under this lock, then releases the lock without waiting for that.
+    /// Runs `work` while the lock is held, and then releases the lock.
     ///
-    /// Let the lock be [kept alive](crate::LockRequest::keep_alive) if the work may take longer than the ttl.
+    /// If the lock is lost first, `work` is cancelled. This method does not wait for the nodes to
+    /// confirm the release. If the work may take longer than the TTL, request the lock with
+    /// [`keep_alive`](crate::LockRequest::keep_alive).
     ///
     /// # Errors
     ///
-    /// Why the lock was lost before the work was done. The work ends there: its future is dropped. It may have done
-    /// a part, or all of it a moment too late, and then what it returned is dropped: see
-    /// [fencing](crate::LockRequest::fencing).
+    /// Returns the [`LostReason`] if the lock is lost before the work finishes. The `work` future
+    /// is dropped, possibly after it has done part of its job. If it finished just after the loss,
+    /// its output is dropped. Use [fencing](crate::LockRequest::fencing) to reject such late
+    /// writes.
     ///
     /// # Cancel safety
     ///
-    /// Dropping it drops the work, and releases the lock.
+    /// Dropping the future drops `work` and releases the lock.
     ///
     /// # Examples
     ///
@@ -40,20 +42,24 @@ impl LockGuard {
     /// # })?;
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[doc(alias("with_lock", "using"))]
     pub async fn run<T>(self, work: impl Future<Output = T>) -> Result<T, LostReason> {
         self.lost_signal().run(work).await
     }
 
-    /// As [`run`](Self::run), for work that blocks. Nobody can end it from outside: it has to look at the signal it is
-    /// given, and to stop when the lock is lost.
+    /// Calls `work` while the lock is held, and then releases the lock.
+    ///
+    /// This is the blocking version of [`run`](Self::run). A closure cannot be cancelled, so `work`
+    /// must check the [`LostSignal`] that it receives and stop if the lock is lost.
     ///
     /// # Errors
     ///
-    /// Why the lock was lost before the work was done. What the work returned is dropped then.
+    /// Returns the [`LostReason`] if the lock is lost before `work` returns. The closure's return
+    /// value is then dropped.
     ///
     /// # Blocking
     ///
-    /// As long as the work does.
+    /// Blocks until `work` returns.
     ///
     /// # Examples
     ///
@@ -76,15 +82,18 @@ impl LockGuard {
 }
 
 impl LostSignal {
-    /// Does `work` for as long as the lock is not lost, as [`LockGuard::run`] does, and leaves the lock as it is.
+    /// Runs `work` until it finishes or the lock is lost.
+    ///
+    /// Unlike [`LockGuard::run`](crate::LockGuard::run), this does not release the lock.
     ///
     /// # Errors
     ///
-    /// Why the lock was lost before the work was done. The work is dropped then.
+    /// Returns the [`LostReason`] if the lock is lost before the work finishes. The `work` future
+    /// or its output is then dropped.
     ///
     /// # Cancel safety
     ///
-    /// Dropping it drops the work.
+    /// Dropping the future drops `work`.
     pub async fn run<T>(&self, work: impl Future<Output = T>) -> Result<T, LostReason> {
         let mut lost = self.lost();
         let mut work = pin!(work);
@@ -97,7 +106,6 @@ impl LostSignal {
     }
 }
 
-/// Work that is done may have been done too late.
 fn held(signal: &LostSignal) -> Result<(), LostReason> {
     signal.reason().map_or(Ok(()), Err)
 }

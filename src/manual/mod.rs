@@ -1,26 +1,22 @@
-//! The manual: what no item can say by itself.
+//! The user manual, which covers topics that span several items.
 //!
-//! Whoever is new here may begin with [`faq`], which has an answer to each question and where to read on.
+//! If you are new to quorlock, start with the [`faq`].
 
 #[cfg(doc)]
 use crate::*;
 
-/// Questions that somebody new asks, each with its answer.
-///
+/// Frequently asked questions.
 #[doc = include_str!("faq.md")]
 pub mod faq {}
 
-/// Short recipes, each of which runs as it stands.
-///
+/// Runnable recipes for common tasks.
 #[doc = include_str!("howto.md")]
 pub mod howto {}
 
-/// What is promised under which assumption, and what is not.
-///
+/// Guarantees, their assumptions and their limits.
 #[doc = include_str!("guarantees.md")]
 pub mod guarantees {}
 
-/// Every setting: its default, what it buys, and what it costs.
-///
+/// Default settings and their trade-offs.
 #[doc = include_str!("defaults.md")]
 pub mod defaults {}

@@ -1,4 +1,4 @@
-//! What a locker over several groups is told: groups of nodes, parsed before any I/O.
+//! The builder for a [`ShardedLocker`](crate::ShardedLocker), and the validation of its groups.
 
 use super::rendezvous::{self, choose};
 use crate::{
@@ -7,10 +7,10 @@ use crate::{
     status::NodeStatus,
 };
 
-/// What a [`ShardedLocker`](crate::ShardedLocker) is built from: groups of nodes, and the settings that all of them
-/// share.
+/// A builder for a [`ShardedLocker`](crate::ShardedLocker).
 ///
-/// Mistakes are reported when the locker is connected.
+/// It collects the groups of nodes and the settings that all groups share. Configuration errors are
+/// reported when you connect.
 ///
 /// # Examples
 ///
@@ -30,26 +30,27 @@ use crate::{
 #[must_use = "a builder does nothing until a locker is connected from it"]
 pub struct ShardedBuilder {
     settings: Builder,
-    /// Names, and builders of which only the nodes count.
+    /// Each group's name, and a builder that is used only for its nodes.
     groups: Vec<(String, Builder)>,
 }
 
-/// A group without mistakes.
+/// The name and validated configuration of one group.
 pub(super) struct Parsed {
     pub(super) name: Box<str>,
     pub(super) config: Config,
 }
 
 impl ShardedBuilder {
-    /// A builder without groups, and with default settings.
+    /// Creates a builder with default settings and no groups.
     pub fn new() -> Self {
         Self { settings: Builder::new(), groups: Vec::new() }
     }
 
-    /// Adds a group: its name, and its nodes as [`Builder::node`] takes them, 1 to 15.
+    /// Adds a group of 1 to 15 nodes, with URLs in the format of [`Builder::node`].
     ///
-    /// The name, any that is not empty, decides which resources are the group's, and the nodes' addresses do
-    /// not. In which order groups and nodes are given makes no difference.
+    /// The name must not be empty. The group names alone determine which resources belong to which
+    /// group. The node addresses and the order of groups and nodes have no effect.
+    #[doc(alias = "shard")]
     pub fn group(
         mut self,
         name: impl Into<String>,
@@ -59,42 +60,45 @@ impl ShardedBuilder {
         self
     }
 
-    /// Everything but nodes: ttl, timeouts, drift, key prefix and so on, for all groups. By default the
-    /// defaults of [`Builder`].
+    /// Sets the options for all groups, such as the TTL, timeouts, drift and key prefix.
     ///
-    /// A builder that has nodes is refused: they would be in no group.
+    /// The default is [`Builder::new`]. `settings` must not contain nodes, because they would
+    /// belong to no group.
     pub fn settings(mut self, settings: Builder) -> Self {
         self.settings = settings;
         self
     }
 
-    /// Asks the nodes of the resource's group what they have for it. See [`Builder::status`].
+    /// Returns the state of `resource` on each node of its group. See [`Builder::status`].
     ///
     /// # Errors
     ///
-    /// As [`Builder::status`], and the mistakes of the other groups.
+    /// Returns the same errors as [`Builder::status`], and fails if any other group is
+    /// misconfigured.
     ///
     /// # Blocking
     ///
-    /// As [`Builder::status`].
+    /// Blocks until the group's nodes have replied, like [`Builder::status`].
     pub fn status(self, resource: impl AsRef<[u8]>) -> Result<Vec<NodeStatus>, ConfigError> {
         self.builder_of(&resource)?.status(resource)
     }
 
-    /// The builder for the nodes of the resource's group alone, with the settings of all: for a process that locks that one
-    /// resource.
+    /// Returns a [`Builder`] with the shared settings and only the nodes of `resource`'s group.
+    ///
+    /// A process that locks a single resource can use this to avoid connecting to every group.
     ///
     /// # Errors
     ///
-    /// The mistakes of any group.
+    /// Returns a [`ConfigError`] if any group is misconfigured.
     pub fn builder_of(self, resource: impl AsRef<[u8]>) -> Result<Builder, ConfigError> {
         self.clone().parse()?;
         let (_, nodes) = self.choose(resource.as_ref()).ok_or(ConfigError::NoGroups)?;
         Ok(nodes.clone().with_settings_of(&self.settings))
     }
 
-    /// The name of the group that `resource` belongs to, if there is any group. Only the groups' names count, and whether nodes are
-    /// missing does not.
+    /// Returns the name of the group that `resource` belongs to, or `None` if there are no groups.
+    ///
+    /// The result depends only on the group names, so the groups do not need to have nodes.
     ///
     /// # Examples
     ///
@@ -114,7 +118,7 @@ impl ShardedBuilder {
         self.groups.get(choose(hashes, resource))
     }
 
-    /// The groups in the order of their names, without mistakes.
+    /// Validates the configuration and returns the groups, sorted by name.
     pub(super) fn parse(self) -> Result<Vec<Parsed>, ConfigError> {
         let Self { settings, mut groups } = self;
         if let Some(node) = settings.given_nodes()?.first() {
@@ -160,7 +164,7 @@ fn parse_group(name: String, nodes: Builder, settings: &Builder) -> Result<Parse
     }
     match nodes.with_settings_of(settings).parse() {
         Ok(config) => Ok(Parsed { name, config }),
-        // A mistake of all groups.
+        // Settings are shared by all groups, so the error names no group.
         Err(error @ ConfigError::Setting { .. }) => Err(error),
         Err(error) => Err(ConfigError::Group { group: name, error: error.into() }),
     }
@@ -191,7 +195,6 @@ mod tests {
         ShardedBuilder::default().group("b", ["redis://10.0.1.1"]).group("a", ["redis://10.0.0.1"])
     }
 
-    /// The text of the error; it must be there.
     #[test]
     fn groups_are_in_the_order_of_their_names_and_share_settings() {
         let settings = Builder::new().ttl(Duration::from_secs(7)).key_prefix("p/");

@@ -1,4 +1,4 @@
-//! From groups and settings to a connected [`ShardedLocker`].
+//! Creating a [`ShardedLocker`] and waiting for its groups to connect.
 
 use std::{future::Future, time::Duration};
 
@@ -10,31 +10,39 @@ use crate::{
 };
 
 impl ShardedBuilder {
-    /// Connects to all groups at a time, and starts a thread for each.
+    /// Connects to all groups concurrently and returns a [`ShardedLocker`].
+    ///
+    /// This starts one background thread per group.
     ///
     /// # Errors
     ///
-    /// [`ConnectError::Config`] before any I/O, and [`ConnectError::Group`] with the name of a group that has no
-    /// quorum and each of its nodes' reasons; of several such groups, the first by name.
+    /// - [`ConnectError::Config`] if the configuration is invalid. No connection is made.
+    /// - [`ConnectError::Group`], with each node's error, if a group has no quorum. If several
+    ///   groups fail, the error is for the first one by name.
     ///
     /// # Blocking
     ///
-    /// As [`Builder::connect`](crate::Builder::connect): for the slowest group, at most for the connect timeout.
+    /// Blocks like [`Builder::connect`](crate::Builder::connect) until the slowest group is ready,
+    /// for at most the connect timeout.
     pub fn connect(self) -> Result<ShardedLocker, ConnectError> {
         let (locker, connecting) = self.begin_connect()?;
         locker.end(connecting.into_iter().map(Connecting::wait))?;
         Ok(locker)
     }
 
-    /// As [`connect`](Self::connect), for a task of any executor. It is under way from the moment it was made.
+    /// Starts connecting to all groups, and returns a future that yields the [`ShardedLocker`].
+    ///
+    /// This is the async version of [`connect`](Self::connect) and works on any executor.
+    /// Connecting starts immediately, before the future is polled.
     ///
     /// # Blocking
     ///
-    /// The call itself, for each group as [`Builder::connect_async`](crate::Builder::connect_async) does.
+    /// The call itself blocks while it reads each group's TLS certificate files, like
+    /// [`Builder::connect_async`](crate::Builder::connect_async).
     ///
     /// # Cancel safety
     ///
-    /// Dropping it closes all connections.
+    /// Dropping the future closes all connections.
     pub fn connect_async(
         self,
     ) -> impl Future<Output = Result<ShardedLocker, ConnectError>> + Send + 'static {
@@ -46,16 +54,18 @@ impl ShardedBuilder {
         }
     }
 
-    /// Starts a thread for each group, which connects to the nodes as they come. See
-    /// [`Builder::connect_lazily`](crate::Builder::connect_lazily).
+    /// Returns a [`ShardedLocker`] that connects to the nodes in the background.
+    ///
+    /// See [`Builder::connect_lazily`](crate::Builder::connect_lazily) for details.
     ///
     /// # Errors
     ///
-    /// [`ConnectError::Config`], or [`ConnectError::Group`] if the system refuses what a thread needs.
+    /// - [`ConnectError::Config`] if the configuration is invalid.
+    /// - [`ConnectError::Group`] if a group's event loop or thread cannot be created.
     ///
     /// # Blocking
     ///
-    /// For each group as there. Never for a node.
+    /// Blocks while it reads each group's TLS certificate files. It never waits for a node.
     pub fn connect_lazily(self) -> Result<ShardedLocker, ConnectError> {
         self.open(Locker::open)
     }
@@ -87,24 +97,27 @@ impl ShardedBuilder {
 }
 
 impl ShardedLocker {
-    /// Waits until each group has a quorum of its nodes connected.
+    /// Waits until every group has a quorum of connected nodes.
     ///
     /// # Errors
     ///
-    /// [`ConnectError::Group`] with the name of one that has not, and as [`Locker::ready`].
+    /// Returns [`ConnectError::Group`], which wraps the error from [`Locker::ready`], for the first
+    /// group that is not ready.
     ///
     /// # Blocking
     ///
-    /// Until then, at most for `timeout`.
+    /// Blocks for at most `timeout`.
     pub fn ready(&self, timeout: Duration) -> Result<(), ConnectError> {
         self.end(self.begin_ready(timeout).into_iter().map(Connecting::wait))
     }
 
-    /// As [`ready`](Self::ready), for a task of any executor.
+    /// Returns a future that waits until every group has a quorum of connected nodes.
+    ///
+    /// This is the async version of [`ready`](Self::ready).
     ///
     /// # Cancel safety
     ///
-    /// Dropping it changes nothing.
+    /// Dropping the future has no effect on the locker.
     pub fn ready_async(
         &self,
         timeout: Duration,
@@ -113,12 +126,13 @@ impl ShardedLocker {
         async move { locker.end(all(connecting).await) }
     }
 
-    /// All at a time.
+    /// Starts the wait for a quorum in every group, so that the timeouts run concurrently.
     fn begin_ready(&self, timeout: Duration) -> Vec<Connecting> {
         self.groups.iter().map(|group| group.locker.begin_ready(timeout)).collect()
     }
 
-    /// What each group's nodes came to, in their order. The first error counts.
+    /// Returns the first error in `results`, labelled with its group's name. `results` must be in
+    /// the order of the groups.
     fn end(
         &self,
         results: impl IntoIterator<Item = Result<(), ConnectError>>,

@@ -1,6 +1,7 @@
-//! A locker over several groups of nodes: each resource belongs to one group, by its name.
+//! The [`ShardedLocker`], which spreads resources over several groups of nodes.
 //!
-//! Knows no node and no lock: a request goes to its group's own [`Locker`], and everything else is the same.
+//! This module only routes. It picks a group by the resource name and passes the request to that
+//! group's [`Locker`].
 
 mod builder;
 mod connect;
@@ -16,62 +17,69 @@ use crate::{
     types::{resource::Resource, stats::Stats},
 };
 
-/// Locks over several groups of N independent masters, for more of them per second than one group can give.
+/// A client that spreads locks over several groups of nodes for higher throughput.
 ///
-/// Each resource belongs to one group, and its lock is an ordinary one of a [`Locker`] there: with the same
-/// requests, guards, errors and blocking behaviour, and a majority of that group's nodes. So each group carries
-/// its share of the locks, and a group without a quorum takes away its own resources only.
+/// Each resource belongs to one group of N independent masters, which is served by an ordinary
+/// [`Locker`]. Requests, guards, errors and blocking behaviour are the same as for a `Locker`, and
+/// a lock needs a quorum of its own group only. If a group loses its quorum, only its resources
+/// become unavailable.
 ///
-/// Which group it is follows from the groups' names and the resource, and from nothing else: not from the order
-/// in which groups or nodes are given, the addresses, the key prefix, the platform or the version of this crate.
+/// A resource's group depends only on the resource name and the group names. It does not depend on
+/// the order of groups or nodes, the addresses, the key prefix, the platform or the version of this
+/// crate.
 ///
-/// Clones are the same locker. When the last of them and of its guards is dropped, every group is closed, one
-/// after the other as [`Locker`] says.
+/// Clones refer to the same locker. When the last clone and the last guard have been dropped, the
+/// groups [shut down](Locker#shutdown) one after another.
 ///
-/// # All processes must be given the same groups
+/// # All processes must use the same groups
 ///
-/// **Two processes that share resources and have different sets of group names are two holders of one lock**,
-/// for every resource on whose group they disagree. No node can notice: the keys are on different servers.
-/// The same goes for a name that stands for different nodes.
+/// **If two processes use different sets of group names, both can hold the same lock.** This
+/// affects every resource that they assign to different groups. The nodes cannot detect it, because
+/// the keys are on different servers. The same happens if a group name refers to different nodes in
+/// different processes.
 ///
-/// A group that is added takes its share of resources from each of the others; one that is removed leaves its
-/// own to the rest. All other resources stay where they are. For those that move, a lock that is held in the
-/// old group does not keep anybody from taking it in the new one. So change the set like this, and not by a
-/// rolling restart:
+/// Adding a group moves a share of every other group's resources to it. Removing a group
+/// distributes its resources over the rest. No other resource moves. A lock held in a resource's
+/// old group does not prevent a client from acquiring it in the new group, so a rolling restart is
+/// unsafe. Change the set of groups as follows:
 ///
-/// 1. In every process, stop acquiring and extending (end what is kept alive), release what is held, and close
-///    the old locker.
-/// 2. Wait for the longest ttl in use, from the last acquire or extension of any process that did not end so:
-///    one that was killed leaves its keys behind for so long.
-/// 3. Connect with the new set.
+/// 1. In every process, stop acquiring and extending locks (including by keep-alive), release all
+///    locks and close the old locker.
+/// 2. If any process did not shut down this way, wait for the longest TTL in use, measured from its
+///    last acquisition or extension. A killed process leaves its keys behind for that long.
+/// 3. Connect with the new set of groups.
 ///
-/// A node that is replaced moves nothing between groups. It is still a change that all processes must agree on,
-/// as with a single [`Locker`]: two majorities meet only within one set of nodes.
+/// Replacing a node does not move any resource. As with a single [`Locker`], all processes must
+/// still agree on the change, because majorities of different node sets need not overlap.
 ///
-/// # How many groups
+/// # Choosing the number of groups
 ///
-/// The capacity is that of one group times the number of groups, as long as resources are many and equally
-/// busy: one resource is never spread, and a group's share of n resources is off by about the square root of it.
-/// The limits, in the order in which they come:
+/// Capacity grows linearly with the number of groups if there are many resources with similar load.
+/// A single resource is never split, and a group that expects n resources gets n ± √n. The limits,
+/// in the order in which you will reach them, are:
 ///
-/// - **The servers.** Each pair of acquire and release costs each server of its group a `SET` and a script, and a
-///   server runs its commands on one core. That core is full at 1 / (server CPU per pair) pairs a second;
-///   `cargo bench --bench scale` measures it. More nodes in a group outlive more failures and carry no more
-///   load; more groups carry more load.
-/// - **The clients.** A process has a thread for each group, a connection to each node of each group, and some
-///   20 ns to choose at each lock. That thread spends about as much CPU on a pair as one server does, and the
-///   callers come on top: a process with fewer cores than groups cannot load them, and it takes more processes,
-///   not more groups, to do so.
-/// - **Connections.** Every process has one to every node, whatever it locks there. Servers take 10 000 clients by
-///   default: that bounds the processes, and no number of groups changes it.
+/// - **Server CPU.** Each acquire and release pair costs every server in the group one `SET` and
+///   one script call, and a server runs commands on one core. A group therefore handles at most 1 /
+///   (server CPU time per pair) pairs per second, which `cargo bench --bench scale` measures.
+///   Adding nodes to a group improves fault tolerance but not throughput.
+/// - **Client CPU.** Each process runs one thread per group and spends about 20 ns per lock on
+///   choosing the group. A group's thread uses about as much CPU per pair as one server, in
+///   addition to the callers' own work. A process with fewer cores than groups cannot saturate
+///   them, so add processes instead of groups.
+/// - **Connections.** Every process connects to every node of every group. Servers accept 10,000
+///   clients by default, which limits the number of processes regardless of the number of groups.
 ///
-/// So take as many groups as (pairs a second at the peak) / (half of what one group can do): the other half is
-/// for the resources that are busier than others. Beyond four it is arithmetic: eight groups of three do twice
-/// what four do, on 24 servers, with eight threads and 24 connections in each process. As changing the set means
-/// stopping, begin with as many as will be needed. Stop adding when it is one resource that waits and not the sum
-/// of them, which more groups never help: hold it for a shorter time, or lock something finer.
+/// Divide your peak pairs per second by half the capacity of one group. The other half is headroom
+/// for resources that are busier than others. Figures for more than four groups are extrapolated:
+/// eight groups of three nodes should handle twice the load of four groups, with 24 servers, and
+/// eight threads and 24 connections per process.
 ///
-/// Whoever may choose resources freely can choose them all from one group: the hash is no secret.
+/// Because changing the groups requires downtime, start with as many as you will need. More groups
+/// never help with contention on a single resource. In that case, hold the lock for less time or
+/// use finer-grained resources.
+///
+/// The hash is not secret, so a client that can choose resource names can direct all its load to
+/// one group.
 ///
 /// # Examples
 ///
@@ -96,36 +104,41 @@ use crate::{
 /// locker.close(Duration::from_secs(1))?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+#[doc(alias = "partition")]
 #[derive(Clone)]
 pub struct ShardedLocker {
-    /// Invariant: at least one, in the order of their names, which are different.
+    /// Invariant: not empty, sorted by name, and without duplicate names.
     groups: Arc<[Group]>,
 }
 
 struct Group {
     name: Box<str>,
-    /// Of the name.
+    /// The rendezvous hash of `name`.
     hash: u64,
     locker: Locker,
 }
 
 impl ShardedLocker {
-    /// A builder, for the groups and for other than default settings.
+    /// Returns a builder for configuring the groups and their settings.
     pub fn builder() -> ShardedBuilder {
         ShardedBuilder::new()
     }
 
-    /// A request for the lock on `resource`: any bytes, 1 to 4096 of them. It goes to the resource's group.
+    /// Creates a request for an exclusive lock on `resource`, in the resource's group.
+    ///
+    /// The resource name can be any sequence of 1 to 4096 bytes.
     pub fn lock<'a>(&self, resource: impl Into<Resource<'a>>) -> LockRequest<'a, Locker> {
         let resource = resource.into();
         self.group(resource.as_ref()).locker.lock(resource)
     }
 
-    /// A request for the locks on all of these resources, as [`Locker::lock_all`] makes it.
+    /// Creates a request that locks several resources together. See [`Locker::lock_all`].
     ///
     /// # Errors
     ///
-    /// [`InvalidRequest::SeveralGroups`] if they do not all belong to one group: no two groups take a lock together.
+    /// - [`InvalidRequest::SeveralGroups`] if the resources belong to different groups. A lock
+    ///   cannot span groups.
+    /// - [`InvalidRequest::EmptyResource`] if `resources` is empty.
     pub fn lock_all<'n>(
         &self,
         resources: impl IntoIterator<Item: Into<Resource<'n>>>,
@@ -140,7 +153,7 @@ impl ShardedLocker {
         Ok(group.locker.lock_all(resources))
     }
 
-    /// A request for one of so many permits, as [`Locker::semaphore`] makes it.
+    /// Creates a request for one permit of the semaphore `name`. See [`Locker::semaphore`].
     pub fn semaphore<'a>(
         &self,
         name: impl Into<Resource<'a>>,
@@ -150,7 +163,9 @@ impl ShardedLocker {
         self.group(name.as_ref()).locker.semaphore(name, permits)
     }
 
-    /// A request for one of so many slots, as [`Locker::slots`] makes it. They all belong to the group of `name`.
+    /// Creates a request for any one of `slots` numbered locks. See [`Locker::slots`].
+    ///
+    /// All slots belong to the group of `name`.
     pub fn slots<'n>(
         &self,
         name: impl Into<Resource<'n>>,
@@ -160,22 +175,25 @@ impl ShardedLocker {
         self.group(name.as_ref()).locker.slots(name, slots)
     }
 
-    /// The name of the group that `resource` belongs to.
+    /// Returns the name of the group that `resource` belongs to.
     pub fn group_of(&self, resource: impl AsRef<[u8]>) -> &str {
         &self.group(resource.as_ref()).name
     }
 
-    /// The names of all groups, sorted.
+    /// Returns the names of all groups in sorted order.
     pub fn groups(&self) -> impl ExactSizeIterator<Item = &str> {
         self.groups.iter().map(|group| &*group.name)
     }
 
-    /// What all groups have done so far: the sums of their counters, and the nodes of all of them, group by
-    /// group in the order of [`groups`](Self::groups). `None` once any of them is closed.
+    /// Returns the combined statistics of all groups, or `None` if any group is closed.
+    ///
+    /// Counters are summed. Nodes are listed group by group, in the order of
+    /// [`groups`](Self::groups).
     ///
     /// # Blocking
     ///
-    /// Until whoever drives each group has had a moment: microseconds.
+    /// Blocks until each group's event loop has handled the request, which typically takes
+    /// microseconds.
     pub fn stats(&self) -> Option<Stats> {
         let mut sum = Stats::default();
         for group in &*self.groups {
@@ -184,25 +202,27 @@ impl ShardedLocker {
         Some(sum)
     }
 
-    /// What one group has done so far. `None` if there is no group of this name, and once it is closed.
+    /// Returns the statistics of one group, or `None` if the group does not exist or is closed.
     ///
     /// # Blocking
     ///
-    /// Until whoever drives it has a moment: microseconds.
+    /// Blocks until the group's event loop handles the request, which typically takes microseconds.
     pub fn group_stats(&self, group: &str) -> Option<Stats> {
         self.groups.iter().find(|known| *known.name == *group)?.locker.stats()
     }
 
-    /// Closes all groups at a time, as [`Locker::close`] does one.
+    /// Closes all groups concurrently. See [`Locker::close`].
     ///
     /// # Errors
     ///
-    /// [`CloseError::Unconfirmed`] has the sum over all groups. [`CloseError::Closed`] if any of them was closed
-    /// before, or its driver had failed; the others are closed all the same.
+    /// - [`CloseError::Unconfirmed`], with the total over all groups, if some releases are still
+    ///   unconfirmed after `timeout`.
+    /// - [`CloseError::Closed`] if any group was already closed or its event loop has failed. The
+    ///   other groups are still closed.
     ///
     /// # Blocking
     ///
-    /// Until every release was answered by every node it went to, at most for `timeout`.
+    /// Blocks until each release has a reply from every node it was sent to, for at most `timeout`.
     pub fn close(self, timeout: Duration) -> Result<(), CloseError> {
         let closing: Vec<_> =
             self.groups.iter().map(|group| group.locker.begin_close(timeout)).collect();
@@ -210,11 +230,14 @@ impl ShardedLocker {
         closed(ends.map(|(group, closing)| group.locker.end_close(closing)).collect())
     }
 
-    /// As [`close`](Self::close), for a task of any executor. It is under way from the moment it was made.
+    /// Closes all groups, and returns a future that waits for the releases to be confirmed.
+    ///
+    /// This is the async version of [`close`](Self::close). Closing starts immediately, before the
+    /// future is polled.
     ///
     /// # Cancel safety
     ///
-    /// Dropping it stops the waiting alone: the groups are closed all the same.
+    /// Dropping the future only stops the wait. The groups still close.
     pub fn close_async(
         self,
         timeout: Duration,
@@ -224,11 +247,12 @@ impl ShardedLocker {
         async move { closed(all(closing).await) }
     }
 
-    /// Waits for all groups at a time, as [`Locker::flush`] does for one, and returns the sum.
+    /// Waits for pending releases in all groups concurrently, and returns the total number that
+    /// remain unconfirmed. See [`Locker::flush`].
     ///
     /// # Blocking
     ///
-    /// Until every release so far was answered by every node it went to, at most for `timeout`.
+    /// Blocks until each release has a reply from every node it was sent to, for at most `timeout`.
     pub fn flush(&self, timeout: Duration) -> usize {
         let flushing: Vec<_> =
             self.groups.iter().map(|group| group.locker.begin_flush(timeout)).collect();
@@ -236,21 +260,25 @@ impl ShardedLocker {
         ends.map(|(group, flushing)| group.locker.end_flush(flushing)).sum()
     }
 
-    /// As [`flush`](Self::flush), for a task of any executor. It counts what was released before it was made.
+    /// Returns a future that waits for pending releases and yields the number still unconfirmed.
+    ///
+    /// This is the async version of [`flush`](Self::flush). It covers the releases that were
+    /// started before this call.
     ///
     /// # Cancel safety
     ///
-    /// Dropping it changes nothing.
+    /// Dropping the future has no effect on the releases.
     pub fn flush_async(&self, timeout: Duration) -> impl Future<Output = usize> + Send + use<> {
         let flushing = self.groups.iter().map(|group| group.locker.flush_async(timeout)).collect();
         async move { all(flushing).await.into_iter().sum() }
     }
 
-    /// Logs in to all nodes of all groups anew, as [`Locker::set_credentials`] does to those of one.
+    /// Replaces the user name and password for the nodes of all groups. See
+    /// [`Locker::set_credentials`].
     ///
     /// # Errors
     ///
-    /// As there.
+    /// Returns [`ConfigError::Setting`] if the password is empty.
     pub fn set_credentials(
         &self,
         user: impl Into<Vec<u8>>,
@@ -267,7 +295,8 @@ impl ShardedLocker {
     }
 }
 
-/// Waits for all of what is under way.
+/// Awaits the futures in order and collects their outputs. Their operations must already be
+/// running, so that they proceed concurrently.
 async fn all<F: Future>(under_way: Vec<F>) -> Vec<F::Output> {
     let mut outputs = Vec::new();
     for future in under_way {
@@ -276,7 +305,8 @@ async fn all<F: Future>(under_way: Vec<F>) -> Vec<F::Output> {
     outputs
 }
 
-/// What closing all groups comes to. Any other error than releases that are not confirmed comes first.
+/// Combines the groups' close results by summing their unconfirmed releases. Any other error takes
+/// precedence.
 fn closed(results: Vec<Result<(), CloseError>>) -> Result<(), CloseError> {
     let mut unconfirmed = 0;
     for result in results {

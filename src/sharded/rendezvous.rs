@@ -1,33 +1,34 @@
-//! Which group a resource belongs to: rendezvous hashing, the same on every platform and in every version.
+//! Assignment of resources to groups by rendezvous hashing.
 //!
-//! Each group has a weight for each resource, a hash of the two, and the resource belongs to the group whose
-//! weight is the highest (Thaler and Ravishankar, "A name-based mapping scheme for rendezvous", 1996). A group
-//! that is added takes resources from the others and moves none between them; one that is removed leaves its
-//! own alone.
+//! Each pair of group and resource has a weight, which is a hash of both names. A resource belongs
+//! to the group with the highest weight (Thaler and Ravishankar, "A name-based mapping scheme for
+//! rendezvous", 1996). Adding a group only moves resources to that group, and removing a group only
+//! moves that group's resources.
 //!
-//! Processes that disagree here are two holders of one lock. So nothing in this file may ever change a weight:
-//! the tests hold it to fixed values.
+//! The weights must be identical on every platform and in every version, because two processes that
+//! choose different groups can both hold the same lock. The tests pin them to fixed values.
 
-/// The position of the group with the highest weight, of groups given by hash and name. Zero if there is none.
+/// Returns the index of the group with the highest weight for `resource`, or zero if there are no
+/// groups. Each group is given as the [`hash`] of its name and the name itself.
 pub(super) fn choose<'a>(groups: impl Iterator<Item = (u64, &'a str)>, resource: &[u8]) -> usize {
     let resource = hash(resource);
-    // By name where two weights are the same, so that the order in which groups come never decides.
+    // Break ties by name, so that the order of the groups never affects the result.
     let weights = groups.map(|(hash, name)| (weight(hash, resource), name)).enumerate();
     weights.max_by_key(|(_, weight)| *weight).map_or(0, |(index, _)| index)
 }
 
-/// FNV-1a, 64 bits (draft-eastlake-fnv), of a group's name or a resource.
+/// Returns the 64-bit FNV-1a hash (draft-eastlake-fnv) of a group name or resource name.
 pub(super) fn hash(bytes: &[u8]) -> u64 {
     bytes.iter().fold(FNV_OFFSET, |hash, &byte| (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME))
 }
 
-/// A group's weight for a resource, from their hashes.
+/// Returns a group's weight for a resource, given the hashes of their names.
 fn weight(group: u64, resource: u64) -> u64 {
     mix(group ^ resource)
 }
 
-/// The finalizer of SplitMix64 (Steele, Lea and Flood, 2014): FNV's last bytes hardly reach its upper bits, and
-/// behind this each bit decides over every other.
+/// Applies the SplitMix64 finalizer (Steele, Lea and Flood, 2014), so that every input bit affects
+/// every output bit. In plain FNV, the last bytes barely affect the upper bits.
 fn mix(mut bits: u64) -> u64 {
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     bits = (bits ^ (bits >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
@@ -52,7 +53,8 @@ mod tests {
         (0..20_000).map(|i| format!("orders/{i}"))
     }
 
-    /// From a second implementation: what deployed processes choose.
+    /// The expected groups come from an independent implementation. Deployed processes rely on
+    /// them.
     #[test]
     fn no_resource_ever_moves() {
         for (resource, of_two, of_four) in [
@@ -75,12 +77,13 @@ mod tests {
             let [first, rest @ ..] = orders.map(|order| chosen(&order, resource.as_bytes()));
             assert!(rest.iter().all(|other| *other == first), "{resource}");
         }
-        // Also where hashes collide.
+        // The order must not matter for colliding hashes either.
         assert_eq!(choose([(7, "a"), (7, "b")].into_iter(), b"r"), 1);
         assert_eq!(choose([(7, "b"), (7, "a")].into_iter(), b"r"), 0);
     }
 
-    /// Within five standard deviations, for names that differ in one character as people give them.
+    /// Each group's share must be within five standard deviations of the mean, even for realistic
+    /// names that differ in a single character.
     #[test]
     fn resources_are_spread_evenly() {
         for count in [2, 3, 4, 7, 16] {
@@ -107,15 +110,15 @@ mod tests {
         for resource in resources() {
             let before = chosen(&three, resource.as_bytes());
             let after = chosen(&four, resource.as_bytes());
-            // Read the other way round: a group that is removed leaves its own resources, and no other moves.
+            // This also shows that removing group "d" moves only its own resources.
             assert!(after == before || after == "d", "{resource}: {before} to {after}");
             moved += u32::from(after != before);
         }
         assert!((4_700..5_300).contains(&moved), "{moved} of 20000 moved to one group of four");
     }
 
-    /// FNV's from its draft, SplitMix64's the first number from the seed 0, and the weights from a second
-    /// implementation. They stand for what deployed processes compute.
+    /// The FNV values come from its draft, the SplitMix64 value is the first output for seed 0, and
+    /// the weights come from an independent implementation. Deployed processes rely on them.
     #[test]
     fn no_value_ever_changes() {
         assert_eq!(hash(b""), 0xCBF2_9CE4_8422_2325);

@@ -1,4 +1,3 @@
-//! All locks that there are, found by looking through the nodes' keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,33 +9,38 @@ use crate::{
     types::key_state::KeyState,
 };
 
-/// The locks that nodes have. Made by [`Builder::status_all`].
+/// The locks found by a scan of all nodes. Returned by [`Builder::status_all`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Locks {
-    /// By resource, what each node says of it, in the configured order.
+    /// The locked resources, each with its state on every node in the configured order.
     pub found: BTreeMap<Box<[u8]>, Vec<NodeStatus>>,
-    /// The nodes that may have others, by name: why each was not looked through, or not to the end.
+    /// The name of each node that could not be scanned completely, with the reason. These nodes may
+    /// have further locks.
     pub unsearched: Vec<(Box<str>, NodeError)>,
-    /// Whether a lock that is held by a quorum cannot be missing, as too few nodes are unsearched.
+    /// Whether enough nodes were scanned to find every lock that is held on a quorum.
     pub is_complete: bool,
 }
 
 impl Builder {
-    /// Looks on every node for locks on resources that begin with `prefix`, or on any if it is empty, and changes nothing.
+    /// Lists the locks on all resources whose names start with `prefix`.
     ///
-    /// For diagnosis, as [`status`](Self::status). Each node looks through all its keys, some hundred at a time (`SCAN`; the
-    /// user needs the rights `+scan +getrange`), and is left after 10 000 locks, or five seconds. A lock is what holds a
-    /// token of this library's form: not a fencing counter, nor another library's.
+    /// An empty prefix matches every resource. Like [`status`](Self::status), this is a read-only
+    /// diagnostic.
+    ///
+    /// It runs `SCAN` over all keys of each node, a few hundred at a time, and needs the ACL
+    /// permissions `+scan +getrange`. The scan of a node stops after 10,000 locks or five seconds.
+    /// Only keys that contain a token in this crate's format are listed, so fencing counters and
+    /// the locks of other libraries are skipped.
     ///
     /// # Errors
     ///
-    /// The builder's own mistakes.
+    /// Returns a [`ConfigError`] if the configuration is invalid.
     ///
     /// # Blocking
     ///
-    /// For five seconds and twice the [connect timeout](Self::connect_timeout) at most, and a second more where files cannot be
-    /// read.
+    /// Blocks for at most five seconds plus twice the [connect timeout](Self::connect_timeout). A
+    /// password or certificate file that cannot be read adds up to one second.
     ///
     /// # Examples
     ///
@@ -54,6 +58,7 @@ impl Builder {
     /// # drop(guards);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[doc(alias("list_locks", "scan"))]
     pub fn status_all(self, prefix: impl AsRef<[u8]>) -> Result<Locks, ConfigError> {
         let config = self.parse()?;
         let (mut keys, mut unsearched) = (BTreeSet::new(), Vec::new());
@@ -66,7 +71,7 @@ impl Builder {
         let resources: Vec<Box<[u8]>> = keys.iter().map(|key| key[prefix_len..].into()).collect();
         let found = resources.into_iter().zip(statuses(&config, keys.into_iter().collect()));
         Ok(Locks {
-            // It may have been released since.
+            // Skip locks that were released after the scan.
             found: found.filter(|(_, nodes)| nodes.iter().any(is_taken)).collect(),
             is_complete: unsearched.len() <= config.nodes.len() / 2,
             unsearched,

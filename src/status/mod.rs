@@ -1,4 +1,6 @@
-//! Who holds what, as far as each node knows: for people and scripts that ask, beside all locking.
+//! Read-only queries for the state of locks on each node.
+//!
+//! These diagnostics open their own connections and do not use a locker.
 
 mod all;
 mod node;

@@ -1,4 +1,4 @@
-//! What one node says of a resource, and what it comes to when all have spoken.
+//! The state of a resource on one node, and the holders that a quorum of nodes agrees on.
 
 use std::{cmp::Reverse, time::Duration};
 
@@ -7,7 +7,7 @@ use crate::{
     types::key_state::{Holder, KeyState},
 };
 
-/// What one node says of a resource. Made by [`Builder::status`](crate::Builder::status).
+/// The state of a resource on one node. Returned by [`Builder::status`](crate::Builder::status).
 #[derive(Clone, Debug)]
 pub struct NodeStatus {
     pub(super) name: Box<str>,
@@ -18,34 +18,41 @@ pub struct NodeStatus {
 }
 
 impl NodeStatus {
-    /// The node's address without credentials, as [`NodeConfig::name`](crate::NodeConfig::name).
+    /// Returns the node's [name](crate::NodeConfig::name), which is its address without
+    /// credentials.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Where the server is that has answered as its master, if sentinels say which one is.
+    /// Returns the address of the master that replied, if this is a Sentinel node.
     pub fn master(&self) -> Option<&str> {
         self.master.as_deref()
     }
 
-    /// What it says.
+    /// Returns the state of the resource's key on this node.
     pub fn state(&self) -> &KeyState {
         &self.state
     }
 
-    /// Why the node has no vote though it answers: its user lacks a right that locks need.
+    /// Returns the reason why the node cannot vote even though it replies, such as a missing ACL
+    /// permission.
     pub fn unfit(&self) -> Option<&NodeError> {
         self.unfit.as_ref()
     }
 
-    /// Whether it tells a [`Watch`](crate::Watch) of changes. If not, that asks it once a second. `None` where nobody watches, or it does
-    /// not answer.
+    /// Returns whether the node notifies a [`Watch`](crate::Watch) of changes.
+    ///
+    /// A watch polls a node without notifications once per second. Returns `None` if this status
+    /// does not come from a watch, or if the node did not reply.
+    #[doc(alias("sends_notifications", "tracking"))]
     pub fn tells(&self) -> Option<bool> {
         self.tells
     }
 
-    /// Who holds the resource alone, if these are all its nodes: the token that a quorum of them has. The remaining time is for
-    /// how long a quorum has it.
+    /// Returns the state of the exclusive holder whose token is on a quorum of `nodes`, if any.
+    ///
+    /// `nodes` must contain the status of every configured node. The `remaining` time in the result
+    /// is how long the token will stay on a quorum.
     ///
     /// # Examples
     ///
@@ -63,6 +70,7 @@ impl NodeStatus {
     /// # drop(guard);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[doc(alias = "owner")]
     pub fn holder(nodes: &[Self]) -> Option<&KeyState> {
         let quorum = nodes.len() / 2 + 1;
         nodes.iter().filter_map(|node| held(&node.state)).find_map(|(token, _)| {
@@ -73,8 +81,11 @@ impl NodeStatus {
         })
     }
 
-    /// All who hold the resource, if these are all its nodes: one, or several who [read](crate::LockRequest::shared) or have a
-    /// [permit](crate::Locker::semaphore) each. A quorum of the nodes has each of them, for as long as is said here.
+    /// Returns all holders whose tokens are on a quorum of `nodes`.
+    ///
+    /// The result is one exclusive holder, or any number of [readers](crate::LockRequest::shared)
+    /// or [permit](crate::Locker::semaphore) holders. `nodes` must contain the status of every
+    /// configured node. Each holder's `remaining` time is how long its token will stay on a quorum.
     ///
     /// # Examples
     ///
@@ -112,12 +123,13 @@ impl NodeStatus {
     }
 }
 
-/// For how long he has it.
+/// Returns the holder's remaining time, or `Duration::MAX` if its key never expires.
 pub(super) fn left(holder: &Holder) -> Duration {
     holder.remaining.unwrap_or(Duration::MAX)
 }
 
-/// The token, and for how long it is there.
+/// Returns the token and remaining time of an exclusively held key. The time is `Duration::MAX` if
+/// the key never expires.
 pub(super) fn held(state: &KeyState) -> Option<(&str, Duration)> {
     match state {
         KeyState::Held { token, remaining, .. } => {

@@ -1,4 +1,3 @@
-//! One resource, asked about on every node.
 
 use super::node::NodeStatus;
 use crate::{
@@ -8,22 +7,26 @@ use crate::{
 };
 
 impl Builder {
-    /// Asks every node, in the configured order, what it has for `resource`, and changes nothing.
+    /// Returns the state of `resource` on every node, in the configured order.
     ///
-    /// For diagnosis. What it says was true of each node at some moment, and of no two at the same: to act upon
-    /// a resource, lock it. Each call makes its own connections; the only settings it uses are the nodes, how
-    /// to log in to them, TLS, the key prefix, the client name and the connect timeout.
+    /// This is a read-only diagnostic. The nodes are read at slightly different times, and the
+    /// result may be out of date when you receive it. To act on a resource, lock it.
+    ///
+    /// Each call opens its own connections. It uses only these settings: the nodes, their
+    /// credentials, TLS, the key prefix, the client name and the connect timeout.
     ///
     /// # Errors
     ///
-    /// The builder's own mistakes, and a resource that is empty or longer than 4 KiB. A node that cannot be
-    /// asked is no error: its state is [`KeyState::Unknown`](crate::KeyState::Unknown).
+    /// Returns a [`ConfigError`] if the configuration is invalid, or if `resource` is empty or
+    /// longer than 4 KiB. A node that cannot be queried is not an error; its state is
+    /// [`KeyState::Unknown`].
     ///
     /// # Blocking
     ///
-    /// Until every node has answered, at most for the [connect timeout](Self::connect_timeout), and half a
-    /// second more where a file that it takes cannot be read. That, and a name that takes longer to look up, is left to a
-    /// thread of its own.
+    /// Blocks until every node has replied, for at most the [connect
+    /// timeout](Self::connect_timeout). A password or certificate file that cannot be read adds up
+    /// to half a second. A file read or DNS lookup that takes longer is left to finish on its own
+    /// thread.
     ///
     /// # Examples
     ///
@@ -43,6 +46,7 @@ impl Builder {
     /// assert!(holders.iter().filter(|node| ours(node.state())).count() >= 2);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[doc(alias("inspect", "is_locked"))]
     pub fn status(self, resource: impl AsRef<[u8]>) -> Result<Vec<NodeStatus>, ConfigError> {
         let config = self.parse()?;
         let resource = parse_resource(resource.as_ref())?;
@@ -51,7 +55,7 @@ impl Builder {
     }
 }
 
-/// For each key what every node says of it, in the configured order.
+/// Reads `keys` from all nodes. Returns one list per key, with the nodes in the configured order.
 pub(super) fn statuses(config: &Config, keys: Vec<Box<[u8]>>) -> Vec<Vec<NodeStatus>> {
     let count = keys.len();
     let answers = inspect(config, keys);

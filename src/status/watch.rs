@@ -1,4 +1,4 @@
-//! A resource that is watched: what its nodes say, and whenever that changes.
+//! Watching a resource for changes on all nodes.
 
 use std::{
     mem,
@@ -16,10 +16,10 @@ use crate::{
     types::key_state::KeyState,
 };
 
-/// A resource that is watched. Made by [`Builder::watch`].
+/// A subscription to the state of a resource on all nodes. Returned by [`Builder::watch`].
 ///
-/// It has a thread for each node. After a drop that ends with the next look, which is after
-/// [`recheck`](Builder::recheck) at the latest.
+/// A watch runs one thread per node. After the watch is dropped, each thread exits when it next
+/// reads the key, which is within the [`recheck`](Builder::recheck) interval.
 #[derive(Debug)]
 pub struct Watch {
     nodes: Vec<NodeStatus>,
@@ -27,20 +27,24 @@ pub struct Watch {
 }
 
 impl Builder {
-    /// Watches a resource: who holds it, for how long yet, and whenever that changes, as the nodes tell it.
+    /// Starts watching `resource` for changes of its holders and their remaining time.
     ///
-    /// For people and scripts, and for those who want to know who leads: it changes nothing. A node is asked only when it
-    /// tells of a change, when the lock's time is over, and once in a while ([`recheck`](Self::recheck)); one that
-    /// [does not tell](NodeStatus::tells) once a second. Each node is connected to for as long as the watch is there.
-    /// Where a lock goes from one caller of a [`Locker`](crate::Locker) to the next, no node hears of it.
+    /// A watch is read-only. Use it for monitoring, or to follow the leader of an election. It
+    /// keeps one connection to each node. It reads the key when the node sends a notification, when
+    /// the lock is due to expire, and at every [`recheck`](Self::recheck) interval. A node [without
+    /// notifications](NodeStatus::tells) is polled once per second.
+    ///
+    /// A watch cannot see a handoff between two callers of the same [`Locker`](crate::Locker),
+    /// because a handoff does not involve the nodes.
     ///
     /// # Errors
     ///
-    /// As [`status`](Self::status).
+    /// Returns the same errors as [`status`](Self::status).
     ///
     /// # Blocking
     ///
-    /// As [`status`](Self::status).
+    /// Blocks until every node has reported its initial state, with the same time limits as
+    /// [`status`](Self::status).
     ///
     /// # Examples
     ///
@@ -61,6 +65,7 @@ impl Builder {
     /// }
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[doc(alias("subscribe", "observe"))]
     pub fn watch(self, resource: impl AsRef<[u8]>) -> Result<Watch, ConfigError> {
         let config = self.parse()?;
         let key = [&config.key_prefix, parse_resource(resource.as_ref())?].concat();
@@ -74,19 +79,22 @@ impl Builder {
 }
 
 impl Watch {
-    /// What each node says, in the configured order.
+    /// Returns the last observed state of the resource on each node, in the configured order.
+    ///
+    /// Call [`changed`](Self::changed) to update it.
     pub fn nodes(&self) -> &[NodeStatus] {
         &self.nodes
     }
 
-    /// Waits until [`nodes`](Self::nodes) say something else, at most for so long. Says whether they do.
+    /// Waits for the resource to change, and updates [`nodes`](Self::nodes).
     ///
-    /// That a lock was extended is something else; that time has passed is not. What several nodes say of one change
-    /// comes together.
+    /// Returns `true` if there was a change, and `false` if `timeout` expired first. An extension
+    /// counts as a change, but the normal countdown of the TTL does not. Reports of the same change
+    /// from different nodes are combined.
     ///
     /// # Blocking
     ///
-    /// For so long, and a tenth of a second more.
+    /// Blocks for at most `timeout` plus 100 ms.
     pub fn changed(&mut self, timeout: Duration) -> bool {
         let has_changed = self.hear(timeout, true);
         if has_changed {
@@ -95,7 +103,8 @@ impl Watch {
         has_changed
     }
 
-    /// Takes in what is seen within this time, or up to the first news. Says whether there were any.
+    /// Applies updates from the nodes until `timeout` expires, and then returns `false`. If
+    /// `stop_on_change` is set, returns `true` at the first change instead.
     fn hear(&mut self, time: Duration, ends_with_news: bool) -> bool {
         let started = Instant::now();
         loop {
@@ -107,7 +116,7 @@ impl Watch {
         }
     }
 
-    /// Says whether it is news.
+    /// Stores an update from one node. Returns `true` if it is a change.
     fn take(&mut self, seen: Seen) -> bool {
         let Seen { node, master, state, unfit, tells, has_told } = seen;
         let node = &mut self.nodes[node];
@@ -117,18 +126,20 @@ impl Watch {
     }
 }
 
-/// Whether more has happened between the two than that time has passed.
+/// Returns `true` if the two states differ by more than the passage of time. `was_notified` is
+/// whether the node sent a notification between them.
 fn is_other(before: &KeyState, now: &KeyState, has_told: bool) -> bool {
     let (had, has) = (before.holders(), now.holders());
     let is_longer = |(had, has)| left(has) > left(had);
     mem::discriminant(before) != mem::discriminant(now)
         || !had.iter().map(|holder| &holder.token).eq(has.iter().map(|holder| &holder.token))
         || had.iter().zip(&has).any(is_longer)
-        // Who waits says so again and again, each time with another token.
+        // Compare waiters by label, because a waiter uses a new token for every attempt.
         || !before.waiting().iter().map(|it| &it.label).eq(now.waiting().iter().map(|it| &it.label))
-        // It was made to end sooner, which only who is told can see.
+        // Only the notification distinguishes a shortened TTL from the passage of time.
         || has_told && matches!(now, KeyState::Held { .. })
 }
 
-/// Longer than the nodes' answers lie apart, and than a node is left alone after a look.
+/// How long to collect further updates after a change. This exceeds both the usual spread between
+/// the nodes' replies and the minimum interval between two reads of one node.
 const TOGETHER: Duration = Duration::from_millis(100);

@@ -1,13 +1,16 @@
-//! How far clocks may differ. What that takes from a ttl is for `ttl` to say.
+//! The clock drift allowance. The `ttl` module applies it to a lock's TTL.
 
 use std::time::Duration;
 
-/// How far the clocks of client and nodes may differ while a lock is held.
+/// The allowance for clock drift between the client and the nodes while a lock is held.
 ///
-/// A lock's validity is shortened by this allowance: `ttl * ppm / 1_000_000 + constant`. The share covers
-/// clocks that run at different speeds, the constant what does not grow with the ttl: servers expire keys to
-/// the millisecond. The default, 10 000 ppm and 2 ms, is far above what a disciplined clock does. A smaller
-/// allowance lengthens the validity and is safe only where the clocks are known to be that good.
+/// A lock's validity is reduced by `ttl * ppm / 1_000_000 + constant`. The proportional part covers
+/// clocks that run at different rates. The constant covers errors that do not grow with the TTL,
+/// such as the millisecond resolution of key expiry.
+///
+/// The default of 10,000 ppm (1%) plus 2 ms is far above the drift of a synchronized clock. A
+/// smaller allowance gives a longer validity, but is safe only if you know that the clocks are that
+/// accurate.
 ///
 /// # Examples
 ///
@@ -17,6 +20,7 @@ use std::time::Duration;
 ///
 /// assert_eq!(Drift::default(), Drift::new(10_000, Duration::from_millis(2)));
 /// ```
+#[doc(alias("clock_drift", "drift_factor", "skew"))]
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Drift {
     pub(crate) ppm: u32,
@@ -24,9 +28,9 @@ pub struct Drift {
 }
 
 impl Drift {
-    /// A share of the ttl, in parts per million, and a constant.
+    /// Creates an allowance of `ppm` parts per million of the TTL, plus `constant`.
     ///
-    /// Together they must be less than the locker's ttl, or connecting reports a
+    /// The total must be less than the locker's TTL. Otherwise, connecting fails with a
     /// [`ConfigError`](crate::ConfigError).
     pub const fn new(ppm: u32, constant: Duration) -> Self {
         Self { ppm, constant }

@@ -1,8 +1,8 @@
-//! Fencing tokens: numbers by which a store can tell the latest holder of a lock from the ones before.
+//! Fencing tokens, which let a store distinguish the latest holder of a lock from earlier ones.
 
 use std::fmt;
 
-/// Whether a lock comes with a fencing token, and at what price.
+/// The fencing mode of a request, which determines whether and how a lock gets a [`FencingToken`].
 ///
 /// # Examples
 ///
@@ -23,36 +23,44 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 #[non_exhaustive]
 pub enum Fencing {
-    /// No token, and nothing but the lock's own key on the nodes.
+    /// No fencing token. The nodes store no counter for the lock.
     #[default]
     Off,
-    /// A token from two round trips: the lock is taken, and then a quorum of the nodes that granted it confirms the
-    /// number. Tokens are in the order in which their holders had the lock. Each round trip has the node timeout; a
-    /// node that falls silent just between the two is waited for as long again as the first took.
+    /// A fencing token that takes two round trips and follows the order of the holders.
+    ///
+    /// The first round trip acquires the lock. In the second, a quorum of the granting nodes
+    /// confirms the number. The node timeout applies to each round trip. If a node stops replying
+    /// between the two, the locker waits for it for as long as the first round trip took.
     Confirmed,
-    /// A token from one round trip where the nodes' counters agree, as they mostly do, and from two where not. Tokens
-    /// are unique, and a lock asked for after another was granted has the higher one; but of two that were asked for
-    /// at a time, the first to hold the lock may have the higher.
+    /// A fencing token that usually takes one round trip, with a weaker ordering guarantee.
+    ///
+    /// A second round trip is needed only if the nodes' counters disagree. Tokens are unique, and a
+    /// lock requested after another was granted gets the higher token. However, of two concurrent
+    /// requests, the one that holds the lock first may get the higher token.
     OneRoundTrip,
 }
 
-/// A number that goes up from holder to holder of one resource, below 2^53.
+/// A number that increases with each new holder of a resource.
 ///
-/// Send it with every operation, reads too, to the store that the lock is to protect, and have the store refuse any
-/// that is lower than the highest it has seen. Then a holder that was paused past its lock's validity, and does not
-/// know it, does no harm (Kleppmann, "How to do distributed locking", 2016).
+/// Send the token with every operation, including reads, to the store that the lock protects. The
+/// store must reject any token lower than the highest one it has seen. A holder that was paused
+/// past its lock's validity can then do no harm (Kleppmann, "How to do distributed locking", 2016).
 ///
-/// Numbers are not consecutive, and mean nothing between resources. They go up as long as a node that lost its counter
-/// (in a restart, by `FLUSHALL`, by eviction) has a clock that is past the highest number that any node gave before.
+/// Tokens are below 2^53 and are not consecutive. Tokens of different resources are unrelated.
+///
+/// A node that loses its counter, through a restart, `FLUSHALL` or eviction, resumes from its wall
+/// clock in microseconds. Tokens keep increasing if that value exceeds the highest token that any
+/// node has issued for the resource.
+#[doc(alias("epoch", "sequencer"))]
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct FencingToken(u64);
 
 impl FencingToken {
-    /// The highest number. Nodes count in Lua, whose numbers are doubles: above this they would skip some, and two
-    /// locks could be counted to one.
+    /// The largest fencing token. The counters are incremented in Lua, whose numbers are doubles.
+    /// Above this value they lose precision, and two holders could get the same token.
     pub(crate) const COUNT_MAX: u64 = (1 << 53) - 1;
 
-    /// The number.
+    /// Returns the token as an integer.
     pub fn get(self) -> u64 {
         self.0
     }
@@ -69,7 +77,7 @@ impl fmt::Display for FencingToken {
     }
 }
 
-/// As one was kept in a store, to compare with.
+/// Recreates a token from a stored number, for comparison with other tokens.
 impl From<u64> for FencingToken {
     fn from(count: u64) -> Self {
         Self(count)

@@ -1,4 +1,4 @@
-//! What one node has to say about a resource, whoever asks. `Debug` never shows a whole token.
+//! The contents of a resource's key on one node. `Debug` and `serde` never show a whole token.
 
 use std::{fmt, time::Duration};
 
@@ -6,63 +6,69 @@ use std::{fmt, time::Duration};
 use super::plain;
 use crate::error::NodeError;
 
-/// What is in a resource's key on one node.
+/// The state of a resource's key on one node.
 #[derive(Clone)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
 pub enum KeyState {
-    /// There is no key: nobody holds the resource here.
+    /// The key does not exist, so the resource is free on this node.
     Free,
-    /// Somebody holds it here. Whether they hold the lock is for a quorum to say.
+    /// A client holds the resource exclusively on this node. It holds the lock only if a quorum of
+    /// nodes has the same token.
     Held {
-        /// The holder's token, escaped like a Rust string: what other libraries write may be any bytes.
+        /// The holder's token, escaped like a Rust string because other libraries may store
+        /// arbitrary bytes.
         ///
-        /// It is the right to release the lock, so `Debug` and `serde` show its first eight characters only.
+        /// The token is enough to release the lock, so `Debug` and `serde` show only its first
+        /// eight characters.
         #[cfg_attr(feature = "serde", serde(serialize_with = "start_of"))]
         token: Box<str>,
-        /// What the holder says of itself: the [label](crate::Builder::label) of its locker.
+        /// The [label](crate::Builder::label) of the holder's locker.
         label: Option<Box<str>>,
-        /// How long the key has to live. `None` is for ever: no lock is written so, and it has to be deleted
-        /// by hand.
+        /// The key's remaining TTL. `None` means that the key never expires and must be deleted
+        /// manually. quorlock never writes such a lock.
         #[cfg_attr(
             feature = "serde",
             serde(rename = "remaining_secs", serialize_with = "plain::secs")
         )]
         remaining: Option<Duration>,
     },
-    /// Those who [read](crate::LockRequest::shared) hold it here together.
+    /// The resource is held on this node by [readers](crate::LockRequest::shared).
     Shared {
-        /// Who came first is first.
+        /// The readers, oldest first.
         holders: Vec<Holder>,
-        /// Who waits to write, and keeps new readers out. Of several who do one speaks for all.
+        /// The waiting writer that blocks new readers. If several writers wait, one entry
+        /// represents them all.
         waiting: Vec<Holder>,
     },
-    /// Each of these holds one of the resource's [permits](crate::Locker::semaphore) here. Who is only asking for one is among
-    /// them for a moment.
+    /// The resource is a [semaphore](crate::Locker::semaphore) on this node.
     Permits {
-        /// Who came first is first.
+        /// The permit holders, oldest first. A client that is still trying to acquire a permit
+        /// appears here briefly.
         holders: Vec<Holder>,
-        /// For whom the next one is kept, as he has waited for longest.
+        /// The longest-waiting client, for which the next permit is reserved.
         waiting: Vec<Holder>,
     },
-    /// The key holds something that is no lock, and keeps the resource from being locked on this node.
+    /// The key contains a value that is not a lock, which prevents locking the resource on this
+    /// node.
     NotALock,
-    /// The node does not say.
+    /// The node could not be queried.
     Unknown(NodeError),
 }
 
-/// Somebody who holds a resource, or waits for it.
+/// A client that holds a resource or is waiting for it.
 #[derive(Clone, Eq, PartialEq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Holder {
-    /// The token, escaped like a Rust string. `Debug` and `serde` show its first eight characters only.
+    /// The client's token, escaped like a Rust string. `Debug` and `serde` show only its first
+    /// eight characters.
     #[cfg_attr(feature = "serde", serde(serialize_with = "start_of"))]
     pub token: Box<str>,
-    /// The [label](crate::Builder::label) of its locker.
+    /// The [label](crate::Builder::label) of the client's locker.
     pub label: Option<Box<str>>,
-    /// For how long yet. `None` where the key never ends.
+    /// The time until this entry expires, or `None` if the key never expires.
     #[cfg_attr(
         feature = "serde",
         serde(rename = "remaining_secs", serialize_with = "plain::secs")
@@ -71,7 +77,7 @@ pub struct Holder {
 }
 
 impl KeyState {
-    /// All who hold it here, alone or together.
+    /// Returns the exclusive holder, the readers or the permit holders on this node.
     pub fn holders(&self) -> Vec<Holder> {
         match self {
             Self::Held { token, label, remaining } => {
@@ -83,7 +89,9 @@ impl KeyState {
         }
     }
 
-    /// Who waits for them, as far as that is in the key.
+    /// Returns the waiters that are recorded in the key.
+    ///
+    /// Only shared locks and semaphores record waiters, and they do not record all of them.
     pub fn waiting(&self) -> &[Holder] {
         match self {
             Self::Shared { waiting, .. } | Self::Permits { waiting, .. } => waiting,

@@ -1,9 +1,6 @@
-//! Words that every layer speaks, each with what is always true of it: a point in time (`time`), for how long a lock
-//! is taken and may be relied on (`ttl`), how far clocks may differ (`drift`), who set a key (`token`), who came
-//! later (`fencing`), what is locked (`resource`), what is in a key (`key_state`), what a node says of itself
-//! (`node_report`), and what is counted (`stats`).
+//! Value types shared by all layers, such as times, TTLs, tokens and statistics.
 //!
-//! No term knows what is done with it, nor what time it is.
+//! These types perform no I/O and never read the clock.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 pub(crate) mod drift;

@@ -1,4 +1,4 @@
-//! What one node is, as far as it says, whoever asks. What follows from it is not said here.
+//! Facts collected from one node. The `report` module derives findings from them.
 
 use std::time::Duration;
 
@@ -6,117 +6,127 @@ use std::time::Duration;
 use super::plain;
 use crate::error::NodeError;
 
-/// What one node is, as far as it says. What it does not say, as managed servers refuse some of it, is `None`.
+/// The configuration and health of one node, as part of a [`Report`](crate::Report).
 ///
-/// With the feature `serde` all times are numbers of seconds, under names that end in `_secs`, and an error is its text.
+/// A field is `None` if the node did not provide the value. Managed servers often deny some of the
+/// necessary commands.
+///
+/// With the `serde` feature, durations are serialized as seconds in fields whose names end in
+/// `_secs`, and errors are serialized as their messages.
 #[derive(Clone, Debug, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct NodeReport {
-    /// Its address as configured, without credentials.
+    /// The node's configured address, without credentials.
     pub name: Box<str>,
-    /// Where the server is that is its master, if sentinels say which one is.
+    /// The address of the current master, if this is a Sentinel node.
     pub master: Option<Box<str>>,
-    /// Whether it has a vote for a new lock now.
+    /// Whether the node can currently vote on a new lock.
     pub has_vote: bool,
-    /// How far one comes on the way to it.
+    /// The last connection stage that succeeded.
     pub reached: Reached,
-    /// What is wrong with it, if that is why it has no vote.
+    /// The error that prevents the node from voting, if any.
     pub error: Option<NodeError>,
-    /// For how long yet the [`RestartGuard`](crate::RestartGuard) asks it for no new lock.
+    /// The remaining time for which the [`RestartGuard`](crate::RestartGuard) quarantines the node.
+    /// A quarantined node does not vote on new locks.
+    #[doc(alias = "quarantine_remaining")]
     #[cfg_attr(
         feature = "serde",
         serde(rename = "stays_away_secs", serialize_with = "plain::secs")
     )]
     pub stays_away: Option<Duration>,
-    /// The median of ten.
+    /// The median time of ten round trips.
+    #[doc(alias("latency", "rtt"))]
     #[cfg_attr(
         feature = "serde",
         serde(rename = "round_trip_secs", serialize_with = "plain::secs")
     )]
     pub round_trip: Option<Duration>,
-    /// How the connection is encrypted, if it is.
+    /// The TLS details, if the connection is encrypted.
     pub tls: Option<Encryption>,
-    /// The program and its version: `redis 7.0.15`.
+    /// The server's name and version, such as `redis 7.0.15`.
     pub server: Option<Box<str>>,
-    /// `master`, or what the server says in its place.
+    /// The replication role that the server reports, such as `master`.
     pub role: Option<Box<str>>,
-    /// Whether it is in cluster mode.
+    /// Whether the server runs in cluster mode.
     pub cluster: Option<bool>,
-    /// Since when it runs.
+    /// The time since the server started.
     #[cfg_attr(feature = "serde", serde(rename = "uptime_secs", serialize_with = "plain::secs"))]
     pub uptime: Option<Duration>,
-    /// The process that answered. There are two where two connections led to different ones.
+    /// The run ID of the server process. There are two if two connections reached different
+    /// processes.
     pub run_ids: Vec<Box<str>>,
-    /// What it has in common with masters that it copies.
+    /// The replication ID, which a master shares with the servers that replicate it.
     pub replication_id: Option<Box<str>>,
-    /// How many servers copy it.
+    /// The number of connected replicas.
     pub replicas: Option<u64>,
-    /// Whether it takes locks only while some do (`min-replicas-to-write`).
+    /// Whether the server accepts writes only while it has replicas (`min-replicas-to-write`).
     pub needs_replicas: Option<bool>,
-    /// What its clock says.
+    /// The offset of the server's clock from the local clock.
     pub clock: Option<Clock>,
-    /// Whether it keeps an append-only file.
+    /// Whether the append-only file is enabled.
     pub append_only: Option<bool>,
-    /// When that is on disk for sure: `always`, `everysec` or `no`.
+    /// The `appendfsync` policy of the append-only file: `always`, `everysec` or `no`.
     pub appendfsync: Option<Box<str>>,
-    /// How much memory it uses.
+    /// The server's memory usage in bytes.
     pub memory_bytes: Option<u64>,
-    /// How much it may use (`maxmemory`). Zero is no limit.
+    /// The memory limit in bytes (`maxmemory`). Zero means no limit.
     pub memory_bytes_max: Option<u64>,
-    /// What it throws away when that is full (`maxmemory-policy`).
+    /// The policy for evicting keys at the memory limit (`maxmemory-policy`).
     pub eviction_policy: Option<Box<str>>,
-    /// Whether it runs scripts for us.
+    /// Whether the server lets this client run Lua scripts.
     pub scripts: Option<bool>,
-    /// Whether it tells those who wait for a lock when that changes.
+    /// Whether the server can notify waiters when a lock's key changes (`CLIENT TRACKING`).
+    #[doc(alias("sends_notifications", "tracking"))]
     pub tells: Option<bool>,
-    /// What the user lacks of the rights that locks can use, as `ACL SETUSER` has them.
+    /// The ACL permissions that locks can use but the user lacks, in `ACL SETUSER` syntax.
+    #[doc(alias("missing_permissions", "acl"))]
     pub missing_rights: Vec<Box<str>>,
 }
 
-/// How far one comes on the way to a node.
+/// The last stage that succeeded while connecting to a node.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
 pub enum Reached {
-    /// Not even an address: its name cannot be looked up.
+    /// No address was found, for example because the DNS lookup failed.
     #[default]
     Nothing,
-    /// There is an address, and no connection.
+    /// The address is known, but no connection was established.
     Address,
-    /// There is a connection, and no TLS on it.
+    /// The socket connected, but the TLS handshake did not complete.
     Port,
-    /// There is nothing in the way, and no answer.
+    /// The connection is established, including TLS if configured, but the server did not reply.
     Channel,
-    /// It answers.
+    /// The server replied.
     Server,
 }
 
-/// How a connection is encrypted.
+/// The TLS version and server certificate of a connection.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Encryption {
-    /// `TLSv1.3`.
+    /// The protocol version, such as `TLSv1.3`.
     pub version: Box<str>,
-    /// Who has issued the node's certificate.
+    /// The issuer of the node's certificate.
     pub issuer: Box<str>,
-    /// For how long the certificate is still valid.
+    /// The time until the certificate expires.
     #[cfg_attr(feature = "serde", serde(rename = "left_secs", serialize_with = "plain::secs"))]
     pub left: Duration,
-    /// For how long it is valid in all.
+    /// The total length of the certificate's validity period.
     #[cfg_attr(feature = "serde", serde(rename = "lifetime_secs", serialize_with = "plain::secs"))]
     pub lifetime: Duration,
 }
 
-/// What a node's clock says, beside ours.
+/// The offset of a node's wall clock from the local wall clock.
 #[derive(Clone, Copy, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Clock {
-    /// By how many seconds it is ahead of ours. Negative if it is behind.
+    /// The number of seconds by which the node's clock is ahead. Negative if it is behind.
     pub ahead_secs: f64,
-    /// By how many seconds that may be wrong: half of the round trip.
+    /// The maximum error of `ahead_secs`, which is half the round-trip time in seconds.
     pub uncertainty_secs: f64,
 }

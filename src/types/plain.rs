@@ -1,4 +1,4 @@
-//! What nodes said, and times, as other programs read them.
+//! `serde` serialization of durations, attempts and node errors.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use serde::{Serialize, Serializer, ser::SerializeStruct};
 
 use crate::error::{Attempt, NodeError};
 
-/// A number of seconds.
+/// Serializes a duration, or an optional duration, as fractional seconds.
 pub(super) fn secs<S: Serializer>(
     time: &(impl Copy + Into<Option<Duration>>),
     serializer: S,
@@ -15,7 +15,7 @@ pub(super) fn secs<S: Serializer>(
 }
 
 impl Serialize for Attempt {
-    /// Its number, `elapsed_secs`, the `quorum` that it needed, and in `votes` each node's by its name.
+    /// Serializes `number`, `elapsed_secs`, `quorum` and `votes`, which maps node names to votes.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut attempt = serializer.serialize_struct("Attempt", 4)?;
         attempt.serialize_field("number", &self.number())?;
@@ -35,7 +35,7 @@ impl Serialize for Votes<'_> {
 }
 
 impl Serialize for NodeError {
-    /// Its text.
+    /// Serializes the error as its `Display` message.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
     }

@@ -1,10 +1,11 @@
-//! The name of what is locked.
+//! Resource names.
 
 use std::{borrow::Cow, fmt};
 
-/// The name of what is locked: any bytes, 1 to 4096 of them.
+/// The name of a resource to lock, which can be any sequence of 1 to 4096 bytes.
 ///
-/// A locker's `lock` takes whatever becomes one: text and bytes, borrowed or owned.
+/// You rarely need to construct this type. Methods such as [`Locker::lock`](crate::Locker::lock)
+/// accept strings and bytes, either borrowed or owned.
 ///
 /// # Examples
 ///
@@ -15,6 +16,7 @@ use std::{borrow::Cow, fmt};
 /// assert_eq!(Resource::from(format!("orders/{}", 42)), borrowed);
 /// assert_eq!(borrowed.as_ref(), b"orders/42");
 /// ```
+#[doc(alias = "key")]
 #[derive(Clone, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Resource<'a>(Cow<'a, [u8]>);
 

@@ -1,4 +1,4 @@
-//! Counters and histograms: what a service would export of its locks.
+//! Counters and histograms that describe a locker's activity.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -6,135 +6,155 @@ use std::{fmt, sync::Arc, time::Duration};
 use super::plain;
 use crate::error::{LostReason, NodeError, Vote};
 
-/// What a [`Locker`](crate::Locker) has done since it was connected, as of one moment. Counters only grow.
+/// A snapshot of a [`Locker`](crate::Locker)'s activity since it connected.
 ///
-/// With the feature `serde` all times are numbers of seconds, under names that end in `_secs`, an error is its text, and a
-/// histogram has the buckets that have counted anything: `[{"below_secs": 0.000128, "count": 6}]`.
+/// Returned by [`Locker::stats`](crate::Locker::stats). Counters never decrease.
+///
+/// With the `serde` feature, durations are serialized as seconds in fields whose names end in
+/// `_secs`, and errors are serialized as their messages. A histogram is a list of its non-empty
+/// buckets, such as `[{"below_secs": 0.000128, "count": 6}]`.
+#[doc(alias("metrics", "counters"))]
 #[derive(Clone, Debug, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Stats {
-    /// Attempts begun: each is one command to every node.
+    /// The number of acquisition attempts started. Each sends one command to every node.
     pub attempts: u64,
-    /// Locks handed out.
+    /// The number of locks granted to callers.
     pub acquired: u64,
-    /// Attempts that failed as somebody else held the resource.
+    /// The number of attempts that failed because the resource was already locked.
     pub contended: u64,
-    /// Attempts that failed as too few nodes answered.
+    /// The number of attempts that failed because too few nodes replied.
     pub no_quorum: u64,
-    /// Attempts that had a quorum, too late.
+    /// The number of attempts that reached a quorum too late to leave enough validity.
     pub expired: u64,
-    /// Requests that were cancelled before they were settled.
+    /// The number of requests that were cancelled before they completed.
     pub cancelled: u64,
-    /// Requests that waited until their deadline, in vain.
+    /// The number of requests that reached their deadline without acquiring the lock.
     pub timed_out: u64,
-    /// Attempts that began as the nodes had told that the lock may be free.
+    /// The number of attempts triggered by the nodes' notification that the lock may be free.
+    #[doc(alias = "notified_attempts")]
     pub told: u64,
-    /// How often somebody who waits asked the nodes how long the lock is still taken, as it was extended or as nothing
-    /// was heard for long. It takes less than an attempt.
+    /// The number of times that a waiter checked a lock's remaining TTL, either after the holder
+    /// extended it or after a long time without notifications. A check is cheaper than an attempt.
+    #[doc(alias = "ttl_checks")]
     pub looks: u64,
-    /// Extensions that a quorum granted, those by keep-alive included.
+    /// The number of successful extensions, including those by keep-alive.
     pub extended: u64,
-    /// Extensions that no quorum granted.
+    /// The number of failed extensions.
     pub not_extended: u64,
-    /// Locks that were lost while held.
+    /// The number of locks that were lost while held.
     pub lost: u64,
-    /// Locks given up by their holders.
+    /// The number of locks released by their holders.
     pub released: u64,
-    /// Those of them that went to somebody who waited here, without a word to the nodes. Each counts as acquired again.
+    /// The number of released locks that were handed to a waiter on the same locker without
+    /// contacting the nodes. Each also counts in `released` and again in `acquired`.
+    #[doc(alias = "handoffs")]
     pub handed_over: u64,
-    /// Replies that came when nobody waited for them any more. They were consumed, and credited to nobody.
+    /// The number of replies that were discarded because their operation had already ended.
     pub abandoned_replies: u64,
-    /// Connections closed as a reply did not fit its command.
+    /// The number of connections closed because a reply did not match its command.
     pub protocol_errors: u64,
-    /// From asking for a lock to having it.
+    /// The time from requesting each lock to acquiring it.
     pub waits: Histogram,
-    /// From the start of the attempt that took a lock until it was given up or lost.
+    /// The time for which each lock was held, from the start of the successful attempt until the
+    /// release or loss.
     pub holds: Histogram,
-    /// Each node, in the configured order.
+    /// The statistics of each node, in the configured order.
     pub nodes: Vec<NodeStats>,
 }
 
-/// One node's part in all attempts to acquire.
+/// The connection state of one node, and its votes in all acquisition attempts.
 #[derive(Clone, Debug, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct NodeStats {
-    /// Its address as configured, without credentials.
+    /// The node's configured address, without credentials.
     pub name: Box<str>,
-    /// Where the server is that is its master, as far as is known, if sentinels say which one is.
+    /// The address of the last known master, if this is a Sentinel node.
     pub master: Option<Box<str>>,
-    /// Mismatch between the sentinel addresses in its URL and the actual sentinels, if one was
-    /// detected. A minority of sentinels can then choose the master. List each sentinel once, by
+    /// A warning if the sentinel addresses in the node's URL do not match the actual sentinels. A
+    /// minority of sentinels can then choose the master. To fix this, list each sentinel once, by
     /// its own address.
     pub sentinel_warning: Option<Box<str>>,
-    /// Whether its connection is ready.
+    /// Whether the connection to the node is ready for commands.
     pub ready: bool,
-    /// Whether it says which process it is. Where it may not (`INFO` is refused), a restart of it goes unnoticed, and
-    /// so does another address of the same server.
+    /// Whether the server has reported its run ID. If it denies `INFO`, the locker can detect
+    /// neither a restart nor a second address of the same server.
     pub identified: bool,
-    /// Whether it throws keys away when its memory is full (`maxmemory-policy` is not `noeviction`): a lock that is
-    /// held may be among them. Also false where it may not be asked.
+    /// Whether the server evicts keys when its memory is full, which can delete a held lock. This
+    /// is the case unless `maxmemory-policy` is `noeviction`. The value is also `false` if the
+    /// policy cannot be read.
     pub evicts: bool,
-    /// Whether it tells those who wait for a lock when that changes. Where it does not, as it cannot or has broken its word,
-    /// it is asked again and again, with the pauses of [`Builder::retry`](crate::Builder::retry).
+    /// Whether the node notifies waiters when a lock's key changes. This is `false` if it does not
+    /// support notifications or has failed to send one. Waiters then poll it according to
+    /// [`Builder::retry`](crate::Builder::retry).
+    #[doc(alias("sends_notifications", "tracking"))]
     pub tells: bool,
-    /// How often another process answered than before: it was restarted, or something else took its place.
+    /// The number of times that the server process changed, through a restart or a replacement.
     pub restarts: u64,
-    /// For how long yet it is asked for no new lock, as it was restarted ([`RestartGuard`](crate::RestartGuard)).
+    /// The remaining time for which the [`RestartGuard`](crate::RestartGuard) quarantines the node.
+    /// A quarantined node does not vote on new locks.
+    #[doc(alias = "quarantine_remaining")]
     #[cfg_attr(
         feature = "serde",
         serde(rename = "stays_away_secs", serialize_with = "plain::secs")
     )]
     pub stays_away: Option<Duration>,
-    /// Attempts that it granted.
+    /// The number of attempts that the node granted.
     pub granted: u64,
-    /// Attempts that it refused.
+    /// The number of attempts that the node refused.
     pub refused: u64,
-    /// Attempts that were settled before it had answered.
+    /// The number of attempts that were decided before the node replied.
     pub not_waited_for: u64,
-    /// Attempts that it answered with an error.
+    /// The number of attempts to which the node replied with an error.
     pub errors: u64,
-    /// Attempts that it did not answer in time, or at all.
+    /// The number of attempts to which the node replied too late or not at all.
     pub unanswered: u64,
-    /// Attempts that were not sent to it.
+    /// The number of attempts that were not sent to the node.
     pub not_sent: u64,
-    /// Releases that found a key which is no lock (a list, say). It refuses its resource to everybody for as long as it
-    /// is there, and is left alone; [`Builder::status`](crate::Builder::status) says where it is.
+    /// The number of releases that found a key that is not a lock, such as a Redis list. The locker
+    /// never deletes such a key, so it blocks its resource on this node for as long as it exists.
+    /// [`Builder::status`](crate::Builder::status) shows which nodes have it.
     pub not_locks: u64,
-    /// Why certificates for it that have changed since they were read are not in use, if so: those from before are.
+    /// The reason why changed TLS certificate files could not be loaded, if any. The previous
+    /// certificates remain in use.
     pub stale_certificates: Option<Arc<str>>,
-    /// Why it has refused the credentials that a locker was given later ([`Locker::set_credentials`]), if it has. Its
-    /// connection goes on with those from before, for as long as the server lets it.
+    /// The node's error if it rejected the credentials from [`Locker::set_credentials`]. The
+    /// connection keeps its previous login for as long as the server allows.
     ///
     /// [`Locker::set_credentials`]: crate::Locker::set_credentials
     pub login_error: Option<NodeError>,
     /// The ACL rules that the locker has probed and found missing, such as `+time`. It probes only
     /// the commands needed to acquire, extend and release locks; `SECURITY.md` lists their effects.
+    #[doc(alias("missing_permissions", "acl"))]
     pub missing_rights: Vec<Box<str>>,
-    /// Why its last connection ended, if it did.
+    /// The error that ended the node's most recent failed connection, if any.
     pub last_error: Option<NodeError>,
 }
 
-/// How often something took how long: in steps of a factor of two, from a microsecond up.
+/// A histogram of durations, with bucket bounds that double from one microsecond upwards.
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub struct Histogram {
-    /// The first counts what took less than a microsecond, each other one what took less than twice as long as
-    /// the one before.
+    /// Bucket `i` counts the durations below 2^i µs that do not fit an earlier bucket. The last
+    /// bucket also counts all longer durations.
     buckets: [u64; Self::BUCKETS],
 }
 
 impl Histogram {
-    /// The last but one ends at nine days.
+    /// The number of buckets. The last bounded bucket ends at 2^39 µs, which is about six days.
     const BUCKETS: usize = 41;
 
-    /// How many were counted.
+    /// Returns the number of recorded durations.
     pub fn count(&self) -> u64 {
         self.buckets.iter().sum()
     }
 
-    /// A time that the given share of them did not exceed, exact to a factor of two: `quantile(0.5)` is the
-    /// median, `quantile(1.0)` the longest. Zero if nothing was counted.
+    /// Returns an upper bound for the quantile `share`, accurate to a factor of two.
+    ///
+    /// For example, `quantile(0.5)` is the median and `quantile(1.0)` is the maximum. Returns zero
+    /// if the histogram is empty.
+    #[doc(alias = "percentile")]
     pub fn quantile(&self, share: f64) -> Duration {
         let total = self.count();
         let mut seen = 0;
@@ -147,7 +167,9 @@ impl Histogram {
         Duration::ZERO
     }
 
-    /// Each bucket's count, with the time that it stays below; the last one has no bound.
+    /// Returns each bucket's count and exclusive upper bound, in ascending order.
+    ///
+    /// The last bucket also counts all durations above its bound.
     pub fn buckets(&self) -> impl Iterator<Item = (u64, Duration)> + '_ {
         (0..).zip(&self.buckets).map(|(power, count)| (*count, Duration::from_micros(1 << power)))
     }
@@ -173,9 +195,9 @@ impl Stats {
         Self { nodes: names.iter().map(|name| node(name)).collect(), ..Self::default() }
     }
 
-    /// Counts what another locker did as well. Its nodes come behind ours.
+    /// Adds another locker's counters and histograms to these, and appends its nodes.
     pub(crate) fn add(&mut self, other: Self) {
-        // By name, so that no counter can be forgotten here.
+        // Destructure exhaustively, so that a new field cannot be forgotten here.
         let Self {
             attempts,
             acquired,

@@ -1,53 +1,62 @@
-//! A point in time, as the driver's clock gives it.
+//! Timestamps from the driver's clock.
 //!
-//! The clock counts time spent in suspend and never jumps; std's `Instant` stops in suspend on Linux
-//! (rust-lang/rust#87906), which would let a lock look alive after its keys have expired.
+//! That clock is monotonic and keeps running while the machine is suspended. `std::time::Instant`
+//! stops during a suspend on Linux (rust-lang/rust#87906), which would make a lock appear valid
+//! after its keys have expired.
 
 use std::{fmt, time::Duration};
 
-/// Nanoseconds of the driver's clock. Only differences mean anything.
+/// A timestamp from the driver's clock, in nanoseconds. Only differences between timestamps are
+/// meaningful.
 #[derive(Clone, Copy, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Time {
     nanos: u64,
 }
 
 impl Time {
-    /// A time of this clock.
+    /// Creates a timestamp from nanoseconds since the clock's origin.
     pub const fn from_nanos(nanos: u64) -> Self {
         Self { nanos }
     }
 
-    /// The number behind it.
+    /// Returns the nanoseconds since the clock's origin.
     pub fn as_nanos(self) -> u64 {
         self.nanos
     }
 
-    /// Saturates: 584 years are as good as never.
+    /// Returns the time `duration` later. Saturates 584 years after the clock's origin, which
+    /// serves as "never".
     pub fn after(self, duration: Duration) -> Self {
         let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         Self { nanos: self.nanos.saturating_add(nanos) }
     }
 
-    /// Saturates at the clock's beginning.
+    /// Returns the time `duration` earlier. Saturates at the clock's origin.
     pub fn before(self, duration: Duration) -> Self {
         let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         Self { nanos: self.nanos.saturating_sub(nanos) }
     }
 
-    /// How long after `earlier` this is; zero where it is not.
+    /// Returns the time from `earlier` to `self`, or zero if `earlier` is the later one.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.nanos.saturating_sub(earlier.nanos))
     }
 
-    /// The deadline that a node gets in place of this one if nobody looked at the clock when it came, as what was
-    /// sent may have left only now: as long from `now` as it is past, but not longer than `longest`.
+    /// Returns a replacement for this deadline if the event loop noticed it more than
+    /// [`LATENESS_TOLERANCE`] late.
+    ///
+    /// The process was then probably stalled, and its commands may have left only just now, so the
+    /// node is not at fault. The new deadline is `now` plus the lateness, which is capped at
+    /// `longest`.
+    // @rename grace_deadline
     pub fn excused(self, now: Self, longest: Duration) -> Option<Self> {
         let late = now.since(self);
         (late > LATE).then(|| now.after(late.min(longest)))
     }
 }
 
-/// More than a thread that is awake takes to look at the clock.
+/// How late a deadline may be noticed before the delay is attributed to a stall of this process. A
+/// running thread checks the clock more often than this.
 const LATE: Duration = Duration::from_millis(5);
 
 impl fmt::Debug for Time {

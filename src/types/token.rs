@@ -1,32 +1,35 @@
-//! Tokens: who set a key, unique over all attempts of all processes.
+//! Lock tokens, which are unique across all attempts of all processes.
 
 use std::{fmt, str::FromStr};
 
 use crate::error::InvalidRequest;
 
-/// The random value that proves whose key it is: 20 bytes, as 40 hex digits on the wire (the size that the
-/// Redis documentation of distributed locks suggests, readable in `redis-cli`).
+/// A random value that identifies the owner of a lock's keys.
 ///
-/// It is the right to release the lock, so `Debug` shows its first eight digits only.
+/// A token has 20 random bytes, the size that the Redis documentation on distributed locks
+/// suggests. It is stored as 40 hex digits, so it is readable in `redis-cli`. It is unrelated to
+/// the [`FencingToken`](crate::FencingToken).
+///
+/// The token is enough to release the lock, so `Debug` shows only its first eight digits.
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub struct Token {
     digits: [u8; Self::LEN],
 }
 
 impl Token {
-    /// How many random bytes it is.
+    /// The number of random bytes in a token.
     pub(crate) const BYTES: usize = 20;
     pub(crate) const LEN: usize = 2 * Self::BYTES;
 
-    /// Stands where no token was drawn yet.
+    /// An all-zero placeholder for a token that has not been generated yet.
     pub const NONE: Self = Self { digits: [b'0'; Self::LEN] };
 
-    /// The 40 hex digits, with which the value of each of the lock's keys begins.
+    /// Returns the token as 40 hex digits. The value of an exclusive lock's key starts with them.
     pub fn as_str(&self) -> &str {
         std::str::from_utf8(&self.digits).unwrap_or_default()
     }
 
-    /// The same as bytes.
+    /// Returns the token's 40 hex digits as ASCII bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.digits
     }
@@ -42,7 +45,7 @@ impl Token {
     }
 }
 
-/// Reads what [`as_str`](Token::as_str) gives.
+/// Parses 40 lowercase hex digits, as returned by [`as_str`](Token::as_str).
 impl FromStr for Token {
     type Err = InvalidRequest;
 

@@ -1,30 +1,33 @@
-//! For how long a lock is taken, and how much of that is validity: the only place that takes a drift from a ttl.
+//! TTLs and validity. This is the only module that applies the drift allowance to a TTL.
 //!
-//! `validity = ttl - elapsed - drift`, in whole nanoseconds and rounded against ourselves: a fast server
-//! clock or a slow one of ours breaks safety, the reverse costs only time (Gray & Cheriton, "Leases",
-//! SOSP 1989). The servers' own rounding can only lengthen a key's life.
+//! `validity = ttl - elapsed - drift`, computed in whole nanoseconds and rounded down. A fast
+//! server clock or a slow local clock breaks safety, whereas the opposite errors only cost time
+//! (Gray & Cheriton, "Leases", SOSP 1989). The servers' own rounding can only lengthen a key's
+//! life.
 
 use std::{ops::RangeInclusive, time::Duration};
 
 use super::{drift::Drift, time::Time};
 use crate::error::InvalidRequest;
 
-/// The expiry set on the keys, in whole milliseconds.
+/// The time to live of a lock's keys, in whole milliseconds.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Ttl {
     millis: u64,
 }
 
 impl Ttl {
-    /// Stands where no ttl was set yet.
+    /// A zero placeholder for a TTL that has not been set.
     pub const NONE: Self = Self { millis: 0 };
 
-    /// What a ttl may be. Below it the drift and two network trips leave nothing to work in; above it a holder that
-    /// dies blocks the resource for longer than anybody can wait. (Servers would accept 31 700 years.)
+    /// The allowed range of a TTL. Below it, the drift allowance and the network round trip leave
+    /// no time for work. Above it, a crashed holder would block the resource for impractically
+    /// long. (Servers would accept 31,700 years.)
     pub(crate) const RANGE: RangeInclusive<Duration> =
         Duration::from_millis(10)..=Duration::from_secs(24 * 60 * 60);
 
-    /// Takes the whole milliseconds of `ttl`, if it is in range and they leave something beside the drift.
+    /// Validates `ttl` and rounds it down to whole milliseconds. It must be in the allowed range
+    /// and exceed the drift allowance.
     pub fn parse(ttl: Duration, drift: Drift) -> Result<Self, InvalidRequest> {
         let parsed = Self::whole_millis(ttl);
         if Self::RANGE.contains(&ttl) && allowance(parsed, drift) < parsed.duration() {
@@ -34,56 +37,63 @@ impl Ttl {
         }
     }
 
-    /// What covers all of `time`.
+    /// Returns `time` rounded up to whole milliseconds, without checking the range.
+    // @rename round_up
     pub fn covering(time: Duration) -> Self {
         Self { millis: u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX) }
     }
 
-    /// As it is sent.
+    /// Returns the TTL in milliseconds, as sent to the nodes.
     pub fn millis(self) -> u64 {
         self.millis
     }
 
-    /// As it is counted with.
+    /// Returns the TTL as a `Duration`.
     pub fn duration(self) -> Duration {
         Duration::from_millis(self.millis)
     }
 
-    /// As much of it as there is time for, if that is worth anything.
+    /// Returns this TTL limited to `limit`, or `None` if the result is outside the allowed range.
+    // @rename capped_at
     pub fn cut(self, time: Duration) -> Option<Self> {
         let cut = Self::whole_millis(time.min(self.duration()));
         Self::RANGE.contains(&cut.duration()).then_some(cut)
     }
 
-    /// What is left of it to rely on, if no time passes at all.
+    /// Returns the TTL minus the drift allowance, which is the validity before any time has
+    /// elapsed.
     pub fn validity(self, drift: Drift) -> Duration {
         self.duration().saturating_sub(allowance(self, drift))
     }
 
-    /// Cuts a fraction of a millisecond off.
+    /// Returns `duration` rounded down to whole milliseconds, without checking the range.
     fn whole_millis(duration: Duration) -> Self {
         Self { millis: u64::try_from(duration.as_millis()).unwrap_or(u64::MAX) }
     }
 }
 
-/// Until when a lock may be relied on whose attempt started, before its first byte was sent, at `started`.
+/// Returns the time at which a lock's validity ends. `started` must be read before the first byte
+/// of the attempt is sent.
 pub fn valid_until(started: Time, ttl: Ttl, drift: Drift) -> Time {
     started.after(ttl.validity(drift))
 }
 
-/// How long until a lock with this ttl is over on every node, whosever clock is right.
+/// Returns the TTL plus the drift allowance. After this time, a lock has expired on every node,
+/// even on one with a slow clock.
+// @rename max_lifetime
 pub fn surely_over(ttl: Ttl, drift: Drift) -> Duration {
     ttl.duration().saturating_add(allowance(ttl, drift))
 }
 
-/// Whether a ttl that is not cut to whole milliseconds yet leaves any validity beside the drift.
+/// Returns `true` if `ttl`, without rounding to whole milliseconds, exceeds its drift allowance.
 pub(crate) fn exceeds_drift(ttl: Duration, drift: Drift) -> bool {
     let whole = Ttl::whole_millis(ttl);
     let rest = ttl.saturating_sub(whole.duration());
     allowance(whole, drift).saturating_add(rest.saturating_mul(drift.ppm) / 1_000_000) < ttl
 }
 
-/// `ttl * ppm` and the constant. A millionth of a millisecond is a nanosecond: nothing is to be rounded.
+/// Returns the drift allowance for `ttl`. The result is exact, because one millionth of a
+/// millisecond is a nanosecond.
 fn allowance(ttl: Ttl, drift: Drift) -> Duration {
     let nanos = ttl.millis.saturating_mul(u64::from(drift.ppm));
     Duration::from_nanos(nanos).saturating_add(drift.constant)
@@ -159,7 +169,7 @@ mod tests {
 
     #[test]
     fn a_ttl_exceeds_the_drift_by_as_little_as_a_nanosecond() {
-        // 10 % of 50.5 ms, and what is left of it.
+        // The proportional drift is 10% of 50.5 ms, which leaves 45.45 ms.
         let (ttl, left) = (Duration::from_micros(50_500), Duration::from_micros(45_450));
         assert!(!exceeds_drift(ttl, Drift::new(100_000, left)));
         assert!(exceeds_drift(ttl, Drift::new(100_000, left - Duration::from_nanos(1))));

@@ -1,4 +1,4 @@
-//! A lock held through a `Locker`.
+//! The guard for a lock held through a [`Locker`](crate::Locker).
 
 mod reduced;
 
@@ -14,19 +14,25 @@ use crate::{
     types::{fencing::FencingToken, token::Token, ttl::Ttl},
 };
 
-/// A lock held through a [`Locker`](crate::Locker), for use from any thread and any task. Dropping it releases
-/// the lock.
+/// A guard for a lock held through a [`Locker`](crate::Locker). Dropping it releases the lock.
 ///
-/// The drop hands the lock to the next in line, or its release to whoever drives, and returns at once; it waits for nobody
-/// (but that of the last handle does, see [`Locker`](crate::Locker)), never panics, and works while a panic unwinds.
-/// [`release`](Self::release) is the way to learn what came of it. A guard whose process is killed leaves its keys
-/// until their ttl is over, and so does one that gives its lock to another process ([`into_token`](Self::into_token)).
+/// The guard can be sent and shared between threads and tasks.
 ///
-/// # What a guard cannot promise
+/// Dropping it either hands the lock to the next waiter on the same locker or queues the release.
+/// The drop never panics and is safe during unwinding. It does not block, unless the guard is the
+/// locker's [last handle](crate::Locker#shutdown). To find out whether the release succeeded, call
+/// [`release`](Self::release) instead.
 ///
-/// [`is_valid`](Self::is_valid) speaks of this machine's clock at that moment. A holder that is paused after
-/// asking does not know that its validity ends meanwhile; servers expire keys by their wall clock, which may
-/// be set; and a server that was restarted may have forgotten its keys.
+/// If the process is killed, the lock's keys remain until their TTL expires. To pass the lock to
+/// another process without releasing it, use [`into_token`](Self::into_token).
+///
+/// # Limitations
+///
+/// [`is_valid`](Self::is_valid) only checks the local clock at the moment of the call. The lock can
+/// expire unnoticed if the holder is paused after the check. A server can also lose the key early,
+/// if its wall clock is set forward or it restarts. Use a [`FencingToken`] to protect a store from
+/// stale holders.
+#[doc(alias = "Lease")]
 #[must_use = "if unused the lock is released immediately"]
 #[clippy::has_significant_drop]
 pub struct LockGuard {
@@ -34,7 +40,8 @@ pub struct LockGuard {
     lease: LeaseId,
     kind: Kind,
     slot: Option<usize>,
-    /// What is left of it, if any of several resources was given up.
+    /// The resources that are still locked after `release_one`. Only its list of names is used.
+    /// `None` if no resource has been released separately.
     left: Option<Arc<Held>>,
     token: Token,
     fencing_token: Option<FencingToken>,
@@ -64,59 +71,76 @@ impl LockGuard {
         }
     }
 
-    /// How long the lock may still be relied on: `ttl - elapsed - drift`, and zero once that is over or the
-    /// lock was lost. Computed from our own clock on each call; asks no node.
+    /// Returns how much longer the lock can be relied on.
+    ///
+    /// The validity is `ttl - elapsed - drift`, or zero if the lock has expired or been lost. Each
+    /// call computes it from the local clock, without contacting the nodes.
+    #[doc(alias = "remaining")]
     pub fn validity(&self) -> Duration {
         self.held.validity()
     }
 
-    /// Whether any validity is left. As [`validity`](Self::validity), a statement about this moment.
+    /// Returns `true` if the lock has any [`validity`](Self::validity) left at this moment.
+    #[doc(alias("is_held", "is_locked"))]
     pub fn is_valid(&self) -> bool {
         !self.validity().is_zero()
     }
 
-    /// The signal that says when the lock is lost.
+    /// Returns a signal that fires when the lock is lost.
     pub fn lost_signal(&self) -> LostSignal {
         LostSignal::new(self.held.clone())
     }
 
-    /// Sets the keys' remaining time to `ttl` from now, on the nodes that hold this lock, and returns the new
-    /// validity. The ttl is set, not added; a shorter one shortens the lock. Extensions of one lock, also
-    /// those by its [`KeepAlive`](crate::KeepAlive), come one after another. A lock that is kept alive is kept with
-    /// this ttl from then on.
+    /// Resets the lock to expire `ttl` from now, and returns the new validity.
     ///
-    /// Keys that are gone are not created again, and after the lock's own deadline nothing is sent at all:
-    /// somebody else may have had it in between.
+    /// The TTL replaces the remaining time, so a short `ttl` can shorten the lock. Extensions of
+    /// one lock run one at a time, including those made by [`KeepAlive`](crate::KeepAlive). If the
+    /// lock is kept alive, later automatic extensions use this TTL.
+    ///
+    /// An extension does not revive a lock, because another client may have held it in the
+    /// meantime. Only nodes that still hold the lock count, and nothing is sent once the validity
+    /// has ended.
     ///
     /// # Errors
     ///
-    /// [`ExtendError::NoQuorum`] leaves the lock as valid as it was (or as valid as a shorter `ttl` makes it)
-    /// and says for how long: there is time to try again. [`ExtendError::Lost`] and [`ExtendError::Expired`]
-    /// end it. Nothing is released by a failed extension.
+    /// - [`ExtendError::NoQuorum`] if too few nodes replied. The lock keeps its validity, or the
+    ///   shorter validity that `ttl` implies. The error reports how long you have to retry.
+    /// - [`ExtendError::Lost`] or [`ExtendError::Expired`] if the lock is no longer held.
+    /// - [`ExtendError::InvalidRequest`] if `ttl` is out of range.
+    /// - [`ExtendError::Closed`] if the locker is closed.
+    ///
+    /// A failed extension never releases the lock.
     ///
     /// # Blocking
     ///
-    /// For one round trip to the fastest quorum, at most for the node timeout or the lock's validity.
+    /// Blocks for one round trip to the fastest quorum, at most for the node timeout or the
+    /// remaining validity.
+    #[doc(alias("renew", "refresh"))]
     pub fn extend(&self, ttl: Duration) -> Result<Duration, ExtendError> {
         self.begin_extension(ttl, false, Asker::Thread).wait()
     }
 
-    /// As [`extend`](Self::extend), as a future.
+    /// Starts extending the lock, and returns a future for the new validity.
+    ///
+    /// This is the async version of [`extend`](Self::extend).
     ///
     /// # Cancel safety
     ///
-    /// Dropping it takes nothing back: the lock may be extended all the same.
+    /// Dropping the future does not cancel the extension, which may still take effect.
     pub fn extend_async(&self, ttl: Duration) -> Extend {
         self.begin_extension(ttl, false, Asker::Task)
     }
 
-    /// How long ago a quorum last granted an extension, be it by [`KeepAlive`](crate::KeepAlive). `None` before the first.
-    /// As [`failed_extension`](Self::failed_extension), it asks no node.
+    /// Returns the time since the last successful extension, or `None` if there has been none.
+    ///
+    /// Extensions by [`KeepAlive`](crate::KeepAlive) count too. This does not contact the nodes.
     pub fn extended_ago(&self) -> Option<Duration> {
         self.held.extensions().granted_at.map(|at| clock::now().since(at))
     }
 
-    /// What the nodes said to the latest extension, if no quorum granted it. It stays when the lock is lost.
+    /// Returns the nodes' votes on the latest extension, if that extension failed.
+    ///
+    /// The record remains available after the lock is lost. This does not contact the nodes.
     ///
     /// # Examples
     ///
@@ -139,17 +163,23 @@ impl LockGuard {
         self.held.extensions().failed.map(|attempt| *attempt)
     }
 
-    /// Keeps others from this lock until `hold` after it was acquired, though it is released or dropped before: for work
-    /// that is to be done once for each tick, by machines whose clocks differ.
+    /// Keeps the resource locked until `hold` after its acquisition, even if the guard is released
+    /// or dropped earlier.
     ///
-    /// Nobody has to wait for that, nor to live as long: the lock's keys are left to end by themselves. A lock that is held
-    /// is not extended for it, one that was lost does not stay, and closing the locker
-    /// frees it at once. The last call counts, and
-    /// zero takes it back, so that another can try again where the work has failed.
+    /// Use this for a scheduled job that must run once per tick on machines whose clocks differ.
+    ///
+    /// Releasing the guard then leaves the keys to expire at that time. The release does not wait
+    /// for the expiry, and the process may exit. This method does not extend the lock while it is
+    /// held, and has no effect on a lock that was lost. Closing the locker while the guard is alive
+    /// frees the lock immediately.
+    ///
+    /// Each call replaces the previous value. Pass zero to cancel the minimum, for example so that
+    /// another client can retry a failed job.
     ///
     /// # Errors
     ///
-    /// [`InvalidRequest::AtLeast`] if that is more than 24 hours, or than [`Builder::ttl_max`](crate::Builder::ttl_max).
+    /// Returns [`InvalidRequest::AtLeast`] if `hold` exceeds 24 hours or
+    /// [`Builder::ttl_max`](crate::Builder::ttl_max).
     ///
     /// # Examples
     ///
@@ -166,47 +196,57 @@ impl LockGuard {
     /// assert!(locker.lock("report").try_acquire().unwrap_err().is_contended());
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[doc(alias("min_hold", "lock_at_least_for"))]
     pub fn at_least(&mut self, hold: Duration) -> Result<(), InvalidRequest> {
         self.at_least = self.handle.config().parse_at_least(hold)?;
         Ok(())
     }
 
-    /// Releases the lock and waits until a quorum has confirmed it. The other nodes' answers are not waited
-    /// for; [`Locker::flush`](crate::Locker::flush) does that.
+    /// Releases the lock and waits for a quorum to confirm it.
     ///
-    /// If others wait for it at the same locker it may go to the next in line instead, and this returns at once, without an
-    /// error. [`Builder::hand_overs`](crate::Builder::hand_overs) says when.
+    /// To wait for the remaining nodes too, call [`Locker::flush`](crate::Locker::flush). The
+    /// release is sent even if the lock has expired. This is safe, because it only deletes keys
+    /// that still contain this guard's token.
     ///
-    /// The release is sent whether or not the lock is still valid: it only ever deletes our own token.
+    /// If another request on the same locker is waiting, the lock may be handed to it directly.
+    /// This method then returns `Ok` immediately. See
+    /// [`Builder::hand_overs`](crate::Builder::hand_overs).
     ///
     /// # Errors
     ///
-    /// [`ReleaseError::NotHeld`] if the lock was over before: expired, or removed by somebody.
-    /// [`ReleaseError::NoQuorum`] if too few nodes answered: the keys there are gone when their ttl is over, or
-    /// earlier, as what was queued is still sent.
+    /// - [`ReleaseError::NotHeld`] if the lock had already expired or been deleted.
+    /// - [`ReleaseError::NoQuorum`] if too few nodes replied. Queued releases are still sent, and
+    ///   any keys that they do not reach expire with their TTL.
+    /// - [`ReleaseError::Closed`] if the locker is closed.
     ///
     /// # Blocking
     ///
-    /// For one round trip to the fastest quorum, at most for the node timeout.
+    /// Blocks for one round trip to the fastest quorum, at most for the node timeout.
+    #[doc(alias = "unlock")]
     pub fn release(self) -> Result<(), ReleaseError> {
         self.begin_release(Asker::Thread).wait()
     }
 
-    /// As [`release`](Self::release), as a future.
+    /// Starts releasing the lock, and returns a future for the result.
+    ///
+    /// This is the async version of [`release`](Self::release).
     ///
     /// # Cancel safety
     ///
-    /// Dropping it takes nothing back: the release is sent whether or not it is ever polled.
+    /// The release is sent even if the future is dropped or never polled.
     pub fn release_async(self) -> Release {
         self.begin_release(Asker::Task)
     }
 
-    /// Leaves the lock to another process, which [adopts](crate::LockRequest::adopt) it by this token: it is neither released
-    /// nor kept alive here any more, and ends with its ttl if nobody does.
+    /// Detaches the guard without releasing the lock, and returns the lock's token.
     ///
-    /// Returns at once. Nodes that are late to take the lock still get it, and an extension that is under way still sets its ttl,
-    /// though it be shorter than that of who adopts the lock meanwhile: [`Locker::flush`](crate::Locker::flush) waits for both,
-    /// and so does the drop of the last handle.
+    /// Another process can use the token to [adopt](crate::LockRequest::adopt) the lock. This
+    /// locker stops keeping the lock alive, so the lock expires with its TTL unless it is adopted.
+    ///
+    /// This method returns immediately, and commands already in flight still take effect. A slow
+    /// node can still grant the lock, and a pending extension can still set its TTL, even if that
+    /// overwrites a longer TTL set by the adopter. [`Locker::flush`](crate::Locker::flush) waits
+    /// for both kinds of command, and so does dropping the locker's last handle.
     ///
     /// # Examples
     ///
@@ -227,6 +267,7 @@ impl LockGuard {
     /// guard.release()?;
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[doc(alias("detach", "forget", "leak"))]
     pub fn into_token(mut self) -> Token {
         self.released = true;
         self.held.end(LostReason::Released);
@@ -234,41 +275,51 @@ impl LockGuard {
         self.token
     }
 
-    /// The name of what is locked; if that are [several](crate::Locker::lock_all), of the first.
+    /// Returns the name of the locked resource.
+    ///
+    /// For a [multi-resource lock](crate::Locker::lock_all), this is the first name in sorted
+    /// order.
     pub fn resource(&self) -> &[u8] {
         self.kind.first(self.names())
     }
 
-    /// The names of all that is locked.
+    /// Returns the names of all resources that this guard holds.
     pub fn resources(&self) -> impl Iterator<Item = &[u8]> {
         self.kind.each(self.names())
     }
 
-    /// The random value that stands in this lock's keys, in front of the [label](crate::Builder::label). It is also that of
-    /// guards before and after it, where the lock was [handed over](crate::Builder::hand_overs).
+    /// Returns the random token that identifies this lock on the nodes.
+    ///
+    /// The value of each key is the token followed by the [label](crate::Builder::label). If the
+    /// lock is [handed over](crate::Builder::hand_overs) within a locker, consecutive guards have
+    /// the same token.
     pub fn token(&self) -> &Token {
         &self.token
     }
 
-    /// Which of the [slots](crate::Locker::slots) this is, from 0, if it is one.
+    /// Returns the zero-based slot number if the lock came from
+    /// [`Locker::slots`](crate::Locker::slots), and `None` otherwise.
     pub fn slot(&self) -> Option<usize> {
         self.slot
     }
 
-    /// The number by which a store can tell this holder from earlier ones, if the request
-    /// [asked](crate::LockRequest::fencing) for one. It stays the same when the lock is extended.
+    /// Returns the lock's fencing token, if the request enabled
+    /// [fencing](crate::LockRequest::fencing).
+    ///
+    /// Extending the lock does not change the fencing token.
     pub fn fencing_token(&self) -> Option<FencingToken> {
         self.fencing_token
     }
 
-    /// Who voted what in the attempt that took the lock, and how long it took.
+    /// Returns the votes and the duration of the attempt that acquired the lock.
     ///
-    /// A node that had not answered when a quorum was there is [`Pending`](crate::Vote::Pending) in it.
+    /// A node that had not replied when the quorum was reached appears as
+    /// [`Vote::Pending`](crate::Vote::Pending).
     pub fn attempt(&self) -> &Attempt {
         &self.attempt
     }
 
-    /// What the nodes have said by now to this lock, and to its latest extension if there was one: for tests.
+    /// Returns the votes received so far for the acquisition and for the latest extension, if any.
     #[doc(hidden)]
     pub fn votes(&self) -> Option<(Attempt, Option<Attempt>)> {
         let (promise, answer) = Promise::new();
@@ -301,12 +352,13 @@ impl LockGuard {
         Release::new(self.handle.clone(), self.held.clone(), step)
     }
 
-    /// All of the [names](Kind::each), if there are several.
+    /// Returns the name of the locked resource, or the encoded list of names if there are several.
     fn names(&self) -> &[u8] {
         self.left.as_ref().unwrap_or(&self.held).resource()
     }
 
-    /// From now on it is not held, whoever is told of it and when.
+    /// Marks the lock as released, which fires its lost signal, and returns the message that
+    /// releases it on the nodes. If `is_awaited` is `true`, the message requests a result.
     fn let_go(&mut self, is_awaited: bool) -> Message {
         self.released = true;
         self.held.end(LostReason::Released);

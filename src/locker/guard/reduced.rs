@@ -1,4 +1,3 @@
-//! Guards that give up a part of what they hold: the right to write, or one of several resources.
 
 use std::time::Duration;
 
@@ -11,22 +10,26 @@ use crate::{
 };
 
 impl LockGuard {
-    /// Goes on for reading alone, with `ttl` from now, as if the lock had been asked for as [shared](crate::LockRequest::shared):
-    /// others may read from then on, and nobody writes in between. There is no way back but to release the lock and ask again, as
-    /// two who both waited for the other's end would wait for ever.
+    /// Converts an exclusive lock into a [shared](crate::LockRequest::shared) lock that expires
+    /// `ttl` from now, and returns the new validity.
     ///
-    /// Whatever this returns, its holder is one who reads. The fencing token is still that of the writer, below those of all
-    /// who read from now on.
+    /// Other readers can then acquire the lock, and no writer can acquire it in between. There is
+    /// no matching upgrade, because two readers that both waited to upgrade would deadlock. To
+    /// write again, release the lock and request a new one.
+    ///
+    /// After this call, treat the guard as a read lock even if the nodes did not confirm the
+    /// downgrade. The guard keeps the writer's fencing token, which is lower than those of all
+    /// later readers.
     ///
     /// # Errors
     ///
-    /// As [`extend`](Self::extend), and [`InvalidRequest::NotShared`] for a permit and for a lock on several resources.
-    /// If the ACL user lacks the permissions for shared locks, [`ExtendError::NoQuorum`] names them
-    /// and the lock stays exclusive.
+    /// Returns the same errors as [`extend`](Self::extend), and [`InvalidRequest::NotShared`] for a
+    /// permit or a multi-resource lock. If the ACL user lacks the permissions for shared locks,
+    /// [`ExtendError::NoQuorum`] names them and the lock stays exclusive.
     ///
     /// # Blocking
     ///
-    /// As [`extend`](Self::extend).
+    /// Blocks for one round trip, like [`extend`](Self::extend).
     ///
     /// # Examples
     ///
@@ -47,24 +50,32 @@ impl LockGuard {
         self.begin_downgrade(ttl, Asker::Thread)?.wait()
     }
 
-    /// As [`downgrade`](Self::downgrade), as a future.
+    /// Starts converting an exclusive lock into a shared lock, and returns a future for the new
+    /// validity.
+    ///
+    /// This is the async version of [`downgrade`](Self::downgrade).
     ///
     /// # Errors
     ///
-    /// [`InvalidRequest::NotShared`] at once; the others come by the future.
+    /// Returns [`InvalidRequest::NotShared`] immediately for a permit or a multi-resource lock. The
+    /// future yields all other errors.
     ///
     /// # Cancel safety
     ///
-    /// Dropping it takes nothing back: its holder is one who reads.
+    /// Dropping the future does not cancel the downgrade. Treat the guard as a read lock.
     pub fn downgrade_async(&mut self, ttl: Duration) -> Result<Extend, ExtendError> {
         self.begin_downgrade(ttl, Asker::Task)
     }
 
-    /// Gives up one of [several](crate::Locker::lock_all) resources, and keeps the others. Returns at once, as a drop does.
+    /// Releases one resource of a [multi-resource lock](crate::Locker::lock_all) and keeps the
+    /// others.
+    ///
+    /// This method does not wait for the nodes to reply.
     ///
     /// # Errors
     ///
-    /// [`InvalidRequest::NotOneOfSeveral`] if the lock is on no other, or not on this one.
+    /// Returns [`InvalidRequest::NotOneOfSeveral`] if `resource` is not part of the lock, or is its
+    /// only remaining resource.
     pub fn release_one(&mut self, resource: impl AsRef<[u8]>) -> Result<(), InvalidRequest> {
         let resource = resource.as_ref();
         let left = self.kind.others(self.names(), resource);
