@@ -72,13 +72,14 @@
 //! - [`manual::defaults`] lists every setting with its default and trade-offs.
 //!
 //! [Redlock algorithm]: https://redis.io/docs/latest/develop/clients/patterns/distributed-locks/
+//!
 #![doc = include_str!("manual/features.md")]
 // Reject doctests that drop a guard by accident.
 #![doc(test(attr(allow(unused), deny(unused_must_use))))]
 #![forbid(unsafe_code)]
 // Items that `internal` re-exports are `pub`, and are unreachable without that module.
 #![cfg_attr(not(feature = "internals"), allow(unreachable_pub))]
-#![cfg_attr(docsrs, feature(doc_cfg))] // on docs.rs each item says which feature it takes
+#![cfg_attr(docsrs, feature(doc_cfg))] // show required features on docs.rs
 
 #[cfg(not(unix))]
 compile_error!("quorlock is for Unix systems");

@@ -87,8 +87,8 @@ impl Attempt {
         self.refused() > 0 && self.failed() <= self.votes.len() - self.quorum()
     }
 
-    fn count(&self, is: impl Fn(&Vote) -> bool) -> usize {
-        self.votes.iter().filter(|vote| is(vote)).count()
+    fn count(&self, predicate: impl Fn(&Vote) -> bool) -> usize {
+        self.votes.iter().filter(|vote| predicate(vote)).count()
     }
 }
 
@@ -100,9 +100,9 @@ impl fmt::Display for Attempt {
             write!(f, ", {} refused", self.refused())?;
         }
         let taken: BTreeSet<_> = self.taken().map(|(_, resource)| resource).collect();
-        for (place, resource) in taken.into_iter().enumerate() {
-            let before = if place == 0 { " for" } else { "," };
-            write!(f, "{before} \"{}\"", resource.escape_ascii())?;
+        for (index, resource) in taken.into_iter().enumerate() {
+            let separator = if index == 0 { " for" } else { "," };
+            write!(f, "{separator} \"{}\"", resource.escape_ascii())?;
         }
         if self.failed() > 0 {
             write!(f, ", {} failed", self.failed())?;

@@ -99,7 +99,7 @@ impl std::error::Error for ConfigError {}
 /// Shortens user input for an error message to [`DISPLAY_CHARS_MAX`] characters and an ellipsis.
 // @rename truncated
 pub(crate) fn clipped(text: &str) -> Cow<'_, str> {
-    match text.char_indices().nth(SHOWN_MAX) {
+    match text.char_indices().nth(DISPLAY_CHARS_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]).into(),
         None => text.into(),
     }
@@ -107,7 +107,7 @@ pub(crate) fn clipped(text: &str) -> Cow<'_, str> {
 
 /// Maximum number of characters of user input in an error message. Enough for any realistic host
 /// name.
-const SHOWN_MAX: usize = 100;
+const DISPLAY_CHARS_MAX: usize = 100;
 
 /// Maximum number of nodes. Each extra node adds load and a potential straggler for little benefit,
 /// because seven nodes already tolerate three failures.

@@ -15,7 +15,7 @@ fn io() -> NodeError {
 }
 
 #[test]
-fn display_is_one_line_with_the_arithmetic_in_it() {
+fn display_is_one_line_with_vote_counts() {
     use Vote::*;
     let contended = || attempt(vec![Granted, Granted, Refused, Refused, Refused]);
     let failed = || {
@@ -29,7 +29,7 @@ fn display_is_one_line_with_the_arithmetic_in_it() {
     let refusals = "2 of 5 nodes granted, 3 refused (need 3) in 4.1ms";
     let second = Duration::from_secs(1);
     let no_quorum = ExtendError::NoQuorum { attempt: failed(), validity: second };
-    let shown: [(Box<dyn std::error::Error>, String); 12] = [
+    let cases: [(Box<dyn std::error::Error>, String); 12] = [
         (AcquireError::Closed.into(), "the locker is closed".into()),
         (AcquireError::Contended(contended()).into(), format!("contended: {refusals}")),
         (
@@ -63,13 +63,13 @@ fn display_is_one_line_with_the_arithmetic_in_it() {
         ),
         (ReleaseError::NoQuorum(failed()).into(), format!("release not confirmed: {failures}")),
     ];
-    for (error, expected) in shown {
+    for (error, expected) in cases {
         assert_eq!(error.to_string(), expected);
     }
 }
 
 #[test]
-fn refusals_of_several_resources_name_those_that_are_taken() {
+fn multi_resource_refusal_names_the_locked_resources() {
     use Vote::*;
     let taken = [(0, "b"), (1, "a\n"), (2, "b")].map(|(node, name)| (node, name.as_bytes().into()));
     let taken = Some(taken.into());
@@ -79,7 +79,7 @@ fn refusals_of_several_resources_name_those_that_are_taken() {
 }
 
 #[test]
-fn errors_of_groups_name_the_group() {
+fn group_error_names_the_group() {
     let down = ConnectError::NoQuorum(attempt(vec![Vote::Granted, Vote::Failed(io())]));
     let down = ConnectError::Group { group: "b".into(), error: down.into() };
     assert_eq!(
@@ -90,7 +90,7 @@ fn errors_of_groups_name_the_group() {
 }
 
 #[test]
-fn contention_is_told_from_failing_nodes() {
+fn contention_is_distinguished_from_node_failures() {
     use Vote::*;
     let refused = || attempt(vec![Refused, Refused, Granted]);
     let failed = || attempt(vec![Refused, Failed(io()), Failed(io())]);
@@ -102,7 +102,7 @@ fn contention_is_told_from_failing_nodes() {
 }
 
 #[test]
-fn io_errors_keep_the_kinds_apart() {
+fn acquire_errors_map_to_io_error_kinds() {
     use Vote::*;
     let attempt = || attempt(vec![Refused]);
     for (error, kind) in [
@@ -181,24 +181,24 @@ fn all_errors() -> Vec<Box<dyn std::error::Error>> {
 #[test]
 fn no_error_repeats_its_source() {
     for error in all_errors() {
-        let mut said = error.to_string();
+        let mut message = error.to_string();
         let mut next = error.source();
         while let Some(source) = next {
             let text = source.to_string();
-            assert!(!said.contains(&text), "{said:?} says {text:?}");
-            said = text;
+            assert!(!message.contains(&text), "{message:?} repeats {text:?}");
+            message = text;
             next = source.source();
         }
     }
 }
 
 #[test]
-fn errors_are_small_and_go_anywhere() {
-    fn goes_anywhere<T: Send + Sync + Clone + 'static>() {}
-    goes_anywhere::<AcquireError>();
-    goes_anywhere::<ExtendError>();
-    goes_anywhere::<ReleaseError>();
-    goes_anywhere::<ConnectError>();
+fn errors_are_small_send_sync_and_clone() {
+    fn assert_send_sync_clone<T: Send + Sync + Clone + 'static>() {}
+    assert_send_sync_clone::<AcquireError>();
+    assert_send_sync_clone::<ExtendError>();
+    assert_send_sync_clone::<ReleaseError>();
+    assert_send_sync_clone::<ConnectError>();
     assert!(size_of::<AcquireError>() <= 32, "{}", size_of::<AcquireError>());
     assert!(size_of::<ReleaseError>() <= 16, "{}", size_of::<ReleaseError>());
 }

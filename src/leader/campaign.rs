@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use super::term::Term;
+use super::Term;
 use crate::{
     error::AcquireError,
     lock_request::LockRequest,
@@ -24,6 +24,7 @@ use crate::{
     service::{Completion, Promise},
 };
 
+/// A candidate's repeated attempts to acquire and hold the lock of `request`.
 #[derive(Debug)]
 pub(super) struct Campaign {
     request: LockRequest<'static, Locker>,
@@ -38,34 +39,37 @@ pub(super) type Outcome = Result<Term, AcquireError>;
 struct State {
     stage: Stage,
     /// Callers that are waiting for the next outcome.
-    waiting: Vec<Promise<Outcome>>,
+    waiters: Vec<Promise<Outcome>>,
 }
 
 #[derive(Debug)]
 enum Stage {
-    Asking(Acquire),
+    /// The candidate is waiting for the lock.
+    Acquiring(Acquire),
+    /// The candidate holds the lock and is waiting for its loss.
     Leading(Box<LockGuard>, Lost),
     /// The thread that ran the last step is about to start a new acquisition.
-    Between,
+    Restarting,
     /// The candidate has resigned or the locker is closed.
-    Over,
+    Ended,
 }
 
 impl Campaign {
     pub(super) fn begin(request: LockRequest<'static, Locker>) -> Arc<Self> {
-        let state = Mutex::new(State { stage: Stage::Between, waiting: Vec::new() });
+        let state = Mutex::new(State { stage: Stage::Restarting, waiters: Vec::new() });
         let campaign = Arc::new(Self { request, state });
-        campaign.ask(Duration::ZERO);
+        campaign.acquire(Duration::ZERO);
         campaign.advance();
         campaign
     }
 
+    /// Ends the campaign, which releases the lock or cancels the acquisition.
     pub(super) fn end(&self) {
         let mut state = self.state();
-        let (stage, waiting) =
-            (mem::replace(&mut state.stage, Stage::Over), mem::take(&mut state.waiting));
+        let (stage, waiters) =
+            (mem::replace(&mut state.stage, Stage::Ended), mem::take(&mut state.waiters));
         drop(state);
-        drop((stage, waiting));
+        drop((stage, waiters));
     }
 
     pub(super) fn term(&self) -> Option<Term> {
@@ -75,21 +79,21 @@ impl Campaign {
     /// Returns a completion that yields the current term if this candidate leads, and the next
     /// outcome otherwise.
     pub(super) fn outcome(&self) -> Arc<Completion<Outcome>> {
-        let (promise, answer) = Promise::new();
+        let (promise, completion) = Promise::new();
         let mut state = self.state();
         match state.stage.term() {
             Some(term) => promise.complete(Ok(term)),
             // Dropping the promise signals to the caller that there will be no outcome.
-            None if matches!(state.stage, Stage::Over) => {}
+            None if matches!(state.stage, Stage::Ended) => {}
             None => {
-                let all = mem::take(&mut state.waiting).into_iter().chain([promise]);
-                let (awaited, forgotten): (_, Vec<_>) = all.partition(Promise::is_awaited);
-                state.waiting = awaited;
+                let all = mem::take(&mut state.waiters).into_iter().chain([promise]);
+                let (awaited, abandoned): (_, Vec<_>) = all.partition(Promise::is_awaited);
+                state.waiters = awaited;
                 drop(state);
-                drop(forgotten);
+                drop(abandoned);
             }
         }
-        answer
+        completion
     }
 
     /// Runs the state machine until it has to wait. The pending future wakes the campaign again.
@@ -98,53 +102,59 @@ impl Campaign {
         while self.step(&mut Context::from_waker(&waker)).is_ready() {}
     }
 
+    /// Polls the current stage. Returns `Ready` if the stage has changed.
     fn step(&self, context: &mut Context<'_>) -> Poll<()> {
         let mut state = self.state();
         match &mut state.stage {
-            Stage::Asking(acquire) => {
+            Stage::Acquiring(acquire) => {
                 let result = ready!(Pin::new(acquire).poll(context));
-                self.settled(state, result);
+                self.handle_result(state, result);
             }
             Stage::Leading(_, lost) => {
                 ready!(Pin::new(lost).poll(context));
-                let lost = mem::replace(&mut state.stage, Stage::Between);
+                let lost = mem::replace(&mut state.stage, Stage::Restarting);
                 drop(state);
                 // Dropping the guard releases any keys that remain on the nodes.
                 drop(lost);
-                self.ask(Duration::ZERO);
+                self.acquire(Duration::ZERO);
             }
-            Stage::Between | Stage::Over => return Poll::Pending,
+            Stage::Restarting | Stage::Ended => return Poll::Pending,
         }
         Poll::Ready(())
     }
 
-    fn settled(&self, mut state: MutexGuard<'_, State>, result: Result<LockGuard, AcquireError>) {
+    /// Handles the result of an acquisition: moves to the next stage and notifies the waiters.
+    fn handle_result(
+        &self,
+        mut state: MutexGuard<'_, State>,
+        result: Result<LockGuard, AcquireError>,
+    ) {
         let (stage, outcome) = match result {
             Ok(guard) => {
-                let (term, lost) = (Term::of(&guard), guard.lost_signal().lost());
+                let (term, lost) = (Term::from_guard(&guard), guard.lost_signal().lost());
                 (Stage::Leading(Box::new(guard), lost), Ok(term))
             }
-            Err(AcquireError::Closed) => (Stage::Over, Err(AcquireError::Closed)),
-            Err(error) => (Stage::Between, Err(error)),
+            Err(AcquireError::Closed) => (Stage::Ended, Err(AcquireError::Closed)),
+            Err(error) => (Stage::Restarting, Err(error)),
         };
-        let is_to_ask = matches!(stage, Stage::Between);
-        let asked = mem::replace(&mut state.stage, stage);
-        let waiting = mem::take(&mut state.waiting);
+        let should_retry = matches!(stage, Stage::Restarting);
+        let previous = mem::replace(&mut state.stage, stage);
+        let waiters = mem::take(&mut state.waiters);
         drop(state);
-        drop(asked);
-        waiting.into_iter().for_each(|promise| promise.complete(outcome.clone()));
-        if is_to_ask {
-            self.ask(REST);
+        drop(previous);
+        waiters.into_iter().for_each(|promise| promise.complete(outcome.clone()));
+        if should_retry {
+            self.acquire(RETRY_DELAY);
         }
     }
 
     /// Starts acquiring the lock after `delay`. Cancels the acquisition if the campaign has ended
     /// in the meantime.
-    fn ask(&self, rest: Duration) {
-        let acquire = self.request.clone().rest(rest).acquire_apart();
+    fn acquire(&self, delay: Duration) {
+        let acquire = self.request.clone().delay(delay).acquire_in_own_span();
         let mut state = self.state();
-        if matches!(state.stage, Stage::Between) {
-            state.stage = Stage::Asking(acquire);
+        if matches!(state.stage, Stage::Restarting) {
+            state.stage = Stage::Acquiring(acquire);
         } else {
             drop(state);
             drop(acquire);
@@ -159,7 +169,7 @@ impl Campaign {
 impl Stage {
     fn term(&self) -> Option<Term> {
         match self {
-            Self::Leading(guard, _) if guard.is_valid() => Some(Term::of(guard)),
+            Self::Leading(guard, _) if guard.is_valid() => Some(Term::from_guard(guard)),
             _ => None,
         }
     }
@@ -173,4 +183,4 @@ impl Wake for Campaign {
 
 /// Delay before retrying a failed acquisition. A campaign has no timeout, so it fails only on
 /// permanent node errors, which take an operator time to fix.
-const REST: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);

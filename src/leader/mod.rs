@@ -1,17 +1,16 @@
 //! Leader election, in which the process that holds a kept-alive lock is the leader.
 
 mod campaign;
-mod term;
 
 use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
 
 use self::campaign::Campaign;
-pub use self::term::Term;
 use crate::{
     error::{AcquireError, InvalidRequest},
     lock_request::LockRequest,
-    locker::Locker,
+    locker::{LockGuard, Locker, LostSignal},
     redlock::wire::kind::Kind,
+    types::fencing::FencingToken,
 };
 
 /// A candidate in a leader election.
@@ -52,22 +51,22 @@ use crate::{
 /// use std::time::Duration;
 /// use quorlock::Locker;
 ///
-/// let patience = Duration::from_secs(10);
+/// let timeout = Duration::from_secs(10);
 /// let (ann, bob) = (Locker::connect(&urls)?, Locker::connect(&urls)?);
 /// let ann = ann.lock("scheduler").ttl(Duration::from_secs(5)).campaign()?;
-/// let first = ann.elected(patience)?;
+/// let first = ann.elected(timeout)?;
 ///
 /// let bob = bob.lock("scheduler").ttl(Duration::from_secs(5)).campaign()?;
 /// assert!(ann.is_leader() && !bob.is_leader());
 ///
 /// drop(ann);
-/// let second = bob.elected(patience)?;
+/// let second = bob.elected(timeout)?;
 /// assert!(first.lost_signal().is_lost());
 /// assert!(second.fencing_token() > first.fencing_token());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// As a task that does its work only while it leads:
+/// A task that does its work only while it is the leader:
 ///
 /// ```
 /// # async fn serve(_: quorlock::FencingToken) {}
@@ -76,7 +75,7 @@ use crate::{
 ///     let term = leader.elected_async().await?;
 ///     let work = serve(term.fencing_token());
 ///     if let Err(reason) = term.lost_signal().run(work).await {
-///         eprintln!("leads no longer: {reason}");
+///         eprintln!("lost leadership: {reason}");
 ///     }
 /// }
 /// # }
@@ -101,11 +100,11 @@ impl LockRequest<'static, Locker> {
     /// [shared](Self::shared). Node failures are reported later, by [`Leader::elected`].
     #[doc(alias("leader_election", "elect"))]
     pub fn campaign(self) -> Result<Leader, InvalidRequest> {
-        if self.released_as() == Kind::Shared {
+        if self.release_kind() == Kind::Shared {
             return Err(InvalidRequest::NotShared);
         }
-        let request = self.for_good();
-        request.single(&request.locker.config())?;
+        let request = self.for_election();
+        request.single_attempt_spec(&request.locker.config())?;
         Ok(Leader { campaign: Campaign::begin(request) })
     }
 }
@@ -164,5 +163,33 @@ impl Leader {
 impl Drop for Leader {
     fn drop(&mut self) {
         self.campaign.end();
+    }
+}
+
+/// One uninterrupted period of leadership.
+///
+/// Returned by [`Leader::elected`] and [`Leader::term`].
+#[derive(Clone, Debug)]
+pub struct Term {
+    fencing_token: FencingToken,
+    lost: LostSignal,
+}
+
+impl Term {
+    fn from_guard(guard: &LockGuard) -> Self {
+        let fencing_token = guard.fencing_token().expect("campaigns always enable fencing");
+        Self { fencing_token, lost: guard.lost_signal() }
+    }
+
+    /// Returns the term's fencing token, which is higher than those of all earlier terms.
+    ///
+    /// A store can use it to reject writes from former leaders.
+    pub fn fencing_token(&self) -> FencingToken {
+        self.fencing_token
+    }
+
+    /// Returns a signal that fires when this term ends.
+    pub fn lost_signal(&self) -> LostSignal {
+        self.lost.clone()
     }
 }

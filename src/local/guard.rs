@@ -2,18 +2,18 @@
 
 use std::{cell::Cell, fmt, mem, rc::Rc, time::Duration};
 
-use super::shared::Shared;
+use super::Shared;
 use crate::{
     driver::clock,
     error::{Attempt, ExtendError, InvalidRequest, LostReason, ReleaseError},
+    lock_request::GuardState,
     redlock::{
         engine::{Event, Grant},
         lease::Ownership,
-        util::ids::LeaseId,
         wire::kind::Kind,
     },
     telemetry::{Step, Trail},
-    types::{fencing::FencingToken, time::Time, token::Token, ttl::Ttl},
+    types::{fencing::FencingToken, time::Time, token::Token},
 };
 
 /// A guard for a lock held through a [`LocalLocker`](crate::LocalLocker). Dropping it releases the
@@ -36,42 +36,22 @@ use crate::{
 #[must_use = "if unused the lock is released immediately"]
 pub struct LocalGuard {
     shared: Rc<Shared>,
-    lease: LeaseId,
-    kind: Kind,
-    slot: Option<usize>,
+    state: GuardState,
     /// The resource name, or the encoded list of names if there are several. On drop, the buffer
     /// returns to the locker's pool for the next guard.
     resource: Vec<u8>,
-    token: Token,
     valid_until: Cell<Time>,
-    fencing_token: Option<FencingToken>,
-    attempt: Attempt,
     /// The lock's telemetry. `None` once the lock has been reported as released or lost.
     trail: Cell<Option<Trail>>,
-    at_least: Ttl,
-    released: bool,
 }
 
 impl LocalGuard {
     pub(super) fn new(shared: Rc<Shared>, resource: &[u8], grant: Grant, trail: Trail) -> Self {
-        let Grant { lease, kind, slot, token, valid_until, fencing_token, attempt, .. } = grant;
-        let valid_until = Cell::new(valid_until);
+        let valid_until = Cell::new(grant.valid_until);
         let mut buffer = shared.buffers.borrow_mut().pop().unwrap_or_default();
         buffer.extend_from_slice(resource);
-        Self {
-            shared,
-            lease,
-            kind,
-            slot,
-            resource: buffer,
-            token,
-            valid_until,
-            fencing_token,
-            attempt,
-            trail: Cell::new(Some(trail)),
-            at_least: Ttl::NONE,
-            released: false,
-        }
+        let (state, trail) = (GuardState::new(grant), Cell::new(Some(trail)));
+        Self { shared, state, resource: buffer, valid_until, trail }
     }
 
     /// Returns how much longer the lock can be relied on.
@@ -113,7 +93,7 @@ impl LocalGuard {
     /// remaining validity.
     #[doc(alias("renew", "refresh"))]
     pub fn extend(&self, ttl: Duration) -> Result<Duration, ExtendError> {
-        self.extend_as(ttl, false)
+        self.extend_and_report(ttl, false)
     }
 
     /// Converts an exclusive lock into a [shared](crate::LockRequest::shared) lock that expires
@@ -130,24 +110,24 @@ impl LocalGuard {
     ///
     /// Blocks for one round trip, like [`extend`](Self::extend).
     pub fn downgrade(&mut self, ttl: Duration) -> Result<Duration, ExtendError> {
-        if !self.kind.can_be_shared() {
-            return Err(ExtendError::InvalidRequest(InvalidRequest::NotShared));
-        }
-        self.kind = Kind::Shared;
-        self.extend_as(ttl, true)
+        self.state.downgrade()?;
+        self.extend_and_report(ttl, true)
     }
 
-    fn extend_as(&self, ttl: Duration, shares: bool) -> Result<Duration, ExtendError> {
+    /// Extends the lock, or downgrades it if `downgrade` is set, and reports the outcome to tracing
+    /// and metrics.
+    fn extend_and_report(&self, ttl: Duration, downgrade: bool) -> Result<Duration, ExtendError> {
         let mut step = Step::extend(&self.shared.config.naming, self.resource());
-        let result = self.ask_for(ttl, shares);
+        let result = self.run_extension(ttl, downgrade);
         step.end(&result);
         if let Some(reason) = result.as_ref().err().and_then(ExtendError::loss) {
-            self.ended(|| reason);
+            self.report_end(|| reason);
         }
         result
     }
 
-    fn ask_for(&self, ttl: Duration, shares: bool) -> Result<Duration, ExtendError> {
+    /// Sends an extension and runs the event loop until it has a result.
+    fn run_extension(&self, ttl: Duration, downgrade: bool) -> Result<Duration, ExtendError> {
         let config = &self.shared.config;
         let ttl = config.parse_ttl(ttl).map_err(ExtendError::InvalidRequest)?;
         if !self.is_valid() {
@@ -159,17 +139,18 @@ impl LocalGuard {
         }
         driver.resume();
         let node_timeout = config.node_timeout_for(ttl.duration());
-        if shares {
-            driver.engine().downgrade(clock::now(), self.lease)?;
+        if downgrade {
+            driver.engine().downgrade(clock::now(), self.state.lease)?;
         }
-        let begun = driver.engine().extend(clock::now(), self.lease, ttl, node_timeout);
+        let started = driver.engine().extend(clock::now(), self.state.lease, ttl, node_timeout);
         // Update the validity before anything is written. A node may apply a shorter TTL even if
         // its reply never arrives, and the nodes may have denied the lock since the last call.
-        self.valid_until.set(driver.engine().valid_until(self.lease));
-        begun?;
-        let event = driver
-            .run(|event| matches!(event, Event::Extended { lease, .. } if *lease == self.lease));
-        self.valid_until.set(driver.engine().valid_until(self.lease));
+        self.valid_until.set(driver.engine().valid_until(self.state.lease));
+        started?;
+        let event = driver.run(
+            |event| matches!(event, Event::Extended { lease, .. } if *lease == self.state.lease),
+        );
+        self.valid_until.set(driver.engine().valid_until(self.state.lease));
         match event {
             Event::Extended { result: Ok(_), .. } => Ok(self.validity()),
             Event::Extended { result: Err(error), .. } => Err(error),
@@ -211,7 +192,7 @@ impl LocalGuard {
     /// ```
     #[doc(alias("min_hold", "lock_at_least_for"))]
     pub fn at_least(&mut self, hold: Duration) -> Result<(), InvalidRequest> {
-        self.at_least = self.shared.config.parse_at_least(hold)?;
+        self.state.at_least = self.shared.config.parse_at_least(hold)?;
         Ok(())
     }
 
@@ -234,20 +215,22 @@ impl LocalGuard {
     #[doc(alias = "unlock")]
     pub fn release(mut self) -> Result<(), ReleaseError> {
         let mut step = Step::release(&self.shared.config.naming, self.resource());
-        let result = self.give_back();
+        let result = self.run_release();
         step.end(&result);
         result
     }
 
-    fn give_back(&mut self) -> Result<(), ReleaseError> {
-        self.released = true;
-        self.given_up();
+    /// Sends the release and runs the event loop until it has a result.
+    fn run_release(&mut self) -> Result<(), ReleaseError> {
+        self.state.released = true;
+        self.report_release();
         let mut driver = self.shared.driver.borrow_mut();
         if driver.is_foreign() {
             return Err(ReleaseError::Closed);
         }
         driver.resume();
-        let released = driver.engine().let_go(clock::now(), self.lease, self.own(), true);
+        let released =
+            driver.engine().let_go(clock::now(), self.state.lease, self.ownership(), true);
         let event = driver
             .run(|event| matches!(event, Event::Released { lease, .. } if *lease == released));
         match event {
@@ -267,12 +250,12 @@ impl LocalGuard {
     /// only remaining resource.
     pub fn release_one(&mut self, resource: impl AsRef<[u8]>) -> Result<(), InvalidRequest> {
         let resource = resource.as_ref();
-        let left = self.kind.others(&self.resource, resource);
-        self.resource = left.ok_or(InvalidRequest::NotOneOfSeveral)?;
+        let remaining = self.state.kind.others(&self.resource, resource);
+        self.resource = remaining.ok_or(InvalidRequest::NotOneOfSeveral)?;
         let mut driver = self.shared.driver.borrow_mut();
         if !driver.is_foreign() {
-            let one = Ownership { kind: Kind::Exclusive, resource, ..self.own() };
-            driver.engine().release_one(clock::now(), self.lease, one);
+            let one = Ownership { kind: Kind::Exclusive, resource, ..self.ownership() };
+            driver.engine().release_one(clock::now(), self.state.lease, one);
             driver.flush();
         }
         Ok(())
@@ -284,13 +267,13 @@ impl LocalGuard {
     /// [`LockGuard::into_token`](crate::LockGuard::into_token) for details.
     #[doc(alias("detach", "forget", "leak"))]
     pub fn into_token(mut self) -> Token {
-        self.released = true;
-        self.given_up();
+        self.state.released = true;
+        self.report_release();
         let mut driver = self.shared.driver.borrow_mut();
         if !driver.is_foreign() {
-            driver.engine().leave(clock::now(), self.lease);
+            driver.engine().leave(clock::now(), self.state.lease);
         }
-        self.token
+        self.state.token
     }
 
     /// Returns the name of the locked resource.
@@ -298,25 +281,25 @@ impl LocalGuard {
     /// For a [multi-resource lock](crate::LocalLocker::lock_all), this is the first name in sorted
     /// order.
     pub fn resource(&self) -> &[u8] {
-        self.kind.first(&self.resource)
+        self.state.kind.first(&self.resource)
     }
 
     /// Returns the names of all resources that this guard holds.
     pub fn resources(&self) -> impl Iterator<Item = &[u8]> {
-        self.kind.each(&self.resource)
+        self.state.kind.each(&self.resource)
     }
 
     /// Returns the random token that identifies this lock on the nodes.
     ///
     /// The value of each key is the token followed by the [label](crate::Builder::label).
     pub fn token(&self) -> &Token {
-        &self.token
+        &self.state.token
     }
 
     /// Returns the zero-based slot number if the lock came from
     /// [`LocalLocker::slots`](crate::LocalLocker::slots), and `None` otherwise.
     pub fn slot(&self) -> Option<usize> {
-        self.slot
+        self.state.slot
     }
 
     /// Returns the lock's fencing token, if the request enabled
@@ -324,7 +307,7 @@ impl LocalGuard {
     ///
     /// Extending the lock does not change the fencing token.
     pub fn fencing_token(&self) -> Option<FencingToken> {
-        self.fencing_token
+        self.state.fencing_token
     }
 
     /// Returns the votes and the duration of the attempt that acquired the lock.
@@ -332,47 +315,49 @@ impl LocalGuard {
     /// A node that had not replied when the quorum was reached appears as
     /// [`Vote::Pending`](crate::Vote::Pending).
     pub fn attempt(&self) -> &Attempt {
-        &self.attempt
+        &self.state.attempt
     }
-}
 
-impl LocalGuard {
     /// Reports the end of the lock to tracing and metrics. Only the first call has an effect.
-    fn ended(&self, reason: impl Fn() -> LostReason) {
+    fn report_end(&self, reason: impl Fn() -> LostReason) {
         self.trail.take().into_iter().for_each(|trail| trail.ended(&reason));
     }
 
     /// Reports the lock to tracing and metrics as released, or as expired if its validity has
     /// already ended. No background thread watches a local lock, so an expiry may not have been
     /// reported yet.
-    fn given_up(&self) {
-        self.ended(|| if self.is_valid() { LostReason::Released } else { LostReason::Expired });
+    fn report_release(&self) {
+        self.report_end(
+            || if self.is_valid() { LostReason::Released } else { LostReason::Expired },
+        );
     }
 
     /// Queues the release and writes as much of it as the sockets accept without blocking.
-    fn let_go(&self) {
+    fn queue_release(&self) {
         // The driver is already borrowed only if a panic inside it is unwinding through this drop.
         let driver = self.shared.driver.try_borrow_mut();
         let Some(mut driver) = driver.ok().filter(|driver| !driver.is_foreign()) else {
             return self.trail.take().map_or((), Trail::forget);
         };
         let _step = Step::release(&self.shared.config.naming, self.resource());
-        driver.engine().let_go(clock::now(), self.lease, self.own(), false);
+        driver.engine().let_go(clock::now(), self.state.lease, self.ownership(), false);
         driver.flush();
-        self.given_up();
+        self.report_release();
     }
 
-    fn own(&self) -> Ownership<'_> {
-        let &Self { kind, ref resource, token, at_least, .. } = self;
+    /// Returns the data that the engine needs to release this lock, even if it has already
+    /// discarded the lease.
+    fn ownership(&self) -> Ownership<'_> {
+        let GuardState { kind, token, at_least, .. } = self.state;
         let node_timeout = self.shared.config.release_timeout();
-        Ownership { kind, resource, token, node_timeout, at_least }
+        Ownership { kind, resource: &self.resource, token, node_timeout, at_least }
     }
 }
 
 impl Drop for LocalGuard {
     fn drop(&mut self) {
-        if !self.released {
-            self.let_go();
+        if !self.state.released {
+            self.queue_release();
         }
         self.resource.clear();
         self.shared.buffers.borrow_mut().push(mem::take(&mut self.resource));
@@ -381,11 +366,6 @@ impl Drop for LocalGuard {
 
 impl fmt::Debug for LocalGuard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LocalGuard")
-            .field("token", &self.token)
-            .field("fencing_token", &self.fencing_token)
-            .field("validity", &self.validity())
-            .field("attempt", &self.attempt)
-            .finish()
+        self.state.debug("LocalGuard", self.validity(), f)
     }
 }

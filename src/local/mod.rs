@@ -2,15 +2,13 @@
 
 mod guard;
 mod request;
-mod shared;
 
-use std::{cell::RefCell, fmt, rc::Rc, time::Duration};
+use std::{cell::RefCell, fmt, rc::Rc, sync::Arc, time::Duration};
 
 pub use self::guard::LocalGuard;
-use self::shared::Shared;
 use crate::{
-    config::{Builder, Credentials},
-    driver::{IoCounts, clock, connect},
+    config::{Builder, Config, Credentials},
+    driver::{Driver, clock, connect},
     error::{ConfigError, ConnectError},
     lock_request::LockRequest,
     telemetry::Step,
@@ -50,7 +48,7 @@ use crate::{
 /// let guard = locker.lock("orders/42").ttl(Duration::from_secs(10)).try_acquire()?;
 /// assert!(guard.is_valid());
 ///
-/// // Nobody else gets it meanwhile, and we know who said so.
+/// // A second request fails while the lock is held.
 /// let error = locker.lock("orders/42").try_acquire().unwrap_err();
 /// assert!(error.is_contended());
 ///
@@ -112,7 +110,7 @@ impl LocalLocker {
         &self,
         resources: impl IntoIterator<Item: Into<Resource<'n>>>,
     ) -> LockRequest<'static, Self> {
-        LockRequest::several(self.clone(), resources)
+        LockRequest::multi_resource(self.clone(), resources)
     }
 
     /// Creates a request for one permit of the semaphore `name`.
@@ -208,7 +206,7 @@ impl LocalLocker {
         user: impl Into<Vec<u8>>,
         password: impl Into<Vec<u8>>,
     ) -> Result<(), ConfigError> {
-        self.log_in(None, &Credentials::parse(user.into(), password.into())?);
+        self.apply_credentials(None, &Credentials::parse(user.into(), password.into())?);
         Ok(())
     }
 
@@ -227,11 +225,12 @@ impl LocalLocker {
         password: impl Into<Vec<u8>>,
     ) -> Result<(), ConfigError> {
         let credentials = Credentials::parse(user.into(), password.into())?;
-        self.log_in(Some(self.shared.config.place_of(node)?), &credentials);
+        self.apply_credentials(Some(self.shared.config.place_of(node)?), &credentials);
         Ok(())
     }
 
-    fn log_in(&self, node: Option<usize>, credentials: &Credentials) {
+    /// Sets the credentials of the node with index `node`, or of all nodes if it is `None`.
+    fn apply_credentials(&self, node: Option<usize>, credentials: &Credentials) {
         let mut driver = self.shared.driver.borrow_mut();
         if !driver.is_foreign() {
             driver.set_credentials(node, credentials);
@@ -241,13 +240,15 @@ impl LocalLocker {
 
     /// Returns the number of I/O system calls made so far.
     #[doc(hidden)]
-    pub fn io_counts(&self) -> IoCounts {
+    #[cfg(feature = "internals")]
+    pub fn io_counts(&self) -> crate::driver::IoCounts {
         self.shared.driver.borrow().counts()
     }
 
     /// Returns the number of replies that arrived after their operation had ended, and the number
     /// of connections closed because of an unexpected reply.
     #[doc(hidden)]
+    #[cfg(feature = "internals")]
     pub fn reply_counts(&self) -> (u64, u64) {
         let mut driver = self.shared.driver.borrow_mut();
         let counts = driver.engine().counts();
@@ -289,5 +290,29 @@ impl Builder {
 impl fmt::Debug for LocalLocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LocalLocker").field("nodes", &self.shared.names).finish()
+    }
+}
+
+/// The state that a [`LocalLocker`] shares with its clones and guards. Dropping it waits for
+/// pending releases, for at most the linger time.
+struct Shared {
+    config: Config,
+    names: Arc<[Box<str>]>,
+    driver: RefCell<Driver>,
+    /// Pool of buffers for the guards' resource names, so that acquiring a lock does not allocate.
+    buffers: RefCell<Vec<Vec<u8>>>,
+}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        let driver = self.driver.get_mut();
+        if driver.is_foreign() {
+            return driver.keep_quiet();
+        }
+        let deadline = clock::now().after(self.config.linger);
+        driver.expedite_releases(clock::now(), deadline);
+        while driver.engine().is_owed() && clock::now() < deadline {
+            driver.turn(Some(deadline));
+        }
     }
 }

@@ -32,7 +32,7 @@ impl LockRequest<'_, LocalLocker> {
     /// doubles both.
     #[doc(alias = "try_lock")]
     pub fn try_acquire(self) -> Result<LocalGuard, AcquireError> {
-        let spec = self.single(&self.locker.shared.config);
+        let spec = self.single_attempt_spec(&self.locker.shared.config);
         self.locker.acquire(spec.map_err(AcquireError::InvalidRequest)?)
     }
 
@@ -58,12 +58,10 @@ impl LockRequest<'_, LocalLocker> {
     ///
     /// Blocks until the lock is acquired or the request fails.
     pub fn acquire(self) -> Result<LocalGuard, AcquireError> {
-        let spec = self.repeated(&self.locker.shared.config, clock::now());
+        let spec = self.waiting_spec(&self.locker.shared.config, clock::now());
         self.locker.acquire(spec.map_err(AcquireError::InvalidRequest)?)
     }
-}
 
-impl LockRequest<'_, LocalLocker> {
     /// Takes over a lock that another process acquired and [detached](LocalGuard::into_token).
     ///
     /// If the lock with this `token` is still held, its TTL is reset to this request's TTL, and an
@@ -80,12 +78,13 @@ impl LockRequest<'_, LocalLocker> {
     ///
     /// Blocks for one round trip to the fastest quorum, at most for the node timeout.
     pub fn adopt(self, token: &Token) -> Result<LocalGuard, AcquireError> {
-        let spec = self.adoption(&self.locker.shared.config, token);
+        let spec = self.adoption_spec(&self.locker.shared.config, token);
         self.locker.acquire(spec.map_err(AcquireError::InvalidRequest)?)
     }
 }
 
 impl LocalLocker {
+    /// Submits `spec` and runs the event loop until the request succeeds or fails.
     fn acquire(&self, spec: Spec<'_>) -> Result<LocalGuard, AcquireError> {
         let mut driver = self.shared.driver.borrow_mut();
         if driver.is_foreign() {
@@ -100,8 +99,8 @@ impl LocalLocker {
                 trail.attempted(attempt);
                 false
             }
-            Event::Acquired { request: of, .. } | Event::NotAcquired { request: of, .. } => {
-                *of == request
+            Event::Acquired { request: id, .. } | Event::NotAcquired { request: id, .. } => {
+                *id == request
             }
             _ => false,
         });

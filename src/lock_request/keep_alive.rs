@@ -51,8 +51,8 @@ impl KeepAlive {
     /// The interval must be greater than zero and shorter than the lock's validity. The default
     /// leaves time to retry a failed extension several times.
     #[doc(alias = "interval")]
-    pub const fn every(mut self, step: Duration) -> Self {
-        self.every = Some(step);
+    pub const fn every(mut self, interval: Duration) -> Self {
+        self.every = Some(interval);
         self
     }
 
@@ -67,6 +67,7 @@ impl KeepAlive {
         self
     }
 
+    /// Validates the settings for a lock with this `ttl`, and returns the extension schedule.
     pub(crate) fn parse(self, ttl: Ttl, drift: Drift) -> Result<Steps, InvalidRequest> {
         let every = self.every.unwrap_or_else(|| ttl.duration() / 3);
         if every.is_zero() || every >= ttl.validity(drift) {

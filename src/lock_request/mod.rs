@@ -2,10 +2,12 @@
 //!
 //! This module performs no I/O. Each locker implements the acquire methods in its own module.
 
+mod guard_state;
 mod keep_alive;
 
 use std::time::{Duration, Instant};
 
+pub(crate) use self::guard_state::GuardState;
 pub use self::keep_alive::KeepAlive;
 use crate::{
     config::{Config, NodeConfig, RetryPolicy},
@@ -57,13 +59,15 @@ pub struct LockRequest<'a, L> {
     permits: u32,
     ttl: Option<Duration>,
     wait: Option<Wait>,
-    rest: Duration,
+    /// The delay before the first attempt.
+    delay: Duration,
     retry: Option<RetryPolicy>,
     min_validity: Duration,
     keep_alive: Option<KeepAlive>,
     fencing: Fencing,
 }
 
+/// How long a request waits for its lock: a timeout or a deadline.
 #[derive(Clone, Copy, Debug)]
 enum Wait {
     For(Duration),
@@ -80,7 +84,7 @@ impl<'a, L> LockRequest<'a, L> {
             permits: 0,
             ttl: None,
             wait: None,
-            rest: Duration::ZERO,
+            delay: Duration::ZERO,
             retry: None,
             min_validity: Duration::ZERO,
             keep_alive: None,
@@ -89,7 +93,7 @@ impl<'a, L> LockRequest<'a, L> {
     }
 
     /// Creates a request that locks all of `resources` or none. Sorts and deduplicates the names.
-    pub(crate) fn several<'n>(
+    pub(crate) fn multi_resource<'n>(
         locker: L,
         resources: impl IntoIterator<Item: Into<Resource<'n>>>,
     ) -> Self {
@@ -218,13 +222,13 @@ impl<'a, L> LockRequest<'a, L> {
         self
     }
 
-    pub(crate) fn keep(mut self, keep_alive: KeepAlive) -> Self {
+    pub(crate) fn with_keep_alive(mut self, keep_alive: KeepAlive) -> Self {
         self.keep_alive = Some(keep_alive);
         self
     }
 
     /// Configures the request for a leader election: no timeout, keep-alive and a fencing token.
-    pub(crate) fn for_good(mut self) -> Self {
+    pub(crate) fn for_election(mut self) -> Self {
         self.wait = Some(Wait::For(Duration::MAX));
         self.keep_alive.get_or_insert_default();
         if self.fencing == Fencing::Off {
@@ -234,30 +238,34 @@ impl<'a, L> LockRequest<'a, L> {
     }
 
     /// Delays the first attempt by `delay`. This applies only to a request that waits.
-    pub(crate) fn rest(mut self, rest: Duration) -> Self {
-        self.rest = rest;
+    pub(crate) fn delay(mut self, delay: Duration) -> Self {
+        self.delay = delay;
         self
     }
 
     /// Validates the request and returns the spec for a single attempt, which is limited only by
     /// the node timeout.
-    pub(crate) fn single(&self, config: &Config) -> Result<Spec<'_>, InvalidRequest> {
+    pub(crate) fn single_attempt_spec(&self, config: &Config) -> Result<Spec<'_>, InvalidRequest> {
         self.spec(config, None)
     }
 
     /// Validates the request and returns the spec for one attempt to adopt the lock with `token`.
     /// Fencing is off, because only the original acquisition can obtain a fencing token.
-    pub(crate) fn adoption(
+    pub(crate) fn adoption_spec(
         &self,
         config: &Config,
         token: &Token,
     ) -> Result<Spec<'_>, InvalidRequest> {
-        Ok(Spec { token: Some(*token), fencing: Fencing::Off, ..self.single(config)? })
+        Ok(Spec { token: Some(*token), fencing: Fencing::Off, ..self.single_attempt_spec(config)? })
     }
 
     /// Validates the request and returns the spec for retrying until its deadline. If no time is
     /// left, the spec is for a single attempt.
-    pub(crate) fn repeated(&self, config: &Config, now: Time) -> Result<Spec<'_>, InvalidRequest> {
+    pub(crate) fn waiting_spec(
+        &self,
+        config: &Config,
+        now: Time,
+    ) -> Result<Spec<'_>, InvalidRequest> {
         let timeout = match self.wait {
             None => config.timeout,
             Some(Wait::For(timeout)) => timeout,
@@ -266,9 +274,11 @@ impl<'a, L> LockRequest<'a, L> {
         self.spec(config, (!timeout.is_zero()).then(|| now.after(timeout)))
     }
 
+    /// Validates the request and fills in the defaults from `config`. Without a `deadline`, the
+    /// spec is for a single attempt.
     fn spec(&self, config: &Config, deadline: Option<Time>) -> Result<Spec<'_>, InvalidRequest> {
         self.check_resources(config)?;
-        let (kind, most) = self.check_kind()?;
+        let (kind, max_holders) = self.check_kind()?;
         let ttl = config.parse_ttl(self.ttl.unwrap_or(config.ttl))?;
         let parse = |keep_alive: KeepAlive| keep_alive.parse(ttl, config.drift);
         let steps = self.keep_alive.map(parse).transpose()?;
@@ -279,12 +289,12 @@ impl<'a, L> LockRequest<'a, L> {
         let retry = self.retry.unwrap_or(config.retry).parse().map_err(InvalidRequest::Retry)?;
         Ok(Spec {
             kind,
-            most,
+            most: max_holders,
             resource: self.resource.as_ref(),
             token: None,
             ttl,
             deadline,
-            rest: self.rest,
+            rest: self.delay,
             retry,
             min_validity: self.min_validity,
             node_timeout: config.node_timeout_for(ttl.duration()),
@@ -294,7 +304,7 @@ impl<'a, L> LockRequest<'a, L> {
     }
 
     /// Returns the lock kind to use when releasing by token. Does not validate the request.
-    pub(crate) fn released_as(&self) -> Kind {
+    pub(crate) fn release_kind(&self) -> Kind {
         if self.is_shared { Kind::Shared } else { self.kind }
     }
 
@@ -311,7 +321,7 @@ impl<'a, L> LockRequest<'a, L> {
             if resource.len() > RESOURCE_LEN_MAX {
                 return Err(InvalidRequest::ResourceTooLong(resource.len()));
             }
-            // Only nodes that fail over store the marker.
+            // Only Sentinel and cluster nodes store the failover marker.
             let is_marker =
                 resource.ends_with(MARKER) && config.nodes.iter().any(NodeConfig::fails_over);
             if is_marker || [COUNTER_SUFFIX, WORD_SUFFIX].iter().any(|end| resource.ends_with(end))

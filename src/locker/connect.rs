@@ -1,13 +1,24 @@
 //! Creating a [`Locker`] and waiting for a quorum of its nodes to connect.
 
-use std::{future::Future, time::Duration};
+use std::{
+    future::Future,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
 
-use super::{Locker, connecting::Connecting};
+use super::Locker;
 use crate::{
     config::{Builder, Config},
-    driver::{clock, connect::driver},
+    driver::{
+        clock,
+        connect::{Connected, Quorum, driver, no_quorum},
+    },
     error::ConnectError,
-    service::{Handle, flush_at_exit},
+    service::{Completion, Handle, Message, Promise, flush_at_exit},
+    telemetry::Step,
+    types::time::Time,
 };
 
 impl Builder {
@@ -49,9 +60,9 @@ impl Builder {
     pub fn connect_async(
         self,
     ) -> impl Future<Output = Result<Locker, ConnectError>> + Send + 'static {
-        let begun = self.parse().map_err(ConnectError::from).and_then(Locker::begin_connect);
+        let started = self.parse().map_err(ConnectError::from).and_then(Locker::begin_connect);
         async {
-            let (locker, connecting) = begun?;
+            let (locker, connecting) = started?;
             connecting.await.map(|()| locker)
         }
     }
@@ -80,7 +91,7 @@ impl Builder {
     /// use std::time::Duration;
     ///
     /// let locker = quorlock::Locker::builder().nodes(urls).connect_lazily()?;
-    /// // Whatever else the service has to do before it needs a lock.
+    /// // Do other startup work here, and then wait for the nodes.
     /// locker.ready(Duration::from_secs(30))?;
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
@@ -140,7 +151,53 @@ impl Locker {
         Ok((locker, connecting))
     }
 
+    /// Starts waiting up to `timeout` for a quorum of connected nodes.
     pub(crate) fn begin_ready(&self, timeout: Duration) -> Connecting {
         Connecting::begin(&self.handle, timeout, Duration::ZERO)
+    }
+}
+
+/// A pending wait for a quorum of connected nodes, which can be awaited or blocked on.
+#[derive(Debug)]
+pub(crate) struct Connecting {
+    /// Keeps the locker open during the wait.
+    _handle: Arc<Handle>,
+    started: Time,
+    timeout: Duration,
+    completion: Arc<Completion<Connected>>,
+    step: Step,
+}
+
+impl Connecting {
+    /// Starts waiting up to `timeout` for a quorum. Once a quorum is connected, the wait continues
+    /// for at most `straggler_timeout` so that the remaining nodes can connect too.
+    fn begin(handle: &Arc<Handle>, timeout: Duration, straggler_timeout: Duration) -> Self {
+        let (step, (promise, completion)) = (Step::connect(), Promise::new());
+        let started = clock::now();
+        let quorum = Quorum::new(started, started.after(timeout), straggler_timeout);
+        handle.send(Message::Ready { quorum, answer: promise });
+        Self { _handle: handle.clone(), started, timeout, completion, step }
+    }
+
+    pub(crate) fn wait(mut self) -> Result<(), ConnectError> {
+        let result = self.completion.wait();
+        self.finish(result)
+    }
+
+    /// Ends the telemetry span and returns the outcome of the wait. A `result` of `None` means that
+    /// the locker is closed.
+    fn finish(&mut self, result: Option<Connected>) -> Result<(), ConnectError> {
+        let error = |votes| no_quorum(clock::now().since(self.started), self.timeout, votes);
+        let result = result.map_or(Err(ConnectError::Closed), |connected| connected.map_err(error));
+        self.step.end(&result);
+        result
+    }
+}
+
+impl Future for Connecting {
+    type Output = Result<(), ConnectError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        self.completion.poll(context).map(|result| self.finish(result))
     }
 }

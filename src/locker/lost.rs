@@ -1,8 +1,8 @@
 //! Notification that a held lock has been lost.
 
 use std::{
-    future::Future,
-    pin::Pin,
+    future::{Future, poll_fn},
+    pin::{Pin, pin},
     sync::Arc,
     task::{Context, Poll},
     time::Instant,
@@ -37,7 +37,7 @@ pub struct LostSignal {
 ///
 /// Returned by [`LostSignal::lost`].
 #[derive(Debug)]
-#[must_use = "it tells of the loss only whoever waits for it"]
+#[must_use = "futures do nothing unless you `.await` or poll them"]
 pub struct Lost {
     held: Arc<Held>,
     /// Key of this future's waker in `held`. `None` until a waker is registered.
@@ -98,6 +98,30 @@ impl LostSignal {
     pub fn lost(&self) -> Lost {
         Lost { held: self.held.clone(), waker: None }
     }
+
+    /// Runs `work` until it finishes or the lock is lost.
+    ///
+    /// Unlike [`LockGuard::run`](crate::LockGuard::run), this does not release the lock.
+    ///
+    /// # Errors
+    ///
+    /// Returns the [`LostReason`] if the lock is lost before the work finishes. The `work` future
+    /// or its output is then dropped.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future drops `work`.
+    pub async fn run<T>(&self, work: impl Future<Output = T>) -> Result<T, LostReason> {
+        let mut lost = self.lost();
+        let mut work = pin!(work);
+        let output = poll_fn(|context| match Pin::new(&mut lost).poll(context) {
+            Poll::Ready(reason) => Poll::Ready(Err(reason)),
+            Poll::Pending => work.as_mut().poll(context).map(Ok),
+        })
+        .await?;
+        // The work may have finished after the lock was lost.
+        self.reason().map_or(Ok(output), Err)
+    }
 }
 
 impl Future for Lost {
@@ -131,11 +155,12 @@ mod tests {
     /// Reruns itself in a child process, because the simulated suspend moves the clock for every
     /// test in the process.
     #[test]
-    fn a_lock_that_ended_while_the_machine_was_suspended_is_lost_when_that_wakes() {
-        const APART: &str = "QUORLOCK_TEST_APART";
-        if std::env::var_os(APART).is_none() {
-            let mut again = Command::new(std::env::current_exe().unwrap());
-            let output = again.arg("is_lost_when_that_wakes").env(APART, "1").output().unwrap();
+    fn lock_that_expired_during_suspend_is_lost_on_resume() {
+        const IS_CHILD: &str = "QUORLOCK_TEST_CHILD";
+        if std::env::var_os(IS_CHILD).is_none() {
+            let mut child = Command::new(std::env::current_exe().unwrap());
+            let output =
+                child.arg("during_suspend_is_lost_on_resume").env(IS_CHILD, "1").output().unwrap();
             let text = String::from_utf8_lossy(&output.stdout);
             assert!(output.status.success() && text.contains("1 passed"), "{text}");
             return;
@@ -144,18 +169,20 @@ mod tests {
         let locker = Locker::connect([server.tcp_url()]).unwrap();
         let hour = Duration::from_secs(3600);
         let guard = locker.lock("r").ttl(hour).try_acquire().unwrap();
-        let (sender, heard) = channel();
+        let (sender, receiver) = channel();
         // A blocked thread must notice the expiry itself, while a task is woken by the event loop.
         let (signal, waiter) = (guard.lost_signal(), sender.clone());
         thread::spawn(move || waiter.send(("waiter", signal.wait())));
         let lost = guard.lost_signal().lost();
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         thread::spawn(move || sender.send(("task", runtime.block_on(lost))));
-        thread::sleep(Duration::from_millis(200)); // They sleep by now.
+        thread::sleep(Duration::from_millis(200)); // Let both waiters block first.
         SUSPENDED_SECS.store(2 * hour.as_secs(), Ordering::SeqCst);
         for _ in 0..2 {
-            let (who, reason) = heard.recv_timeout(Duration::from_secs(30)).expect("it is late");
-            assert_eq!(reason, LostReason::Expired, "{who}");
+            let (observer, reason) = receiver
+                .recv_timeout(Duration::from_secs(30))
+                .expect("the loss was not signalled in time");
+            assert_eq!(reason, LostReason::Expired, "{observer}");
         }
     }
 }

@@ -3,26 +3,19 @@
 //! These types are a front end: they send messages to the event loop in `crate::service` and wait
 //! for the results.
 
-mod acquire;
-mod adopt;
 mod connect;
-mod connecting;
-mod extend;
+mod futures;
 mod guard;
 mod lost;
-mod release;
 mod request;
-mod run;
 
 use std::{fmt, future::Future, sync::Arc, time::Duration};
 
-pub(crate) use self::connecting::Connecting;
+pub(crate) use self::connect::Connecting;
 pub use self::{
-    acquire::Acquire,
-    extend::Extend,
+    futures::{Acquire, Extend, Release},
     guard::LockGuard,
     lost::{Lost, LostSignal},
-    release::Release,
 };
 use crate::{
     config::{Builder, Config, Credentials},
@@ -154,7 +147,7 @@ impl Locker {
         &self,
         resources: impl IntoIterator<Item: Into<Resource<'n>>>,
     ) -> LockRequest<'static, Self> {
-        LockRequest::several(self.clone(), resources)
+        LockRequest::multi_resource(self.clone(), resources)
     }
 
     /// Creates a request for one permit of the semaphore `name`.
@@ -267,7 +260,7 @@ impl Locker {
         async move {
             let unconfirmed = closing.await;
             drop(self);
-            closed(unconfirmed)
+            close_result(unconfirmed)
         }
     }
 
@@ -357,9 +350,9 @@ impl Locker {
     ///
     /// Blocks until the event loop handles the request, which typically takes microseconds.
     pub fn stats(&self) -> Option<Stats> {
-        let (promise, answer) = Promise::new();
-        self.handle.ask(Message::Stats { answer: promise }, &answer, Asker::Thread);
-        answer.wait()
+        let (promise, completion) = Promise::new();
+        self.handle.ask(Message::Stats { answer: promise }, &completion, Asker::Thread);
+        completion.wait()
     }
 
     /// Simulates the loss of this locker's lock on `resource`, for use in tests.
@@ -388,22 +381,21 @@ impl Locker {
     /// ```
     #[cfg(feature = "testing")]
     pub fn lose<'a>(&self, resource: impl Into<Resource<'a>>) -> bool {
-        let (promise, answer) = Promise::new();
+        let (promise, completion) = Promise::new();
         let resource = resource.into().as_ref().into();
-        self.handle.ask(Message::Lose { resource, answer: promise }, &answer, Asker::Thread);
-        answer.wait().unwrap_or(false)
+        self.handle.ask(Message::Lose { resource, answer: promise }, &completion, Asker::Thread);
+        completion.wait().unwrap_or(false)
     }
 
+    /// Makes the event loop panic, to test that the panic is contained.
     #[doc(hidden)]
     #[cfg(feature = "internals")]
     pub fn panic_in_driver(&self) {
         // This promise is never completed, because the message has no result.
-        let (_promise, answer) = Promise::<()>::new();
-        self.handle.ask(Message::Panic, &answer, Asker::Thread);
+        let (_promise, completion) = Promise::<()>::new();
+        self.handle.ask(Message::Panic, &completion, Asker::Thread);
     }
-}
 
-impl Locker {
     /// Returns the locker's configuration, including any credentials set since it connected.
     pub(crate) fn config(&self) -> Config {
         self.handle.config_of_now()
@@ -417,7 +409,7 @@ impl Locker {
 
     /// Blocks until a close started by [`begin_close`](Self::begin_close) finishes or times out.
     pub(crate) fn end_close(&self, closing: &Flushing) -> Result<(), CloseError> {
-        closed(self.handle.end_flush(closing))
+        close_result(self.handle.end_flush(closing))
     }
 
     /// Starts a flush without waiting. Pass the result to [`end_flush`](Self::end_flush).
@@ -425,12 +417,16 @@ impl Locker {
         self.handle.begin_flush(false, WaitFor::All, timeout)
     }
 
+    /// Blocks until a flush finishes or times out. Returns the number of unconfirmed releases, or 0
+    /// if the locker is closed.
     pub(crate) fn end_flush(&self, flushing: &Flushing) -> usize {
         self.handle.end_flush(flushing).unwrap_or(0)
     }
 }
 
-fn closed(unconfirmed: Option<usize>) -> Result<(), CloseError> {
+/// Converts the number of unconfirmed releases into the result of a close. `None` means that the
+/// locker was already closed.
+fn close_result(unconfirmed: Option<usize>) -> Result<(), CloseError> {
     match unconfirmed {
         Some(0) => Ok(()),
         Some(releases) => Err(CloseError::Unconfirmed { releases }),

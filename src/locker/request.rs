@@ -1,18 +1,24 @@
 //! The [`LockRequest`] methods that acquire, adopt or release a lock through a [`Locker`].
 
-use super::{Locker, acquire::Acquire, guard::LockGuard};
+use super::{
+    Locker,
+    futures::{Acquire, Release},
+    guard::LockGuard,
+};
 use crate::{
     driver::clock,
-    error::AcquireError,
+    error::{AcquireError, ReleaseError},
     lock_request::{KeepAlive, LockRequest},
-    service::Asker,
+    service::{Asker, Held, Message, Promise},
+    telemetry::Step,
+    types::{token::Token, ttl::Ttl},
 };
 
 impl LockRequest<'_, Locker> {
     /// Extends the lock automatically while it is held. See [`KeepAlive`].
     #[doc(alias("watchdog", "auto_renew", "auto_extend"))]
     pub fn keep_alive(self, keep_alive: KeepAlive) -> Self {
-        self.keep(keep_alive)
+        self.with_keep_alive(keep_alive)
     }
 
     /// Makes a single attempt to acquire the lock.
@@ -37,7 +43,7 @@ impl LockRequest<'_, Locker> {
     /// for its turn.
     #[doc(alias = "try_lock")]
     pub fn try_acquire(self) -> Result<LockGuard, AcquireError> {
-        self.try_once(Asker::Thread).wait()
+        self.begin_single_attempt(Asker::Thread).wait()
     }
 
     /// Acquires the lock, waiting until it is free or the [timeout](Self::timeout) expires.
@@ -65,7 +71,7 @@ impl LockRequest<'_, Locker> {
     ///
     /// Blocks until the lock is acquired or the request fails.
     pub fn acquire(self) -> Result<LockGuard, AcquireError> {
-        self.try_on(Asker::Thread).wait()
+        self.begin_acquire(Asker::Thread).wait()
     }
 
     /// Starts a single attempt to acquire the lock, and returns a future for the result.
@@ -76,7 +82,7 @@ impl LockRequest<'_, Locker> {
     ///
     /// Dropping the future cancels the attempt and releases any keys that it set.
     pub fn try_acquire_async(self) -> Acquire {
-        self.try_once(Asker::Task)
+        self.begin_single_attempt(Asker::Task)
     }
 
     /// Starts acquiring the lock, and returns a future that waits for it.
@@ -89,22 +95,132 @@ impl LockRequest<'_, Locker> {
     /// Dropping the future cancels the request and releases any keys that it set. The request loses
     /// its place in the queue.
     pub fn acquire_async(self) -> Acquire {
-        self.try_on(Asker::Task)
+        self.begin_acquire(Asker::Task)
     }
 
     /// Starts acquiring the lock like [`acquire_async`](Self::acquire_async), but does not make the
     /// lock's tracing span a child of the current thread's span.
-    pub(crate) fn acquire_apart(self) -> Acquire {
-        self.try_on(Asker::Apart)
+    pub(crate) fn acquire_in_own_span(self) -> Acquire {
+        self.begin_acquire(Asker::Apart)
     }
 
-    fn try_once(self, by: Asker) -> Acquire {
+    fn begin_single_attempt(self, caller: Asker) -> Acquire {
         let handle = &self.locker.handle;
-        Acquire::start(handle, self.single(handle.config()), by)
+        Acquire::start(handle, self.single_attempt_spec(handle.config()), caller)
     }
 
-    fn try_on(self, by: Asker) -> Acquire {
+    fn begin_acquire(self, caller: Asker) -> Acquire {
         let handle = &self.locker.handle;
-        Acquire::start(handle, self.repeated(handle.config(), clock::now()), by)
+        Acquire::start(handle, self.waiting_spec(handle.config(), clock::now()), caller)
+    }
+
+    /// Takes over a lock that another process acquired and [detached](LockGuard::into_token).
+    ///
+    /// If the lock with this `token` is still held, its TTL is reset to this request's TTL in one
+    /// round trip, and an ordinary guard is returned.
+    ///
+    /// Only the token has to match; the processes may have different
+    /// [labels](crate::Builder::label). The request must be for the same kind of lock, and the
+    /// previous holder must have given up its guard. The [fencing token](crate::FencingToken) is
+    /// not recovered, so pass it on separately.
+    ///
+    /// A permit takes a second round trip if the semaphore has other holders. Give the semaphore's
+    /// true number of permits: with a lower one, adoption succeeds only if some node lists all of
+    /// the holders.
+    ///
+    /// # Errors
+    ///
+    /// - [`AcquireError::NotHeld`] if the token does not hold the lock on a quorum of nodes.
+    /// - [`AcquireError::NoQuorum`] if too few nodes replied.
+    /// - [`AcquireError::Expired`] if the quorum came too late to leave enough validity.
+    /// - [`AcquireError::InvalidRequest`] if the request is invalid. Nothing is sent.
+    /// - [`AcquireError::Closed`] if the locker is closed.
+    ///
+    /// A failed adoption releases nothing and can be retried. Nodes that held the lock may already
+    /// have applied the new TTL.
+    ///
+    /// # Blocking
+    ///
+    /// Blocks for one round trip to the fastest quorum, at most for the node timeout.
+    #[doc(alias("from_token", "attach"))]
+    pub fn adopt(self, token: &Token) -> Result<LockGuard, AcquireError> {
+        self.begin_adoption(token, Asker::Thread).wait()
+    }
+
+    /// Starts taking over the lock with this `token`, and returns a future for its guard.
+    ///
+    /// This is the async version of [`adopt`](Self::adopt).
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future does not release the lock, which can still be adopted with the same
+    /// token. The new TTL may already have been applied.
+    pub fn adopt_async(self, token: &Token) -> Acquire {
+        self.begin_adoption(token, Asker::Task)
+    }
+
+    /// Releases the lock with this `token` on every node, even if another process acquired it.
+    ///
+    /// Only the request's resources and lock kind matter; options such as the TTL are ignored. A
+    /// [shared](Self::shared) request releases whatever the token holds on the resource, including
+    /// a permit. A multi-resource request releases all of its resources.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`LockGuard::release`].
+    ///
+    /// # Blocking
+    ///
+    /// Blocks for one round trip to the fastest quorum, at most for the node timeout.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # let servers = quorlock::testing::Servers::start(3)?;
+    /// # let urls = servers.patient_urls();
+    /// use quorlock::{Locker, ReleaseError};
+    ///
+    /// let locker = Locker::connect(urls)?;
+    /// let token = locker.lock("import").try_acquire()?.into_token();
+    /// locker.lock("import").release(&token)?;
+    /// let again = locker.lock("import").release(&token);
+    /// assert!(matches!(again, Err(ReleaseError::NotHeld(_))));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn release(self, token: &Token) -> Result<(), ReleaseError> {
+        self.begin_release(token, Asker::Thread).wait()
+    }
+
+    /// Starts releasing the lock with this `token`, and returns a future for the result.
+    ///
+    /// This is the async version of [`release`](Self::release).
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future does not cancel the release.
+    pub fn release_async(self, token: &Token) -> Release {
+        self.begin_release(token, Asker::Task)
+    }
+
+    fn begin_adoption(&self, token: &Token, caller: Asker) -> Acquire {
+        let handle = &self.locker.handle;
+        Acquire::start(handle, self.adoption_spec(handle.config(), token), caller)
+    }
+
+    fn begin_release(&self, token: &Token, caller: Asker) -> Release {
+        let held = Held::elsewhere(self.resource.as_ref());
+        let handle = &self.locker.handle;
+        let kind = self.release_kind();
+        let step = Step::release(&handle.config().naming, kind.first(held.resource()));
+        let message = Message::Release {
+            lease: None,
+            kind,
+            names: held.clone(),
+            token: *token,
+            at_least: Ttl::NONE,
+            answer: Some(Promise::to(&held)),
+        };
+        handle.ask(message, held.released(), caller);
+        Release::new(handle.clone(), held, step)
     }
 }

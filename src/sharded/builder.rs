@@ -24,7 +24,10 @@ use crate::{
 ///     .group("b", ["redis://10.0.0.1", "redis://10.0.1.2", "redis://10.0.1.3"]);
 ///
 /// let error = builder.connect().unwrap_err();
-/// assert_eq!(error.to_string(), r#"10.0.0.1:6379 is in group "a" and in group "b": give it to one"#);
+/// assert_eq!(
+///     error.to_string(),
+///     r#"10.0.0.1:6379 is in group "a" and in group "b": give it to one"#,
+/// );
 /// ```
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until a locker is connected from it"]
@@ -35,7 +38,7 @@ pub struct ShardedBuilder {
 }
 
 /// The name and validated configuration of one group.
-pub(super) struct Parsed {
+pub(super) struct ParsedGroup {
     pub(super) name: Box<str>,
     pub(super) config: Config,
 }
@@ -119,7 +122,7 @@ impl ShardedBuilder {
     }
 
     /// Validates the configuration and returns the groups, sorted by name.
-    pub(super) fn parse(self) -> Result<Vec<Parsed>, ConfigError> {
+    pub(super) fn parse(self) -> Result<Vec<ParsedGroup>, ConfigError> {
         let Self { settings, mut groups } = self;
         if let Some(node) = settings.given_nodes()?.first() {
             let reason = format!("{} is in no group: give it to one", node.name());
@@ -136,7 +139,7 @@ impl ShardedBuilder {
             .into_iter()
             .map(|(name, nodes)| parse_group(name, nodes, &settings))
             .collect::<Result<_, _>>()?;
-        refuse_shared_nodes(&parsed)?;
+        reject_shared_nodes(&parsed)?;
         Ok(parsed)
     }
 }
@@ -157,21 +160,26 @@ impl Default for ShardedBuilder {
     }
 }
 
-fn parse_group(name: String, nodes: Builder, settings: &Builder) -> Result<Parsed, ConfigError> {
+fn parse_group(
+    name: String,
+    nodes: Builder,
+    settings: &Builder,
+) -> Result<ParsedGroup, ConfigError> {
     let name = name.into_boxed_str();
     if name.is_empty() {
         return Err(ConfigError::setting("group", "a name is empty".into()));
     }
     match nodes.with_settings_of(settings).parse() {
-        Ok(config) => Ok(Parsed { name, config }),
+        Ok(config) => Ok(ParsedGroup { name, config }),
         // Settings are shared by all groups, so the error names no group.
         Err(error @ ConfigError::Setting { .. }) => Err(error),
         Err(error) => Err(ConfigError::Group { group: name, error: error.into() }),
     }
 }
 
-fn refuse_shared_nodes(groups: &[Parsed]) -> Result<(), ConfigError> {
-    let mut seen: Vec<(&Address, &Parsed)> = Vec::new();
+/// Fails if two groups contain the same address.
+fn reject_shared_nodes(groups: &[ParsedGroup]) -> Result<(), ConfigError> {
+    let mut seen: Vec<(&Address, &ParsedGroup)> = Vec::new();
     for group in groups {
         for node in &group.config.nodes {
             let address = node.address();
@@ -196,13 +204,13 @@ mod tests {
     }
 
     #[test]
-    fn groups_are_in_the_order_of_their_names_and_share_settings() {
+    fn groups_are_sorted_by_name_and_share_settings() {
         let settings = Builder::new().ttl(Duration::from_secs(7)).key_prefix("p/");
         let parsed = builder().settings(settings).parse().unwrap();
         let names: Vec<_> = parsed.iter().map(|group| &*group.name).collect();
         assert_eq!(names, ["a", "b"]);
         assert_eq!(parsed[0].config.nodes[0].name(), "10.0.0.1:6379");
-        for Parsed { config, .. } in &parsed {
+        for ParsedGroup { config, .. } in &parsed {
             assert_eq!((config.ttl, &*config.key_prefix), (Duration::from_secs(7), &b"p/"[..]));
         }
     }

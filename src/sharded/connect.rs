@@ -2,7 +2,7 @@
 
 use std::{future::Future, time::Duration};
 
-use super::{Group, ShardedLocker, all, builder::ShardedBuilder, rendezvous};
+use super::{Group, ShardedLocker, builder::ShardedBuilder, join_all, rendezvous};
 use crate::{
     config::Config,
     error::ConnectError,
@@ -26,7 +26,7 @@ impl ShardedBuilder {
     /// for at most the connect timeout.
     pub fn connect(self) -> Result<ShardedLocker, ConnectError> {
         let (locker, connecting) = self.begin_connect()?;
-        locker.end(connecting.into_iter().map(Connecting::wait))?;
+        locker.first_error(connecting.into_iter().map(Connecting::wait))?;
         Ok(locker)
     }
 
@@ -46,10 +46,10 @@ impl ShardedBuilder {
     pub fn connect_async(
         self,
     ) -> impl Future<Output = Result<ShardedLocker, ConnectError>> + Send + 'static {
-        let begun = self.begin_connect();
+        let started = self.begin_connect();
         async {
-            let (locker, connecting) = begun?;
-            locker.end(all(connecting).await)?;
+            let (locker, connecting) = started?;
+            locker.first_error(join_all(connecting).await)?;
             Ok(locker)
         }
     }
@@ -71,13 +71,13 @@ impl ShardedBuilder {
     }
 
     fn begin_connect(self) -> Result<(ShardedLocker, Vec<Connecting>), ConnectError> {
-        let mut begun = Vec::new();
+        let mut started = Vec::new();
         let locker = self.open(|config| {
             let (locker, connecting) = Locker::begin_connect(config)?;
-            begun.push(connecting);
+            started.push(connecting);
             Ok(locker)
         })?;
-        Ok((locker, begun))
+        Ok((locker, started))
     }
 
     fn open(
@@ -108,7 +108,7 @@ impl ShardedLocker {
     ///
     /// Blocks for at most `timeout`.
     pub fn ready(&self, timeout: Duration) -> Result<(), ConnectError> {
-        self.end(self.begin_ready(timeout).into_iter().map(Connecting::wait))
+        self.first_error(self.begin_ready(timeout).into_iter().map(Connecting::wait))
     }
 
     /// Returns a future that waits until every group has a quorum of connected nodes.
@@ -123,7 +123,7 @@ impl ShardedLocker {
         timeout: Duration,
     ) -> impl Future<Output = Result<(), ConnectError>> + Send + use<> {
         let (locker, connecting) = (self.clone(), self.begin_ready(timeout));
-        async move { locker.end(all(connecting).await) }
+        async move { locker.first_error(join_all(connecting).await) }
     }
 
     /// Starts the wait for a quorum in every group, so that the timeouts run concurrently.
@@ -133,7 +133,7 @@ impl ShardedLocker {
 
     /// Returns the first error in `results`, labelled with its group's name. `results` must be in
     /// the order of the groups.
-    fn end(
+    fn first_error(
         &self,
         results: impl IntoIterator<Item = Result<(), ConnectError>>,
     ) -> Result<(), ConnectError> {

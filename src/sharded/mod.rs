@@ -84,7 +84,8 @@ use crate::{
 /// # Examples
 ///
 /// ```
-/// # let (first, second) = (quorlock::testing::Servers::start(3)?, quorlock::testing::Servers::start(3)?);
+/// # use quorlock::testing::Servers;
+/// # let (first, second) = (Servers::start(3)?, Servers::start(3)?);
 /// # let (first, second) = (first.patient_urls(), second.patient_urls());
 /// use std::time::Duration;
 /// use quorlock::ShardedLocker;
@@ -96,7 +97,7 @@ use crate::{
 /// let guard = locker.lock("orders/42").ttl(Duration::from_secs(10)).acquire()?;
 /// assert!(guard.validity() > Duration::from_secs(9));
 ///
-/// // For good: this is where every process looks for it.
+/// // Every process and every version of this crate chooses the same groups.
 /// assert_eq!(locker.group_of("orders/42"), "b");
 /// assert_eq!(locker.group_of("orders/1"), "a");
 ///
@@ -227,7 +228,7 @@ impl ShardedLocker {
         let closing: Vec<_> =
             self.groups.iter().map(|group| group.locker.begin_close(timeout)).collect();
         let ends = self.groups.iter().zip(&closing);
-        closed(ends.map(|(group, closing)| group.locker.end_close(closing)).collect())
+        merge_close_results(ends.map(|(group, closing)| group.locker.end_close(closing)).collect())
     }
 
     /// Closes all groups, and returns a future that waits for the releases to be confirmed.
@@ -244,7 +245,7 @@ impl ShardedLocker {
     ) -> impl Future<Output = Result<(), CloseError>> + Send + 'static {
         let lockers = self.groups.iter().map(|group| group.locker.clone());
         let closing = lockers.map(|locker| locker.close_async(timeout)).collect();
-        async move { closed(all(closing).await) }
+        async move { merge_close_results(join_all(closing).await) }
     }
 
     /// Waits for pending releases in all groups concurrently, and returns the total number that
@@ -270,7 +271,7 @@ impl ShardedLocker {
     /// Dropping the future has no effect on the releases.
     pub fn flush_async(&self, timeout: Duration) -> impl Future<Output = usize> + Send + use<> {
         let flushing = self.groups.iter().map(|group| group.locker.flush_async(timeout)).collect();
-        async move { all(flushing).await.into_iter().sum() }
+        async move { join_all(flushing).await.into_iter().sum() }
     }
 
     /// Replaces the user name and password for the nodes of all groups. See
@@ -297,9 +298,9 @@ impl ShardedLocker {
 
 /// Awaits the futures in order and collects their outputs. Their operations must already be
 /// running, so that they proceed concurrently.
-async fn all<F: Future>(under_way: Vec<F>) -> Vec<F::Output> {
+async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
     let mut outputs = Vec::new();
-    for future in under_way {
+    for future in futures {
         outputs.push(future.await);
     }
     outputs
@@ -307,7 +308,7 @@ async fn all<F: Future>(under_way: Vec<F>) -> Vec<F::Output> {
 
 /// Combines the groups' close results by summing their unconfirmed releases. Any other error takes
 /// precedence.
-fn closed(results: Vec<Result<(), CloseError>>) -> Result<(), CloseError> {
+fn merge_close_results(results: Vec<Result<(), CloseError>>) -> Result<(), CloseError> {
     let mut unconfirmed = 0;
     for result in results {
         match result {

@@ -56,7 +56,7 @@ mod tests {
     /// The expected groups come from an independent implementation. Deployed processes rely on
     /// them.
     #[test]
-    fn no_resource_ever_moves() {
+    fn group_assignments_match_pinned_values() {
         for (resource, of_two, of_four) in [
             (&b"orders/1"[..], "a", "a"),
             (b"orders/2", "a", "c"),
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn the_order_of_groups_makes_no_difference() {
+    fn group_order_does_not_affect_assignment() {
         let orders = [["a", "b", "c"], ["c", "b", "a"], ["b", "c", "a"]];
         for resource in resources() {
             let [first, rest @ ..] = orders.map(|order| chosen(&order, resource.as_bytes()));
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_group_takes_resources_and_moves_no_other() {
+    fn adding_a_group_only_moves_resources_to_it() {
         let (three, four) = (["a", "b", "c"], ["a", "b", "c", "d"]);
         let mut moved = 0;
         for resource in resources() {
@@ -120,7 +120,7 @@ mod tests {
     /// The FNV values come from its draft, the SplitMix64 value is the first output for seed 0, and
     /// the weights come from an independent implementation. Deployed processes rely on them.
     #[test]
-    fn no_value_ever_changes() {
+    fn hashes_and_weights_match_pinned_values() {
         assert_eq!(hash(b""), 0xCBF2_9CE4_8422_2325);
         assert_eq!(hash(b"a"), 0xAF63_DC4C_8601_EC8C);
         assert_eq!(hash(b"foobar"), 0x8594_4171_F739_67E8);

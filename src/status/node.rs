@@ -24,7 +24,8 @@ impl NodeStatus {
         &self.name
     }
 
-    /// Returns the address of the master that replied, if this is a Sentinel node.
+    /// Returns the address of the master that replied, if the node is a Sentinel service or a
+    /// cluster.
     pub fn master(&self) -> Option<&str> {
         self.master.as_deref()
     }
@@ -65,7 +66,9 @@ impl NodeStatus {
     /// let guard = builder.clone().connect_local()?.lock("leader").try_acquire()?;
     ///
     /// let nodes = builder.status("leader")?;
-    /// let Some(KeyState::Held { label, .. }) = NodeStatus::holder(&nodes) else { panic!("nobody") };
+    /// let Some(KeyState::Held { label, .. }) = NodeStatus::holder(&nodes) else {
+    ///     panic!("the lock is not held");
+    /// };
     /// assert_eq!(label.as_deref(), Some("web-2"));
     /// # drop(guard);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -73,11 +76,14 @@ impl NodeStatus {
     #[doc(alias = "owner")]
     pub fn holder(nodes: &[Self]) -> Option<&KeyState> {
         let quorum = nodes.len() / 2 + 1;
-        nodes.iter().filter_map(|node| held(&node.state)).find_map(|(token, _)| {
-            let has_it = |state: &&KeyState| held(state).is_some_and(|(its, _)| its == token);
-            let mut agreed: Vec<_> = nodes.iter().map(|node| &node.state).filter(has_it).collect();
-            agreed.sort_by_key(|state| Reverse(held(state)));
-            agreed.get(quorum - 1).copied()
+        nodes.iter().filter_map(|node| exclusive_holder(&node.state)).find_map(|(token, _)| {
+            let has_token = |state: &&KeyState| {
+                exclusive_holder(state).is_some_and(|(other, _)| other == token)
+            };
+            let mut matching: Vec<_> =
+                nodes.iter().map(|node| &node.state).filter(has_token).collect();
+            matching.sort_by_key(|state| Reverse(exclusive_holder(state)));
+            matching.get(quorum - 1).copied()
         })
     }
 
@@ -95,8 +101,10 @@ impl NodeStatus {
     /// use quorlock::{Builder, NodeStatus};
     ///
     /// let builder = Builder::new().nodes(&urls);
-    /// let ann = builder.clone().label("ann").connect_local()?.lock("config").shared().try_acquire()?;
-    /// let bob = builder.clone().label("bob").connect_local()?.lock("config").shared().try_acquire()?;
+    /// let ann = builder.clone().label("ann").connect_local()?;
+    /// let ann = ann.lock("config").shared().try_acquire()?;
+    /// let bob = builder.clone().label("bob").connect_local()?;
+    /// let bob = bob.lock("config").shared().try_acquire()?;
     ///
     /// let readers = NodeStatus::holders(&builder.status("config")?);
     /// assert_eq!(readers.len(), 2);
@@ -106,31 +114,31 @@ impl NodeStatus {
     /// ```
     pub fn holders(nodes: &[Self]) -> Vec<Holder> {
         let quorum = nodes.len() / 2 + 1;
-        let said = nodes.iter().flat_map(|node| node.state.holders());
-        let mut said: Vec<(usize, Holder)> = said.enumerate().collect();
-        said.sort_by(|(_, one), (_, other)| {
-            one.token.cmp(&other.token).then(left(other).cmp(&left(one)))
+        let entries = nodes.iter().flat_map(|node| node.state.holders());
+        let mut entries: Vec<(usize, Holder)> = entries.enumerate().collect();
+        entries.sort_by(|(_, one), (_, other)| {
+            one.token.cmp(&other.token).then(remaining_time(other).cmp(&remaining_time(one)))
         });
-        let agreed = said.chunk_by(|(_, one), (_, other)| one.token == other.token);
-        let mut holders: Vec<_> = agreed
-            .filter_map(|agreed| {
-                let place = agreed.iter().map(|(place, _)| *place).min()?;
-                Some((place, agreed.get(quorum - 1)?.1.clone()))
+        let matching = entries.chunk_by(|(_, one), (_, other)| one.token == other.token);
+        let mut holders: Vec<_> = matching
+            .filter_map(|matching| {
+                let index = matching.iter().map(|(index, _)| *index).min()?;
+                Some((index, matching.get(quorum - 1)?.1.clone()))
             })
             .collect();
-        holders.sort_by_key(|(place, _)| *place);
+        holders.sort_by_key(|(index, _)| *index);
         holders.into_iter().map(|(_, holder)| holder).collect()
     }
 }
 
 /// Returns the holder's remaining time, or `Duration::MAX` if its key never expires.
-pub(super) fn left(holder: &Holder) -> Duration {
+pub(super) fn remaining_time(holder: &Holder) -> Duration {
     holder.remaining.unwrap_or(Duration::MAX)
 }
 
 /// Returns the token and remaining time of an exclusively held key. The time is `Duration::MAX` if
 /// the key never expires.
-pub(super) fn held(state: &KeyState) -> Option<(&str, Duration)> {
+pub(super) fn exclusive_holder(state: &KeyState) -> Option<(&str, Duration)> {
     match state {
         KeyState::Held { token, remaining, .. } => {
             Some((token, remaining.unwrap_or(Duration::MAX)))
@@ -144,8 +152,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lock_ends_with_its_quorum() {
-        let ends = |nodes: &[(&str, u64)]| {
+    fn remaining_time_is_how_long_a_quorum_holds_the_token() {
+        let remaining_secs = |nodes: &[(&str, u64)]| {
             let node = |(token, secs): &(&str, u64)| NodeStatus {
                 name: "".into(),
                 master: None,
@@ -158,17 +166,17 @@ mod tests {
                 tells: None,
             };
             let nodes: Vec<_> = nodes.iter().map(node).collect();
-            NodeStatus::holder(&nodes).and_then(held).map(|(_, left)| left.as_secs())
+            NodeStatus::holder(&nodes).and_then(exclusive_holder).map(|(_, time)| time.as_secs())
         };
-        assert_eq!(ends(&[("b", 9), ("a", 3), ("a", 1), ("a", 2), ("b", 9)]), Some(1));
-        assert_eq!(ends(&[("a", 3), ("a", 1), ("a", 2)]), Some(2));
-        assert_eq!(ends(&[("a", 0), ("a", 1), ("b", 2)]), Some(1));
-        assert_eq!(ends(&[("a", 3), ("b", 1), ("c", 2)]), None);
-        assert_eq!(ends(&[("a", 3), ("a", 1), ("b", 2), ("b", 2)]), None);
+        assert_eq!(remaining_secs(&[("b", 9), ("a", 3), ("a", 1), ("a", 2), ("b", 9)]), Some(1));
+        assert_eq!(remaining_secs(&[("a", 3), ("a", 1), ("a", 2)]), Some(2));
+        assert_eq!(remaining_secs(&[("a", 0), ("a", 1), ("b", 2)]), Some(1));
+        assert_eq!(remaining_secs(&[("a", 3), ("b", 1), ("c", 2)]), None);
+        assert_eq!(remaining_secs(&[("a", 3), ("a", 1), ("b", 2), ("b", 2)]), None);
     }
 
     #[test]
-    fn several_have_it_who_each_have_a_quorum() {
+    fn holders_are_the_tokens_on_a_quorum() {
         let holder = |(token, secs): &(&str, u64)| Holder {
             token: (*token).into(),
             label: None,

@@ -6,8 +6,8 @@ use std::{
 };
 
 use super::{
-    node::{NodeStatus, left},
-    one::parse_resource,
+    node::{NodeStatus, remaining_time},
+    parse_resource,
 };
 use crate::{
     config::Builder,
@@ -23,7 +23,8 @@ use crate::{
 #[derive(Debug)]
 pub struct Watch {
     nodes: Vec<NodeStatus>,
-    sight: Sight,
+    /// The channel on which the per-node threads send their updates.
+    updates: Sight,
 }
 
 impl Builder {
@@ -69,12 +70,12 @@ impl Builder {
     pub fn watch(self, resource: impl AsRef<[u8]>) -> Result<Watch, ConfigError> {
         let config = self.parse()?;
         let key = [&config.key_prefix, parse_resource(resource.as_ref())?].concat();
-        let (first, sight) = follow(&config, &key);
-        let nodes = config.nodes.iter().zip(first).map(|(node, seen)| {
-            let Seen { master, state, unfit, tells, .. } = seen;
+        let (first, updates) = follow(&config, &key);
+        let nodes = config.nodes.iter().zip(first).map(|(node, update)| {
+            let Seen { master, state, unfit, tells, .. } = update;
             NodeStatus { name: node.name().into(), master, state, unfit, tells }
         });
-        Ok(Watch { nodes: nodes.collect(), sight })
+        Ok(Watch { nodes: nodes.collect(), updates })
     }
 }
 
@@ -96,50 +97,50 @@ impl Watch {
     ///
     /// Blocks for at most `timeout` plus 100 ms.
     pub fn changed(&mut self, timeout: Duration) -> bool {
-        let has_changed = self.hear(timeout, true);
+        let has_changed = self.receive(timeout, true);
         if has_changed {
-            self.hear(TOGETHER, false);
+            self.receive(COALESCE_WINDOW, false);
         }
         has_changed
     }
 
     /// Applies updates from the nodes until `timeout` expires, and then returns `false`. If
     /// `stop_on_change` is set, returns `true` at the first change instead.
-    fn hear(&mut self, time: Duration, ends_with_news: bool) -> bool {
+    fn receive(&mut self, timeout: Duration, stop_on_change: bool) -> bool {
         let started = Instant::now();
         loop {
-            let left = time.saturating_sub(started.elapsed());
-            let Ok(seen) = self.sight.1.recv_timeout(left) else { return false };
-            if self.take(seen) && ends_with_news {
+            let remaining = timeout.saturating_sub(started.elapsed());
+            let Ok(update) = self.updates.1.recv_timeout(remaining) else { return false };
+            if self.apply(update) && stop_on_change {
                 return true;
             }
         }
     }
 
     /// Stores an update from one node. Returns `true` if it is a change.
-    fn take(&mut self, seen: Seen) -> bool {
-        let Seen { node, master, state, unfit, tells, has_told } = seen;
+    fn apply(&mut self, update: Seen) -> bool {
+        let Seen { node, master, state, unfit, tells, has_told } = update;
         let node = &mut self.nodes[node];
-        let is_news = is_other(&node.state, &state, has_told);
+        let is_change = has_state_changed(&node.state, &state, has_told);
         *node = NodeStatus { name: mem::take(&mut node.name), master, state, unfit, tells };
-        is_news
+        is_change
     }
 }
 
 /// Returns `true` if the two states differ by more than the passage of time. `was_notified` is
 /// whether the node sent a notification between them.
-fn is_other(before: &KeyState, now: &KeyState, has_told: bool) -> bool {
-    let (had, has) = (before.holders(), now.holders());
-    let is_longer = |(had, has)| left(has) > left(had);
+fn has_state_changed(before: &KeyState, now: &KeyState, was_notified: bool) -> bool {
+    let (old, new) = (before.holders(), now.holders());
+    let is_extended = |(old, new)| remaining_time(new) > remaining_time(old);
     mem::discriminant(before) != mem::discriminant(now)
-        || !had.iter().map(|holder| &holder.token).eq(has.iter().map(|holder| &holder.token))
-        || had.iter().zip(&has).any(is_longer)
+        || !old.iter().map(|holder| &holder.token).eq(new.iter().map(|holder| &holder.token))
+        || old.iter().zip(&new).any(is_extended)
         // Compare waiters by label, because a waiter uses a new token for every attempt.
         || !before.waiting().iter().map(|it| &it.label).eq(now.waiting().iter().map(|it| &it.label))
         // Only the notification distinguishes a shortened TTL from the passage of time.
-        || has_told && matches!(now, KeyState::Held { .. })
+        || was_notified && matches!(now, KeyState::Held { .. })
 }
 
 /// How long to collect further updates after a change. This exceeds both the usual spread between
 /// the nodes' replies and the minimum interval between two reads of one node.
-const TOGETHER: Duration = Duration::from_millis(100);
+const COALESCE_WINDOW: Duration = Duration::from_millis(100);

@@ -13,7 +13,7 @@ use std::fmt;
 ///
 /// let locker = LocalLocker::connect(urls)?;
 /// let first = locker.lock("report").fencing(Fencing::Confirmed).try_acquire()?;
-/// let first_token = first.fencing_token().expect("it was asked for");
+/// let first_token = first.fencing_token().expect("fencing is enabled");
 /// first.release()?;
 ///
 /// let second = locker.lock("report").fencing(Fencing::Confirmed).try_acquire()?;

@@ -3,7 +3,7 @@
 use std::{fmt, time::Duration};
 
 #[cfg(feature = "serde")]
-use super::plain;
+use super::serialize;
 use crate::error::NodeError;
 
 /// The state of a resource's key on one node.
@@ -22,7 +22,7 @@ pub enum KeyState {
         ///
         /// The token is enough to release the lock, so `Debug` and `serde` show only its first
         /// eight characters.
-        #[cfg_attr(feature = "serde", serde(serialize_with = "start_of"))]
+        #[cfg_attr(feature = "serde", serde(serialize_with = "serialize_prefix"))]
         token: Box<str>,
         /// The [label](crate::Builder::label) of the holder's locker.
         label: Option<Box<str>>,
@@ -30,7 +30,7 @@ pub enum KeyState {
         /// manually. quorlock never writes such a lock.
         #[cfg_attr(
             feature = "serde",
-            serde(rename = "remaining_secs", serialize_with = "plain::secs")
+            serde(rename = "remaining_secs", serialize_with = "serialize::secs")
         )]
         remaining: Option<Duration>,
     },
@@ -64,14 +64,14 @@ pub enum KeyState {
 pub struct Holder {
     /// The client's token, escaped like a Rust string. `Debug` and `serde` show only its first
     /// eight characters.
-    #[cfg_attr(feature = "serde", serde(serialize_with = "start_of"))]
+    #[cfg_attr(feature = "serde", serde(serialize_with = "serialize_prefix"))]
     pub token: Box<str>,
     /// The [label](crate::Builder::label) of the client's locker.
     pub label: Option<Box<str>>,
     /// The time until this entry expires, or `None` if the key never expires.
     #[cfg_attr(
         feature = "serde",
-        serde(rename = "remaining_secs", serialize_with = "plain::secs")
+        serde(rename = "remaining_secs", serialize_with = "serialize::secs")
     )]
     pub remaining: Option<Duration>,
 }
@@ -103,7 +103,7 @@ impl KeyState {
 impl fmt::Debug for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Holder")
-            .field("token", &format_args!("{}…", start(&self.token)))
+            .field("token", &format_args!("{}…", token_prefix(&self.token)))
             .field("label", &self.label)
             .field("remaining", &self.remaining)
             .finish()
@@ -115,9 +115,9 @@ impl fmt::Debug for KeyState {
         match self {
             Self::Free => f.write_str("Free"),
             Self::Held { token, label, remaining } => {
-                let start = start(token);
+                let prefix = token_prefix(token);
                 let mut held = f.debug_struct("Held");
-                held.field("token", &format_args!("{start}…"))
+                held.field("token", &format_args!("{prefix}…"))
                     .field("label", label)
                     .field("remaining", remaining);
                 held.finish()
@@ -136,13 +136,14 @@ impl fmt::Debug for KeyState {
     }
 }
 
-fn start(token: &str) -> String {
+/// Returns the first eight characters of `token`, which are safe to display.
+fn token_prefix(token: &str) -> String {
     token.chars().take(8).collect()
 }
 
 #[cfg(feature = "serde")]
-fn start_of<S: serde::Serializer>(token: &str, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_str(&start(token))
+fn serialize_prefix<S: serde::Serializer>(token: &str, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&token_prefix(token))
 }
 
 #[cfg(test)]
@@ -150,11 +151,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_is_shown_a_whole_token() {
+    fn debug_and_serde_truncate_the_token() {
         let state =
             KeyState::Held { token: "0123456789abcdef".into(), label: None, remaining: None };
-        let shown = "Held { token: 01234567…, label: None, remaining: None }";
-        assert_eq!(format!("{state:?}"), shown);
+        let expected = "Held { token: 01234567…, label: None, remaining: None }";
+        assert_eq!(format!("{state:?}"), expected);
         #[cfg(feature = "serde")]
         assert_eq!(
             serde_json::to_string(&state).unwrap(),

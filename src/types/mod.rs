@@ -7,9 +7,9 @@ pub(crate) mod drift;
 pub(crate) mod fencing;
 pub(crate) mod key_state;
 pub(crate) mod node_report;
-#[cfg(feature = "serde")]
-mod plain;
 pub(crate) mod resource;
+#[cfg(feature = "serde")]
+mod serialize;
 pub(crate) mod stats;
 pub mod time;
 pub mod token;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 #[cfg(feature = "serde")]
-use super::plain;
+use super::serialize;
 use crate::error::NodeError;
 
 /// The configuration and health of one node, as part of a [`Report`](crate::Report).
@@ -19,7 +19,7 @@ use crate::error::NodeError;
 pub struct NodeReport {
     /// The node's configured address, without credentials.
     pub name: Box<str>,
-    /// The address of the current master, if this is a Sentinel node.
+    /// The address of the master that was queried, if the node is a Sentinel service or a cluster.
     pub master: Option<Box<str>>,
     /// Whether the node can currently vote on a new lock.
     pub has_vote: bool,
@@ -32,14 +32,14 @@ pub struct NodeReport {
     #[doc(alias = "quarantine_remaining")]
     #[cfg_attr(
         feature = "serde",
-        serde(rename = "stays_away_secs", serialize_with = "plain::secs")
+        serde(rename = "stays_away_secs", serialize_with = "serialize::secs")
     )]
     pub stays_away: Option<Duration>,
     /// The median time of ten round trips.
     #[doc(alias("latency", "rtt"))]
     #[cfg_attr(
         feature = "serde",
-        serde(rename = "round_trip_secs", serialize_with = "plain::secs")
+        serde(rename = "round_trip_secs", serialize_with = "serialize::secs")
     )]
     pub round_trip: Option<Duration>,
     /// The TLS details, if the connection is encrypted.
@@ -51,7 +51,10 @@ pub struct NodeReport {
     /// Whether the server runs in cluster mode.
     pub cluster: Option<bool>,
     /// The time since the server started.
-    #[cfg_attr(feature = "serde", serde(rename = "uptime_secs", serialize_with = "plain::secs"))]
+    #[cfg_attr(
+        feature = "serde",
+        serde(rename = "uptime_secs", serialize_with = "serialize::secs")
+    )]
     pub uptime: Option<Duration>,
     /// The run ID of the server process. There are two if two connections reached different
     /// processes.
@@ -113,10 +116,13 @@ pub struct Encryption {
     /// The issuer of the node's certificate.
     pub issuer: Box<str>,
     /// The time until the certificate expires.
-    #[cfg_attr(feature = "serde", serde(rename = "left_secs", serialize_with = "plain::secs"))]
+    #[cfg_attr(feature = "serde", serde(rename = "left_secs", serialize_with = "serialize::secs"))]
     pub left: Duration,
     /// The total length of the certificate's validity period.
-    #[cfg_attr(feature = "serde", serde(rename = "lifetime_secs", serialize_with = "plain::secs"))]
+    #[cfg_attr(
+        feature = "serde",
+        serde(rename = "lifetime_secs", serialize_with = "serialize::secs")
+    )]
     pub lifetime: Duration,
 }
 

@@ -3,7 +3,7 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 #[cfg(feature = "serde")]
-use super::plain;
+use super::serialize;
 use crate::error::{LostReason, NodeError, Vote};
 
 /// A snapshot of a [`Locker`](crate::Locker)'s activity since it connected.
@@ -98,7 +98,7 @@ pub struct NodeStats {
     #[doc(alias = "quarantine_remaining")]
     #[cfg_attr(
         feature = "serde",
-        serde(rename = "stays_away_secs", serialize_with = "plain::secs")
+        serde(rename = "stays_away_secs", serialize_with = "serialize::secs")
     )]
     pub stays_away: Option<Duration>,
     /// The number of attempts that the node granted.
@@ -160,7 +160,7 @@ impl Histogram {
         let mut seen = 0;
         for (bucket, upper) in self.buckets() {
             seen += bucket;
-            if total > 0 && share_of(seen, total) >= share.clamp(0.0, 1.0) && seen > 0 {
+            if total > 0 && ratio(seen, total) >= share.clamp(0.0, 1.0) && seen > 0 {
                 return upper;
             }
         }
@@ -179,9 +179,7 @@ impl Histogram {
         let bits = usize::try_from(u64::BITS - micros.leading_zeros()).unwrap_or(0);
         self.buckets[bits.min(Self::BUCKETS - 1)] += 1;
     }
-}
 
-impl Histogram {
     fn merge(&mut self, other: &Self) {
         for (count, more) in self.buckets.iter_mut().zip(other.buckets) {
             *count += more;
@@ -240,6 +238,8 @@ impl Stats {
         self.nodes.extend(nodes);
     }
 
+    /// Counts the end of a lock as a loss, unless its holder released it.
+    // @rename record_loss
     pub(crate) fn lost(&mut self, reason: LostReason) {
         if reason != LostReason::Released {
             self.lost += 1;
@@ -248,6 +248,8 @@ impl Stats {
 }
 
 impl NodeStats {
+    /// Increments the counter for this kind of vote.
+    // @rename record_vote
     pub(crate) fn count(&mut self, vote: &Vote) {
         let counter = match vote {
             Vote::Failed(_) => &mut self.errors,
@@ -261,8 +263,8 @@ impl NodeStats {
     }
 }
 
-#[allow(clippy::as_conversions, clippy::cast_precision_loss)] // shares need no more precision
-fn share_of(part: u64, total: u64) -> f64 {
+#[allow(clippy::as_conversions, clippy::cast_precision_loss)] // f64 suffices for a ratio
+fn ratio(part: u64, total: u64) -> f64 {
     part as f64 / total as f64
 }
 
@@ -274,8 +276,8 @@ impl Default for Histogram {
 
 impl fmt::Debug for Histogram {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let some = self.buckets().filter(|(count, _)| *count > 0);
-        f.debug_map().entries(some.map(|(count, below)| (below, count))).finish()
+        let non_empty = self.buckets().filter(|(count, _)| *count > 0);
+        f.debug_map().entries(non_empty.map(|(count, below)| (below, count))).finish()
     }
 }
 
@@ -287,9 +289,9 @@ impl serde::Serialize for Histogram {
             below_secs: f64,
             count: u64,
         }
-        let some = self.buckets().filter(|(count, _)| *count > 0);
+        let non_empty = self.buckets().filter(|(count, _)| *count > 0);
         serializer.collect_seq(
-            some.map(|(count, below)| Bucket { below_secs: below.as_secs_f64(), count }),
+            non_empty.map(|(count, below)| Bucket { below_secs: below.as_secs_f64(), count }),
         )
     }
 }
@@ -300,7 +302,7 @@ mod tests {
 
     #[cfg(feature = "serde")]
     #[test]
-    fn other_programs_read_seconds_and_texts() {
+    fn serializes_durations_as_seconds_and_errors_as_text() {
         let mut stats = Stats::new(&["a:1".into()].into());
         stats.waits.add(Duration::from_micros(300));
         stats.nodes[0].stays_away = Some(Duration::from_millis(1500));
@@ -316,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn what_several_did_is_summed() {
+    fn add_sums_counters_and_appends_nodes() {
         let stats = |scale: u64, name: &str| {
             let mut waits = Histogram::default();
             waits.add(Duration::from_micros(scale));
@@ -358,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn quantiles_are_the_upper_ends_of_their_buckets() {
+    fn quantiles_are_bucket_upper_bounds() {
         let mut histogram = Histogram::default();
         assert_eq!(histogram.quantile(0.5), Duration::ZERO);
         for micros in [0, 1, 3, 100, 100, 100, 100, 100, 100, 5000] {

@@ -51,13 +51,13 @@ impl Time {
     // @rename grace_deadline
     pub fn excused(self, now: Self, longest: Duration) -> Option<Self> {
         let late = now.since(self);
-        (late > LATE).then(|| now.after(late.min(longest)))
+        (late > LATENESS_TOLERANCE).then(|| now.after(late.min(longest)))
     }
 }
 
 /// How late a deadline may be noticed before the delay is attributed to a stall of this process. A
 /// running thread checks the clock more often than this.
-const LATE: Duration = Duration::from_millis(5);
+const LATENESS_TOLERANCE: Duration = Duration::from_millis(5);
 
 impl fmt::Debug for Time {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_read_back_and_nothing_else_is() {
+    fn parse_round_trips_and_rejects_malformed_text() {
         let token = Token::from_random([0xa7; Token::BYTES]);
         assert_eq!(token.to_string().parse(), Ok(token));
         let digits = token.as_str();

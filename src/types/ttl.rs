@@ -55,9 +55,9 @@ impl Ttl {
 
     /// Returns this TTL limited to `limit`, or `None` if the result is outside the allowed range.
     // @rename capped_at
-    pub fn cut(self, time: Duration) -> Option<Self> {
-        let cut = Self::whole_millis(time.min(self.duration()));
-        Self::RANGE.contains(&cut.duration()).then_some(cut)
+    pub fn cut(self, limit: Duration) -> Option<Self> {
+        let capped = Self::whole_millis(limit.min(self.duration()));
+        Self::RANGE.contains(&capped.duration()).then_some(capped)
     }
 
     /// Returns the TTL minus the drift allowance, which is the validity before any time has
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn validity_is_ttl_less_one_percent_and_two_ms() {
+    fn default_validity_is_ttl_minus_one_percent_and_two_ms() {
         let ttl = Ttl::parse(ms(10_000), Drift::default()).unwrap();
         let started = Time::from_nanos(7);
         assert_eq!(valid_until(started, ttl, Drift::default()).since(started), ms(9_898));
@@ -122,13 +122,13 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_is_over_everywhere_a_drift_after_its_ttl() {
+    fn max_lifetime_is_ttl_plus_drift() {
         let ttl = Ttl::parse(ms(10_000), Drift::default()).unwrap();
         assert_eq!(surely_over(ttl, Drift::default()), ms(10_102));
     }
 
     #[test]
-    fn what_is_left_of_a_ttl_is_worth_a_ttl_or_nothing() {
+    fn capped_ttl_is_in_range_or_none() {
         let ttl = Ttl::parse(ms(100), Drift::default()).unwrap();
         for (time, cut) in [(200, Some(100)), (50, Some(50)), (10, Some(10)), (9, None)] {
             assert_eq!(ttl.cut(ms(time)).map(Ttl::millis), cut, "{time}");
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fraction_of_a_millisecond_is_covered() {
+    fn round_up_covers_fractions_of_a_millisecond() {
         for (nanos, millis) in [(0, 0), (1, 1), (1_000_000, 1), (1_000_001, 2)] {
             assert_eq!(Ttl::covering(Duration::from_nanos(nanos)).millis(), millis, "{nanos}");
         }
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fraction_of_a_millisecond_is_cut_off_the_ttl() {
+    fn parse_rounds_down_to_whole_milliseconds() {
         let ttl = Ttl::parse(Duration::from_micros(10_999), Drift::default()).unwrap();
         assert_eq!(ttl.millis(), 10);
     }

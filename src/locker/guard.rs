@@ -1,17 +1,18 @@
 //! The guard for a lock held through a [`Locker`](crate::Locker).
 
-mod reduced;
+use std::{fmt, future::Future, sync::Arc, time::Duration};
 
-use std::{fmt, sync::Arc, time::Duration};
-
-use super::{extend::Extend, lost::LostSignal, release::Release};
+use super::{
+    futures::{Extend, Release},
+    lost::LostSignal,
+};
 use crate::{
     driver::clock,
     error::{Attempt, ExtendError, InvalidRequest, LostReason, ReleaseError},
-    redlock::{engine::Grant, util::ids::LeaseId, wire::kind::Kind},
+    lock_request::GuardState,
     service::{Asker, Granted, Handle, Held, Message, Promise},
     telemetry::Step,
-    types::{fencing::FencingToken, token::Token, ttl::Ttl},
+    types::{fencing::FencingToken, token::Token},
 };
 
 /// A guard for a lock held through a [`Locker`](crate::Locker). Dropping it releases the lock.
@@ -37,38 +38,17 @@ use crate::{
 #[clippy::has_significant_drop]
 pub struct LockGuard {
     handle: Arc<Handle>,
-    lease: LeaseId,
-    kind: Kind,
-    slot: Option<usize>,
+    state: GuardState,
     /// The resources that are still locked after `release_one`. Only its list of names is used.
     /// `None` if no resource has been released separately.
-    left: Option<Arc<Held>>,
-    token: Token,
-    fencing_token: Option<FencingToken>,
-    attempt: Attempt,
+    remaining: Option<Arc<Held>>,
     held: Arc<Held>,
-    at_least: Ttl,
-    released: bool,
 }
 
 impl LockGuard {
     pub(super) fn new(handle: Arc<Handle>, granted: Granted) -> Self {
         let Granted { grant, held } = granted;
-        let Grant { lease, kind, slot, token, fencing_token, attempt, .. } = grant;
-        let (left, at_least, released) = (None, Ttl::NONE, false);
-        Self {
-            handle,
-            lease,
-            kind,
-            slot,
-            left,
-            token,
-            fencing_token,
-            attempt,
-            held,
-            at_least,
-            released,
-        }
+        Self { handle, state: GuardState::new(grant), remaining: None, held }
     }
 
     /// Returns how much longer the lock can be relied on.
@@ -152,7 +132,7 @@ impl LockGuard {
     ///
     /// let locker = Locker::connect(urls)?;
     /// let guard = locker.lock("report").keep_alive(KeepAlive::default()).try_acquire()?;
-    /// // For a health check: extended each third of the ttl, and valid for another two.
+    /// // A health check. Keep-alive extends the lock every third of its TTL.
     /// assert!(guard.extended_ago().is_none_or(|ago| ago < Duration::from_secs(5)));
     /// if let Some(attempt) = guard.failed_extension() {
     ///     eprintln!("valid for another {:?}: {attempt}", guard.validity());
@@ -198,7 +178,7 @@ impl LockGuard {
     /// ```
     #[doc(alias("min_hold", "lock_at_least_for"))]
     pub fn at_least(&mut self, hold: Duration) -> Result<(), InvalidRequest> {
-        self.at_least = self.handle.config().parse_at_least(hold)?;
+        self.state.at_least = self.handle.config().parse_at_least(hold)?;
         Ok(())
     }
 
@@ -257,9 +237,10 @@ impl LockGuard {
     /// use quorlock::{Locker, Token};
     ///
     /// let first = Locker::connect(&urls)?;
-    /// let text = first.lock("import").ttl(Duration::from_secs(60)).try_acquire()?.into_token().to_string();
+    /// let guard = first.lock("import").ttl(Duration::from_secs(60)).try_acquire()?;
+    /// let text = guard.into_token().to_string();
     ///
-    /// // In another process, which was given the text:
+    /// // In another process, which has received `text`:
     /// let token: Token = text.parse()?;
     /// let second = Locker::connect(&urls)?;
     /// let guard = second.lock("import").ttl(Duration::from_secs(60)).adopt(&token)?;
@@ -269,10 +250,10 @@ impl LockGuard {
     /// ```
     #[doc(alias("detach", "forget", "leak"))]
     pub fn into_token(mut self) -> Token {
-        self.released = true;
+        self.state.released = true;
         self.held.end(LostReason::Released);
-        self.handle.send(Message::Leave { lease: self.lease });
-        self.token
+        self.handle.send(Message::Leave { lease: self.state.lease });
+        self.state.token
     }
 
     /// Returns the name of the locked resource.
@@ -280,12 +261,12 @@ impl LockGuard {
     /// For a [multi-resource lock](crate::Locker::lock_all), this is the first name in sorted
     /// order.
     pub fn resource(&self) -> &[u8] {
-        self.kind.first(self.names())
+        self.state.kind.first(self.names())
     }
 
     /// Returns the names of all resources that this guard holds.
     pub fn resources(&self) -> impl Iterator<Item = &[u8]> {
-        self.kind.each(self.names())
+        self.state.kind.each(self.names())
     }
 
     /// Returns the random token that identifies this lock on the nodes.
@@ -294,13 +275,13 @@ impl LockGuard {
     /// lock is [handed over](crate::Builder::hand_overs) within a locker, consecutive guards have
     /// the same token.
     pub fn token(&self) -> &Token {
-        &self.token
+        &self.state.token
     }
 
     /// Returns the zero-based slot number if the lock came from
     /// [`Locker::slots`](crate::Locker::slots), and `None` otherwise.
     pub fn slot(&self) -> Option<usize> {
-        self.slot
+        self.state.slot
     }
 
     /// Returns the lock's fencing token, if the request enabled
@@ -308,7 +289,7 @@ impl LockGuard {
     ///
     /// Extending the lock does not change the fencing token.
     pub fn fencing_token(&self) -> Option<FencingToken> {
-        self.fencing_token
+        self.state.fencing_token
     }
 
     /// Returns the votes and the duration of the attempt that acquired the lock.
@@ -316,64 +297,219 @@ impl LockGuard {
     /// A node that had not replied when the quorum was reached appears as
     /// [`Vote::Pending`](crate::Vote::Pending).
     pub fn attempt(&self) -> &Attempt {
-        &self.attempt
+        &self.state.attempt
     }
 
     /// Returns the votes received so far for the acquisition and for the latest extension, if any.
     #[doc(hidden)]
+    #[cfg(feature = "internals")]
     pub fn votes(&self) -> Option<(Attempt, Option<Attempt>)> {
-        let (promise, answer) = Promise::new();
-        self.handle.send(Message::Votes { lease: self.lease, answer: promise });
-        answer.wait()
+        let (promise, completion) = Promise::new();
+        self.handle.send(Message::Votes { lease: self.state.lease, answer: promise });
+        completion.wait()
     }
-}
 
-impl LockGuard {
-    fn begin_extension(&self, ttl: Duration, shares: bool, by: Asker) -> Extend {
-        let (promise, answer) = Promise::new();
+    /// Converts an exclusive lock into a [shared](crate::LockRequest::shared) lock that expires
+    /// `ttl` from now, and returns the new validity.
+    ///
+    /// Other readers can then acquire the lock, and no writer can acquire it in between. There is
+    /// no matching upgrade, because two readers that both waited to upgrade would deadlock. To
+    /// write again, release the lock and request a new one.
+    ///
+    /// After this call, treat the guard as a read lock even if the nodes did not confirm the
+    /// downgrade. The guard keeps the writer's fencing token, which is lower than those of all
+    /// later readers.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`extend`](Self::extend), and [`InvalidRequest::NotShared`] for a
+    /// permit or a multi-resource lock. If the ACL user lacks the permissions for shared locks,
+    /// [`ExtendError::NoQuorum`] names them and the lock stays exclusive.
+    ///
+    /// # Blocking
+    ///
+    /// Blocks for one round trip, like [`extend`](Self::extend).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # let servers = quorlock::testing::Servers::start(3)?;
+    /// # let urls = servers.patient_urls();
+    /// use std::time::Duration;
+    /// use quorlock::Locker;
+    ///
+    /// let locker = Locker::connect(urls)?;
+    /// let mut writer = locker.lock("config").try_acquire()?;
+    /// writer.downgrade(Duration::from_secs(10))?;
+    /// let reader = locker.lock("config").shared().try_acquire()?;
+    /// # drop((writer, reader));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn downgrade(&mut self, ttl: Duration) -> Result<Duration, ExtendError> {
+        self.state.downgrade()?;
+        self.begin_extension(ttl, true, Asker::Thread).wait()
+    }
+
+    /// Starts converting an exclusive lock into a shared lock, and returns a future for the new
+    /// validity.
+    ///
+    /// This is the async version of [`downgrade`](Self::downgrade).
+    ///
+    /// # Errors
+    ///
+    /// Returns [`InvalidRequest::NotShared`] immediately for a permit or a multi-resource lock. The
+    /// future yields all other errors.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future does not cancel the downgrade. Treat the guard as a read lock.
+    pub fn downgrade_async(&mut self, ttl: Duration) -> Result<Extend, ExtendError> {
+        self.state.downgrade()?;
+        Ok(self.begin_extension(ttl, true, Asker::Task))
+    }
+
+    /// Releases one resource of a [multi-resource lock](crate::Locker::lock_all) and keeps the
+    /// others.
+    ///
+    /// This method does not wait for the nodes to reply.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`InvalidRequest::NotOneOfSeveral`] if `resource` is not part of the lock, or is its
+    /// only remaining resource.
+    pub fn release_one(&mut self, resource: impl AsRef<[u8]>) -> Result<(), InvalidRequest> {
+        let resource = resource.as_ref();
+        let remaining = self.state.kind.others(self.names(), resource);
+        self.remaining = Some(Held::elsewhere(&remaining.ok_or(InvalidRequest::NotOneOfSeveral)?));
+        let GuardState { lease, token, at_least, .. } = self.state;
+        let resource = resource.into();
+        self.handle.send(Message::ReleaseOne { lease, resource, token, at_least });
+        Ok(())
+    }
+
+    /// Runs `work` while the lock is held, and then releases the lock.
+    ///
+    /// If the lock is lost first, `work` is cancelled. This method does not wait for the nodes to
+    /// confirm the release. If the work may take longer than the TTL, request the lock with
+    /// [`keep_alive`](crate::LockRequest::keep_alive).
+    ///
+    /// # Errors
+    ///
+    /// Returns the [`LostReason`] if the lock is lost before the work finishes. The `work` future
+    /// is dropped, possibly after it has done part of its job. If it finished just after the loss,
+    /// its output is dropped. Use [fencing](crate::LockRequest::fencing) to reject such late
+    /// writes.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future drops `work` and releases the lock.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # let servers = quorlock::testing::Servers::start(3)?;
+    /// # let urls = servers.patient_urls();
+    /// # tokio::runtime::Builder::new_current_thread().build()?.block_on(async {
+    /// use quorlock::{KeepAlive, Locker};
+    ///
+    /// let locker = Locker::connect(urls)?;
+    /// let guard = locker.lock("report").keep_alive(KeepAlive::default()).acquire_async().await?;
+    /// let pages = guard.run(async { 6 * 7 }).await?;
+    /// assert_eq!(pages, 42);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # })?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[doc(alias("with_lock", "using"))]
+    pub async fn run<T>(self, work: impl Future<Output = T>) -> Result<T, LostReason> {
+        self.lost_signal().run(work).await
+    }
+
+    /// Calls `work` while the lock is held, and then releases the lock.
+    ///
+    /// This is the blocking version of [`run`](Self::run). A closure cannot be cancelled, so `work`
+    /// must check the [`LostSignal`] that it receives and stop if the lock is lost.
+    ///
+    /// # Errors
+    ///
+    /// Returns the [`LostReason`] if the lock is lost before `work` returns. The closure's return
+    /// value is then dropped.
+    ///
+    /// # Blocking
+    ///
+    /// Blocks until `work` returns.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # let servers = quorlock::testing::Servers::start(3)?;
+    /// # let urls = servers.patient_urls();
+    /// use quorlock::Locker;
+    ///
+    /// let locker = Locker::connect(urls)?;
+    /// let guard = locker.lock("report").acquire()?;
+    /// let pages = guard.run_blocking(|lost| (0..42).take_while(|_| !lost.is_lost()).count())?;
+    /// assert_eq!(pages, 42);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn run_blocking<T>(self, work: impl FnOnce(LostSignal) -> T) -> Result<T, LostReason> {
+        let signal = self.lost_signal();
+        let output = work(signal.clone());
+        signal.reason().map_or(Ok(output), Err)
+    }
+
+    /// Submits an extension to the event loop. If `downgrade` is set, the lock also becomes shared.
+    fn begin_extension(&self, ttl: Duration, downgrade: bool, caller: Asker) -> Extend {
+        let (promise, completion) = Promise::new();
         let config = self.handle.config();
         let step = Step::extend(&config.naming, self.resource());
         match config.parse_ttl(ttl) {
             Ok(ttl) => {
                 let node_timeout = config.node_timeout_for(ttl.duration());
-                let lease = self.lease;
-                let message = Message::Extend { lease, ttl, node_timeout, shares, answer: promise };
-                self.handle.ask(message, &answer, by);
+                let lease = self.state.lease;
+                let message = Message::Extend {
+                    lease,
+                    ttl,
+                    node_timeout,
+                    shares: downgrade,
+                    answer: promise,
+                };
+                self.handle.ask(message, &completion, caller);
             }
             Err(invalid) => promise.complete(Err(ExtendError::InvalidRequest(invalid))),
         }
-        Extend::new(self.held.clone(), answer, step)
+        Extend::new(self.held.clone(), completion, step)
     }
 
-    fn begin_release(mut self, by: Asker) -> Release {
+    fn begin_release(mut self, caller: Asker) -> Release {
         let step = Step::release(&self.handle.config().naming, self.resource());
-        let message = self.let_go(true);
-        self.handle.ask(message, self.held.released(), by);
+        let message = self.mark_released(true);
+        self.handle.ask(message, self.held.released(), caller);
         Release::new(self.handle.clone(), self.held.clone(), step)
     }
 
     /// Returns the name of the locked resource, or the encoded list of names if there are several.
     fn names(&self) -> &[u8] {
-        self.left.as_ref().unwrap_or(&self.held).resource()
+        self.remaining.as_ref().unwrap_or(&self.held).resource()
     }
 
     /// Marks the lock as released, which fires its lost signal, and returns the message that
     /// releases it on the nodes. If `is_awaited` is `true`, the message requests a result.
-    fn let_go(&mut self, is_awaited: bool) -> Message {
-        self.released = true;
+    fn mark_released(&mut self, is_awaited: bool) -> Message {
+        self.state.released = true;
         self.held.end(LostReason::Released);
-        let (lease, answer) = (Some(self.lease), is_awaited.then(|| Promise::to(&self.held)));
-        let names = self.left.take().unwrap_or_else(|| self.held.clone());
-        let &mut Self { kind, token, at_least, .. } = self;
+        let (lease, answer) = (Some(self.state.lease), is_awaited.then(|| Promise::to(&self.held)));
+        let names = self.remaining.take().unwrap_or_else(|| self.held.clone());
+        let GuardState { kind, token, at_least, .. } = self.state;
         Message::Release { lease, kind, names, token, at_least, answer }
     }
 }
 
 impl Drop for LockGuard {
     fn drop(&mut self) {
-        if !self.released && !self.handle.is_foreign() {
+        if !self.state.released && !self.handle.is_foreign() {
             let _step = Step::release(&self.handle.config().naming, self.resource());
-            let message = self.let_go(false);
+            let message = self.mark_released(false);
             self.handle.send(message);
         }
     }
@@ -381,11 +517,6 @@ impl Drop for LockGuard {
 
 impl fmt::Debug for LockGuard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LockGuard")
-            .field("token", &self.token)
-            .field("fencing_token", &self.fencing_token)
-            .field("validity", &self.validity())
-            .field("attempt", &self.attempt)
-            .finish()
+        self.state.debug("LockGuard", self.validity(), f)
     }
 }

@@ -26,6 +26,7 @@ impl Serialize for Attempt {
     }
 }
 
+/// Serializes an attempt's votes as a map keyed by node name.
 struct Votes<'a>(&'a Attempt);
 
 impl Serialize for Votes<'_> {
@@ -47,7 +48,7 @@ mod tests {
     use crate::error::Vote;
 
     #[test]
-    fn an_attempt_has_every_vote_by_its_node() {
+    fn attempt_serializes_votes_by_node_name() {
         let attempt = Attempt {
             taken: None,
             elapsed: Duration::from_millis(250),

@@ -1,0 +1,296 @@
+//! The errors of the individual operations: connect, acquire, extend, release and close.
+
+use std::{error::Error, fmt, io, sync::Arc, time::Duration};
+
+use super::{attempt::Attempt, config::ConfigError, request::InvalidRequest};
+
+/// The error returned when a lock cannot be acquired.
+///
+/// The nodes' votes determine why an attempt failed. If more than `N - quorum` nodes failed, the
+/// error is [`NoQuorum`](Self::NoQuorum). If enough nodes worked but too few granted the lock, it
+/// is [`Contended`](Self::Contended). If a quorum granted the lock too late, it is
+/// [`Expired`](Self::Expired).
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum AcquireError {
+    /// The locker is closed.
+    Closed,
+    /// Another holder has the resource on enough nodes to prevent a quorum.
+    #[doc(alias("WouldBlock", "Busy"))]
+    Contended(Box<Attempt>),
+    /// The request's timeout or deadline passed. Contains the last completed attempt, if any.
+    #[doc(alias("Timeout", "TimedOut"))]
+    DeadlineExceeded(Option<Box<Attempt>>),
+    /// A quorum granted the lock too late: no validity was left, or less than the requested
+    /// [minimum](crate::LockRequest::min_validity).
+    Expired(Box<Attempt>),
+    /// The request is invalid. Nothing was sent.
+    InvalidRequest(InvalidRequest),
+    /// Too many nodes failed or did not reply, so no quorum was possible.
+    NoQuorum(Box<Attempt>),
+    /// The lock to be [adopted](crate::LockRequest::adopt) has expired or been released. Another
+    /// client may hold it now, which [`Builder::status`](crate::Builder::status) can show.
+    NotHeld(Box<Attempt>),
+}
+
+impl AcquireError {
+    /// Returns the nodes' votes in the last attempt, or `None` if no attempt completed.
+    pub fn attempt(&self) -> Option<&Attempt> {
+        match self {
+            Self::Contended(attempt)
+            | Self::Expired(attempt)
+            | Self::NoQuorum(attempt)
+            | Self::NotHeld(attempt) => Some(attempt),
+            Self::DeadlineExceeded(attempt) => attempt.as_deref(),
+            Self::Closed | Self::InvalidRequest(_) => None,
+        }
+    }
+
+    /// Returns `true` if the request failed because the resource was already locked.
+    ///
+    /// This includes a timeout that expired while waiting for another holder.
+    pub fn is_contended(&self) -> bool {
+        match self {
+            Self::Contended(_) => true,
+            Self::DeadlineExceeded(Some(attempt)) => attempt.is_contended(),
+            _ => false,
+        }
+    }
+}
+
+impl fmt::Display for AcquireError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Closed => f.write_str("the locker is closed"),
+            Self::Contended(attempt) => write!(f, "contended: {attempt}"),
+            Self::DeadlineExceeded(None) => {
+                f.write_str("deadline exceeded before an attempt was settled")
+            }
+            Self::DeadlineExceeded(Some(attempt)) => write!(
+                f,
+                "deadline exceeded after {} attempts; the last: {attempt}",
+                attempt.number
+            ),
+            Self::Expired(attempt) => {
+                write!(f, "expired: no validity left when a quorum had answered: {attempt}")
+            }
+            Self::InvalidRequest(invalid) => invalid.fmt(f),
+            Self::NoQuorum(attempt) => write!(f, "no quorum: {attempt}"),
+            Self::NotHeld(attempt) => write!(f, "no longer held by this token: {attempt}"),
+        }
+    }
+}
+
+impl Error for AcquireError {}
+
+impl From<AcquireError> for io::Error {
+    fn from(error: AcquireError) -> Self {
+        let kind = match error {
+            AcquireError::Closed => io::ErrorKind::BrokenPipe,
+            AcquireError::Contended(_) => io::ErrorKind::WouldBlock,
+            AcquireError::DeadlineExceeded(_) | AcquireError::Expired(_) => io::ErrorKind::TimedOut,
+            AcquireError::InvalidRequest(_) => io::ErrorKind::InvalidInput,
+            AcquireError::NoQuorum(_) => io::ErrorKind::NotConnected,
+            AcquireError::NotHeld(_) => io::ErrorKind::NotFound,
+        };
+        Self::new(kind, error)
+    }
+}
+
+/// The error returned when a lock cannot be extended.
+///
+/// A failed extension never releases the lock.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum ExtendError {
+    /// The locker is closed.
+    Closed,
+    /// The lock's validity ended before or during the extension.
+    Expired,
+    /// The request is invalid. Nothing was sent.
+    InvalidRequest(InvalidRequest),
+    /// A quorum of nodes reported that it does not hold the lock. The lock is lost, regardless of
+    /// its remaining validity.
+    Lost(Box<Attempt>),
+    /// Too few nodes replied. The lock remains valid for `validity`, and you can retry within that
+    /// time.
+    NoQuorum {
+        /// The nodes' votes.
+        attempt: Box<Attempt>,
+        /// The lock's remaining validity when the extension failed.
+        validity: Duration,
+    },
+}
+
+impl ExtendError {
+    /// Returns the nodes' votes if the error is [`Lost`](Self::Lost) or
+    /// [`NoQuorum`](Self::NoQuorum).
+    pub fn attempt(&self) -> Option<&Attempt> {
+        match self {
+            Self::Lost(attempt) | Self::NoQuorum { attempt, .. } => Some(attempt),
+            Self::Closed | Self::Expired | Self::InvalidRequest(_) => None,
+        }
+    }
+
+    /// Returns the reason for the loss if this error means that the lock has expired or was denied
+    /// by the nodes.
+    // @rename lost_reason
+    pub(crate) fn loss(&self) -> Option<LostReason> {
+        match self {
+            Self::Expired => Some(LostReason::Expired),
+            Self::Lost(_) => Some(LostReason::Refused),
+            Self::Closed | Self::InvalidRequest(_) | Self::NoQuorum { .. } => None,
+        }
+    }
+}
+
+impl fmt::Display for ExtendError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Closed => f.write_str("the locker is closed"),
+            Self::Expired => f.write_str("expired: the lock's validity is over"),
+            Self::InvalidRequest(invalid) => invalid.fmt(f),
+            Self::Lost(attempt) => write!(f, "lost: not ours on a quorum of nodes: {attempt}"),
+            Self::NoQuorum { attempt, validity } => {
+                write!(f, "no quorum, still valid for {validity:.1?}: {attempt}")
+            }
+        }
+    }
+}
+
+impl Error for ExtendError {}
+
+/// The error returned when a release cannot be confirmed.
+///
+/// In every case, any remaining keys expire with their TTL.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum ReleaseError {
+    /// The locker is closed.
+    Closed,
+    /// Too few nodes replied.
+    NoQuorum(Box<Attempt>),
+    /// Too few nodes still held the lock. It had already expired or been deleted.
+    NotHeld(Box<Attempt>),
+}
+
+impl fmt::Display for ReleaseError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Closed => f.write_str("the locker is closed"),
+            Self::NoQuorum(attempt) => write!(f, "release not confirmed: {attempt}"),
+            Self::NotHeld(attempt) => write!(f, "no longer held when released: {attempt}"),
+        }
+    }
+}
+
+impl Error for ReleaseError {}
+
+/// The reason why a lock is no longer held. Reported by a [`LostSignal`](crate::LostSignal).
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub enum LostReason {
+    /// The locker was closed, or its event loop failed.
+    Closed,
+    /// The lock's validity ended.
+    Expired,
+    /// A quorum of nodes reported that it does not hold the lock.
+    Refused,
+    /// The holder released or detached the lock.
+    Released,
+}
+
+impl fmt::Display for LostReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Closed => "the locker is closed",
+            Self::Expired => "its validity is over",
+            Self::Refused => "a quorum of nodes does not hold it",
+            Self::Released => "it was released",
+        })
+    }
+}
+
+impl Error for LostReason {}
+
+/// The error returned when a locker cannot be created or cannot connect to its nodes.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum ConnectError {
+    /// The locker is closed, or its event loop has failed.
+    Closed,
+    /// The configuration is invalid. No connection was made.
+    Config(ConfigError),
+    /// A group of a [`ShardedLocker`](crate::ShardedLocker) failed to connect.
+    Group {
+        /// The group's name.
+        group: Box<str>,
+        /// The group's error.
+        error: Box<Self>,
+    },
+    /// The event loop could not be set up.
+    Io(Arc<io::Error>),
+    /// Too few nodes became ready in time, or [permanent errors](crate::NodeError::is_permanent)
+    /// rule out a quorum. Contains each node's outcome.
+    NoQuorum(Box<Attempt>),
+}
+
+impl fmt::Display for ConnectError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Closed => f.write_str("the locker is closed"),
+            Self::Config(error) => error.fmt(f),
+            Self::Group { group, error } => write!(f, "group {group:?}: {error}"),
+            Self::Io(error) => write!(f, "the event loop could not be set up: {error}"),
+            Self::NoQuorum(attempt) => {
+                write!(
+                    f,
+                    "connected to {} of {} nodes (need {}) in {:.1?}",
+                    attempt.granted(),
+                    attempt.votes.len(),
+                    attempt.quorum(),
+                    attempt.elapsed
+                )?;
+                for (name, vote) in attempt.names.iter().zip(&attempt.votes) {
+                    if let Some(error) = vote.error() {
+                        write!(f, "; {name}: {error}")?;
+                    }
+                }
+                Ok(())
+            }
+        }
+    }
+}
+
+impl Error for ConnectError {}
+
+impl From<ConfigError> for ConnectError {
+    fn from(error: ConfigError) -> Self {
+        Self::Config(error)
+    }
+}
+
+/// The error returned when a locker does not close cleanly.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub enum CloseError {
+    /// The locker was already closed, or its event loop has failed.
+    Closed,
+    /// Some releases were not confirmed by every node in time. Any remaining keys expire with their
+    /// TTL.
+    Unconfirmed {
+        /// The number of locks with an unconfirmed release.
+        releases: usize,
+    },
+}
+
+impl fmt::Display for CloseError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Closed => f.write_str("the locker is closed"),
+            Self::Unconfirmed { releases } => write!(f, "{releases} releases are not confirmed"),
+        }
+    }
+}
+
+impl Error for CloseError {}

@@ -1,0 +1,56 @@
+//! The state that the guards of both lockers have in common.
+
+use std::{fmt, time::Duration};
+
+use crate::{
+    error::{Attempt, ExtendError, InvalidRequest},
+    redlock::{engine::Grant, util::ids::LeaseId, wire::kind::Kind},
+    types::{fencing::FencingToken, token::Token, ttl::Ttl},
+};
+
+/// The identity and release settings of a held lock, as stored in a
+/// [`LockGuard`](crate::LockGuard) or a [`LocalGuard`](crate::LocalGuard).
+pub(crate) struct GuardState {
+    pub(crate) lease: LeaseId,
+    pub(crate) kind: Kind,
+    pub(crate) slot: Option<usize>,
+    pub(crate) token: Token,
+    pub(crate) fencing_token: Option<FencingToken>,
+    pub(crate) attempt: Attempt,
+    /// The minimum hold time, measured from the acquisition. Zero if there is none.
+    pub(crate) at_least: Ttl,
+    /// Whether the lock was released or detached, so that dropping the guard must not release it.
+    pub(crate) released: bool,
+}
+
+impl GuardState {
+    pub(crate) fn new(grant: Grant) -> Self {
+        let Grant { lease, kind, slot, token, fencing_token, attempt, .. } = grant;
+        let (at_least, released) = (Ttl::NONE, false);
+        Self { lease, kind, slot, token, fencing_token, attempt, at_least, released }
+    }
+
+    /// Records that the lock is now shared, or fails if its kind cannot be. Sends nothing.
+    pub(crate) fn downgrade(&mut self) -> Result<(), ExtendError> {
+        if !self.kind.can_be_shared() {
+            return Err(ExtendError::InvalidRequest(InvalidRequest::NotShared));
+        }
+        self.kind = Kind::Shared;
+        Ok(())
+    }
+
+    /// Writes the `Debug` output of the guard type called `name`.
+    pub(crate) fn debug(
+        &self,
+        name: &str,
+        validity: Duration,
+        f: &mut fmt::Formatter<'_>,
+    ) -> fmt::Result {
+        f.debug_struct(name)
+            .field("token", &self.token)
+            .field("fencing_token", &self.fencing_token)
+            .field("validity", &validity)
+            .field("attempt", &self.attempt)
+            .finish()
+    }
+}

@@ -1,0 +1,200 @@
+//! Futures for acquiring, extending and releasing a lock through a [`Locker`](crate::Locker).
+//!
+//! The blocking methods create the same futures and call `wait` on them.
+//!
+//! Invariant: every lock that the event loop grants either becomes a guard here or is returned to
+//! the event loop when its [`Acquire`] is dropped.
+
+use std::{
+    future::Future,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use super::guard::LockGuard;
+use crate::{
+    driver::clock,
+    error::{AcquireError, ExtendError, InvalidRequest, ReleaseError},
+    redlock::{request::Spec, rules::keep_alive::Care},
+    service::{
+        Acquired, Acquisition, Asker, Completion, Extended, Handle, Held, Message, Released,
+    },
+    telemetry::{Step, Trail},
+};
+
+/// A future that acquires a lock and yields its guard.
+///
+/// Returned by [`acquire_async`](crate::LockRequest::acquire_async),
+/// [`try_acquire_async`](crate::LockRequest::try_acquire_async) and
+/// [`adopt_async`](crate::LockRequest::adopt_async).
+///
+/// The future works on any executor, because the locker performs the I/O. Unlike most futures, it
+/// is not lazy: the acquisition starts when the future is created, whether or not it is polled. The
+/// call that creates it writes to the nodes, unless another thread is about to do so.
+///
+/// # Cancel safety
+///
+/// Dropping the future cancels the acquisition and does not block. A release follows the acquire
+/// command to every node that may have granted the lock. A cancelled adoption releases nothing, so
+/// the lock can still be adopted with its token.
+#[derive(Debug)]
+#[must_use = "dropping it cancels the acquisition"]
+pub struct Acquire {
+    handle: Arc<Handle>,
+    acquisition: Arc<Acquisition>,
+}
+
+impl Acquire {
+    /// Submits the request to the event loop. If `spec` is an error, the future yields that error
+    /// and nothing is sent.
+    pub(super) fn start(
+        handle: &Arc<Handle>,
+        spec: Result<Spec<'_>, InvalidRequest>,
+        caller: Asker,
+    ) -> Self {
+        let resource = spec.as_ref().map_or(&[][..], |spec| spec.resource);
+        let (promise, acquisition) = Acquisition::of(resource);
+        match spec {
+            Ok(spec) => {
+                let (naming, inherits_span) = (&handle.config().naming, caller != Asker::Apart);
+                let name = spec.kind.first(spec.resource);
+                let trail = Trail::begin(naming, name, clock::now, inherits_span);
+                let spec = Spec { resource: &[], care: with_expiry_tracking(spec.care), ..spec };
+                let message = Message::Acquire { spec, answer: promise, trail };
+                handle.ask(message, acquisition.answer(), caller);
+            }
+            Err(invalid) => promise.complete(Err(AcquireError::InvalidRequest(invalid))),
+        }
+        Self { handle: handle.clone(), acquisition }
+    }
+
+    pub(super) fn wait(self) -> Result<LockGuard, AcquireError> {
+        self.finish(self.acquisition.answer().wait())
+    }
+
+    /// Converts the event loop's result into a guard. `None` means that the locker is closed.
+    fn finish(&self, result: Option<Acquired>) -> Result<LockGuard, AcquireError> {
+        let granted = result.unwrap_or(Err(AcquireError::Closed))?;
+        Ok(LockGuard::new(self.handle.clone(), granted))
+    }
+}
+
+impl Future for Acquire {
+    type Output = Result<LockGuard, AcquireError>;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        self.acquisition.answer().poll(context).map(|result| self.finish(result))
+    }
+}
+
+impl Drop for Acquire {
+    fn drop(&mut self) {
+        match self.acquisition.answer().abandon() {
+            Poll::Pending => {
+                self.handle.send(Message::Cancel { acquisition: self.acquisition.clone() });
+            }
+            // The lock was granted, but the caller never received the guard.
+            Poll::Ready(Some(Ok(granted))) => self.handle.send(Message::decline(granted)),
+            Poll::Ready(_) => {}
+        }
+    }
+}
+
+/// Makes the engine track the lock's expiry even without keep-alive, so that the guard's lost
+/// signal fires without the holder having to poll.
+fn with_expiry_tracking(care: Care) -> Care {
+    match care {
+        Care::Holder => Care::Engine { keep_alive: None },
+        care @ Care::Engine { .. } => care,
+    }
+}
+
+/// A future that extends a lock and yields its new validity.
+///
+/// Returned by [`LockGuard::extend_async`] and [`LockGuard::downgrade_async`]. The extension starts
+/// when the future is created.
+///
+/// # Cancel safety
+///
+/// Dropping the future does not cancel the extension, which may still take effect.
+#[derive(Debug)]
+#[must_use = "the extension has started, but only this future reports its result"]
+pub struct Extend {
+    held: Arc<Held>,
+    completion: Arc<Completion<Extended>>,
+    step: Step,
+}
+
+impl Extend {
+    pub(super) fn new(held: Arc<Held>, completion: Arc<Completion<Extended>>, step: Step) -> Self {
+        Self { held, completion, step }
+    }
+
+    pub(super) fn wait(mut self) -> Result<Duration, ExtendError> {
+        let result = self.completion.wait();
+        self.finish(result)
+    }
+
+    /// Ends the telemetry span and returns the lock's new validity. A `result` of `None` means that
+    /// the locker is closed.
+    fn finish(&mut self, result: Option<Extended>) -> Result<Duration, ExtendError> {
+        let result = result.unwrap_or(Err(ExtendError::Closed));
+        self.step.end(&result);
+        result.map(|_| self.held.validity())
+    }
+}
+
+impl Future for Extend {
+    type Output = Result<Duration, ExtendError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        self.completion.poll(context).map(|result| self.finish(result))
+    }
+}
+
+/// A future that waits for the nodes to confirm a release.
+///
+/// Returned by [`LockGuard::release_async`] and
+/// [`LockRequest::release_async`](crate::LockRequest::release_async). The release starts when the
+/// future is created.
+///
+/// # Cancel safety
+///
+/// Dropping the future does not cancel the release.
+#[derive(Debug)]
+#[must_use = "the release has started, but only this future reports its result"]
+pub struct Release {
+    /// Keeps the locker open until the release has a result.
+    _handle: Arc<Handle>,
+    held: Arc<Held>,
+    step: Step,
+}
+
+impl Release {
+    pub(super) fn new(handle: Arc<Handle>, held: Arc<Held>, step: Step) -> Self {
+        Self { _handle: handle, held, step }
+    }
+
+    pub(super) fn wait(mut self) -> Result<(), ReleaseError> {
+        let result = self.held.released().wait();
+        self.finish(result)
+    }
+
+    /// Ends the telemetry span and returns the release's result. `None` means that the locker is
+    /// closed.
+    fn finish(&mut self, result: Option<Released>) -> Result<(), ReleaseError> {
+        let result = result.unwrap_or(Err(ReleaseError::Closed));
+        self.step.end(&result);
+        result
+    }
+}
+
+impl Future for Release {
+    type Output = Result<(), ReleaseError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        self.held.released().poll(context).map(|result| self.finish(result))
+    }
+}
