@@ -1,4 +1,4 @@
-//! What one node says of a resource, and what it comes to when all have spoken.
+//! The state of a resource on one node, and the holders that a quorum of nodes agrees on.
 
 use std::{cmp::Reverse, time::Duration};
 
@@ -7,7 +7,7 @@ use crate::{
     types::key_state::{Holder, KeyState},
 };
 
-/// What one node says of a resource. Made by [`Builder::status`](crate::Builder::status).
+/// The state of a resource on one node. Returned by [`Builder::status`](crate::Builder::status).
 #[derive(Clone, Debug)]
 pub struct NodeStatus {
     pub(super) name: Box<str>,
@@ -18,34 +18,42 @@ pub struct NodeStatus {
 }
 
 impl NodeStatus {
-    /// The node's address without credentials, as [`NodeConfig::name`](crate::NodeConfig::name).
+    /// Returns the node's [name](crate::NodeConfig::name), which is its address without
+    /// credentials.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Where the server is that has answered as its master, if sentinels say which one is.
+    /// Returns the address of the master that replied, if the node is a Sentinel service or a
+    /// cluster.
     pub fn master(&self) -> Option<&str> {
         self.master.as_deref()
     }
 
-    /// What it says.
+    /// Returns the state of the resource's key on this node.
     pub fn state(&self) -> &KeyState {
         &self.state
     }
 
-    /// Why the node has no vote though it answers: its user lacks a right that locks need.
+    /// Returns the reason why the node cannot vote even though it replies, such as a missing ACL
+    /// permission.
     pub fn unfit(&self) -> Option<&NodeError> {
         self.unfit.as_ref()
     }
 
-    /// Whether it tells a [`Watch`](crate::Watch) of changes. If not, that asks it once a second. `None` where nobody watches, or it does
-    /// not answer.
+    /// Returns whether the node notifies a [`Watch`](crate::Watch) of changes.
+    ///
+    /// A watch polls a node without notifications once per second. Returns `None` if this status
+    /// does not come from a watch, or if the node did not reply.
+    #[doc(alias("sends_notifications", "tracking"))]
     pub fn tells(&self) -> Option<bool> {
         self.tells
     }
 
-    /// Who holds the resource alone, if these are all its nodes: the token that a quorum of them has. The remaining time is for
-    /// how long a quorum has it.
+    /// Returns the state of the exclusive holder whose token is on a quorum of `nodes`, if any.
+    ///
+    /// `nodes` must contain the status of every configured node. The `remaining` time in the result
+    /// is how long the token will stay on a quorum.
     ///
     /// # Examples
     ///
@@ -58,23 +66,32 @@ impl NodeStatus {
     /// let guard = builder.clone().connect_local()?.lock("leader").try_acquire()?;
     ///
     /// let nodes = builder.status("leader")?;
-    /// let Some(KeyState::Held { label, .. }) = NodeStatus::holder(&nodes) else { panic!("nobody") };
+    /// let Some(KeyState::Held { label, .. }) = NodeStatus::holder(&nodes) else {
+    ///     panic!("the lock is not held");
+    /// };
     /// assert_eq!(label.as_deref(), Some("web-2"));
     /// # drop(guard);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[doc(alias = "owner")]
     pub fn holder(nodes: &[Self]) -> Option<&KeyState> {
         let quorum = nodes.len() / 2 + 1;
-        nodes.iter().filter_map(|node| held(&node.state)).find_map(|(token, _)| {
-            let has_it = |state: &&KeyState| held(state).is_some_and(|(its, _)| its == token);
-            let mut agreed: Vec<_> = nodes.iter().map(|node| &node.state).filter(has_it).collect();
-            agreed.sort_by_key(|state| Reverse(held(state)));
-            agreed.get(quorum - 1).copied()
+        nodes.iter().filter_map(|node| exclusive_holder(&node.state)).find_map(|(token, _)| {
+            let has_token = |state: &&KeyState| {
+                exclusive_holder(state).is_some_and(|(other, _)| other == token)
+            };
+            let mut matching: Vec<_> =
+                nodes.iter().map(|node| &node.state).filter(has_token).collect();
+            matching.sort_by_key(|state| Reverse(exclusive_holder(state)));
+            matching.get(quorum - 1).copied()
         })
     }
 
-    /// All who hold the resource, if these are all its nodes: one, or several who [read](crate::LockRequest::shared) or have a
-    /// [permit](crate::Locker::semaphore) each. A quorum of the nodes has each of them, for as long as is said here.
+    /// Returns all holders whose tokens are on a quorum of `nodes`.
+    ///
+    /// The result is one exclusive holder, or any number of [readers](crate::LockRequest::shared)
+    /// or [permit](crate::Locker::semaphore) holders. `nodes` must contain the status of every
+    /// configured node. Each holder's `remaining` time is how long its token will stay on a quorum.
     ///
     /// # Examples
     ///
@@ -84,8 +101,10 @@ impl NodeStatus {
     /// use quorlock::{Builder, NodeStatus};
     ///
     /// let builder = Builder::new().nodes(&urls);
-    /// let ann = builder.clone().label("ann").connect_local()?.lock("config").shared().try_acquire()?;
-    /// let bob = builder.clone().label("bob").connect_local()?.lock("config").shared().try_acquire()?;
+    /// let ann = builder.clone().label("ann").connect_local()?;
+    /// let ann = ann.lock("config").shared().try_acquire()?;
+    /// let bob = builder.clone().label("bob").connect_local()?;
+    /// let bob = bob.lock("config").shared().try_acquire()?;
     ///
     /// let readers = NodeStatus::holders(&builder.status("config")?);
     /// assert_eq!(readers.len(), 2);
@@ -95,30 +114,31 @@ impl NodeStatus {
     /// ```
     pub fn holders(nodes: &[Self]) -> Vec<Holder> {
         let quorum = nodes.len() / 2 + 1;
-        let said = nodes.iter().flat_map(|node| node.state.holders());
-        let mut said: Vec<(usize, Holder)> = said.enumerate().collect();
-        said.sort_by(|(_, one), (_, other)| {
-            one.token.cmp(&other.token).then(left(other).cmp(&left(one)))
+        let entries = nodes.iter().flat_map(|node| node.state.holders());
+        let mut entries: Vec<(usize, Holder)> = entries.enumerate().collect();
+        entries.sort_by(|(_, one), (_, other)| {
+            one.token.cmp(&other.token).then(remaining_time(other).cmp(&remaining_time(one)))
         });
-        let agreed = said.chunk_by(|(_, one), (_, other)| one.token == other.token);
-        let mut holders: Vec<_> = agreed
-            .filter_map(|agreed| {
-                let place = agreed.iter().map(|(place, _)| *place).min()?;
-                Some((place, agreed.get(quorum - 1)?.1.clone()))
+        let matching = entries.chunk_by(|(_, one), (_, other)| one.token == other.token);
+        let mut holders: Vec<_> = matching
+            .filter_map(|matching| {
+                let index = matching.iter().map(|(index, _)| *index).min()?;
+                Some((index, matching.get(quorum - 1)?.1.clone()))
             })
             .collect();
-        holders.sort_by_key(|(place, _)| *place);
+        holders.sort_by_key(|(index, _)| *index);
         holders.into_iter().map(|(_, holder)| holder).collect()
     }
 }
 
-/// For how long he has it.
-pub(super) fn left(holder: &Holder) -> Duration {
+/// Returns the holder's remaining time, or `Duration::MAX` if its key never expires.
+pub(super) fn remaining_time(holder: &Holder) -> Duration {
     holder.remaining.unwrap_or(Duration::MAX)
 }
 
-/// The token, and for how long it is there.
-pub(super) fn held(state: &KeyState) -> Option<(&str, Duration)> {
+/// Returns the token and remaining time of an exclusively held key. The time is `Duration::MAX` if
+/// the key never expires.
+pub(super) fn exclusive_holder(state: &KeyState) -> Option<(&str, Duration)> {
     match state {
         KeyState::Held { token, remaining, .. } => {
             Some((token, remaining.unwrap_or(Duration::MAX)))
@@ -132,8 +152,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lock_ends_with_its_quorum() {
-        let ends = |nodes: &[(&str, u64)]| {
+    fn remaining_time_is_how_long_a_quorum_holds_the_token() {
+        let remaining_secs = |nodes: &[(&str, u64)]| {
             let node = |(token, secs): &(&str, u64)| NodeStatus {
                 name: "".into(),
                 master: None,
@@ -146,17 +166,17 @@ mod tests {
                 tells: None,
             };
             let nodes: Vec<_> = nodes.iter().map(node).collect();
-            NodeStatus::holder(&nodes).and_then(held).map(|(_, left)| left.as_secs())
+            NodeStatus::holder(&nodes).and_then(exclusive_holder).map(|(_, time)| time.as_secs())
         };
-        assert_eq!(ends(&[("b", 9), ("a", 3), ("a", 1), ("a", 2), ("b", 9)]), Some(1));
-        assert_eq!(ends(&[("a", 3), ("a", 1), ("a", 2)]), Some(2));
-        assert_eq!(ends(&[("a", 0), ("a", 1), ("b", 2)]), Some(1));
-        assert_eq!(ends(&[("a", 3), ("b", 1), ("c", 2)]), None);
-        assert_eq!(ends(&[("a", 3), ("a", 1), ("b", 2), ("b", 2)]), None);
+        assert_eq!(remaining_secs(&[("b", 9), ("a", 3), ("a", 1), ("a", 2), ("b", 9)]), Some(1));
+        assert_eq!(remaining_secs(&[("a", 3), ("a", 1), ("a", 2)]), Some(2));
+        assert_eq!(remaining_secs(&[("a", 0), ("a", 1), ("b", 2)]), Some(1));
+        assert_eq!(remaining_secs(&[("a", 3), ("b", 1), ("c", 2)]), None);
+        assert_eq!(remaining_secs(&[("a", 3), ("a", 1), ("b", 2), ("b", 2)]), None);
     }
 
     #[test]
-    fn several_have_it_who_each_have_a_quorum() {
+    fn holders_are_the_tokens_on_a_quorum() {
         let holder = |(token, secs): &(&str, u64)| Holder {
             token: (*token).into(),
             label: None,

@@ -1,77 +1,83 @@
-//! What one node has to say about a resource, whoever asks. `Debug` never shows a whole token.
+//! The contents of a resource's key on one node. `Debug` and `serde` never show a whole token.
 
 use std::{fmt, time::Duration};
 
 #[cfg(feature = "serde")]
-use super::plain;
+use super::serialize;
 use crate::error::NodeError;
 
-/// What is in a resource's key on one node.
+/// The state of a resource's key on one node.
 #[derive(Clone)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
 pub enum KeyState {
-    /// There is no key: nobody holds the resource here.
+    /// The key does not exist, so the resource is free on this node.
     Free,
-    /// Somebody holds it here. Whether they hold the lock is for a quorum to say.
+    /// A client holds the resource exclusively on this node. It holds the lock only if a quorum of
+    /// nodes has the same token.
     Held {
-        /// The holder's token, escaped like a Rust string: what other libraries write may be any bytes.
+        /// The holder's token, escaped like a Rust string because other libraries may store
+        /// arbitrary bytes.
         ///
-        /// It is the right to release the lock, so `Debug` and `serde` show its first eight characters only.
-        #[cfg_attr(feature = "serde", serde(serialize_with = "start_of"))]
+        /// The token is enough to release the lock, so `Debug` and `serde` show only its first
+        /// eight characters.
+        #[cfg_attr(feature = "serde", serde(serialize_with = "serialize_prefix"))]
         token: Box<str>,
-        /// What the holder says of itself: the [label](crate::Builder::label) of its locker.
+        /// The [label](crate::Builder::label) of the holder's locker.
         label: Option<Box<str>>,
-        /// How long the key has to live. `None` is for ever: no lock is written so, and it has to be deleted
-        /// by hand.
+        /// The key's remaining TTL. `None` means that the key never expires and must be deleted
+        /// manually. quorlock never writes such a lock.
         #[cfg_attr(
             feature = "serde",
-            serde(rename = "remaining_secs", serialize_with = "plain::secs")
+            serde(rename = "remaining_secs", serialize_with = "serialize::secs")
         )]
         remaining: Option<Duration>,
     },
-    /// Those who [read](crate::LockRequest::shared) hold it here together.
+    /// The resource is held on this node by [readers](crate::LockRequest::shared).
     Shared {
-        /// Who came first is first.
+        /// The readers, oldest first.
         holders: Vec<Holder>,
-        /// Who waits to write, and keeps new readers out. Of several who do one speaks for all.
+        /// The waiting writer that blocks new readers. If several writers wait, one entry
+        /// represents them all.
         waiting: Vec<Holder>,
     },
-    /// Each of these holds one of the resource's [permits](crate::Locker::semaphore) here. Who is only asking for one is among
-    /// them for a moment.
+    /// The resource is a [semaphore](crate::Locker::semaphore) on this node.
     Permits {
-        /// Who came first is first.
+        /// The permit holders, oldest first. A client that is still trying to acquire a permit
+        /// appears here briefly.
         holders: Vec<Holder>,
-        /// For whom the next one is kept, as he has waited for longest.
+        /// The longest-waiting client, for which the next permit is reserved.
         waiting: Vec<Holder>,
     },
-    /// The key holds something that is no lock, and keeps the resource from being locked on this node.
+    /// The key contains a value that is not a lock, which prevents locking the resource on this
+    /// node.
     NotALock,
-    /// The node does not say.
+    /// The node could not be queried.
     Unknown(NodeError),
 }
 
-/// Somebody who holds a resource, or waits for it.
+/// A client that holds a resource or is waiting for it.
 #[derive(Clone, Eq, PartialEq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Holder {
-    /// The token, escaped like a Rust string. `Debug` and `serde` show its first eight characters only.
-    #[cfg_attr(feature = "serde", serde(serialize_with = "start_of"))]
+    /// The client's token, escaped like a Rust string. `Debug` and `serde` show only its first
+    /// eight characters.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "serialize_prefix"))]
     pub token: Box<str>,
-    /// The [label](crate::Builder::label) of its locker.
+    /// The [label](crate::Builder::label) of the client's locker.
     pub label: Option<Box<str>>,
-    /// For how long yet. `None` where the key never ends.
+    /// The time until this entry expires, or `None` if the key never expires.
     #[cfg_attr(
         feature = "serde",
-        serde(rename = "remaining_secs", serialize_with = "plain::secs")
+        serde(rename = "remaining_secs", serialize_with = "serialize::secs")
     )]
     pub remaining: Option<Duration>,
 }
 
 impl KeyState {
-    /// All who hold it here, alone or together.
+    /// Returns the exclusive holder, the readers or the permit holders on this node.
     pub fn holders(&self) -> Vec<Holder> {
         match self {
             Self::Held { token, label, remaining } => {
@@ -83,7 +89,9 @@ impl KeyState {
         }
     }
 
-    /// Who waits for them, as far as that is in the key.
+    /// Returns the waiters that are recorded in the key.
+    ///
+    /// Only shared locks and semaphores record waiters, and they do not record all of them.
     pub fn waiting(&self) -> &[Holder] {
         match self {
             Self::Shared { waiting, .. } | Self::Permits { waiting, .. } => waiting,
@@ -95,7 +103,7 @@ impl KeyState {
 impl fmt::Debug for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Holder")
-            .field("token", &format_args!("{}…", start(&self.token)))
+            .field("token", &format_args!("{}…", token_prefix(&self.token)))
             .field("label", &self.label)
             .field("remaining", &self.remaining)
             .finish()
@@ -107,9 +115,9 @@ impl fmt::Debug for KeyState {
         match self {
             Self::Free => f.write_str("Free"),
             Self::Held { token, label, remaining } => {
-                let start = start(token);
+                let prefix = token_prefix(token);
                 let mut held = f.debug_struct("Held");
-                held.field("token", &format_args!("{start}…"))
+                held.field("token", &format_args!("{prefix}…"))
                     .field("label", label)
                     .field("remaining", remaining);
                 held.finish()
@@ -128,13 +136,14 @@ impl fmt::Debug for KeyState {
     }
 }
 
-fn start(token: &str) -> String {
+/// Returns the first eight characters of `token`, which are safe to display.
+fn token_prefix(token: &str) -> String {
     token.chars().take(8).collect()
 }
 
 #[cfg(feature = "serde")]
-fn start_of<S: serde::Serializer>(token: &str, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_str(&start(token))
+fn serialize_prefix<S: serde::Serializer>(token: &str, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&token_prefix(token))
 }
 
 #[cfg(test)]
@@ -142,11 +151,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_is_shown_a_whole_token() {
+    fn debug_and_serde_truncate_the_token() {
         let state =
             KeyState::Held { token: "0123456789abcdef".into(), label: None, remaining: None };
-        let shown = "Held { token: 01234567…, label: None, remaining: None }";
-        assert_eq!(format!("{state:?}"), shown);
+        let expected = "Held { token: 01234567…, label: None, remaining: None }";
+        assert_eq!(format!("{state:?}"), expected);
         #[cfg(feature = "serde")]
         assert_eq!(
             serde_json::to_string(&state).unwrap(),

@@ -1,0 +1,522 @@
+//! The guard for a lock held through a [`Locker`](crate::Locker).
+
+use std::{fmt, future::Future, sync::Arc, time::Duration};
+
+use super::{
+    futures::{Extend, Release},
+    lost::LostSignal,
+};
+use crate::{
+    driver::clock,
+    error::{Attempt, ExtendError, InvalidRequest, LostReason, ReleaseError},
+    lock_request::GuardState,
+    service::{Asker, Granted, Handle, Held, Message, Promise},
+    telemetry::Step,
+    types::{fencing::FencingToken, token::Token},
+};
+
+/// A guard for a lock held through a [`Locker`](crate::Locker). Dropping it releases the lock.
+///
+/// The guard can be sent and shared between threads and tasks.
+///
+/// Dropping it either hands the lock to the next waiter on the same locker or queues the release.
+/// The drop never panics and is safe during unwinding. It does not block, unless the guard is the
+/// locker's [last handle](crate::Locker#shutdown). To find out whether the release succeeded, call
+/// [`release`](Self::release) instead.
+///
+/// If the process is killed, the lock's keys remain until their TTL expires. To pass the lock to
+/// another process without releasing it, use [`into_token`](Self::into_token).
+///
+/// # Limitations
+///
+/// [`is_valid`](Self::is_valid) only checks the local clock at the moment of the call. The lock can
+/// expire unnoticed if the holder is paused after the check. A server can also lose the key early,
+/// if its wall clock is set forward or it restarts. Use a [`FencingToken`] to protect a store from
+/// stale holders.
+#[doc(alias = "Lease")]
+#[must_use = "if unused the lock is released immediately"]
+#[clippy::has_significant_drop]
+pub struct LockGuard {
+    handle: Arc<Handle>,
+    state: GuardState,
+    /// The resources that are still locked after `release_one`. Only its list of names is used.
+    /// `None` if no resource has been released separately.
+    remaining: Option<Arc<Held>>,
+    held: Arc<Held>,
+}
+
+impl LockGuard {
+    pub(super) fn new(handle: Arc<Handle>, granted: Granted) -> Self {
+        let Granted { grant, held } = granted;
+        Self { handle, state: GuardState::new(grant), remaining: None, held }
+    }
+
+    /// Returns how much longer the lock can be relied on.
+    ///
+    /// The validity is `ttl - elapsed - drift`, or zero if the lock has expired or been lost. Each
+    /// call computes it from the local clock, without contacting the nodes.
+    #[doc(alias = "remaining")]
+    pub fn validity(&self) -> Duration {
+        self.held.validity()
+    }
+
+    /// Returns `true` if the lock has any [`validity`](Self::validity) left at this moment.
+    #[doc(alias("is_held", "is_locked"))]
+    pub fn is_valid(&self) -> bool {
+        !self.validity().is_zero()
+    }
+
+    /// Returns a signal that fires when the lock is lost.
+    pub fn lost_signal(&self) -> LostSignal {
+        LostSignal::new(self.held.clone())
+    }
+
+    /// Resets the lock to expire `ttl` from now, and returns the new validity.
+    ///
+    /// The TTL replaces the remaining time, so a short `ttl` can shorten the lock. Extensions of
+    /// one lock run one at a time, including those made by [`KeepAlive`](crate::KeepAlive). If the
+    /// lock is kept alive, later automatic extensions use this TTL.
+    ///
+    /// An extension does not revive a lock, because another client may have held it in the
+    /// meantime. Only nodes that still hold the lock count, and nothing is sent once the validity
+    /// has ended.
+    ///
+    /// # Errors
+    ///
+    /// - [`ExtendError::NoQuorum`] if too few nodes replied. The lock keeps its validity, or the
+    ///   shorter validity that `ttl` implies. The error reports how long you have to retry.
+    /// - [`ExtendError::Lost`] or [`ExtendError::Expired`] if the lock is no longer held.
+    /// - [`ExtendError::InvalidRequest`] if `ttl` is out of range.
+    /// - [`ExtendError::Closed`] if the locker is closed.
+    ///
+    /// A failed extension never releases the lock.
+    ///
+    /// # Blocking
+    ///
+    /// Blocks for one round trip to the fastest quorum, at most for the node timeout or the
+    /// remaining validity.
+    #[doc(alias("renew", "refresh"))]
+    pub fn extend(&self, ttl: Duration) -> Result<Duration, ExtendError> {
+        self.begin_extension(ttl, false, Asker::Thread).wait()
+    }
+
+    /// Starts extending the lock, and returns a future for the new validity.
+    ///
+    /// This is the async version of [`extend`](Self::extend).
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future does not cancel the extension, which may still take effect.
+    pub fn extend_async(&self, ttl: Duration) -> Extend {
+        self.begin_extension(ttl, false, Asker::Task)
+    }
+
+    /// Returns the time since the last successful extension, or `None` if there has been none.
+    ///
+    /// Extensions by [`KeepAlive`](crate::KeepAlive) count too. This does not contact the nodes.
+    pub fn extended_ago(&self) -> Option<Duration> {
+        self.held.extensions().granted_at.map(|at| clock::now().since(at))
+    }
+
+    /// Returns the nodes' votes on the latest extension, if that extension failed.
+    ///
+    /// The record remains available after the lock is lost. This does not contact the nodes.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # let servers = quorlock::testing::Servers::start(3)?;
+    /// # let urls = servers.patient_urls();
+    /// use std::time::Duration;
+    /// use quorlock::{KeepAlive, Locker};
+    ///
+    /// let locker = Locker::connect(urls)?;
+    /// let guard = locker.lock("report").keep_alive(KeepAlive::default()).try_acquire()?;
+    /// // A health check. Keep-alive extends the lock every third of its TTL.
+    /// assert!(guard.extended_ago().is_none_or(|ago| ago < Duration::from_secs(5)));
+    /// if let Some(attempt) = guard.failed_extension() {
+    ///     eprintln!("valid for another {:?}: {attempt}", guard.validity());
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn failed_extension(&self) -> Option<Attempt> {
+        self.held.extensions().failed.map(|attempt| *attempt)
+    }
+
+    /// Keeps the resource locked until `hold` after its acquisition, even if the guard is released
+    /// or dropped earlier.
+    ///
+    /// Use this for a scheduled job that must run once per tick on machines whose clocks differ.
+    ///
+    /// Releasing the guard then leaves the keys to expire at that time. The release does not wait
+    /// for the expiry, and the process may exit. This method does not extend the lock while it is
+    /// held, and has no effect on a lock that was lost. Closing the locker while the guard is alive
+    /// frees the lock immediately.
+    ///
+    /// Each call replaces the previous value. Pass zero to cancel the minimum, for example so that
+    /// another client can retry a failed job.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`InvalidRequest::AtLeast`] if `hold` exceeds 24 hours or
+    /// [`Builder::ttl_max`](crate::Builder::ttl_max).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # let servers = quorlock::testing::Servers::start(3)?;
+    /// # let urls = servers.patient_urls();
+    /// use std::time::Duration;
+    /// use quorlock::Locker;
+    ///
+    /// let locker = Locker::connect(urls)?;
+    /// let mut guard = locker.lock("report").try_acquire()?;
+    /// guard.at_least(Duration::from_secs(30))?;
+    /// drop(guard);
+    /// assert!(locker.lock("report").try_acquire().unwrap_err().is_contended());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[doc(alias("min_hold", "lock_at_least_for"))]
+    pub fn at_least(&mut self, hold: Duration) -> Result<(), InvalidRequest> {
+        self.state.at_least = self.handle.config().parse_at_least(hold)?;
+        Ok(())
+    }
+
+    /// Releases the lock and waits for a quorum to confirm it.
+    ///
+    /// To wait for the remaining nodes too, call [`Locker::flush`](crate::Locker::flush). The
+    /// release is sent even if the lock has expired. This is safe, because it only deletes keys
+    /// that still contain this guard's token.
+    ///
+    /// If another request on the same locker is waiting, the lock may be handed to it directly.
+    /// This method then returns `Ok` immediately. See
+    /// [`Builder::hand_overs`](crate::Builder::hand_overs).
+    ///
+    /// # Errors
+    ///
+    /// - [`ReleaseError::NotHeld`] if the lock had already expired or been deleted.
+    /// - [`ReleaseError::NoQuorum`] if too few nodes replied. Queued releases are still sent, and
+    ///   any keys that they do not reach expire with their TTL.
+    /// - [`ReleaseError::Closed`] if the locker is closed.
+    ///
+    /// # Blocking
+    ///
+    /// Blocks for one round trip to the fastest quorum, at most for the node timeout.
+    #[doc(alias = "unlock")]
+    pub fn release(self) -> Result<(), ReleaseError> {
+        self.begin_release(Asker::Thread).wait()
+    }
+
+    /// Starts releasing the lock, and returns a future for the result.
+    ///
+    /// This is the async version of [`release`](Self::release).
+    ///
+    /// # Cancel safety
+    ///
+    /// The release is sent even if the future is dropped or never polled.
+    pub fn release_async(self) -> Release {
+        self.begin_release(Asker::Task)
+    }
+
+    /// Detaches the guard without releasing the lock, and returns the lock's token.
+    ///
+    /// Another process can use the token to [adopt](crate::LockRequest::adopt) the lock. This
+    /// locker stops keeping the lock alive, so the lock expires with its TTL unless it is adopted.
+    ///
+    /// This method returns immediately, and commands already in flight still take effect. A slow
+    /// node can still grant the lock, and a pending extension can still set its TTL, even if that
+    /// overwrites a longer TTL set by the adopter. [`Locker::flush`](crate::Locker::flush) waits
+    /// for both kinds of command, and so does dropping the locker's last handle.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # let servers = quorlock::testing::Servers::start(3)?;
+    /// # let urls = servers.patient_urls();
+    /// use std::time::Duration;
+    /// use quorlock::{Locker, Token};
+    ///
+    /// let first = Locker::connect(&urls)?;
+    /// let guard = first.lock("import").ttl(Duration::from_secs(60)).try_acquire()?;
+    /// let text = guard.into_token().to_string();
+    ///
+    /// // In another process, which has received `text`:
+    /// let token: Token = text.parse()?;
+    /// let second = Locker::connect(&urls)?;
+    /// let guard = second.lock("import").ttl(Duration::from_secs(60)).adopt(&token)?;
+    /// assert!(guard.validity() > Duration::from_secs(50));
+    /// guard.release()?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[doc(alias("detach", "forget", "leak"))]
+    pub fn into_token(mut self) -> Token {
+        self.state.released = true;
+        self.held.end(LostReason::Released);
+        self.handle.send(Message::Leave { lease: self.state.lease });
+        self.state.token
+    }
+
+    /// Returns the name of the locked resource.
+    ///
+    /// For a [multi-resource lock](crate::Locker::lock_all), this is the first name in sorted
+    /// order.
+    pub fn resource(&self) -> &[u8] {
+        self.state.kind.first(self.names())
+    }
+
+    /// Returns the names of all resources that this guard holds.
+    pub fn resources(&self) -> impl Iterator<Item = &[u8]> {
+        self.state.kind.each(self.names())
+    }
+
+    /// Returns the random token that identifies this lock on the nodes.
+    ///
+    /// The value of each key is the token followed by the [label](crate::Builder::label). If the
+    /// lock is [handed over](crate::Builder::hand_overs) within a locker, consecutive guards have
+    /// the same token.
+    pub fn token(&self) -> &Token {
+        &self.state.token
+    }
+
+    /// Returns the zero-based slot number if the lock came from
+    /// [`Locker::slots`](crate::Locker::slots), and `None` otherwise.
+    pub fn slot(&self) -> Option<usize> {
+        self.state.slot
+    }
+
+    /// Returns the lock's fencing token, if the request enabled
+    /// [fencing](crate::LockRequest::fencing).
+    ///
+    /// Extending the lock does not change the fencing token.
+    pub fn fencing_token(&self) -> Option<FencingToken> {
+        self.state.fencing_token
+    }
+
+    /// Returns the votes and the duration of the attempt that acquired the lock.
+    ///
+    /// A node that had not replied when the quorum was reached appears as
+    /// [`Vote::Pending`](crate::Vote::Pending).
+    pub fn attempt(&self) -> &Attempt {
+        &self.state.attempt
+    }
+
+    /// Returns the votes received so far for the acquisition and for the latest extension, if any.
+    #[doc(hidden)]
+    #[cfg(feature = "internals")]
+    pub fn votes(&self) -> Option<(Attempt, Option<Attempt>)> {
+        let (promise, completion) = Promise::new();
+        self.handle.send(Message::Votes { lease: self.state.lease, answer: promise });
+        completion.wait()
+    }
+
+    /// Converts an exclusive lock into a [shared](crate::LockRequest::shared) lock that expires
+    /// `ttl` from now, and returns the new validity.
+    ///
+    /// Other readers can then acquire the lock, and no writer can acquire it in between. There is
+    /// no matching upgrade, because two readers that both waited to upgrade would deadlock. To
+    /// write again, release the lock and request a new one.
+    ///
+    /// After this call, treat the guard as a read lock even if the nodes did not confirm the
+    /// downgrade. The guard keeps the writer's fencing token, which is lower than those of all
+    /// later readers.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`extend`](Self::extend), and [`InvalidRequest::NotShared`] for a
+    /// permit or a multi-resource lock. If the ACL user lacks the permissions for shared locks,
+    /// [`ExtendError::NoQuorum`] names them and the lock stays exclusive.
+    ///
+    /// # Blocking
+    ///
+    /// Blocks for one round trip, like [`extend`](Self::extend).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # let servers = quorlock::testing::Servers::start(3)?;
+    /// # let urls = servers.patient_urls();
+    /// use std::time::Duration;
+    /// use quorlock::Locker;
+    ///
+    /// let locker = Locker::connect(urls)?;
+    /// let mut writer = locker.lock("config").try_acquire()?;
+    /// writer.downgrade(Duration::from_secs(10))?;
+    /// let reader = locker.lock("config").shared().try_acquire()?;
+    /// # drop((writer, reader));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn downgrade(&mut self, ttl: Duration) -> Result<Duration, ExtendError> {
+        self.state.downgrade()?;
+        self.begin_extension(ttl, true, Asker::Thread).wait()
+    }
+
+    /// Starts converting an exclusive lock into a shared lock, and returns a future for the new
+    /// validity.
+    ///
+    /// This is the async version of [`downgrade`](Self::downgrade).
+    ///
+    /// # Errors
+    ///
+    /// Returns [`InvalidRequest::NotShared`] immediately for a permit or a multi-resource lock. The
+    /// future yields all other errors.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future does not cancel the downgrade. Treat the guard as a read lock.
+    pub fn downgrade_async(&mut self, ttl: Duration) -> Result<Extend, ExtendError> {
+        self.state.downgrade()?;
+        Ok(self.begin_extension(ttl, true, Asker::Task))
+    }
+
+    /// Releases one resource of a [multi-resource lock](crate::Locker::lock_all) and keeps the
+    /// others.
+    ///
+    /// This method does not wait for the nodes to reply.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`InvalidRequest::NotOneOfSeveral`] if `resource` is not part of the lock, or is its
+    /// only remaining resource.
+    pub fn release_one(&mut self, resource: impl AsRef<[u8]>) -> Result<(), InvalidRequest> {
+        let resource = resource.as_ref();
+        let remaining = self.state.kind.others(self.names(), resource);
+        self.remaining = Some(Held::elsewhere(&remaining.ok_or(InvalidRequest::NotOneOfSeveral)?));
+        let GuardState { lease, token, at_least, .. } = self.state;
+        let resource = resource.into();
+        self.handle.send(Message::ReleaseOne { lease, resource, token, at_least });
+        Ok(())
+    }
+
+    /// Runs `work` while the lock is held, and then releases the lock.
+    ///
+    /// If the lock is lost first, `work` is cancelled. This method does not wait for the nodes to
+    /// confirm the release. If the work may take longer than the TTL, request the lock with
+    /// [`keep_alive`](crate::LockRequest::keep_alive).
+    ///
+    /// # Errors
+    ///
+    /// Returns the [`LostReason`] if the lock is lost before the work finishes. The `work` future
+    /// is dropped, possibly after it has done part of its job. If it finished just after the loss,
+    /// its output is dropped. Use [fencing](crate::LockRequest::fencing) to reject such late
+    /// writes.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future drops `work` and releases the lock.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # let servers = quorlock::testing::Servers::start(3)?;
+    /// # let urls = servers.patient_urls();
+    /// # tokio::runtime::Builder::new_current_thread().build()?.block_on(async {
+    /// use quorlock::{KeepAlive, Locker};
+    ///
+    /// let locker = Locker::connect(urls)?;
+    /// let guard = locker.lock("report").keep_alive(KeepAlive::default()).acquire_async().await?;
+    /// let pages = guard.run(async { 6 * 7 }).await?;
+    /// assert_eq!(pages, 42);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # })?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[doc(alias("with_lock", "using"))]
+    pub async fn run<T>(self, work: impl Future<Output = T>) -> Result<T, LostReason> {
+        self.lost_signal().run(work).await
+    }
+
+    /// Calls `work` while the lock is held, and then releases the lock.
+    ///
+    /// This is the blocking version of [`run`](Self::run). A closure cannot be cancelled, so `work`
+    /// must check the [`LostSignal`] that it receives and stop if the lock is lost.
+    ///
+    /// # Errors
+    ///
+    /// Returns the [`LostReason`] if the lock is lost before `work` returns. The closure's return
+    /// value is then dropped.
+    ///
+    /// # Blocking
+    ///
+    /// Blocks until `work` returns.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # let servers = quorlock::testing::Servers::start(3)?;
+    /// # let urls = servers.patient_urls();
+    /// use quorlock::Locker;
+    ///
+    /// let locker = Locker::connect(urls)?;
+    /// let guard = locker.lock("report").acquire()?;
+    /// let pages = guard.run_blocking(|lost| (0..42).take_while(|_| !lost.is_lost()).count())?;
+    /// assert_eq!(pages, 42);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn run_blocking<T>(self, work: impl FnOnce(LostSignal) -> T) -> Result<T, LostReason> {
+        let signal = self.lost_signal();
+        let output = work(signal.clone());
+        signal.reason().map_or(Ok(output), Err)
+    }
+
+    /// Submits an extension to the event loop. If `downgrade` is set, the lock also becomes shared.
+    fn begin_extension(&self, ttl: Duration, downgrade: bool, caller: Asker) -> Extend {
+        let (promise, completion) = Promise::new();
+        let config = self.handle.config();
+        let step = Step::extend(&config.naming, self.resource());
+        match config.parse_ttl(ttl) {
+            Ok(ttl) => {
+                let node_timeout = config.node_timeout_for(ttl.duration());
+                let lease = self.state.lease;
+                let message = Message::Extend {
+                    lease,
+                    ttl,
+                    node_timeout,
+                    shares: downgrade,
+                    answer: promise,
+                };
+                self.handle.ask(message, &completion, caller);
+            }
+            Err(invalid) => promise.complete(Err(ExtendError::InvalidRequest(invalid))),
+        }
+        Extend::new(self.held.clone(), completion, step)
+    }
+
+    fn begin_release(mut self, caller: Asker) -> Release {
+        let step = Step::release(&self.handle.config().naming, self.resource());
+        let message = self.mark_released(true);
+        self.handle.ask(message, self.held.released(), caller);
+        Release::new(self.handle.clone(), self.held.clone(), step)
+    }
+
+    /// Returns the name of the locked resource, or the encoded list of names if there are several.
+    fn names(&self) -> &[u8] {
+        self.remaining.as_ref().unwrap_or(&self.held).resource()
+    }
+
+    /// Marks the lock as released, which fires its lost signal, and returns the message that
+    /// releases it on the nodes. If `is_awaited` is `true`, the message requests a result.
+    fn mark_released(&mut self, is_awaited: bool) -> Message {
+        self.state.released = true;
+        self.held.end(LostReason::Released);
+        let (lease, answer) = (Some(self.state.lease), is_awaited.then(|| Promise::to(&self.held)));
+        let names = self.remaining.take().unwrap_or_else(|| self.held.clone());
+        let GuardState { kind, token, at_least, .. } = self.state;
+        Message::Release { lease, kind, names, token, at_least, answer }
+    }
+}
+
+impl Drop for LockGuard {
+    fn drop(&mut self) {
+        if !self.state.released && !self.handle.is_foreign() {
+            let _step = Step::release(&self.handle.config().naming, self.resource());
+            let message = self.mark_released(false);
+            self.handle.send(message);
+        }
+    }
+}
+
+impl fmt::Debug for LockGuard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.state.debug("LockGuard", self.validity(), f)
+    }
+}
