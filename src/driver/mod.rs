@@ -27,12 +27,13 @@ mod transport;
 
 use std::{io, mem, time::Duration};
 
+#[cfg(feature = "internals")]
 pub use self::network::IoCounts;
 #[cfg(feature = "tokio")]
 pub(crate) use self::poller::RuntimePoller;
 pub(crate) use self::poller::{Poller, PollerWaker};
 #[cfg(feature = "testing")]
-pub(crate) use self::socket::in_process as near;
+pub(crate) use self::socket::in_process;
 use self::{
     clusters::Clusters,
     link::LinkConfig,
@@ -149,6 +150,7 @@ impl Driver {
         self.engine.is_spreading()
     }
 
+    #[cfg(feature = "internals")]
     pub(crate) fn counts(&self) -> IoCounts {
         self.network.counts()
     }

@@ -143,6 +143,7 @@ impl Network {
         self.waker.clone()
     }
 
+    #[cfg(feature = "internals")]
     pub(super) fn counts(&self) -> IoCounts {
         self.counts
     }

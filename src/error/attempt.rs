@@ -8,7 +8,7 @@ use super::node::NodeError;
 
 /// Pairs of a node index and the resource that was already locked on that node.
 // @rename ContendedResources
-pub(crate) type Taken = Arc<[(usize, Box<[u8]>)]>;
+type Taken = Arc<[(usize, Box<[u8]>)]>;
 
 /// The record of one attempt to acquire, extend or release a lock, with each node's [`Vote`].
 ///

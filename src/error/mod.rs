@@ -12,15 +12,14 @@ mod request;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use self::{
-    attempt::Taken,
-    config::{NODES_MAX, clipped},
-    request::RESOURCE_LEN_MAX,
-};
 pub use self::{
     attempt::{Attempt, Vote},
     config::ConfigError,
     node::{NodeError, ProtocolError},
     operation::{AcquireError, CloseError, ConnectError, ExtendError, LostReason, ReleaseError},
     request::InvalidRequest,
+};
+pub(crate) use self::{
+    config::{NODES_MAX, clipped},
+    request::RESOURCE_LEN_MAX,
 };

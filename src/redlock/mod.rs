@@ -20,20 +20,3 @@ mod settings;
 pub(crate) mod util;
 mod wait;
 pub(crate) mod wire;
-
-// SHIM
-impl Default for crate::types::time::Time {
-    fn default() -> Self {
-        Self::from_nanos(0)
-    }
-}
-impl Default for crate::types::ttl::Ttl {
-    fn default() -> Self {
-        Self::NONE
-    }
-}
-impl Default for rules::handoff_streak::Series {
-    fn default() -> Self {
-        Self::NONE
-    }
-}

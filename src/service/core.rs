@@ -303,6 +303,7 @@ impl Core {
                 self.driver.engine().release_one(now, lease, own);
             }
             Message::Stats { answer } => answer.complete(self.driver.stats()),
+            #[cfg(feature = "internals")]
             Message::Votes { lease, answer } => {
                 if let Some(votes) = self.driver.engine().votes(now, lease) {
                     answer.complete(votes);

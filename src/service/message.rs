@@ -105,6 +105,7 @@ pub(crate) enum Message {
         at_least: Ttl,
     },
     /// Requests the nodes' votes on a held lock.
+    #[cfg(feature = "internals")]
     Votes {
         lease: LeaseId,
         answer: Promise<Votes>,
@@ -129,7 +130,8 @@ impl Message {
 pub(crate) type Extended = Result<Time, ExtendError>;
 
 /// The nodes' votes on a lock's acquisition, and on its latest extension if there was one.
-pub(crate) type Votes = (Attempt, Option<Attempt>);
+#[cfg(feature = "internals")]
+pub(crate) type Votes = (crate::Attempt, Option<crate::Attempt>);
 
 /// A request to wait until the nodes have confirmed all pending releases. Its result is the number
 /// of locks whose release is still unconfirmed when the wait ends.

@@ -21,7 +21,7 @@ use super::model::{
 use crate::{
     driver::{
         clock,
-        near::{self, Answers, Hear},
+        in_process::{self, Answers, Hear},
     },
     types::{time::Time, token::Token},
 };
@@ -161,7 +161,10 @@ impl Node {
         let path = PathBuf::from(format!("/quorlock-testing/{number}"));
         let state = Arc::new(Mutex::new(State::new(number)));
         let shared = state.clone();
-        near::put(path.clone(), Box::new(move |replies| open_connection(shared.clone(), replies)));
+        in_process::put(
+            path.clone(),
+            Box::new(move |replies| open_connection(shared.clone(), replies)),
+        );
         Self { path, state }
     }
 
@@ -191,7 +194,7 @@ impl Deref for Cluster {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        near::remove(&self.path);
+        in_process::remove(&self.path);
     }
 }
 

@@ -8,7 +8,7 @@ use std::{fmt, time::Duration};
 
 /// A timestamp from the driver's clock, in nanoseconds. Only differences between timestamps are
 /// meaningful.
-#[derive(Clone, Copy, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Time {
     nanos: u64,
 }

@@ -11,7 +11,7 @@ use super::{drift::Drift, time::Time};
 use crate::error::InvalidRequest;
 
 /// The time to live of a lock's keys, in whole milliseconds.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Ttl {
     millis: u64,
 }

@@ -7,13 +7,12 @@
 //! lost the key permanently.
 
 use quorlock::{
-    NodeError, Vote,
+    Vote,
     internal::{
         command::Verb,
-        fence::Fence,
         kind::Kind,
-        lease::{Lease, Phase as Of},
-        nodes::{NodeId, NodeSet},
+        lease::{Lease, Membership},
+        nodes::NodeSet,
         session::Command,
         time::Time,
     },
@@ -59,7 +58,7 @@ impl Model {
     fn begin_extension(&self, state: &State, a: usize, found: &mut Vec<Next>) {
         let mut next = *state;
         self.with_lease(&mut next.attempts[a], |lease| {
-            lease.begin_change(ids(), Verb::Extend, START, START);
+            lease.begin_round(START, START, NodeSet::default());
         });
         next.attempts[a].lanes.iter_mut().for_each(|lane| lane.extended = false);
         if next != *state {
@@ -77,8 +76,8 @@ impl Model {
         let mut counts = false;
         self.with_lease(&mut next.attempts[a], |lease| {
             let id = ids().nth(n).unwrap();
-            lease.credit(id, self.command(Verb::Extend), Vote::Granted);
-            counts = matches!(lease.change.vote(id), Vote::Granted);
+            lease.record_vote(id, self.command(Verb::Extend), Vote::Granted, None);
+            counts = lease.standing(id).1;
         });
         if counts {
             next.attempts[a].lanes[n].extended = true;
@@ -94,10 +93,9 @@ impl Model {
         let mut next = *state;
         self.with_lease(&mut next.attempts[a], |lease| {
             if self.flaw == Some(Flaw::JoinedMeanwhile) {
-                lease.joined_before = lease.joining;
+                lease.begin_round(START, START, NodeSet::default());
             }
-            lease.let_join();
-            lease.joined_before = NodeSet::default();
+            lease.admit_joining();
         });
         next.attempts[a].lanes.iter_mut().for_each(|lane| lane.extended = false);
         self.push(Step::Extended { attempt: a, by }, next, Broken::default(), found);
@@ -127,7 +125,7 @@ impl Model {
     /// Passes node `n`'s reply to the attempt's lease.
     pub fn told(&self, attempt: &mut Attempt, n: usize, verb: Verb, vote: Vote) {
         let id = ids().nth(n).unwrap();
-        self.with_lease(attempt, |lease| lease.credit(id, self.command(verb), vote));
+        self.with_lease(attempt, |lease| lease.record_vote(id, self.command(verb), vote, None));
     }
 
     /// Reports the nodes that have permanently lost the key, and sends all repairs that are
@@ -143,7 +141,7 @@ impl Model {
         let mut missing = NodeSet::default();
         self.with_lease(attempt, |lease| {
             if self.flaw == Some(Flaw::RepairedAgain) {
-                lease.setting = NodeSet::default();
+                ids().for_each(|id| lease.command_settled(id, self.command(Verb::Repair)));
             }
             missing = lease.missing(ids());
         });
@@ -167,25 +165,21 @@ impl Model {
 
     /// Rebuilds the attempt's `Lease`, runs `act` on it, and stores the result back in the attempt.
     fn with_lease(&self, attempt: &mut Attempt, act: impl FnOnce(&mut Lease)) {
-        let mut lease = Lease {
-            phase: Of::Extending { until: START },
-            mine: set(attempt, |lane| lane.stands || lane.joining),
-            joining: set(attempt, |lane| lane.joining && !lane.stands),
-            joined_before: set(attempt, |lane| lane.joined_before),
-            setting: set(attempt, |lane| lane.acquire == Acquire::Sent || lane.repair),
-            // Only the presence of a token matters, not its value.
-            fencing_token: Fence::default().confirmed(ids().collect(), quorum()),
-            ..Lease::default()
-        };
-        lease.claim.begin(NODES, START, START);
-        lease.change.begin(NODES, START, START);
-        // The acquires have timed out, but may still run.
-        ids().for_each(|id: NodeId| lease.claim.cast(id, Vote::Unknown(NodeError::Timeout)));
+        let mut lease = Lease::extending(&attempt.lanes.map(|lane| {
+            let membership = match (lane.stands, lane.joining, lane.joined_before) {
+                (true, ..) => Membership::Voting,
+                (_, true, true) => Membership::Joining,
+                (_, true, false) => Membership::Late,
+                _ => Membership::Absent,
+            };
+            (membership, lane.acquire == Acquire::Sent || lane.repair)
+        }));
         act(&mut lease);
         for (id, lane) in ids().zip(&mut attempt.lanes) {
-            lane.joining = lease.joining.contains(id);
-            lane.stands = lease.mine.contains(id) && !lane.joining;
-            lane.joined_before = lease.joined_before.contains(id) && lane.joining;
+            let (membership, _) = lease.standing(id);
+            lane.stands = membership == Membership::Voting;
+            lane.joined_before = membership == Membership::Joining;
+            lane.joining = lane.joined_before || membership == Membership::Late;
         }
     }
 }

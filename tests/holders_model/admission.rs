@@ -1,10 +1,9 @@
 //! Applies the crate's permit admission rule to the replies in a model.
 
 use quorlock::internal::{
-    ballot::{Entry, Other},
     nodes::NodeId,
-    permits::Permits,
     quorum::Quorum,
+    semaphore::{Entry, Other, Permits},
     time::Time,
 };
 

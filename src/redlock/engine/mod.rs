@@ -227,6 +227,7 @@ impl Engine {
     }
 
     /// Returns the votes so far on a lock's acquire, and on its latest extension if it had one.
+    #[cfg(feature = "internals")]
     pub fn votes(&self, now: Time, id: LeaseId) -> Option<(Attempt, Option<Attempt>)> {
         Some(self.leases.get(id)?.votes(now, &self.settings))
     }

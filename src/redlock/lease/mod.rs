@@ -231,6 +231,7 @@ impl Lease {
     }
 
     /// Returns the votes on the acquire, and those on the latest later round if there was one.
+    #[cfg(feature = "internals")]
     pub fn votes(&self, now: Time, settings: &Settings) -> (Attempt, Option<Attempt>) {
         let change = (self.round > 0).then(|| self.change.record(now, 1, &settings.names));
         (self.claim.record(now, 1, &settings.names), change)

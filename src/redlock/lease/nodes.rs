@@ -155,7 +155,7 @@ impl NodeState {
     /// Applies a granted acquire or adoption. It `is_late` if the fencing token is already chosen.
     pub(super) fn claim_granted(&mut self, is_late: bool) {
         // A denied node stays denied: an extension overtook a claim that had to be sent again.
-        if self.membership == Membership::Absent {
+        if matches!(self.membership, Membership::Absent | Membership::Voting) {
             self.membership = if is_late { Membership::Late } else { Membership::Voting };
         }
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::types::{time::Time, ttl::Ttl};
 
 /// The recent history of a lock that passes from holder to holder within this process.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 // @rename HandoffStreak
 pub struct Series {
     /// Start of the attempt that acquired the lock from the nodes and began this streak.

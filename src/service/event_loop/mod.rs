@@ -132,7 +132,7 @@ impl EventLoop {
             // A request without a deadline makes a single attempt and never joins a wait queue.
             Message::Acquire { spec, .. } => spec.deadline.is_some(),
             // The release of a multi-resource lock must not overtake a queued `ReleaseOne`.
-            Message::Release { kind, .. } => *kind != Kind::Several,
+            Message::Release { kind, .. } => !kind.has_many_keys(),
             _ => false,
         };
         if !is_candidate {

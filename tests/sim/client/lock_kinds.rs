@@ -65,7 +65,7 @@ impl World {
         hold.lock.kind = Kind::Shared;
         let lease = hold.lease;
         let now = self.clients[c].time(self.now);
-        self.clients[c].engine.share(now, lease);
+        self.clients[c].engine.downgrade(now, lease).expect("simulated nodes have no ACL");
         self.tally.downgrades += 1;
         let ttl = self.ttl();
         self.extend(c, i, ttl);
