@@ -8,11 +8,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use bytes::BytesMut;
-
 use super::{
     GRACE,
-    line::{Line, greeted, left},
+    blocking::{BlockingConnection, left},
     masters::{masters, unowned},
     redirect, state,
 };
@@ -25,11 +23,8 @@ use crate::{
     },
     error::NodeError,
     redlock::wire::{
-        cluster::endpoint::Redirection,
-        handshake::{Greeting, Handshake},
-        key_query, notification,
-        resp::encode::command,
-        server_error::ServerError,
+        cluster::endpoint::Redirection, handshake::Greeting, key_query, notification,
+        resp::encode::command, server_error::ServerError,
     },
     types::key_state::KeyState,
 };
@@ -120,14 +115,13 @@ impl Follower {
         let greeting = greeting(node, config, nobodys_key(config)?);
         // It votes for nothing, and nothing is noted for it.
         let greeting = Greeting { credentials, marker: None, ..greeting };
-        let mut handshake = Handshake::new(master.greeting(greeting));
-        let mut line = greeted(node, &mut handshake, deadline)?;
-        let tells = handshake.tells() && is_to_tell(&mut line)?;
+        let mut connection = BlockingConnection::open(node, master.greeting(greeting), deadline)?;
+        let tells = connection.handshake().tells() && is_to_tell(&mut connection)?;
         let mut has_told = false;
         loop {
             let looked_at = Instant::now();
-            line.set_deadline(looked_at + timeout);
-            let state = look(&mut line, key)?;
+            connection.set_deadline(looked_at + timeout);
+            let state = look(&mut connection, key)?;
             // A key in a migrating slot is polled on the importing server.
             let tells = tells && state.is_ok();
             let state = state.or_else(|error| match redirect::read(master, &error) {
@@ -137,14 +131,14 @@ impl Follower {
                 _ => Err(error),
             })?;
             let pause = if tells { self.until_it_ends(&state) } else { PAUSE };
-            let (master, unfit) = (node.master(), handshake.unfit());
+            let (master, unfit) = (node.master(), connection.handshake().unfit());
             let (place, tells) = (self.node, Some(tells));
             let seen = Seen { node: place, master, state, unfit, tells, has_told };
             if self.seen.send(seen).is_err() {
                 return Ok(());
             }
-            line.set_deadline(looked_at + pause);
-            has_told = line.is_told()?;
+            connection.set_deadline(looked_at + pause);
+            has_told = connection.wait_for_notification()?;
             // A lock that changes hands all the time is not looked at each time.
             thread::sleep(PAUSE_MIN.saturating_sub(looked_at.elapsed()));
         }
@@ -160,18 +154,17 @@ impl Follower {
 }
 
 /// Has the node tell of all that is read from now on. It may refuse.
-fn is_to_tell(line: &mut Line) -> Result<bool, NodeError> {
-    let mut request = BytesMut::new();
-    command(&mut request, notification::TRACK_READS);
-    line.send(&request)?;
-    Ok(line.reply(notification::tells)??)
+fn is_to_tell(connection: &mut BlockingConnection) -> Result<bool, NodeError> {
+    connection.send(|out| command(out, notification::TRACK_READS))?;
+    Ok(connection.reply(notification::tells)??)
 }
 
-fn look(line: &mut Line, key: &[u8]) -> Result<Result<KeyState, NodeError>, NodeError> {
-    let mut question = BytesMut::new();
-    key_query::ask(&mut question, key);
-    line.send(&question)?;
-    state(line)
+fn look(
+    connection: &mut BlockingConnection,
+    key: &[u8],
+) -> Result<Result<KeyState, NodeError>, NodeError> {
+    connection.send(|out| key_query::ask(out, key))?;
+    state(connection)
 }
 
 /// Between looks at a node that does not tell, and between connections to one that is away.

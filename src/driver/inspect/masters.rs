@@ -9,12 +9,10 @@ use std::{
     time::Instant,
 };
 
-use bytes::BytesMut;
-
-use super::line::{greeted, left};
+use super::blocking::{BlockingConnection, basic_handshake, left};
 use crate::{
     config::{Address, Config, NodeConfig},
-    driver::{clusters::endpoint, connect::nobodys_key, files::credentials},
+    driver::{clusters::endpoint, connect::nobodys_key},
     error::{NodeError, ProtocolError},
     redlock::{
         util::hash_slot::{is_in, name_in, slot_of, without},
@@ -23,7 +21,7 @@ use crate::{
                 map::{QUESTION, Shard, shards},
                 probe::MIGRATING_SLOTS_MAX,
             },
-            handshake::{Greeting, Handshake},
+            handshake::Greeting,
             key_query,
             resp::encode::command,
             server_error::ServerError,
@@ -51,15 +49,13 @@ impl Master<'_> {
         let node = &self.node;
         let mut slots = self.slots.clone().unwrap_or_default();
         let deadline = Instant::now() + config.connect_timeout_of(node);
-        let greeting = Greeting { credentials: credentials(node)?, ..Greeting::to(node, config) };
-        let mut line = greeted(node, &mut Handshake::new(greeting.within(&[])), deadline)?;
+        let greeting = basic_handshake(node, config)?.within(&[]);
+        let mut connection = BlockingConnection::open(node, greeting, deadline)?;
         let name = nobodys_key(config)?;
         for _ in 0..MIGRATING_SLOTS_MAX {
             let Some(key) = name_in(&slots, &name) else { break };
-            let mut read = BytesMut::new();
-            command(&mut read, &[b"GET", &key]);
-            line.send(&read)?;
-            let error = line.reply(key_query::value)?.err();
+            connection.send(|out| command(out, &[b"GET", &key]))?;
+            let error = connection.reply(key_query::value)?.err();
             if error.and_then(|error| ServerError::told(&error)) != Some(ServerError::Moved) {
                 return Ok(Self { node: node.clone(), slots: Some(slots) });
             }
@@ -118,15 +114,12 @@ fn master(node: &NodeConfig, Shard { master, slots }: Shard) -> Result<Master<'_
 
 /// What one server says of the cluster.
 fn map(config: &Config, server: &NodeConfig, deadline: Instant) -> Result<Vec<Shard>, NodeError> {
-    let credentials = credentials(server)?;
-    let greeting = Greeting { credentials, ..Greeting::to(server, config) };
-    let mut line = greeted(server, &mut Handshake::new(greeting.within(&[])), deadline)?;
-    let mut question = BytesMut::new();
-    command(&mut question, QUESTION);
-    line.expect_slot_map();
-    line.send(&question)?;
+    let greeting = basic_handshake(server, config)?.within(&[]);
+    let mut connection = BlockingConnection::open(server, greeting, deadline)?;
+    connection.expect_slot_map();
+    connection.send(|out| command(out, QUESTION))?;
     let by = endpoint(server.address()).ok_or(NodeError::Connecting)?;
-    let shards = line.reply(|reply| shards(reply, &by))??;
+    let shards = connection.reply(|reply| shards(reply, &by))??;
     match shards.is_empty() {
         true => Err(NodeError::Server("CLUSTERDOWN no master has any slot".into())),
         false => Ok(shards),

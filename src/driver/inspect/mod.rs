@@ -3,8 +3,8 @@
 //! For people who ask, not for locks: it has a thread for each node and shares nothing with the event loop but
 //! the bytes.
 
+mod blocking;
 pub(crate) mod follow;
-mod line;
 mod masters;
 mod redirect;
 pub(crate) mod search;
@@ -17,25 +17,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-use bytes::BytesMut;
-
 use self::{
-    line::{Line, greeted, left},
+    blocking::{BlockingConnection, basic_handshake, left},
     masters::{Master, each, masters, unowned},
 };
-use super::{
-    connect::nobodys_key,
-    files::{credentials, unread},
-    sentinels::led,
-};
+use super::{connect::nobodys_key, files::unread, sentinels::led};
 use crate::{
     config::{Config, NodeConfig},
     error::NodeError,
-    redlock::wire::{
-        handshake::{Greeting, Handshake},
-        key_query,
-        server_error::ServerError,
-    },
+    redlock::wire::{handshake::Greeting, key_query, server_error::ServerError},
     types::key_state::KeyState,
 };
 
@@ -94,15 +84,15 @@ fn ask(
     deadline: Instant,
 ) -> Result<Vec<Answer>, NodeError> {
     let node = &*master.node;
-    let credentials = credentials(node)?;
-    let greeting = Greeting { credentials, nobodys_key, ..Greeting::to(node, config) };
-    let mut handshake = Handshake::new(master.greeting(greeting));
-    let mut line = greeted(node, &mut handshake, deadline)?;
-    let states = states(&mut line, keys)?;
+    let greeting = Greeting { nobodys_key, ..basic_handshake(node, config)? };
+    let mut connection = BlockingConnection::open(node, master.greeting(greeting), deadline)?;
+    let states = states(&mut connection, keys)?;
     let answer = |(state, key): (Result<_, _>, &&[u8])| {
         let follow = |error| redirect::follow(config, (master, masters), key, error, deadline);
         match state.or_else(follow) {
-            Ok(state) => Answer { state, unfit: handshake.unfit(), master: node.master() },
+            Ok(state) => {
+                Answer { state, unfit: connection.handshake().unfit(), master: node.master() }
+            }
             Err(error) => Answer::unknown(error, node.master()),
         }
     };
@@ -170,29 +160,30 @@ fn stuck() -> MutexGuard<'static, Vec<Stuck>> {
 const STUCK_MAX: usize = 8;
 
 /// What there is in each key.
-fn states(line: &mut Line, keys: &[&[u8]]) -> Result<Vec<Result<KeyState, NodeError>>, NodeError> {
+fn states(
+    connection: &mut BlockingConnection,
+    keys: &[&[u8]],
+) -> Result<Vec<Result<KeyState, NodeError>>, NodeError> {
     let mut states = Vec::new();
     for keys in keys.chunks(KEYS_AT_ONCE) {
-        let mut questions = BytesMut::new();
-        keys.iter().for_each(|key| key_query::ask(&mut questions, key));
-        line.send(&questions)?;
+        connection.send(|out| keys.iter().for_each(|key| key_query::ask(out, key)))?;
         for _ in keys {
-            states.push(state(line)?);
+            states.push(state(connection)?);
         }
     }
     Ok(states)
 }
 
 /// Reads the replies for one key. The inner error is a redirection, which affects no other key.
-fn state(line: &mut Line) -> Result<Result<KeyState, NodeError>, NodeError> {
+fn state(connection: &mut BlockingConnection) -> Result<Result<KeyState, NodeError>, NodeError> {
     fn split<T>(reply: Result<T, NodeError>) -> Result<Result<T, NodeError>, NodeError> {
         match reply {
             Err(error) if ServerError::told(&error) != Some(ServerError::Moved) => Err(error),
             reply => Ok(reply),
         }
     }
-    let value = split(line.reply(key_query::value)?)?;
-    let pttl = split(line.reply(key_query::pttl)?)?;
+    let value = split(connection.reply(key_query::value)?)?;
+    let pttl = split(connection.reply(key_query::pttl)?)?;
     Ok(value.and_then(|value| Ok(key_query::state(value, pttl?))))
 }
 

@@ -2,16 +2,16 @@
 
 use std::time::Instant;
 
-use bytes::BytesMut;
-
-use super::{line::greeted, masters::Master};
+use super::{
+    blocking::{BlockingConnection, basic_handshake},
+    masters::Master,
+};
 use crate::{
     config::{Address, Config},
-    driver::{clusters::endpoint, files::credentials},
+    driver::clusters::endpoint,
     error::{NodeError, ProtocolError},
     redlock::wire::{
         cluster::endpoint::{Endpoint, Redirection},
-        handshake::{Greeting, Handshake},
         key_query,
         resp::encode::command,
     },
@@ -34,18 +34,18 @@ pub(super) fn follow(
     to.resolve(&by, known.iter())?;
     let address = Address::told(&to.host, to.port).ok_or(ProtocolError::UnexpectedReply)?;
     let node = master.node.led_by(address);
-    let greeting = Greeting { credentials: credentials(&node)?, ..Greeting::to(&node, config) };
-    let mut line = greeted(&node, &mut Handshake::new(greeting.within(&[])), deadline)?;
-    let mut commands = BytesMut::new();
-    for name in [&b"GET"[..], b"PTTL"] {
-        command(&mut commands, &[b"ASKING"]);
-        command(&mut commands, &[name, key]);
-    }
-    line.send(&commands)?;
-    line.reply(|_| ())?;
-    let value = line.reply(key_query::value)??;
-    line.reply(|_| ())?;
-    Ok(key_query::state(value, line.reply(key_query::pttl)??))
+    let greeting = basic_handshake(&node, config)?.within(&[]);
+    let mut connection = BlockingConnection::open(&node, greeting, deadline)?;
+    connection.send(|out| {
+        for name in [&b"GET"[..], b"PTTL"] {
+            command(out, &[b"ASKING"]);
+            command(out, &[name, key]);
+        }
+    })?;
+    connection.reply(|_| ())?;
+    let value = connection.reply(key_query::value)??;
+    connection.reply(|_| ())?;
+    Ok(key_query::state(value, connection.reply(key_query::pttl)??))
 }
 
 /// Parses a cluster master's error as a redirection, and returns it with the master's endpoint.

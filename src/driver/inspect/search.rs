@@ -6,19 +6,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-use bytes::BytesMut;
-
 use super::{
     GRACE, at_once,
-    line::{Line, greeted},
+    blocking::{BlockingConnection, basic_handshake},
     masters::{Master, each, masters},
 };
 use crate::{
     config::Config,
-    driver::files::credentials,
     error::NodeError,
     redlock::wire::{
-        handshake::{Greeting, Handshake},
         key_search::{self, Page},
         server_error::ServerError,
     },
@@ -59,39 +55,35 @@ fn search_master(
     found: &mut Found,
 ) -> Result<(), NodeError> {
     let node = &*master.node;
-    let greeting = Greeting { credentials: credentials(node)?, ..Greeting::to(node, config) };
-    let mut handshake = Handshake::new(master.greeting(greeting));
-    let mut line = greeted(node, &mut handshake, deadline)?;
-    line.set_deadline(Instant::now() + TIME_MAX);
+    let greeting = master.greeting(basic_handshake(node, config)?);
+    let mut connection = BlockingConnection::open(node, greeting, deadline)?;
+    connection.set_deadline(Instant::now() + TIME_MAX);
     let mut cursor = Some(Box::from(key_search::START));
     while let Some(page) = cursor {
         if found.0.len() >= LOCKS_MAX {
             return Err(cut(format!("not searched to the end: it has {LOCKS_MAX} locks and more")));
         }
-        cursor = search_page(&mut line, &page, prefix, found).map_err(|error| match error {
-            NodeError::Timeout => cut(format!("not searched to the end in {TIME_MAX:?}")),
-            error => error,
-        })?;
+        cursor =
+            search_page(&mut connection, &page, prefix, found).map_err(|error| match error {
+                NodeError::Timeout => cut(format!("not searched to the end in {TIME_MAX:?}")),
+                error => error,
+            })?;
     }
     Ok(())
 }
 
 /// Adds the locks of one page, and says where the next one begins, if there is one.
 fn search_page(
-    line: &mut Line,
+    connection: &mut BlockingConnection,
     cursor: &[u8],
     prefix: &[u8],
     (found, why_not_all): &mut Found,
 ) -> Result<Option<Box<[u8]>>, NodeError> {
-    let mut questions = BytesMut::new();
-    key_search::ask_names(&mut questions, cursor, prefix);
-    line.send(&questions)?;
-    let Page { names, next } = line.reply(key_search::page)??;
-    questions.clear();
-    names.iter().for_each(|name| key_search::ask_start(&mut questions, name));
-    line.send(&questions)?;
+    connection.send(|out| key_search::ask_names(out, cursor, prefix))?;
+    let Page { names, next } = connection.reply(key_search::page)??;
+    connection.send(|out| names.iter().for_each(|name| key_search::ask_start(out, name)))?;
     for name in names {
-        match line.reply(key_search::is_lock)? {
+        match connection.reply(key_search::is_lock)? {
             Ok(true) => drop(found.insert(name)),
             Ok(false) => {}
             Err(error) if ServerError::told(&error) == Some(ServerError::Moved) => {

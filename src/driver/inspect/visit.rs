@@ -8,7 +8,7 @@ use bytes::BytesMut;
 
 use super::{
     GRACE, at_once,
-    line::{Line, greeted, socket, time},
+    blocking::{BlockingConnection, socket, time},
     masters::{Master, each, masters, named},
 };
 use crate::{
@@ -85,28 +85,31 @@ fn look_at(config: &Config, master: &Master<'_>, report: &mut NodeReport) -> Res
     let follows_redirects = greeting.is_part;
     let mut handshake = Handshake::new(greeting);
     handshake.set_tenure(node.tenure);
+    let mut connection = BlockingConnection::new(handshake);
     let timeout = config.connect_timeout_of(node);
-    match ask(node, &handshake, Instant::now() + timeout, report) {
+    match ask(node, &mut connection, Instant::now() + timeout, report) {
         Err(error) if report.reached < Reached::Channel => return Err(error),
         Err(error @ NodeError::Timeout) if report.reached < Reached::Server => return Err(error),
         // What it does not take here a locker may do without.
         _ => {}
     }
     let deadline = Instant::now() + timeout;
-    let greeted = greeted(node, &mut handshake, deadline);
-    identify(report, handshake.identity(), config);
-    let mut line = greeted?;
+    let connected = connection.connect(node, deadline);
+    identify(report, connection.handshake().identity(), config);
+    connected?;
     report.reached = Reached::Server;
-    report.tells = config.tracking.then_some(handshake.tells());
+    report.tells = config.tracking.then_some(connection.handshake().tells());
     // No lock of ours can be on a master that has no such key.
-    key.map_or(Ok(()), |key| lock(&mut line, &key, &config.key_prefix, follows_redirects, report))?;
-    handshake.unfit().map_or(Ok(()), Err)
+    key.map_or(Ok(()), |key| {
+        lock(&mut connection, &key, &config.key_prefix, follows_redirects, report)
+    })?;
+    connection.handshake().unfit().map_or(Ok(()), Err)
 }
 
 /// Asks what the node is, for as long as it answers.
 fn ask(
     node: &NodeConfig,
-    handshake: &Handshake,
+    connection: &mut BlockingConnection,
     deadline: Instant,
     report: &mut NodeReport,
 ) -> Result<(), NodeError> {
@@ -116,20 +119,19 @@ fn ask(
     report.reached = Reached::Address;
     let socket = socket(node, deadline)?;
     report.reached = Reached::Port;
-    let mut line = Line::over(socket, node)?;
+    report.tls = connection.connect_without_handshake(socket, node)?;
     report.reached = Reached::Channel;
-    report.tls = line.tls.take();
     let mut questions = BytesMut::new();
-    let logs_in = handshake.log_in_again(&mut questions);
+    let logs_in = connection.handshake().log_in_again(&mut questions);
     node_query::ask(&mut questions);
-    line.send(&questions)?;
+    connection.send(|out| out.extend_from_slice(&questions))?;
     if logs_in {
-        line.reply(|_| ())?;
+        connection.reply(|_| ())?;
     }
-    line.reply(|reply| node_query::info(reply, report))?;
+    connection.reply(|reply| node_query::info(reply, report))?;
     report.reached = Reached::Server;
-    line.reply(|reply| node_query::appendfsync(reply, report))?;
-    measure(&mut line, report);
+    connection.reply(|reply| node_query::appendfsync(reply, report))?;
+    measure(connection, report);
     Ok(())
 }
 
@@ -147,26 +149,22 @@ fn identify(report: &mut NodeReport, identity: &Identity, config: &Config) {
 
 /// Takes a lock that nobody else wants, and tries on it what else locks take.
 fn lock(
-    line: &mut Line,
+    connection: &mut BlockingConnection,
     key: &[u8],
     prefix: &[u8],
     follows_redirects: bool,
     report: &mut NodeReport,
 ) -> Result<(), NodeError> {
-    let mut question = BytesMut::new();
-    node_query::lock(&mut question, key);
-    line.send(&question)?;
-    let locked = line.reply(node_query::tried)?;
+    connection.send(|out| node_query::lock(out, key))?;
+    let locked = connection.reply(node_query::tried)?;
     // What may be written and not be read is of no use.
     let lacks = if locked.is_ok() { "%R~" } else { "~" };
     let keys = format!("{lacks}{}*", prefix.escape_ascii());
     node_query::record_probe(report, Permission::Set, (prefix, &keys), &locked);
-    question.clear();
-    let rights =
-        node_query::probe_permissions(&mut question, key, prefix, report, follows_redirects);
-    line.send(&question)?;
+    let rights = connection
+        .send(|out| node_query::probe_permissions(out, key, prefix, report, follows_redirects))?;
     for right in rights {
-        let Ok(tried) = line.reply(node_query::tried) else {
+        let Ok(tried) = connection.reply(node_query::tried) else {
             break; // It may be a proxy that does not know it, and locks get along without.
         };
         node_query::record_probe(report, right, (prefix, &keys), &tried);
@@ -179,13 +177,11 @@ fn lock(
 }
 
 /// As many round trips as there is time for, up to ten. The shortest says most of the clock.
-fn measure(line: &mut Line, report: &mut NodeReport) {
-    let mut question = BytesMut::new();
-    node_query::ask_time(&mut question);
+fn measure(connection: &mut BlockingConnection, report: &mut NodeReport) {
     let mut trip = || {
         let (sent_at, started) = (SystemTime::now(), Instant::now());
-        line.send(&question)?;
-        let time = line.reply(node_query::time)?;
+        connection.send(node_query::ask_time)?;
+        let time = connection.reply(node_query::time)?;
         Ok::<_, NodeError>((started.elapsed(), sent_at, time))
     };
     let mut trips: Vec<_> = (0..ROUND_TRIPS).map_while(|_| trip().ok()).collect();

@@ -5,14 +5,17 @@ use std::{io, time::Duration};
 use super::{
     Cluster, Event, Stage, Wish, id_of,
     ids::ServerId,
-    server::{Asked, Server, State},
+    server::{Asked, Server},
 };
 use crate::{
     error::NodeError,
-    redlock::wire::{
-        cluster::endpoint::Endpoint,
-        compare_commands::Comparing,
-        handshake::{Greeting, Handshake},
+    redlock::{
+        connection::State,
+        wire::{
+            cluster::endpoint::Endpoint,
+            compare_commands::Comparing,
+            handshake::{Greeting, Handshake},
+        },
     },
     types::time::Time,
 };
@@ -85,7 +88,7 @@ impl Cluster {
     fn connect(&mut self, now: Time, id: ServerId) {
         let server = &mut self.servers[id.index()];
         if server.is_away() {
-            server.state = State::Connecting { since: now };
+            server.connection.start_connecting(now);
             self.wishes.push_back(Wish::Open(id, server.endpoint.clone()));
             self.is_restless = true;
         }
@@ -194,11 +197,11 @@ impl Cluster {
         let first = self.owner(0).filter(|owner| self.servers[owner.index()].is_ready());
         let first = first.map(|owner| &self.servers[owner.index()]);
         let first = first.or_else(|| masters().find(|server| server.is_ready()));
-        let Some(mut traits) = first.map(|server| server.handshake.traits()) else {
+        let Some(mut traits) = first.map(|server| server.connection.handshake().traits()) else {
             return;
         };
         for server in masters().filter(|server| server.is_ready()) {
-            let of_one = server.handshake.traits();
+            let of_one = server.connection.handshake().traits();
             traits.identity.evicts |= of_one.identity.evicts;
             traits.tells &= of_one.tells;
             traits.denied.merge(&of_one.denied);
@@ -296,8 +299,8 @@ impl Cluster {
             Stage::Gathering { until } => until,
             Stage::Open => self.next_question(),
         };
-        let servers = self.servers.iter().filter_map(|server| match server.state {
-            State::Away { retry_at, .. } => Some(retry_at).filter(|_| server.is_master()),
+        let servers = self.servers.iter().filter_map(|server| match server.connection.state() {
+            State::Disconnected { retry_at } => Some(retry_at).filter(|_| server.is_master()),
             _ => self.deadline(server),
         });
         self.due = servers.chain(stage).chain(self.next_waiting()).min();
@@ -305,7 +308,7 @@ impl Cluster {
 }
 
 fn is_due(server: &Server, now: Time) -> bool {
-    matches!(server.state, State::Away { retry_at, .. } if retry_at <= now)
+    matches!(server.connection.state(), State::Disconnected { retry_at } if retry_at <= now)
 }
 
 /// An error of one server, and which one that is.

@@ -8,13 +8,11 @@
 //! map, has just answered this very command by `ASK`: it makes the other one take what its own master may still hold. And
 //! a command waits for earlier ones of its slot unless they are on the same way, so that a release stays behind what it undoes.
 
-mod answer;
 mod commands;
 mod gathering;
 mod history;
 mod ids;
 mod map;
-mod probe_state;
 mod probing;
 mod routing;
 mod server;
@@ -29,21 +27,24 @@ use bytes::BytesMut;
 
 pub use self::ids::ServerId;
 use self::{
-    answer::Answer,
     commands::Commands,
     history::Moment,
     ids::{Number, Word},
-    server::{Asked, Said, Server, State},
+    routing::Answer,
+    server::{Asked, Server},
 };
-pub use crate::redlock::wire::cluster::{CLAIM, endpoint::Endpoint};
+#[cfg(feature = "internals")]
+pub use crate::redlock::wire::cluster::CLAIM;
+pub use crate::redlock::wire::cluster::endpoint::Endpoint;
 use crate::{
     config::{Credentials, RestartGuard},
-    error::NodeError,
+    error::{NodeError, ProtocolError},
     redlock::{
+        connection::{Input, State},
         rules::quarantine::Forgotten,
         wire::{
-            cluster::map::shards,
-            handshake::{Greeting, Traits},
+            cluster::{map::shards, probe::Step},
+            handshake::{Greeting, Progress, Traits},
         },
     },
     types::time::Time,
@@ -157,7 +158,7 @@ impl Cluster {
     pub fn set_credentials(&mut self, credentials: &Credentials) {
         self.settings.greeting.credentials = credentials.clone();
         for server in &mut self.servers {
-            server.handshake.set_credentials(credentials.clone());
+            server.connection.handshake_mut().set_credentials(credentials.clone());
         }
     }
 }
@@ -220,9 +221,9 @@ impl Cluster {
 
     /// Whether the servers take no more for now.
     fn is_full(&self) -> bool {
-        self.servers
-            .iter()
-            .any(|server| !server.is_stalled && server.outgoing().len() > UNWRITTEN_BYTES_MAX)
+        self.servers.iter().any(|server| {
+            !server.is_stalled && server.connection.outgoing().len() > UNWRITTEN_BYTES_MAX
+        })
     }
 }
 
@@ -244,11 +245,11 @@ impl Cluster {
     }
 
     pub fn outgoing(&self, server: ServerId) -> &[u8] {
-        self.servers[server.index()].outgoing()
+        self.servers[server.index()].connection.outgoing()
     }
 
     pub fn wrote(&mut self, server: ServerId, bytes: usize) {
-        self.servers[server.index()].wrote(bytes);
+        self.servers[server.index()].connection.wrote(bytes);
     }
 
     /// When to call [`handle_timeout`](Self::handle_timeout) if nothing comes.
@@ -262,7 +263,7 @@ impl Cluster {
 impl Cluster {
     pub fn handle_connected(&mut self, server: ServerId) {
         let server = &mut self.servers[server.index()];
-        if let State::Connecting { since } = server.state {
+        if let State::Connecting { since } = server.connection.state() {
             server.greet(since, &self.settings.greeting);
         }
     }
@@ -279,7 +280,7 @@ impl Cluster {
         if from.is_away() {
             return;
         }
-        let mut result = from.feed(bytes);
+        let mut result = from.connection.feed(bytes);
         while result.is_ok() && !self.servers[server.index()].is_away() {
             match self.next(now, server) {
                 Ok(true) => {}
@@ -295,23 +296,42 @@ impl Cluster {
 
     /// Sees to one thing that a server has said. Says whether there was one.
     fn next(&mut self, now: Time, id: ServerId) -> Result<bool, NodeError> {
-        let Some(said) = self.servers[id.index()].next(now)? else {
+        let server = &mut self.servers[id.index()];
+        let Some(input) = server.connection.next(now)? else {
             return Ok(false);
         };
-        match said {
-            Said::Little => {}
-            Said::Ready => self.greeted(now, id),
-            Said::Probed => self.probed(now, id)?,
-            Said::Push(push) => self.commands.forward_push(push.raw(), &mut self.answers),
-            Said::Reply { asked: Asked::Courtesy | Asked::Probe(_), .. } => {}
-            Said::Reply { asked: Asked::Map(asked_at), reply, by } => {
-                let shards = shards(reply, by);
-                self.heed_map(now, Word { by: id, asked_at }, shards)?;
+        (server.replied_at, server.replace_during) = (now, None);
+        match input {
+            Input::Handshake(Progress::Waiting | Progress::Again) => {}
+            Input::Handshake(Progress::Done) => {
+                server.error = None;
+                self.greeted(now, id);
             }
-            Said::Reply { asked: Asked::Command(number), reply, by } => {
-                let answer = Answer::read(reply, by);
-                self.answered(now, number, answer);
+            Input::Push(push) => self.commands.forward_push(push.raw(), &mut self.answers),
+            Input::Reply { entry: None, .. } => {
+                server.connection.pop();
+                return Err(ProtocolError::Unasked.into());
             }
+            Input::Reply { reply, entry: Some(entry), handshake } => match entry.asked {
+                Asked::Courtesy => server.complete_oldest(now),
+                Asked::Probe(step) => {
+                    server.probe.findings.read(step, reply, handshake)?;
+                    server.complete_oldest(now);
+                    if step == Step::Time {
+                        self.probed(now, id)?;
+                    }
+                }
+                Asked::Map(asked_at) => {
+                    let shards = shards(reply, &server.endpoint);
+                    server.complete_oldest(now);
+                    self.heed_map(now, Word { by: id, asked_at }, shards)?;
+                }
+                Asked::Command(number) => {
+                    let answer = Answer::read(reply, &server.endpoint);
+                    server.complete_oldest(now);
+                    self.answered(now, number, answer);
+                }
+            },
         }
         Ok(true)
     }

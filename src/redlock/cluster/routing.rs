@@ -7,21 +7,48 @@ use smallvec::SmallVec;
 
 use super::{
     Cluster, Stage,
-    answer::Answer,
     commands::{Place, Route},
     ids::{Number, ServerId, Word},
-    server::{Asked, Server, State},
+    server::{Asked, Server},
     trust::Verdict,
     words::{Effect, Target, Words, is_refusal},
 };
 use crate::{
     error::NodeError,
-    redlock::wire::cluster::{
-        endpoint::{Endpoint, Redirection},
-        router_error,
+    redlock::{
+        connection::State,
+        wire::{
+            cluster::{
+                endpoint::{Endpoint, Redirection},
+                router_error,
+            },
+            resp::decode::{Kind, Reply},
+            server_error::unwrapped,
+        },
     },
     types::time::Time,
 };
+
+#[derive(Debug)]
+pub(super) enum Answer {
+    SentOn(Redirection),
+    /// As it goes to the session.
+    Said(SmallVec<[u8; 64]>),
+}
+
+impl Answer {
+    /// Who has said an error stands behind it.
+    pub(super) fn read(reply: Reply<'_>, by: &Endpoint) -> Self {
+        let (Kind::Error(text) | Kind::BulkError(text)) = reply.kind() else {
+            return Self::Said(SmallVec::from_slice(reply.raw()));
+        };
+        if let Some(redirection) = Redirection::read(text, by) {
+            return Self::SentOn(redirection);
+        }
+        let by = format!(" [{by}]\r\n");
+        Self::Said([b"-", unwrapped(text), by.as_bytes()].into_iter().flatten().copied().collect())
+    }
+}
 
 // On their way out.
 impl Cluster {
@@ -119,15 +146,17 @@ impl Cluster {
     /// Whether a server can be sent a command now, which may take a lock. If not, why, and until when that may change.
     fn is_fit(&self, id: ServerId, effect: Effect) -> Result<(), (Option<Time>, NodeError)> {
         let patience = self.settings.patience;
-        let Server { state, is_greeted, is_stalled, .. } = self.servers[id.index()];
-        match state {
+        let Server { ref connection, disconnected_at, is_greeted, is_stalled, .. } =
+            self.servers[id.index()];
+        match connection.state() {
             State::Ready => {}
-            State::Connecting { since } | State::Greeting { since } => {
+            State::Connecting { since } | State::Handshaking { since } => {
                 return Err((Some(since.after(patience)), self.why_away(id)));
             }
             // Another one may be in its place, if nobody was asked since.
-            State::Away { since, .. } => {
-                let until = Some(since.after(patience)).filter(|_| self.map_at < since);
+            State::Disconnected { .. } => {
+                let until =
+                    (self.map_at < disconnected_at).then(|| disconnected_at.after(patience));
                 return Err((until, self.why_away(id)));
             }
         }

@@ -1,3 +1,297 @@
-//! Connection state for one server, without I/O.
+//! The state machine for one connection to one server. It performs no I/O.
+//!
+//! ```text
+//!                 start_connecting              start_handshake               last reply
+//! Disconnected ───────────────────▶ Connecting ─────────────────▶ Handshaking ───────────▶ Ready
+//! ```
+//!
+//! `close` returns to `Disconnected` from any state. [`Connection`] has three owners, each of which
+//! moves the bytes and enforces its own timeouts: a node's [`Session`](session::Session), each
+//! server of a cluster, and the blocking connections that inspect nodes.
 
+mod backoff;
+mod outbox;
 pub mod session;
+
+use std::{collections::VecDeque, convert::Infallible, ops::Range};
+
+use bytes::BytesMut;
+
+use self::{backoff::Backoff, outbox::Outbox};
+use crate::{
+    error::NodeError,
+    redlock::wire::{
+        handshake::{Handshake, Progress},
+        resp::decode::{Decoder, Kind, Limits, Reply},
+    },
+    types::time::Time,
+};
+
+/// The protocol state of a connection to one server. It is reused across reconnects.
+///
+/// `E` is the entry that the owner queues with each command to identify the command's reply.
+#[derive(Debug)]
+pub(crate) struct Connection<E> {
+    state: State,
+    handshake: Handshake,
+    /// Whether the handshake fails if the server or the user's permissions do not support locks.
+    requires_locks: bool,
+    decoder: Decoder,
+    outbox: Outbox,
+    /// One entry for each unanswered command, in the order in which the commands were queued.
+    pending: VecDeque<E>,
+    backoff: Backoff,
+}
+
+/// The stage of a connection's life cycle.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum State {
+    /// There is no transport. The next connection attempt is due at `retry_at`.
+    Disconnected { retry_at: Time },
+    /// The driver is resolving the address and opening the transport.
+    Connecting { since: Time },
+    /// The handshake is queued or sent, and some of its replies are outstanding.
+    Handshaking { since: Time },
+    /// Commands may be sent. Every reply to the handshake has been consumed.
+    Ready,
+}
+
+/// An entry in a connection's queue of unanswered commands.
+pub(crate) trait Pending {
+    /// Returns the offset in the outgoing stream at which the command ends.
+    fn end(&self) -> u64;
+}
+
+/// One decoded message from the server.
+pub(crate) enum Input<'a, E> {
+    /// A reply that the handshake has consumed. After [`Progress::Again`] there are new bytes to
+    /// write, and after [`Progress::Done`] the connection is ready.
+    Handshake(Progress),
+    /// A RESP3 push message, which answers no command.
+    Push(Reply<'a>),
+    /// A reply to a command. The owner calls [`Connection::pop`] once it has accepted the reply.
+    Reply {
+        reply: Reply<'a>,
+        /// The command being answered, or `None` if no fully written command awaits a reply.
+        entry: Option<&'a E>,
+        /// The handshake's results, which the owner cannot borrow while it holds `reply`.
+        handshake: &'a Handshake,
+    },
+}
+
+// State transitions.
+impl<E: Pending> Connection<E> {
+    /// Creates a disconnected connection whose first attempt is due at `now`.
+    pub(crate) fn new(handshake: Handshake, limits: Limits, now: Time) -> Self {
+        Self {
+            state: State::Disconnected { retry_at: now },
+            handshake,
+            requires_locks: true,
+            decoder: Decoder::new(limits),
+            outbox: Outbox::default(),
+            pending: VecDeque::new(),
+            backoff: Backoff::new(now),
+        }
+    }
+
+    /// Records that the driver starts to open the transport.
+    pub(crate) fn start_connecting(&mut self, now: Time) {
+        self.backoff.record_attempt(now);
+        self.state = State::Connecting { since: now };
+    }
+
+    /// Queues the handshake on a new transport, or repeats it on an idle connection.
+    pub(crate) fn start_handshake(&mut self, since: Time) {
+        self.handshake.greet(self.outbox.end());
+        self.state = State::Handshaking { since };
+    }
+
+    /// Makes the connection ready without a handshake.
+    pub(crate) fn skip_handshake(&mut self, now: Time) {
+        self.backoff.record_ready(now);
+        self.state = State::Ready;
+    }
+
+    /// Ends the backoff of a disconnected connection, so that the next attempt is due at `now`.
+    pub(crate) fn retry_now(&mut self, now: Time) {
+        if let State::Disconnected { retry_at } = &mut self.state {
+            *retry_at = now.min(*retry_at);
+        }
+    }
+
+    /// Returns the most specific cause of a disconnect that the transport reported as `error`.
+    ///
+    /// Call this before [`close`](Self::close). An interrupted handshake also adjusts the commands
+    /// that it sends on the next attempt.
+    pub(crate) fn diagnose(&mut self, error: NodeError) -> NodeError {
+        match self.state {
+            State::Handshaking { .. } => self.handshake.broke_off(error),
+            _ => error,
+        }
+    }
+
+    /// Discards all buffered bytes and returns the entries of the unanswered commands.
+    pub(crate) fn close(&mut self, retry_at: Time) -> VecDeque<E> {
+        self.state = State::Disconnected { retry_at };
+        self.decoder.reset();
+        self.outbox.reset();
+        std::mem::take(&mut self.pending)
+    }
+
+    pub(crate) fn state(&self) -> State {
+        self.state
+    }
+
+    pub(crate) fn is_ready(&self) -> bool {
+        matches!(self.state, State::Ready)
+    }
+
+    pub(crate) fn is_disconnected(&self) -> bool {
+        matches!(self.state, State::Disconnected { .. })
+    }
+
+    pub(crate) fn handshake(&self) -> &Handshake {
+        &self.handshake
+    }
+
+    pub(crate) fn handshake_mut(&mut self) -> &mut Handshake {
+        &mut self.handshake
+    }
+
+    pub(crate) fn backoff_mut(&mut self) -> &mut Backoff {
+        &mut self.backoff
+    }
+}
+
+// Output.
+impl<E: Pending> Connection<E> {
+    /// Queues the command that `encode` writes, together with the entry for its reply.
+    ///
+    /// `entry` receives the command's offsets in the outgoing stream.
+    pub(crate) fn send(
+        &mut self,
+        encode: impl FnOnce(&mut BytesMut),
+        entry: impl FnOnce(Range<u64>) -> E,
+    ) {
+        let start = self.outbox.position();
+        encode(self.outbox.end());
+        self.pending.push_back(entry(start..self.outbox.position()));
+    }
+
+    /// Returns the bytes that the driver has yet to write to the transport.
+    pub(crate) fn outgoing(&self) -> &[u8] {
+        self.outbox.unwritten()
+    }
+
+    /// Records that the driver has written the first `bytes` of [`outgoing`](Self::outgoing).
+    pub(crate) fn wrote(&mut self, bytes: usize) {
+        self.outbox.wrote(bytes);
+    }
+
+    /// Returns the number of bytes written to the current transport.
+    pub(crate) fn written(&self) -> u64 {
+        self.outbox.written()
+    }
+
+    /// Returns the number of bytes queued for the current transport, whether written or not.
+    pub(crate) fn position(&self) -> u64 {
+        self.outbox.position()
+    }
+}
+
+// Input.
+impl<E: Pending> Connection<E> {
+    /// Buffers bytes that were read from the transport.
+    pub(crate) fn feed(&mut self, bytes: &[u8]) -> Result<(), NodeError> {
+        Ok(self.decoder.feed(bytes)?)
+    }
+
+    /// Decodes the next message, or returns `None` if more bytes are needed.
+    ///
+    /// After an error the owner must [`close`](Self::close) the connection.
+    #[inline]
+    pub(crate) fn next(&mut self, now: Time) -> Result<Option<Input<'_, E>>, NodeError> {
+        let Some(reply) = self.decoder.decode()? else {
+            return Ok(None);
+        };
+        if matches!(reply.kind(), Kind::Push(_)) {
+            return Ok(Some(Input::Push(reply)));
+        }
+        if !matches!(self.state, State::Handshaking { .. }) {
+            let entry = answerable(&self.pending, &self.outbox);
+            return Ok(Some(Input::Reply { reply, entry, handshake: &self.handshake }));
+        }
+        let progress = self.handshake.reply(reply, self.outbox.unwritten().len())?;
+        match progress {
+            Progress::Waiting => {}
+            Progress::Again => self.handshake.greet(self.outbox.end()),
+            Progress::Done => {
+                self.handshake.unfit().filter(|_| self.requires_locks).map_or(Ok(()), Err)?;
+                self.backoff.record_ready(now);
+                self.state = State::Ready;
+            }
+        }
+        Ok(Some(Input::Handshake(progress)))
+    }
+
+    /// Consumes the next reply without decoding it if its bytes are exactly `reply`.
+    pub(crate) fn take_exact(&mut self, reply: &[u8]) -> bool {
+        self.decoder.take(reply)
+    }
+
+    /// Returns the entry of the oldest unanswered command if that command is fully written.
+    pub(crate) fn answerable(&self) -> Option<&E> {
+        answerable(&self.pending, &self.outbox)
+    }
+
+    /// Removes and returns the entry of the oldest unanswered command.
+    pub(crate) fn pop(&mut self) -> Option<E> {
+        self.pending.pop_front()
+    }
+
+    /// Returns the entries of the unanswered commands, oldest first.
+    pub(crate) fn pending(&self) -> &VecDeque<E> {
+        &self.pending
+    }
+
+    /// Returns the entry of the oldest unanswered command.
+    pub(crate) fn oldest_mut(&mut self) -> Option<&mut E> {
+        self.pending.front_mut()
+    }
+
+    /// Returns the entry of the oldest unanswered command that satisfies `predicate`.
+    pub(crate) fn find_mut(&mut self, predicate: impl Fn(&E) -> bool) -> Option<&mut E> {
+        self.pending.iter_mut().find(|entry| predicate(entry))
+    }
+}
+
+/// Returns the oldest entry, unless the server cannot have received all of its command yet.
+fn answerable<'a, E: Pending>(pending: &'a VecDeque<E>, outbox: &Outbox) -> Option<&'a E> {
+    pending.front().filter(|entry| entry.end() <= outbox.written())
+}
+
+/// A connection that queues no entries, because its owner blocks on each reply in turn.
+pub(crate) type Untracked = Connection<Infallible>;
+
+impl Pending for Infallible {
+    fn end(&self) -> u64 {
+        match *self {}
+    }
+}
+
+impl Untracked {
+    /// Creates a connection that becomes ready even if the server does not support locks.
+    pub(crate) fn for_inspection(handshake: Handshake, now: Time) -> Self {
+        Self { requires_locks: false, ..Self::new(handshake, Limits::default(), now) }
+    }
+
+    /// Returns the outgoing buffer, to which the caller appends commands.
+    pub(crate) fn buffer(&mut self) -> &mut BytesMut {
+        self.outbox.end()
+    }
+
+    /// Replaces the size limits for replies and discards buffered input.
+    pub(crate) fn set_limits(&mut self, limits: Limits) {
+        self.decoder = Decoder::new(limits);
+    }
+}

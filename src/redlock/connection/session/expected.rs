@@ -3,21 +3,20 @@
 //! A command whose attempt is over stays in the queue, and its reply is consumed when it comes; a reply that does not
 //! fit its place ends the connection. A mis-credited `+OK` would be a second holder.
 
-use std::{collections::VecDeque, time::Duration};
-
 use crate::{
     error::{NodeError, ProtocolError},
     redlock::{
+        connection::Pending,
         util::ids::{LeaseId, RequestId},
         wire::{
             acl::{self, Permission},
-            ballot::{Ballot, ballot, granted},
+            ballot::{Ballot, ballot},
             command::{By, Verb},
             contention_marker,
             handshake::logged_in,
             kind::Kind as Lock,
             notification::{self, Remaining},
-            resp::decode::{Decoder, Kind, Reply},
+            resp::decode::{Kind, Reply},
             server_error::words,
         },
     },
@@ -75,6 +74,12 @@ pub struct Expected {
     pub(super) overdue: Time,
 }
 
+impl Pending for Expected {
+    fn end(&self) -> u64 {
+        self.end
+    }
+}
+
 impl Expected {
     /// Whether any of it can have reached the node, of whose stream `written` bytes were written.
     pub fn was_sent(&self, written: u64) -> bool {
@@ -82,7 +87,7 @@ impl Expected {
     }
 
     /// What a reply means to what was asked.
-    fn answered(&self, reply: Reply<'_>) -> Result<Output, ProtocolError> {
+    pub(super) fn answered(&self, reply: Reply<'_>) -> Result<Output, ProtocolError> {
         Ok(match self.asked {
             Asked::Command(command) => {
                 let ballot = ballot(command.kind, command.verb, self.by, reply)?;
@@ -147,134 +152,9 @@ pub enum Output {
     WordKept(Option<RequestId>),
 }
 
-#[derive(Debug)]
-pub(super) struct ExpectedReplies {
-    /// Invariant: one entry for each command written or in the outbox and not yet answered, in that order.
-    queue: VecDeque<Expected>,
-    /// Whether the first answer is waited for longer, as nobody looked when it was overdue.
-    excused: bool,
-    /// Since when an answer has been owed, and none given.
-    pub(super) silent_since: Time,
-    /// Where the command ends that is being timed, and when it was sent. One at a time, as TCP has it, is enough.
-    timed: Option<(u64, Time)>,
-    pub(super) round_trip: Option<Duration>,
-}
-
-impl ExpectedReplies {
-    pub(super) fn new(now: Time) -> Self {
-        Self {
-            queue: VecDeque::new(),
-            excused: false,
-            silent_since: now,
-            timed: None,
-            round_trip: None,
-        }
-    }
-
-    pub(super) fn push(&mut self, expected: Expected) {
-        self.queue.push_back(expected);
-    }
-
-    pub(super) fn first(&self) -> Option<&Expected> {
-        self.queue.front()
-    }
-
-    /// Returns `true` if an acquire, adoption or repair is unanswered.
-    pub(super) fn has_claim(&self) -> bool {
-        self.queue.iter().any(|it| match it.asked {
-            Asked::Command(sent) => sent.verb.is_claim() || sent.verb == Verb::Repair,
-            _ => false,
-        })
-    }
-
-    /// From now on there may be something to wait for.
-    pub(super) fn begin(&mut self, now: Time) {
-        if self.queue.is_empty() {
-            self.silent_since = now;
-        }
-    }
-
-    /// Times the command that was just pushed, unless another one is.
-    pub(super) fn time(&mut self, now: Time) {
-        if self.timed.is_none() {
-            self.timed = self.queue.back().map(|sent| (sent.end, now));
-        }
-    }
-
-    pub(super) fn is_silent(&self, now: Time, node_timeout: Duration) -> bool {
-        !self.queue.is_empty() && now.since(self.silent_since) >= node_timeout
-    }
-
-    /// Waits longer for an answer that is overdue, once, if nobody looked in time.
-    pub(super) fn excuse(&mut self, now: Time, connect_timeout: Duration) {
-        let Some(first) = self.queue.front_mut().filter(|_| !self.excused) else {
-            return;
-        };
-        if let Some(until) = first.overdue.excused(now, connect_timeout) {
-            first.overdue = until;
-            self.excused = true;
-        }
-    }
-
-    /// Credits a reply to the first command of those that are `written`, and takes that from the queue.
-    pub(super) fn credit(
-        &mut self,
-        now: Time,
-        reply: Reply<'_>,
-        written: u64,
-        connect_timeout: Duration,
-    ) -> Result<Output, NodeError> {
-        // To what is not even written there is no reply.
-        let expected = self.queue.front().filter(|first| first.end <= written);
-        // Answered only if the reply fits: else it is one of those that were not.
-        let expected = expected.ok_or_else(|| unasked(reply))?;
-        let output = expected.answered(reply)?;
-        self.answered(now, connect_timeout);
-        Ok(output)
-    }
-
-    /// Credits the next of the `replies` if it is what the first command comes to where it is granted, byte by byte.
-    pub(super) fn credit_granted(
-        &mut self,
-        now: Time,
-        replies: &mut Decoder,
-        written: u64,
-        connect_timeout: Duration,
-    ) -> Option<Command> {
-        let first = self.queue.front().filter(|first| first.end <= written)?;
-        let Asked::Command(command) = first.asked else {
-            return None;
-        };
-        granted(command.kind, command.verb).filter(|reply| replies.take(reply))?;
-        self.answered(now, connect_timeout);
-        Some(command)
-    }
-
-    /// The first command has its reply.
-    fn answered(&mut self, now: Time, connect_timeout: Duration) {
-        let end = self.queue.pop_front().map(|first| first.end);
-        if let Some((_, sent)) = self.timed.take_if(|(timed, _)| Some(*timed) == end) {
-            self.round_trip = Some(now.since(sent));
-        }
-        self.excused = false;
-        self.silent_since = now;
-        // A node that answers is not silent: it was not yet the turn of what is behind this.
-        if let Some(next) = self.queue.front_mut() {
-            next.overdue = next.overdue.max(now.after(connect_timeout));
-        }
-    }
-
-    /// The connection is over: gives what it still owed.
-    pub(super) fn take(&mut self) -> VecDeque<Expected> {
-        self.timed = None;
-        self.excused = false;
-        std::mem::take(&mut self.queue)
-    }
-}
-
 /// The error for a reply that nothing was asked for. An error reply is a server's last word before it hangs
 /// up, and is kept.
-fn unasked(reply: Reply<'_>) -> NodeError {
+pub(super) fn unasked(reply: Reply<'_>) -> NodeError {
     match reply.kind() {
         Kind::Error(text) => NodeError::Server(words(text)),
         _ => ProtocolError::Unasked.into(),

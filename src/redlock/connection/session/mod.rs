@@ -1,9 +1,7 @@
 //! One node's connection, as far as it is bytes: connecting and greeting, what goes out, and whose what comes back is.
 //!
 //! Knows no socket. It is told what happened to the transport, and says what to write to it and when to give it up.
-mod backoff;
 mod expected;
-pub(crate) mod outbox;
 mod parked;
 mod permissions;
 mod sending;
@@ -11,22 +9,21 @@ mod tracking;
 
 use std::{collections::VecDeque, time::Duration};
 
-use self::{
-    backoff::Backoff, expected::ExpectedReplies, outbox::Outbox, parked::Parked, tracking::Tracking,
-};
+use self::{expected::unasked, parked::Parked, tracking::Tracking};
 pub use self::{
     expected::{Asked, Command, Expected, Output, Question},
     parked::Delivery,
 };
+use super::{Connection, Input, State};
 use crate::{
     error::NodeError,
     redlock::wire::{
-        ballot::Ballot,
+        ballot::{Ballot, granted},
         command::Verb,
         compare_commands::Comparing,
         handshake::{Greeting, Handshake, Identity, Progress, Traits},
         notification,
-        resp::decode::{Decoder, Kind, Limits},
+        resp::decode::Limits,
         script::Script,
         server_error::ServerError,
     },
@@ -35,14 +32,20 @@ use crate::{
 
 #[derive(Debug)]
 pub struct Session {
-    state: State,
-    handshake: Handshake,
-    decoder: Decoder,
-    outbox: Outbox,
-    expected: ExpectedReplies,
+    connection: Connection<Expected>,
     parked: Parked,
     connect_timeout: Duration,
-    backoff: Backoff,
+    /// When the current connection attempt times out. It covers the handshake too.
+    connect_deadline: Time,
+    /// Whether the deadline of the oldest unanswered command has already been extended.
+    is_excused: bool,
+    /// When the last reply arrived, or when a command was delivered with no reply outstanding.
+    silent_since: Time,
+    /// The end offset and send time of the command being timed. As in TCP, one sample at a time is
+    /// enough.
+    timed: Option<(u64, Time)>,
+    /// The latest round-trip sample, until the engine takes it.
+    round_trip: Option<Duration>,
     last_error: NodeError,
     ever_ended: bool,
     /// Whether the credentials were changed behind a greeting's back.
@@ -65,34 +68,18 @@ pub struct Session {
     pending_probes: usize,
 }
 
-#[derive(Debug)]
-enum State {
-    Down {
-        retry_at: Time,
-    },
-    /// The driver resolves and connects.
-    Connecting {
-        deadline: Time,
-    },
-    Greeting {
-        deadline: Time,
-    },
-    /// Invariant: every reply to the greeting was consumed.
-    Ready,
-}
-
 impl Session {
     /// Not connected yet, and due to be.
     pub fn new(greeting: Greeting, connect_timeout: Duration, now: Time) -> Self {
         Self {
-            state: State::Down { retry_at: now },
-            handshake: Handshake::new(greeting),
-            decoder: Decoder::new(Limits::default()),
-            outbox: Outbox::default(),
-            expected: ExpectedReplies::new(now),
+            connection: Connection::new(Handshake::new(greeting), Limits::default(), now),
             parked: Parked::default(),
             connect_timeout,
-            backoff: Backoff::new(now),
+            connect_deadline: now,
+            is_excused: false,
+            silent_since: now,
+            timed: None,
+            round_trip: None,
             last_error: NodeError::Timeout,
             ever_ended: false,
             is_to_log_in: false,
@@ -109,12 +96,12 @@ impl Session {
     }
 
     pub fn is_ready(&self) -> bool {
-        matches!(self.state, State::Ready)
+        self.connection.is_ready()
     }
 
     /// Backing off: no connection, and none being made.
     pub fn is_down(&self) -> bool {
-        matches!(self.state, State::Down { .. })
+        self.connection.is_disconnected()
     }
 
     /// Whether `bytes` of what it was sent are still to be answered, or too much is kept for it.
@@ -122,21 +109,26 @@ impl Session {
         if !self.is_ready() {
             return self.parked.is_full();
         }
-        self.expected.first().is_some_and(|first| self.outbox.position() - first.start >= bytes)
+        self.oldest().is_some_and(|first| self.connection.position() - first.start >= bytes)
     }
 
     /// Whether it has owed an answer for so long, and given none.
     pub fn is_silent(&self, now: Time, node_timeout: Duration) -> bool {
-        self.expected.is_silent(now, node_timeout)
+        self.is_awaiting() && now.since(self.silent_since) >= node_timeout
     }
 
     pub fn is_awaiting(&self) -> bool {
-        self.expected.first().is_some()
+        !self.connection.pending().is_empty()
+    }
+
+    /// Returns the entry of the oldest unanswered command.
+    fn oldest(&self) -> Option<&Expected> {
+        self.connection.pending().front()
     }
 
     /// How long the last command that was timed took to be answered, once.
     pub fn round_trip(&mut self) -> Option<Duration> {
-        self.expected.round_trip.take()
+        self.round_trip.take()
     }
 
     pub fn last_error(&self) -> &NodeError {
@@ -150,7 +142,7 @@ impl Session {
 
     /// Whether the node tells when keys change, as far as it is to be believed.
     pub fn is_telling(&self) -> bool {
-        let tells = self.handshake.tells() && !self.tracking.is_refused;
+        let tells = self.connection.handshake().tells() && !self.tracking.is_refused;
         self.is_ready() && tells && self.kept_quiet < KEPT_QUIET_MAX
     }
 
@@ -165,12 +157,12 @@ impl Session {
     }
 
     pub fn identity(&self) -> &Identity {
-        self.handshake.identity()
+        self.connection.handshake().identity()
     }
 
     /// Which run of its server this connection leads to; empty where it may come to lead to another.
     pub fn run(&self) -> &str {
-        self.handshake.run()
+        self.connection.handshake().run()
     }
 
     pub fn is_cluster(&self) -> bool {
@@ -179,7 +171,7 @@ impl Session {
 
     /// What its server does without a script.
     pub fn comparing(&self) -> Comparing {
-        self.handshake.comparing()
+        self.connection.handshake().comparing()
     }
 
     pub fn set_connect_timeout(&mut self, timeout: Duration) {
@@ -191,9 +183,9 @@ impl Session {
 impl Session {
     /// When this session next wants something done if nothing comes: to reconnect, or to be given up.
     pub fn timeout(&self) -> Option<Time> {
-        match self.state {
-            State::Down { retry_at } => Some(retry_at),
-            State::Connecting { deadline } | State::Greeting { deadline } => Some(deadline),
+        match self.connection.state() {
+            State::Disconnected { retry_at } => Some(retry_at),
+            State::Connecting { .. } | State::Handshaking { .. } => Some(self.connect_deadline),
             State::Ready => match (self.overdue(), self.parked.ask_again_at) {
                 (Some(overdue), Some(again)) => Some(overdue.min(again)),
                 (overdue, again) => overdue.or(again),
@@ -212,12 +204,21 @@ impl Session {
 
     /// Waits longer for an answer that is overdue, once, if nobody looked in time.
     pub fn excuse(&mut self, now: Time) {
-        self.expected.excuse(now, self.connect_timeout);
+        let Some(first) = self.connection.oldest_mut().filter(|_| !self.is_excused) else {
+            return;
+        };
+        if let Some(until) = first.overdue.excused(now, self.connect_timeout) {
+            first.overdue = until;
+            self.is_excused = true;
+        }
     }
 
     /// Returns `true` if an acquire, adoption or repair is unanswered.
     pub fn has_claim(&self) -> bool {
-        self.expected.has_claim()
+        self.connection.pending().iter().any(|it| match it.asked {
+            Asked::Command(sent) => sent.verb.is_claim() || sent.verb == Verb::Repair,
+            _ => false,
+        })
     }
 
     /// Brings the reply deadline forward to `at` if the connection has been idle.
@@ -227,7 +228,7 @@ impl Session {
     /// the release on the new connection.
     pub fn replace_if_idle(&mut self, now: Time, at: Time) {
         // Time spent waiting for a reply is not idle time: that connection may only be slow.
-        let idle_until = self.expected.silent_since.min(now);
+        let idle_until = self.silent_since.min(now);
         let is_idle = self.is_awaiting() && idle_until.since(self.input_at) >= IDLE_MIN;
         let is_earlier = self.replace_at.is_none_or(|scheduled| at < scheduled);
         if is_idle && is_earlier && !self.has_claim() {
@@ -236,7 +237,7 @@ impl Session {
     }
 
     fn overdue(&self) -> Option<Time> {
-        let overdue = self.expected.first()?.overdue;
+        let overdue = self.oldest()?.overdue;
         Some(self.replace_at.map_or(overdue, |at| at.min(overdue)))
     }
 }
@@ -244,54 +245,49 @@ impl Session {
 // What becomes of the transport.
 impl Session {
     pub fn connecting(&mut self, now: Time) {
-        self.backoff.begins(now);
-        self.state = State::Connecting { deadline: now.after(self.connect_timeout) };
+        self.connection.start_connecting(now);
+        self.connect_deadline = now.after(self.connect_timeout);
     }
 
     /// Connecting has come a step further. A deadline that has passed by then has passed while nobody was
     /// looking, and that is not held against the node.
     pub fn progressed(&mut self, now: Time) {
-        match &mut self.state {
-            State::Connecting { deadline } | State::Greeting { deadline } if *deadline <= now => {
-                *deadline = now.after(self.connect_timeout);
-            }
-            _ => {}
+        if self.connect_deadline <= now {
+            self.connect_deadline = now.after(self.connect_timeout);
         }
     }
 
     /// The next connection leads to another server than the ones before.
     pub fn meet_another(&mut self) {
-        self.handshake.meet_another();
+        self.connection.handshake_mut().meet_another();
     }
 
     /// Sets the master's tenure for the next handshake.
     pub fn set_tenure(&mut self, tenure: Duration) {
-        self.handshake.set_tenure(tenure);
+        self.connection.handshake_mut().set_tenure(tenure);
     }
 
     /// The transport is up: greet. The deadline for connecting covers the greeting too.
     pub fn connected(&mut self, now: Time) {
         self.progressed(now);
-        if let State::Connecting { deadline } = self.state {
-            self.state = State::Greeting { deadline };
+        if let State::Connecting { since } = self.connection.state() {
             self.is_to_log_in = false;
             self.login_error = None;
-            self.handshake.greet(self.outbox.end());
+            self.connection.start_handshake(since);
         }
     }
 
     /// The transport is up, and leads to the servers of a cluster, which are greeted.
     pub fn greeted(&mut self, now: Time, traits: Traits) {
-        self.handshake.vouch(traits);
-        self.state = State::Ready;
-        self.backoff.is_ready(now);
+        self.connection.handshake_mut().vouch(traits);
+        self.connection.skip_handshake(now);
         (self.is_cluster, self.login_error) = (true, None);
     }
 
     /// The connection is over, or was never made. Gives back what was expected of it, and how many bytes of
     /// its stream were written.
     pub fn fail(&mut self, error: NodeError, retry_at: Time) -> (VecDeque<Expected>, u64) {
-        self.backoff.failed();
+        self.connection.backoff_mut().record_failure();
         self.last_error = error;
         self.ever_ended = true;
         self.stale = None;
@@ -301,22 +297,18 @@ impl Session {
         self.pending_probes = 0;
         self.kept_quiet = 0;
         self.parked.ask_again_at = None;
-        self.state = State::Down { retry_at };
-        let written = self.outbox.written();
-        self.decoder.reset();
-        self.outbox.reset();
-        (self.expected.take(), written)
+        (self.timed, self.is_excused) = (None, false);
+        let written = self.connection.written();
+        (self.connection.close(retry_at), written)
     }
 
     /// Why the connection ended, given what was noticed of it: what the peer had said before is better.
     pub fn explain(&mut self, noticed: NodeError) -> NodeError {
-        match self.state {
-            State::Greeting { .. } => match self.handshake.broke_off(noticed) {
-                // It refused credentials that are no more.
-                NodeError::Auth(_) if self.is_to_log_in => NodeError::Connecting,
-                error => error,
-            },
-            _ => noticed,
+        let is_handshaking = matches!(self.connection.state(), State::Handshaking { .. });
+        match self.connection.diagnose(noticed) {
+            // It refused credentials that are no more.
+            NodeError::Auth(_) if is_handshaking && self.is_to_log_in => NodeError::Connecting,
+            error => error,
         }
     }
 
@@ -332,7 +324,8 @@ impl Session {
         if std::mem::take(&mut self.is_to_log_in) {
             return (Duration::ZERO, Duration::ZERO); // It was refused for credentials that are no more.
         }
-        self.backoff.span(now, self.is_ready(), error)
+        let was_ready = self.is_ready();
+        self.connection.backoff_mut().delay_range(now, was_ready, error)
     }
 }
 
@@ -340,27 +333,30 @@ impl Session {
 impl Session {
     /// What is to be written to the transport.
     pub fn outgoing(&self) -> &[u8] {
-        self.outbox.unwritten()
+        self.connection.outgoing()
     }
 
     pub fn wrote(&mut self, bytes: usize) {
-        self.outbox.wrote(bytes);
+        self.connection.wrote(bytes);
     }
 }
 
 // What comes in.
 impl Session {
     pub fn feed(&mut self, bytes: &[u8]) -> Result<(), NodeError> {
-        Ok(self.decoder.feed(bytes)?)
+        self.connection.feed(bytes)
     }
 
     /// The command that the next reply is to, if that says that the node did as asked and nothing else. Most do, and take
     /// no decoding.
     pub fn next_granted(&mut self, now: Time) -> Option<Command> {
-        let (written, timeout) = (self.outbox.written(), self.connect_timeout);
-        let granted = self.expected.credit_granted(now, &mut self.decoder, written, timeout)?;
-        self.backoff.did_as_asked();
-        Some(granted)
+        let Asked::Command(command) = self.connection.answerable()?.asked else {
+            return None;
+        };
+        granted(command.kind, command.verb).filter(|reply| self.connection.take_exact(reply))?;
+        self.complete_oldest(now);
+        self.connection.backoff_mut().record_success();
+        Some(command)
     }
 
     /// What the bytes fed so far amount to, one thing at a time. After an error the session is of no use
@@ -370,37 +366,28 @@ impl Session {
         if !self.is_awaiting() {
             self.stale.take().map_or(Ok(()), Err)?;
         }
-        while let Some(reply) = self.decoder.decode()? {
-            let greeting = matches!(self.state, State::Greeting { .. });
-            let output = match reply.kind() {
-                // Out of band: it answers no command.
-                Kind::Push(_) => {
-                    let key = notification::invalidated(reply);
+        while let Some(input) = self.connection.next(now)? {
+            let output = match input {
+                Input::Push(push) => {
+                    let key = notification::invalidated(push);
                     self.kept_quiet = if key.is_some() { 0 } else { self.kept_quiet };
                     key.map(Output::Invalidated)
                 }
-                _ if greeting => {
-                    match self.handshake.reply(reply, self.outbox.unwritten().len())? {
-                        Progress::Waiting => None,
-                        Progress::Again => {
-                            self.handshake.greet(self.outbox.end());
-                            self.progressed(now);
-                            None
-                        }
-                        Progress::Done => {
-                            self.handshake.unfit().map_or(Ok(()), Err)?;
-                            self.state = State::Ready;
-                            self.backoff.is_ready(now);
-                            if std::mem::take(&mut self.is_to_log_in) {
-                                self.log_in(now);
-                            }
-                            Some(Output::Ready)
-                        }
-                    }
+                Input::Handshake(Progress::Waiting) => None,
+                Input::Handshake(Progress::Again) => {
+                    self.progressed(now);
+                    None
                 }
-                _ => {
-                    let written = self.outbox.written();
-                    let output = self.expected.credit(now, reply, written, self.connect_timeout)?;
+                Input::Handshake(Progress::Done) => {
+                    if std::mem::take(&mut self.is_to_log_in) {
+                        self.log_in(now);
+                    }
+                    Some(Output::Ready)
+                }
+                Input::Reply { reply, entry, .. } => {
+                    // After an invalid reply the entry stays queued, so `fail` reports it.
+                    let output = entry.ok_or_else(|| unasked(reply))?.answered(reply)?;
+                    self.complete_oldest(now);
                     match &output {
                         Output::Answer { command, ballot, .. } => {
                             self.judge(now, command.verb, ballot)
@@ -422,6 +409,20 @@ impl Session {
         Ok(None)
     }
 
+    /// Removes the oldest command from the queue after its reply, and updates the timers.
+    fn complete_oldest(&mut self, now: Time) {
+        let end = self.connection.pop().map(|first| first.end);
+        if let Some((_, sent)) = self.timed.take_if(|(timed, _)| Some(*timed) == end) {
+            self.round_trip = Some(now.since(sent));
+        }
+        self.is_excused = false;
+        self.silent_since = now;
+        // The node is responsive, so the next command is not overdue just because it was queued.
+        if let Some(next) = self.connection.oldest_mut() {
+            next.overdue = next.overdue.max(now.after(self.connect_timeout));
+        }
+    }
+
     /// What a command's answer tells of the node. That it answers is not enough: a replica does, and a server that is
     /// busy.
     fn judge(&mut self, now: Time, verb: Verb, ballot: &Ballot) {
@@ -437,10 +438,12 @@ impl Session {
                 self.refresh_permissions(now);
             }
             Ballot::Granted | Ballot::Counted { .. } | Ballot::Entered { .. } => {
-                self.backoff.did_as_asked()
+                self.connection.backoff_mut().record_success()
             }
             // A replica says so of any key that is not there, but to a `SET`.
-            Ballot::Refused if verb == Verb::Acquire => self.backoff.did_as_asked(),
+            Ballot::Refused if verb == Verb::Acquire => {
+                self.connection.backoff_mut().record_success()
+            }
             _ => {}
         }
     }

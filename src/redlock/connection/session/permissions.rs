@@ -23,7 +23,7 @@ impl Session {
         kind: Kind,
         verb: Verb,
     ) -> Result<(), NodeError> {
-        match self.handshake.denied().refusal(kind, verb) {
+        match self.connection.handshake().denied().refusal(kind, verb) {
             Some(error) if self.is_ready() => {
                 self.refresh_permissions(now);
                 Err(error)
@@ -34,7 +34,7 @@ impl Session {
 
     /// Returns the permissions that the probes found missing.
     pub fn denied_permissions(&self) -> impl Iterator<Item = Permission> {
-        self.handshake.denied().iter()
+        self.connection.handshake().denied().iter()
     }
 
     /// Probes the permissions unless a probe is already in flight.
@@ -50,7 +50,8 @@ impl Session {
         }
         let overdue = now.after(self.connect_timeout);
         for permission in Permission::kind_specific() {
-            let Some(key) = self.handshake.probe_key(permission).map(<[u8]>::to_vec) else {
+            let Some(key) = self.connection.handshake().probe_key(permission).map(<[u8]>::to_vec)
+            else {
                 continue;
             };
             self.pending_probes += 1;
@@ -63,7 +64,7 @@ impl Session {
     pub(super) fn record_probe(&mut self, permission: Permission, is_denied: Option<bool>) {
         self.pending_probes -= 1;
         if let Some(is_denied) = is_denied {
-            self.handshake.set_denied(permission, is_denied);
+            self.connection.handshake_mut().set_denied(permission, is_denied);
         }
     }
 }

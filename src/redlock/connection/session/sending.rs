@@ -1,6 +1,6 @@
 //! Commands on their way to a node: sent, kept for later, or refused.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, ops::Range};
 
 use bytes::BytesMut;
 
@@ -36,20 +36,24 @@ impl Session {
         by: By,
         overdue: Time,
     ) -> Delivery {
-        self.expected.begin(now);
+        if !self.is_awaiting() {
+            self.silent_since = now;
+        }
         if let Err(error) = self.check_permissions(now, command.kind, command.verb) {
             return Delivery::Refused(error);
         }
-        let error = match (&self.state, &self.stale) {
+        let error = match (self.connection.state(), &self.stale) {
             // About to be connected to, if only somebody turns the loop.
-            (State::Down { retry_at }, _) if *retry_at <= now => return self.park(command),
-            (State::Down { .. }, _) => self.last_error.clone(),
-            (State::Connecting { .. } | State::Greeting { .. }, _) => return self.park(command),
+            (State::Disconnected { retry_at }, _) if retry_at <= now => return self.park(command),
+            (State::Disconnected { .. }, _) => self.last_error.clone(),
+            (State::Connecting { .. } | State::Handshaking { .. }, _) => return self.park(command),
             // It ends once all is answered, so there is to be no more.
             (State::Ready, Some(error)) => error.clone(),
             (State::Ready, None) => match self.send(bytes, command, by, overdue) {
                 Ok(()) => {
-                    self.expected.time(now);
+                    if self.timed.is_none() {
+                        self.timed = Some((self.connection.position(), now));
+                    }
                     return Delivery::Sent;
                 }
                 Err(error) => error,
@@ -101,7 +105,7 @@ impl Session {
         if !self.takes_questions() {
             return false;
         }
-        if self.handshake.tells() {
+        if self.connection.handshake().tells() {
             let commands = self.tracking.before_question();
             self.track(commands, overdue);
         }
@@ -140,23 +144,23 @@ impl Session {
 
     /// From now on we are known by these. A connection in use goes on, and says so behind what it was sent.
     pub fn set_credentials(&mut self, now: Time, credentials: Credentials) {
-        self.handshake.set_credentials(credentials);
-        match &mut self.state {
+        self.connection.handshake_mut().set_credentials(credentials);
+        match self.connection.state() {
             State::Connecting { .. } => {}
             // One that refused the ones before, or what they may do, is tried at once.
-            State::Down { retry_at } if self.last_error.is_permanent() => {
-                *retry_at = now.min(*retry_at);
+            State::Disconnected { .. } if self.last_error.is_permanent() => {
+                self.connection.retry_now(now);
                 self.last_error = NodeError::Connecting;
             }
-            State::Down { .. } => {}
-            State::Greeting { .. } => self.is_to_log_in = true,
+            State::Disconnected { .. } => {}
+            State::Handshaking { .. } => self.is_to_log_in = true,
             State::Ready => self.log_in(now),
         }
     }
 
     pub(super) fn log_in(&mut self, now: Time) {
         let mut command = BytesMut::new();
-        if self.handshake.log_in_again(&mut command) {
+        if self.connection.handshake().log_in_again(&mut command) {
             let overdue = now.after(self.connect_timeout);
             self.expect(Asked::Login, By::Digest, overdue, |out| out.extend_from_slice(&command));
             self.probe_permissions(now);
@@ -196,10 +200,13 @@ impl Session {
         overdue: Time,
         write: impl FnOnce(&mut BytesMut),
     ) {
-        let start = self.outbox.position();
-        write(self.outbox.end());
-        let end = self.outbox.position();
-        self.expected.push(Expected { asked, by, start, end, overdue });
+        self.connection.send(write, |Range { start, end }| Expected {
+            asked,
+            by,
+            start,
+            end,
+            overdue,
+        });
     }
 
     /// Keeps a command until the connection is ready.

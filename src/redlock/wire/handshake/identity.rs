@@ -1,6 +1,6 @@
 //! Who a server says that it is, and whether that is an independent master.
 
-use super::refused_greeting::{Refusal, config, server};
+use super::refusal::{Refusal, config, server};
 use crate::redlock::wire::failover::marker::Marker;
 
 /// Which server process answered. One that was restarted has a new `run_id`.

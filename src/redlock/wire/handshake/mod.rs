@@ -9,29 +9,30 @@
 //!
 //! A server's words are not repeated from here: Redis 5 echoes the password in them.
 
-mod accepted;
-mod broken_off;
 mod identity;
 mod permissions;
-mod refused_greeting;
+mod refusal;
 mod steps;
 
-use std::{collections::VecDeque, time::Duration};
+use std::{collections::VecDeque, io, time::Duration};
 
 use bytes::BytesMut;
 
 pub use self::{
     identity::Identity,
-    refused_greeting::logged_in,
+    refusal::logged_in,
     steps::{Greeting, login},
 };
 use self::{
-    refused_greeting::{Refusal, refusal},
+    refusal::{Refusal, config, refusal, server},
     steps::Step,
 };
 use super::{
-    acl::{self, Denied},
+    acl::{self, Denied, Permission},
+    cluster::{endpoint::Endpoint, map::shards},
+    command::By,
     compare_commands::Comparing,
+    failover::marker::Marker,
     resp::{
         decode::{Kind, Reply},
         encode::command,
@@ -307,6 +308,151 @@ impl Handshake {
             self.refusal.get_or_insert(refusal);
         }
     }
+
+    /// A server in cluster mode is as good as any as long as it is the only master there.
+    fn count_masters(&mut self, reply: Reply<'_>) -> Result<(), NodeError> {
+        let masters = shards(reply, &Endpoint::new("", 0))?.len();
+        let refusal = match masters {
+            0 => server("in a cluster of which nobody has any slot"),
+            1 => return Ok(()),
+            _ => config(&format!(
+                "one of {masters} masters of a cluster, which is one node: name it by redis+cluster://"
+            )),
+        };
+        self.refusal.get_or_insert(refusal);
+        Ok(())
+    }
+
+    fn accept(&mut self, step: Step, kind: Kind<'_>) -> Result<(), ProtocolError> {
+        match (step, kind) {
+            (Step::Auth | Step::Select, Kind::Simple(b"OK"))
+            | (Step::Hello, Kind::Map(_) | Kind::Array(_))
+            // Some proxies say `OK` to whatever begins with `CLIENT`.
+            | (Step::Introduce | Step::Redirection, Kind::Simple(_))
+            // `acl::denies` has checked the reply type.
+            | (Step::Probe(_), _)
+            | (Step::Read, Kind::Null)
+            | (Step::Expire, Kind::Integer(0))
+            | (Step::RunDigest | Step::RunSource, Kind::Integer(1)) => Ok(()),
+            (Step::Delete, Kind::Integer(0)) => {
+                self.is_written = true;
+                Ok(())
+            }
+            (Step::DelEx, Kind::Integer(0)) => {
+                self.comparing.deletes = Some(By::DelEx);
+                Ok(())
+            }
+            (Step::DelIfEq, Kind::Integer(0)) => {
+                self.comparing.deletes = Some(By::DelIfEq);
+                Ok(())
+            }
+            // A digest, and not what comes behind.
+            (Step::Load, Kind::Bulk(digest)) if digest.len() <= 40 => Ok(()),
+            (Step::Redirection, Kind::Integer(_)) => {
+                self.is_own = true;
+                Ok(())
+            }
+            (Step::Track, Kind::Simple(_)) => {
+                self.tells = true;
+                Ok(())
+            }
+            (Step::Info, Kind::Bulk(text) | Kind::Verbatim(text)) => {
+                let late = self.greeting.late_word();
+                let refusal = self.identity.read(&String::from_utf8_lossy(text), late);
+                self.refusal = self.refusal.take().or(refusal);
+                Ok(())
+            }
+            (Step::Mark, Kind::Bulk(text)) => {
+                let marker = Marker::read(text).ok_or(ProtocolError::UnexpectedReply)?;
+                self.identity.marker = Some(marker);
+                Ok(())
+            }
+            _ => Err(ProtocolError::UnexpectedReply),
+        }
+    }
+}
+
+// Interrupted handshakes.
+impl Handshake {
+    /// The connection ended before the greeting was through, for this reason as far as is known. Says why if there is
+    /// more to say: servers that take no more clients say so and hang up.
+    pub fn broke_off(&mut self, noticed: NodeError) -> NodeError {
+        match self.refusal.take() {
+            Some(Refusal::Node(error)) => return error,
+            Some(Refusal::NoHello) => self.plain = true,
+            // It may be a proxy that knows no `HELLO` (twemproxy), so the next greeting is of the other kind.
+            None if self.replies == 0 && !noticed.is_permanent() => self.plain = !self.plain,
+            None => {}
+        }
+        let Some(&(step, _)) = self.steps.front() else {
+            return noticed;
+        };
+        if std::mem::take(&mut self.was_greeted) {
+            return noticed; // It took all of it before: this may be its end, and not the command's fault.
+        }
+        let hung_up = matches!(noticed, NodeError::Closed | NodeError::Io(_));
+        if self.replies == 0 {
+            return if hung_up { silent(step, self.greeting.is_secured) } else { noticed };
+        }
+        let did = match &noticed {
+            _ if hung_up => Some("hung up at"),
+            // The next reply came in its place. If that is the first at all, this may be no server.
+            NodeError::Protocol(ProtocolError::UnexpectedReply) => {
+                Some("did not answer").filter(|_| self.replies > 1)
+            }
+            NodeError::Timeout => None, // It may have been paused.
+            _ => return noticed,
+        };
+        self.leave_out(step);
+        did.map_or(noticed, |did| {
+            let command = step.command();
+            broken(format!("{did} {command} when greeted: it may be a proxy that does not know it"))
+        })
+    }
+
+    /// Does without a command at which the node stopped, where that is possible.
+    fn leave_out(&mut self, step: Step) {
+        match step {
+            Step::Hello => self.plain = true,
+            Step::Introduce | Step::Redirection | Step::Track => {
+                self.left_out.extend([Step::Introduce, Step::Redirection, Step::Track]);
+            }
+            // Their replies look alike, so the unanswered probe may be an earlier one.
+            Step::Probe(_) => {
+                self.left_out.extend(Permission::ALL.iter().copied().map(Step::Probe))
+            }
+            // Else a restart would go unnoticed, for a connection that broke just there.
+            Step::Info if self.is_known || !std::mem::replace(&mut self.is_shy, true) => {}
+            Step::DelEx
+            | Step::DelIfEq
+            | Step::Delete
+            | Step::Expire
+            | Step::Info
+            | Step::Load
+            | Step::Read => {
+                self.left_out.push(step);
+            }
+            Step::Auth
+            | Step::Mark
+            | Step::RunDigest
+            | Step::RunSource
+            | Step::Select
+            | Step::Shards => {}
+        }
+    }
+}
+
+/// The error for a peer that has hung up, and not said a word.
+fn silent(step: Step, is_secured: bool) -> NodeError {
+    let why = match is_secured {
+        true => "it may be a proxy that does not know it",
+        false => "the port may want TLS (rediss://), or a proxy not know that command",
+    };
+    broken(format!("hung up at {} and said nothing: {why}", step.command()))
+}
+
+fn broken(text: String) -> NodeError {
+    io::Error::new(io::ErrorKind::ConnectionAborted, text).into()
 }
 
 /// The error for a reply that nothing was asked for. A server that takes no client says so at once.

@@ -1,6 +1,6 @@
 //! The results of the handshake's permission probes, and the errors that follow from them.
 
-use super::{Handshake, refused_greeting::Refusal, steps::Step};
+use super::{Handshake, refusal::Refusal, steps::Step};
 use crate::{
     error::NodeError,
     redlock::wire::{

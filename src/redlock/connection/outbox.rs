@@ -4,7 +4,7 @@ use bytes::{Buf, BytesMut};
 
 /// Invariant: `written` counts from the start of the connection, so that places in its stream never shift.
 #[derive(Debug, Default)]
-pub(crate) struct Outbox {
+pub(super) struct Outbox {
     unwritten: BytesMut,
     written: u64,
     /// Where in the stream the memory was last empty.
@@ -12,25 +12,25 @@ pub(crate) struct Outbox {
 }
 
 impl Outbox {
-    pub(crate) fn unwritten(&self) -> &[u8] {
+    pub(super) fn unwritten(&self) -> &[u8] {
         &self.unwritten
     }
 
     /// For what is to go out next.
-    pub(crate) fn end(&mut self) -> &mut BytesMut {
+    pub(super) fn end(&mut self) -> &mut BytesMut {
         &mut self.unwritten
     }
 
     /// Where in the stream the next byte will stand.
-    pub(crate) fn position(&self) -> u64 {
+    pub(super) fn position(&self) -> u64 {
         self.written + len(self.unwritten.len())
     }
 
-    pub(crate) fn written(&self) -> u64 {
+    pub(super) fn written(&self) -> u64 {
         self.written
     }
 
-    pub(crate) fn wrote(&mut self, bytes: usize) {
+    pub(super) fn wrote(&mut self, bytes: usize) {
         self.written += len(bytes);
         if bytes == self.unwritten.len() {
             self.clear();
@@ -40,7 +40,7 @@ impl Outbox {
     }
 
     /// For a new connection. What was to go out is gone, as if it were written.
-    pub(crate) fn reset(&mut self) {
+    pub(super) fn reset(&mut self) {
         self.wrote(self.unwritten.len());
         (self.written, self.empty_at) = (0, 0);
     }

@@ -1,0 +1,337 @@
+//! Drives the connection state machine over a blocking socket, with a deadline on every wait.
+
+use std::{
+    cell::Cell,
+    io::{self, Read, Write},
+    mem,
+    net::{SocketAddr, TcpStream},
+    os::{fd::AsFd, unix::net::UnixStream},
+    rc::Rc,
+    time::{Duration, Instant},
+};
+
+use bytes::BytesMut;
+use rustix::net::sockopt::{Timeout, set_socket_timeout};
+
+use crate::{
+    config::{Address, Config, Host, NodeConfig},
+    driver::{
+        files::credentials,
+        race::{by_address, no_address},
+        resolve::resolve_within,
+        tls::{Client, encryption, explained},
+    },
+    error::{NodeError, ProtocolError},
+    redlock::{
+        connection::{Input, Untracked},
+        wire::{
+            cluster::map::LIMITS,
+            handshake::{Greeting, Handshake, Progress},
+            resp::decode::Reply,
+        },
+    },
+    types::{node_report::Encryption, time::Time},
+};
+
+/// Returns the handshake settings for read-only access to `node`, with its current credentials.
+pub(super) fn basic_handshake(node: &NodeConfig, config: &Config) -> Result<Greeting, NodeError> {
+    Ok(Greeting { credentials: credentials(node)?, ..Greeting::to(node, config) })
+}
+
+/// A blocking connection to one server. No read or write waits beyond the current deadline.
+pub(super) struct BlockingConnection {
+    connection: Untracked,
+    socket: Socket,
+    /// Whether a push message has arrived that `wait_for_notification` has not reported yet.
+    was_notified: bool,
+}
+
+/// Shared with the socket, which may be below TLS.
+type Deadline = Rc<Cell<Instant>>;
+
+/// A connection on which nothing was said.
+pub(super) struct Socket {
+    stream: Box<dyn Stream>,
+    deadline: Deadline,
+}
+
+impl Socket {
+    /// Returns the placeholder that a connection holds while it is disconnected.
+    fn closed() -> Self {
+        Self { stream: Box::new(io::empty()), deadline: Deadline::new(Instant::now().into()) }
+    }
+
+    fn new(socket: impl AsFd + Read + Write + 'static, deadline: Instant) -> Self {
+        let deadline = Deadline::new(deadline.into());
+        Self { stream: Box::new(Timed { socket, deadline: deadline.clone() }), deadline }
+    }
+}
+
+trait Stream: Read + Write {}
+
+impl<S: Read + Write> Stream for S {}
+
+/// A socket that waits for nothing after the deadline, however many reads and writes there are: TLS makes several of one.
+struct Timed<S> {
+    socket: S,
+    deadline: Deadline,
+}
+
+impl BlockingConnection {
+    /// Creates a connection that is not connected yet.
+    pub(super) fn new(handshake: Handshake) -> Self {
+        let connection = Untracked::for_inspection(handshake, NO_TIME);
+        Self { connection, socket: Socket::closed(), was_notified: false }
+    }
+
+    /// Connects to `node` and completes the handshake that `greeting` describes.
+    pub(super) fn open(
+        node: &NodeConfig,
+        greeting: Greeting,
+        deadline: Instant,
+    ) -> Result<Self, NodeError> {
+        let mut connection = Self::new(Handshake::new(greeting));
+        connection.connect(node, deadline)?;
+        Ok(connection)
+    }
+
+    /// Connects to `node` and completes the handshake.
+    ///
+    /// A proxy may disconnect or break the protocol at a command that it does not know. The
+    /// handshake is then retried with other commands. If no variant works, the first error is
+    /// returned.
+    pub(super) fn connect(
+        &mut self,
+        node: &NodeConfig,
+        deadline: Instant,
+    ) -> Result<(), NodeError> {
+        let (mut retries, mut first) = (1..HANDSHAKE_ATTEMPTS_MAX, None);
+        loop {
+            match self.connect_once(node, deadline) {
+                Err(error @ (NodeError::Closed | NodeError::Protocol(_))) => {
+                    let error = self.connection.handshake_mut().broke_off(error);
+                    let first = first.get_or_insert(error);
+                    if retries.next().is_none() {
+                        return Err(first.clone());
+                    }
+                }
+                Err(NodeError::Timeout) => return Err(first.unwrap_or(NodeError::Timeout)),
+                result => return result,
+            }
+        }
+    }
+
+    /// Replaces the current socket, if any, with a new one and runs one handshake on it.
+    fn connect_once(&mut self, node: &NodeConfig, deadline: Instant) -> Result<(), NodeError> {
+        self.connection.close(NO_TIME);
+        (self.socket, self.was_notified) = (Socket::closed(), false);
+        self.connection.start_connecting(NO_TIME);
+        self.attach(socket(node, deadline)?, node)?;
+        self.connection.start_handshake(NO_TIME);
+        self.flush()?;
+        while !self.connection.is_ready() {
+            match self.connection.next(NO_TIME)? {
+                Some(Input::Handshake(Progress::Again)) => self.flush()?,
+                Some(Input::Push(_)) => self.was_notified = true,
+                Some(_) => {}
+                None => self.read()?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Uses `socket` without a Redis handshake. Returns the TLS parameters if `node` uses TLS.
+    pub(super) fn connect_without_handshake(
+        &mut self,
+        socket: Socket,
+        node: &NodeConfig,
+    ) -> Result<Option<Encryption>, NodeError> {
+        self.connection.skip_handshake(NO_TIME);
+        self.attach(socket, node)
+    }
+
+    /// Adopts `socket`. If `node` uses TLS, runs the TLS handshake and returns its parameters.
+    fn attach(
+        &mut self,
+        socket: Socket,
+        node: &NodeConfig,
+    ) -> Result<Option<Encryption>, NodeError> {
+        let Some(tls) = &node.tls else {
+            self.socket = socket;
+            return Ok(None);
+        };
+        let client = Client::new(tls, node.address());
+        let client = client.map_err(|error| NodeError::Config(error.to_string().into()))?;
+        let stream = client.stream(socket.stream)?;
+        let encryption = encryption(&stream);
+        self.socket = Socket { stream: Box::new(stream), ..socket };
+        Ok(encryption)
+    }
+
+    /// Returns what the handshake has learned so far, even if it failed.
+    pub(super) fn handshake(&self) -> &Handshake {
+        self.connection.handshake()
+    }
+
+    /// Raises the size limits to fit a slot map. No reply may be outstanding.
+    pub(super) fn expect_slot_map(&mut self) {
+        self.connection.set_limits(LIMITS);
+    }
+
+    /// Sets the deadline for all later reads and writes.
+    pub(super) fn set_deadline(&self, deadline: Instant) {
+        self.socket.deadline.set(deadline);
+    }
+
+    /// Sends the commands that `encode` writes, and returns the result of `encode`.
+    pub(super) fn send<T>(
+        &mut self,
+        encode: impl FnOnce(&mut BytesMut) -> T,
+    ) -> Result<T, NodeError> {
+        let result = encode(self.connection.buffer());
+        self.flush().map(|()| result)
+    }
+
+    /// Waits for the next reply and passes it to `parse`.
+    pub(super) fn reply<T>(&mut self, parse: impl FnOnce(Reply<'_>) -> T) -> Result<T, NodeError> {
+        loop {
+            match self.connection.next(NO_TIME)? {
+                Some(Input::Reply { reply, .. }) => return Ok(parse(reply)),
+                Some(Input::Push(_)) => self.was_notified = true,
+                Some(Input::Handshake(_)) => {}
+                None => self.read()?,
+            }
+        }
+    }
+
+    /// Waits until the deadline for a key invalidation. Returns `true` if one arrives, or has
+    /// arrived since the last call.
+    pub(super) fn wait_for_notification(&mut self) -> Result<bool, NodeError> {
+        while !mem::take(&mut self.was_notified) {
+            match self.connection.next(NO_TIME)? {
+                Some(Input::Push(_)) => self.was_notified = true,
+                Some(_) => return Err(ProtocolError::Unasked.into()),
+                None => match self.read() {
+                    Err(NodeError::Timeout) => return Ok(false),
+                    read => read?,
+                },
+            }
+        }
+        Ok(true)
+    }
+
+    /// Writes all outgoing bytes. They are discarded if the write fails.
+    fn flush(&mut self) -> Result<(), NodeError> {
+        let (stream, bytes) = (&mut self.socket.stream, self.connection.outgoing());
+        let result = stream.write_all(bytes).and_then(|()| stream.flush());
+        self.connection.wrote(bytes.len());
+        result.map_err(late)
+    }
+
+    /// Blocks for one read from the socket and feeds the bytes to the state machine.
+    fn read(&mut self) -> Result<(), NodeError> {
+        let mut input = [0; INPUT_BYTES];
+        match self.socket.stream.read(&mut input) {
+            Ok(0) => Err(NodeError::Closed),
+            Ok(len) => self.connection.feed(&input[..len]),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(()),
+            Err(error) => Err(late(error)),
+        }
+    }
+}
+
+impl<S: AsFd> Timed<S> {
+    fn wait_for(&self, what: Timeout) -> io::Result<()> {
+        let left = left(self.deadline.get());
+        if left.is_zero() {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        Ok(set_socket_timeout(&self.socket, what, Some(left))?)
+    }
+}
+
+impl<S: AsFd + Read> Read for Timed<S> {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        self.wait_for(Timeout::Recv)?;
+        self.socket.read(buf)
+    }
+}
+
+impl<S: AsFd + Write> Write for Timed<S> {
+    fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
+        self.wait_for(Timeout::Send)?;
+        self.socket.write(buf)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.socket.flush()
+    }
+}
+
+pub(super) fn socket(node: &NodeConfig, deadline: Instant) -> Result<Socket, NodeError> {
+    let socket = match node.address() {
+        // Whoever asks has found out before which of its servers is meant.
+        Address::Unix(path) => {
+            // Else it waits for as long as the server's queue is full.
+            let socket = UnixStream::from(mio::net::UnixStream::connect(path)?);
+            socket.set_nonblocking(false)?;
+            return Ok(Socket::new(socket, deadline));
+        }
+        Address::Tcp { host: Host::Ip(ip), port } => {
+            let address = (*ip, *port).into();
+            TcpStream::connect_timeout(&address, time(deadline)?).map_err(late)?
+        }
+        Address::Tcp { host: Host::Name(name), port } => {
+            let mut addresses = resolve_within(time(deadline)?, name)?;
+            addresses.iter_mut().for_each(|address| address.set_port(*port));
+            connect(&addresses, deadline)?
+        }
+        // Whoever asks has found out before where its master is.
+        Address::Cluster(_) | Address::Service(_) => return Err(NodeError::Connecting),
+    };
+    Ok(Socket::new(socket, deadline))
+}
+
+/// Tries the addresses in turn. Each has its share of the time, as the first may be the one that is silent.
+fn connect(addresses: &[SocketAddr], deadline: Instant) -> Result<TcpStream, NodeError> {
+    let mut error = None;
+    for (address, others) in addresses.iter().zip((1..=addresses.len()).rev()) {
+        let share = time(deadline)? / u32::try_from(others).unwrap_or(u32::MAX);
+        match TcpStream::connect_timeout(address, share.max(SHARE_MIN)) {
+            Ok(stream) => return Ok(stream),
+            Err(failed) => error = Some(by_address(error, *address, &failed)),
+        }
+    }
+    Err(late(error.unwrap_or_else(no_address)))
+}
+
+/// What is left, which must be some time.
+pub(super) fn time(deadline: Instant) -> Result<Duration, NodeError> {
+    Some(left(deadline)).filter(|left| !left.is_zero()).ok_or(NodeError::Timeout)
+}
+
+pub(super) fn left(deadline: Instant) -> Duration {
+    deadline.saturating_duration_since(Instant::now())
+}
+
+fn late(error: io::Error) -> NodeError {
+    match error.kind() {
+        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => NodeError::Timeout,
+        io::ErrorKind::BrokenPipe
+        | io::ErrorKind::ConnectionReset
+        | io::ErrorKind::UnexpectedEof => NodeError::Closed,
+        _ => explained(error),
+    }
+}
+
+/// The time passed to the state machine. It affects only the backoff, which inspection does not use.
+const NO_TIME: Time = Time::from_nanos(0);
+
+/// The system wants a timeout to be some time.
+const SHARE_MIN: Duration = Duration::from_millis(1);
+
+/// The whole of it, in RESP2, and without the three kinds of courtesies, of which `INFO` is asked for twice.
+const HANDSHAKE_ATTEMPTS_MAX: usize = 6;
+
+/// All the replies to a greeting fit.
+const INPUT_BYTES: usize = 16 * 1024;

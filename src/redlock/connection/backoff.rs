@@ -1,0 +1,101 @@
+//! The delay before reconnecting to a server.
+
+use std::time::Duration;
+
+use crate::{error::NodeError, types::time::Time};
+
+/// Exponential backoff between connection attempts.
+#[derive(Debug)]
+pub(crate) struct Backoff {
+    /// Number of failed connections since the server last served a command successfully.
+    failures: u32,
+    /// When the connection last became ready.
+    ready_at: Time,
+    /// When the last connection attempt started.
+    attempted_at: Time,
+}
+
+impl Backoff {
+    pub(super) fn new(now: Time) -> Self {
+        Self { failures: 0, ready_at: now, attempted_at: now }
+    }
+
+    pub(super) fn record_attempt(&mut self, now: Time) {
+        self.attempted_at = now;
+    }
+
+    pub(super) fn record_ready(&mut self, now: Time) {
+        self.ready_at = now;
+    }
+
+    /// Resets the backoff after the server has served a command successfully.
+    pub(crate) fn record_success(&mut self) {
+        self.failures = 0;
+    }
+
+    /// Counts a failed connection. Call this after computing the delay that follows the failure.
+    pub(crate) fn record_failure(&mut self) {
+        self.failures += 1;
+    }
+
+    /// Returns `true` if a connection has failed since the last success.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failures > 0
+    }
+
+    /// Returns the shortest and longest delay before reconnecting after `error`.
+    ///
+    /// There is no delay if the server has served a command since the last failure, or if the
+    /// connection was ready for at least [`MAX`], because servers routinely close idle connections
+    /// and restart. Authentication and configuration errors always get a longer delay.
+    pub(super) fn delay_range(
+        &mut self,
+        now: Time,
+        was_ready: bool,
+        error: &NodeError,
+    ) -> (Duration, Duration) {
+        if was_ready && now.since(self.ready_at) >= MAX {
+            self.failures = 0;
+        }
+        if matches!(error, NodeError::Auth(_) | NodeError::Config(_)) {
+            let max = self.grown(REFUSED_MIN, REFUSED_MAX);
+            return (max / 2, max);
+        }
+        let max = self.max_delay();
+        // The time spent on an attempt that never became ready counts towards the delay.
+        let spent = if was_ready { Duration::ZERO } else { now.since(self.attempted_at) };
+        ((max / 2).saturating_sub(spent), max.saturating_sub(spent))
+    }
+
+    /// Returns a delay before reconnecting, for an owner that has no random number generator.
+    ///
+    /// The jitter comes from the clock reading, so that clients do not all reconnect at once.
+    pub(crate) fn jittered_delay(&self, now: Time) -> Duration {
+        let max = self.max_delay();
+        let nanos = u64::try_from(max.as_nanos() / 2).unwrap_or(1).max(1);
+        max / 2 + Duration::from_nanos(now.as_nanos() % nanos)
+    }
+
+    /// Returns the longest delay after an ordinary failure, which is zero for the first failure.
+    fn max_delay(&self) -> Duration {
+        if self.has_failed() { self.grown(MIN, MAX) } else { Duration::ZERO }
+    }
+
+    /// Returns `min` doubled for each failure, up to `max`.
+    fn grown(&self, min: Duration, max: Duration) -> Duration {
+        min.saturating_mul(1 << self.failures.min(10)).min(max)
+    }
+}
+
+/// The base of the delay after an ordinary failure.
+const MIN: Duration = Duration::from_millis(25);
+/// The longest delay after an ordinary failure. A recovered node should vote again within a second,
+/// and one connection attempt per second is a negligible load.
+const MAX: Duration = Duration::from_millis(900);
+
+/// The base of the delay after an error that an operator must fix. Servers log refused logins and
+/// some ban the client. The delay still starts short, because a fix may be under way while locks
+/// are held.
+const REFUSED_MIN: Duration = Duration::from_secs(1);
+/// The longest delay after an error that an operator must fix.
+const REFUSED_MAX: Duration = Duration::from_secs(30);
