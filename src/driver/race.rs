@@ -1,7 +1,7 @@
-//! Connects to the addresses of one node: the first that answers is the node.
+//! Connects to a node that has several addresses and keeps the first socket that connects.
 //!
-//! A node that is given by name may have several. All are tried within one connect: each next one begins when those
-//! before have failed, or have been silent for a moment, as browsers do it (RFC 8305).
+//! The attempts are staggered as in Happy Eyeballs (RFC 8305): the next one starts when an earlier
+//! one fails or after a short delay.
 
 use std::{io, net::SocketAddr, time::Duration};
 
@@ -13,21 +13,25 @@ use crate::{
     types::time::Time,
 };
 
+/// The concurrent connection attempts to the addresses of one node.
 #[derive(Debug)]
 pub(super) struct Race {
-    /// Those that are still to be tried, the next one at the end.
+    /// The addresses not yet tried, in reverse order.
     waiting: Vec<Target>,
-    under_way: Vec<(Target, Socket)>,
-    /// When the next one is tried though the others may still answer.
+    /// The attempts in progress.
+    in_progress: Vec<(Target, Socket)>,
+    /// When to try the next address even if earlier attempts are still in progress.
     next_at: Time,
-    pause: Duration,
-    /// Whether the addresses are a name's. If not, the node's own, or its master's, says where an error was.
+    /// The delay between the starts of two attempts.
+    delay: Duration,
+    /// Whether the addresses were resolved from a host name. Only then does an error need to name
+    /// the address that failed.
     by_name: bool,
     error: Option<io::Error>,
 }
 
 impl Race {
-    /// Among a node's addresses, all of them within `timeout`.
+    /// Prepares attempts to `targets`, staggered so that all of them start within `timeout`.
     pub(super) fn new(
         node: &Address,
         mut targets: Vec<Target>,
@@ -38,51 +42,52 @@ impl Race {
         let shares = u32::try_from(targets.len() + 1).unwrap_or(u32::MAX);
         Self {
             waiting: targets,
-            under_way: Vec::new(),
+            in_progress: Vec::new(),
             next_at: now,
-            pause: (timeout / shares).min(PAUSE_MAX),
+            delay: (timeout / shares).min(DELAY_MAX),
             by_name: matches!(node, Address::Tcp { host: Host::Name(_), .. }),
             error: None,
         }
     }
 
-    /// When the next address is to be tried, if there is one.
+    /// Returns when to try the next address, or `None` if all have been tried.
     pub(super) fn next_at(&self) -> Option<Time> {
         (!self.waiting.is_empty()).then_some(self.next_at)
     }
 
-    /// Tries the addresses that are due. Fails if that was the last of them.
+    /// Starts the attempts that are due. Fails if every address has been tried and has failed.
     pub(super) fn connect(
         &mut self,
         now: Time,
         mut socket: impl FnMut(&Target) -> io::Result<Socket>,
     ) -> io::Result<()> {
-        while self.under_way.is_empty() || self.next_at <= now {
+        while self.in_progress.is_empty() || self.next_at <= now {
             let Some(target) = self.waiting.pop() else {
                 break;
             };
             match socket(&target) {
                 Ok(socket) => {
-                    self.under_way.push((target, socket));
-                    self.next_at = now.after(self.pause);
+                    self.in_progress.push((target, socket));
+                    self.next_at = now.after(self.delay);
                 }
                 Err(error) => self.failed(&target, error),
             }
         }
-        if self.under_way.is_empty() {
+        if self.in_progress.is_empty() {
             return Err(self.error.take().unwrap_or_else(no_address));
         }
         Ok(())
     }
 
-    /// After an event for a socket: the socket, if it is one of these and is connected now.
+    /// Handles a readiness event. Returns the socket for `token` if it belongs to this race and has
+    /// now connected.
     pub(super) fn finish(&mut self, token: Token, registry: &Registry) -> Option<Socket> {
         // An event may outlive its socket (RUSTSEC-2024-0019).
-        let place = self.under_way.iter().position(|(_, socket)| socket.token() == token)?;
-        let (target, mut socket) = self.under_way.swap_remove(place);
+        let index = self.in_progress.iter().position(|(_, socket)| socket.token() == token)?;
+        let (target, mut socket) = self.in_progress.swap_remove(index);
         match socket.finish_connect(registry) {
             Ok(true) => return Some(socket),
-            Ok(false) => self.under_way.push((target, socket)),
+            Ok(false) => self.in_progress.push((target, socket)),
             Err(error) => {
                 socket.close(registry);
                 self.failed(&target, error);
@@ -91,8 +96,9 @@ impl Race {
         None
     }
 
+    /// Closes the sockets of all attempts in progress.
     pub(super) fn close(self, registry: &Registry) {
-        self.under_way.into_iter().for_each(|(_, socket)| socket.close(registry));
+        self.in_progress.into_iter().for_each(|(_, socket)| socket.close(registry));
     }
 
     fn failed(&mut self, target: &Target, error: io::Error) {
@@ -100,12 +106,12 @@ impl Race {
             Target::Tcp(address) if self.by_name => by_address(self.error.take(), *address, &error),
             _ => error,
         });
-        // At once.
+        // Try the next address immediately.
         self.next_at = Time::from_nanos(0);
     }
 }
 
-/// Adds why one of a name's addresses was not connected to: each says so for itself.
+/// Returns an error that lists the `earlier` failures followed by the `error` for `address`.
 pub(super) fn by_address(
     earlier: Option<io::Error>,
     address: SocketAddr,
@@ -115,9 +121,10 @@ pub(super) fn by_address(
     io::Error::new(error.kind(), format!("{earlier}{address}: {error}"))
 }
 
+/// Returns the error for a host name that resolves to no address.
 pub(super) fn no_address() -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, "the name has no address")
 }
 
-/// What RFC 8305 recommends.
-const PAUSE_MAX: Duration = Duration::from_millis(250);
+/// The longest delay between two attempts, as recommended by RFC 8305.
+const DELAY_MAX: Duration = Duration::from_millis(250);

@@ -46,10 +46,10 @@ pub(super) struct BlockingConnection {
     was_notified: bool,
 }
 
-/// Shared with the socket, which may be below TLS.
+/// The current deadline. It is shared with the raw socket, which a TLS stream may wrap.
 type Deadline = Rc<Cell<Instant>>;
 
-/// A connection on which nothing was said.
+/// A connected byte stream and the handle that sets its deadline.
 pub(super) struct Socket {
     stream: Box<dyn Stream>,
     deadline: Deadline,
@@ -71,7 +71,8 @@ trait Stream: Read + Write {}
 
 impl<S: Read + Write> Stream for S {}
 
-/// A socket that waits for nothing after the deadline, however many reads and writes there are: TLS makes several of one.
+/// A socket whose reads and writes all end by one deadline. A fixed socket timeout would not be
+/// enough, because one TLS operation can need several of them.
 struct Timed<S> {
     socket: S,
     deadline: Deadline,
@@ -109,7 +110,7 @@ impl BlockingConnection {
         loop {
             match self.connect_once(node, deadline) {
                 Err(error @ (NodeError::Closed | NodeError::Protocol(_))) => {
-                    let error = self.connection.handshake_mut().broke_off(error);
+                    let error = self.connection.handshake_mut().interrupted(error);
                     let first = first.get_or_insert(error);
                     if retries.next().is_none() {
                         return Err(first.clone());
@@ -204,8 +205,7 @@ impl BlockingConnection {
         }
     }
 
-    /// Waits until the deadline for a key invalidation. Returns `true` if one arrives, or has
-    /// arrived since the last call.
+    /// Sets the socket's read or write timeout to the time left. Fails if the deadline has passed.
     pub(super) fn wait_for_notification(&mut self) -> Result<bool, NodeError> {
         while !mem::take(&mut self.was_notified) {
             match self.connection.next(NO_TIME)? {
@@ -225,7 +225,7 @@ impl BlockingConnection {
         let (stream, bytes) = (&mut self.socket.stream, self.connection.outgoing());
         let result = stream.write_all(bytes).and_then(|()| stream.flush());
         self.connection.wrote(bytes.len());
-        result.map_err(late)
+        result.map_err(node_error)
     }
 
     /// Blocks for one read from the socket and feeds the bytes to the state machine.
@@ -235,18 +235,18 @@ impl BlockingConnection {
             Ok(0) => Err(NodeError::Closed),
             Ok(len) => self.connection.feed(&input[..len]),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(()),
-            Err(error) => Err(late(error)),
+            Err(error) => Err(node_error(error)),
         }
     }
 }
 
 impl<S: AsFd> Timed<S> {
-    fn wait_for(&self, what: Timeout) -> io::Result<()> {
-        let left = left(self.deadline.get());
+    fn wait_for(&self, direction: Timeout) -> io::Result<()> {
+        let left = time_left(self.deadline.get());
         if left.is_zero() {
             return Err(io::ErrorKind::TimedOut.into());
         }
-        Ok(set_socket_timeout(&self.socket, what, Some(left))?)
+        Ok(set_socket_timeout(&self.socket, direction, Some(left))?)
     }
 }
 
@@ -268,53 +268,57 @@ impl<S: AsFd + Write> Write for Timed<S> {
     }
 }
 
+/// Opens a TCP or Unix socket to `node` before `deadline`.
 pub(super) fn socket(node: &NodeConfig, deadline: Instant) -> Result<Socket, NodeError> {
     let socket = match node.address() {
-        // Whoever asks has found out before which of its servers is meant.
         Address::Unix(path) => {
-            // Else it waits for as long as the server's queue is full.
+            // A blocking connect would wait for as long as the server's backlog is full.
             let socket = UnixStream::from(mio::net::UnixStream::connect(path)?);
             socket.set_nonblocking(false)?;
             return Ok(Socket::new(socket, deadline));
         }
         Address::Tcp { host: Host::Ip(ip), port } => {
             let address = (*ip, *port).into();
-            TcpStream::connect_timeout(&address, time(deadline)?).map_err(late)?
+            TcpStream::connect_timeout(&address, time_left_or_timeout(deadline)?)
+                .map_err(node_error)?
         }
         Address::Tcp { host: Host::Name(name), port } => {
-            let mut addresses = resolve_within(time(deadline)?, name)?;
+            let mut addresses = resolve_within(time_left_or_timeout(deadline)?, name)?;
             addresses.iter_mut().for_each(|address| address.set_port(*port));
             connect(&addresses, deadline)?
         }
-        // Whoever asks has found out before where its master is.
+        // The caller must resolve a cluster or sentinel service to one server first.
         Address::Cluster(_) | Address::Service(_) => return Err(NodeError::Connecting),
     };
     Ok(Socket::new(socket, deadline))
 }
 
-/// Tries the addresses in turn. Each has its share of the time, as the first may be the one that is silent.
+/// Tries `addresses` in order. Each gets an equal share of the remaining time, so that an
+/// unresponsive address cannot use all of it.
 fn connect(addresses: &[SocketAddr], deadline: Instant) -> Result<TcpStream, NodeError> {
     let mut error = None;
     for (address, others) in addresses.iter().zip((1..=addresses.len()).rev()) {
-        let share = time(deadline)? / u32::try_from(others).unwrap_or(u32::MAX);
+        let share = time_left_or_timeout(deadline)? / u32::try_from(others).unwrap_or(u32::MAX);
         match TcpStream::connect_timeout(address, share.max(SHARE_MIN)) {
             Ok(stream) => return Ok(stream),
             Err(failed) => error = Some(by_address(error, *address, &failed)),
         }
     }
-    Err(late(error.unwrap_or_else(no_address)))
+    Err(node_error(error.unwrap_or_else(no_address)))
 }
 
-/// What is left, which must be some time.
-pub(super) fn time(deadline: Instant) -> Result<Duration, NodeError> {
-    Some(left(deadline)).filter(|left| !left.is_zero()).ok_or(NodeError::Timeout)
+/// Returns the time until `deadline`, or a timeout error if none is left.
+pub(super) fn time_left_or_timeout(deadline: Instant) -> Result<Duration, NodeError> {
+    Some(time_left(deadline)).filter(|left| !left.is_zero()).ok_or(NodeError::Timeout)
 }
 
-pub(super) fn left(deadline: Instant) -> Duration {
+/// Returns the time until `deadline`, or zero if it has passed.
+pub(super) fn time_left(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now())
 }
 
-fn late(error: io::Error) -> NodeError {
+/// Converts a socket error, recognizing timeouts and closed connections.
+fn node_error(error: io::Error) -> NodeError {
     match error.kind() {
         io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => NodeError::Timeout,
         io::ErrorKind::BrokenPipe
@@ -324,14 +328,16 @@ fn late(error: io::Error) -> NodeError {
     }
 }
 
-/// The time passed to the state machine. It affects only the backoff, which inspection does not use.
+/// The time passed to the state machine. It affects only the backoff, which inspection does not
+/// use.
 const NO_TIME: Time = Time::from_nanos(0);
 
-/// The system wants a timeout to be some time.
+/// The shortest connect timeout for one address. A timeout of zero is invalid.
 const SHARE_MIN: Duration = Duration::from_millis(1);
 
-/// The whole of it, in RESP2, and without the three kinds of courtesies, of which `INFO` is asked for twice.
+/// The number of handshakes to try on a peer that keeps disconnecting. It allows for the full
+/// handshake, RESP2, and skipping three kinds of optional commands, of which `INFO` is tried twice.
 const HANDSHAKE_ATTEMPTS_MAX: usize = 6;
 
-/// All the replies to a greeting fit.
+/// The size of the read buffer, which holds all replies to a handshake.
 const INPUT_BYTES: usize = 16 * 1024;

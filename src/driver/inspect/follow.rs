@@ -1,6 +1,8 @@
-//! One key, followed on every node: a thread for each looks at it, and again when the node tells that it has changed.
+//! Watches one key on every node.
 //!
-//! What is seen is passed on as it is: whoever listens knows what is new. A thread ends with the first that nobody hears.
+//! One thread per node reads the key, and reads it again after an invalidation or a timeout. Every
+//! observation is forwarded, and the receiver decides whether it is a change. A thread exits when
+//! it finds that the receiver has been dropped.
 
 use std::{
     sync::mpsc::{Receiver, Sender, channel},
@@ -10,7 +12,7 @@ use std::{
 
 use super::{
     GRACE,
-    blocking::{BlockingConnection, left},
+    blocking::{BlockingConnection, time_left},
     masters::{masters, unowned},
     redirect, state,
 };
@@ -29,46 +31,56 @@ use crate::{
     types::key_state::KeyState,
 };
 
-/// What a node says, after one look.
+/// The result of reading the watched key once on one node.
 #[derive(Debug)]
+// @rename Observation
 pub(crate) struct Seen {
-    /// Its place among the nodes.
+    /// The node's index in the configuration.
     pub(crate) node: usize,
-    /// Where its master is, if sentinels say that.
+    /// The address of the master that was queried, for a sentinel or cluster node.
     pub(crate) master: Option<Box<str>>,
     pub(crate) state: KeyState,
-    /// Why it has no vote though it answers.
+    /// The reason why the node cannot vote although it replied, if any.
     pub(crate) unfit: Option<NodeError>,
-    /// Whether it tells when that changes, if it answers. If not, it is asked again and again.
+    /// Whether the node sends invalidations for the key. If not, it is polled. `None` if the node
+    /// did not reply.
+    // @rename sends_notifications
     pub(crate) tells: Option<bool>,
-    /// Whether it has told of a change before this look.
+    /// Whether an invalidation triggered this read.
+    // @rename was_notified
     pub(crate) has_told: bool,
 }
 
-/// With the sender, as there may be no thread that has another, and nothing to hear is no end.
+/// The channel that carries observations. It includes a sender, so that receiving times out instead
+/// of failing if no watcher thread is running.
+// @rename ObservationChannel
 pub(crate) type Sight = (Sender<Seen>, Receiver<Seen>);
 
-/// Begins, and waits for the first that every node says, as long as for a connect.
+/// Starts watching `key`. Returns an initial observation for each node and the channel for later
+/// ones.
+///
+/// Blocks until every node has reported, or for slightly longer than the connect timeout.
 pub(crate) fn follow(config: &Config, key: &[u8]) -> (Vec<Seen>, Sight) {
     let deadline = Instant::now() + config.connect_timeout() + GRACE;
-    let (seen, sight) = channel();
+    let (sender, receiver) = channel();
     for node in 0..config.nodes.len() {
-        let (config, key, seen) = (config.clone(), key.into(), seen.clone());
-        let follower = Follower { config, node, key, seen: seen.clone() };
+        let (config, key, sender) = (config.clone(), key.into(), sender.clone());
+        let follower = Follower { config, node, key, sender: sender.clone() };
         let thread = thread::Builder::new().name("quorlock-watch".into());
         if let Err(error) = thread.spawn(move || follower.run()) {
-            let _ = seen.send(Seen::unknown(node, error.into()));
+            let _ = sender.send(Seen::unknown(node, error.into()));
         }
     }
     let mut first: Vec<_> = config.nodes.iter().map(|_| None).collect();
     while first.iter().any(Option::is_none) {
-        let Ok(seen) = sight.recv_timeout(left(deadline)) else { break };
-        let node = seen.node;
-        first[node] = Some(seen);
+        let Ok(observation) = receiver.recv_timeout(time_left(deadline)) else { break };
+        let node = observation.node;
+        first[node] = Some(observation);
     }
     let first = first.into_iter().enumerate();
-    let first = first.map(|(node, seen)| seen.unwrap_or_else(|| Seen::unknown(node, unread())));
-    (first.collect(), (seen, sight))
+    let first = first
+        .map(|(node, observation)| observation.unwrap_or_else(|| Seen::unknown(node, unread())));
+    (first.collect(), (sender, receiver))
 }
 
 impl Seen {
@@ -78,88 +90,95 @@ impl Seen {
     }
 }
 
+/// The state of the thread that watches the key on one node.
 struct Follower {
     config: Config,
     node: usize,
     key: Box<[u8]>,
-    seen: Sender<Seen>,
+    sender: Sender<Seen>,
 }
 
 impl Follower {
+    /// Watches the key and reconnects after each error, until the receiver is dropped.
     fn run(self) {
         let mut was_moved = false;
         while let Err(error) = self.follow() {
             let is_moved = ServerError::told(&error) == Some(ServerError::Moved);
-            // Whoever has it now is asked at once, if that is known.
+            // After a first redirection, look up the key's new owner without reporting an error.
             if !std::mem::replace(&mut was_moved, is_moved) && is_moved {
-                thread::sleep(PAUSE_MIN);
+                thread::sleep(READ_INTERVAL_MIN);
                 continue;
             }
-            if self.seen.send(Seen::unknown(self.node, error)).is_err() {
+            if self.sender.send(Seen::unknown(self.node, error)).is_err() {
                 return;
             }
-            thread::sleep(PAUSE);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
-    /// Over one connection, for as long as that lasts and somebody listens.
+    /// Watches the key over one connection. Returns `Ok` once the receiver has been dropped.
     fn follow(&self) -> Result<(), NodeError> {
         let Self { config, key, .. } = self;
         let node = &config.nodes[self.node];
         let timeout = config.connect_timeout_of(node);
         let (node, deadline) = (&*led(node, timeout)?, Instant::now() + timeout);
         let masters = masters(config, node, deadline)?;
-        let master = masters.iter().find(|master| master.has(key)).ok_or_else(unowned)?;
+        let master = masters.iter().find(|master| master.owns(key)).ok_or_else(unowned)?;
         let node = &*master.node;
         let credentials = credentials(node)?;
-        let greeting = greeting(node, config, nobodys_key(config)?);
-        // It votes for nothing, and nothing is noted for it.
-        let greeting = Greeting { credentials, marker: None, ..greeting };
-        let mut connection = BlockingConnection::open(node, master.greeting(greeting), deadline)?;
-        let tells = connection.handshake().tells() && is_to_tell(&mut connection)?;
+        let handshake = greeting(node, config, nobodys_key(config)?);
+        // A watcher casts no votes, so it does not update the failover marker.
+        let handshake = Greeting { credentials, marker: None, ..handshake };
+        let mut connection =
+            BlockingConnection::open(node, master.adapt_handshake(handshake), deadline)?;
+        let tells = connection.handshake().supports_tracking() && enable_tracking(&mut connection)?;
         let mut has_told = false;
         loop {
-            let looked_at = Instant::now();
-            connection.set_deadline(looked_at + timeout);
-            let state = look(&mut connection, key)?;
+            let read_at = Instant::now();
+            connection.set_deadline(read_at + timeout);
+            let state = read_key(&mut connection, key)?;
             // A key in a migrating slot is polled on the importing server.
             let tells = tells && state.is_ok();
             let state = state.or_else(|error| match redirect::read(master, &error) {
                 Some((_, Redirection::Ask(_))) => {
-                    redirect::follow(config, (master, &masters), key, error, looked_at + timeout)
+                    redirect::follow(config, (master, &masters), key, error, read_at + timeout)
                 }
                 _ => Err(error),
             })?;
-            let pause = if tells { self.until_it_ends(&state) } else { PAUSE };
-            let (master, unfit) = (node.master(), connection.handshake().unfit());
-            let (place, tells) = (self.node, Some(tells));
-            let seen = Seen { node: place, master, state, unfit, tells, has_told };
-            if self.seen.send(seen).is_err() {
+            let delay = if tells { self.recheck_delay(&state) } else { POLL_INTERVAL };
+            let (master, unfit) = (node.master(), connection.handshake().unusable_reason());
+            let (index, tells) = (self.node, Some(tells));
+            let observation = Seen { node: index, master, state, unfit, tells, has_told };
+            if self.sender.send(observation).is_err() {
                 return Ok(());
             }
-            connection.set_deadline(looked_at + pause);
+            connection.set_deadline(read_at + delay);
             has_told = connection.wait_for_notification()?;
-            // A lock that changes hands all the time is not looked at each time.
-            thread::sleep(PAUSE_MIN.saturating_sub(looked_at.elapsed()));
+            // Limit the read rate for a lock that changes owners constantly.
+            thread::sleep(READ_INTERVAL_MIN.saturating_sub(read_at.elapsed()));
         }
     }
 
-    /// A server tells of an expired key when it comes across it, and never of its own end, nor of one of several who leaves by
-    /// his own.
-    fn until_it_ends(&self, state: &KeyState) -> Duration {
+    /// Returns how long to wait for an invalidation before reading the key again: until the
+    /// earliest holder or waiter expires, and at most the recheck interval.
+    ///
+    /// The server reports an expired key only when it notices the expiry. It never reports the
+    /// expiry of one entry in a shared lock, or its own failure.
+    fn recheck_delay(&self, state: &KeyState) -> Duration {
         let holders = state.holders();
         let ends = holders.iter().chain(state.waiting()).filter_map(|holder| holder.remaining);
         ends.min().map_or(self.config.recheck, |left| self.config.recheck.min(left))
     }
 }
 
-/// Has the node tell of all that is read from now on. It may refuse.
-fn is_to_tell(connection: &mut BlockingConnection) -> Result<bool, NodeError> {
+/// Turns on tracking of all reads on this connection. Returns `false` if the server refuses.
+fn enable_tracking(connection: &mut BlockingConnection) -> Result<bool, NodeError> {
     connection.send(|out| command(out, notification::TRACK_READS))?;
     Ok(connection.reply(notification::tells)??)
 }
 
-fn look(
+/// Reads the state of `key`. The inner error is a cluster redirection.
+fn read_key(
     connection: &mut BlockingConnection,
     key: &[u8],
 ) -> Result<Result<KeyState, NodeError>, NodeError> {
@@ -167,7 +186,8 @@ fn look(
     state(connection)
 }
 
-/// Between looks at a node that does not tell, and between connections to one that is away.
-const PAUSE: Duration = Duration::from_secs(1);
+/// The interval for polling a node without notifications, and for reconnecting after an error.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-const PAUSE_MIN: Duration = Duration::from_millis(50);
+/// The shortest interval between two reads of the key.
+const READ_INTERVAL_MIN: Duration = Duration::from_millis(50);

@@ -1,4 +1,4 @@
-//! The servers that have a node's keys: itself, or the masters of a cluster, each as a node of its own.
+//! Finds the servers that store a node's keys: the node itself, or the masters of a cluster.
 
 use std::{
     borrow::Cow,
@@ -9,7 +9,7 @@ use std::{
     time::Instant,
 };
 
-use super::blocking::{BlockingConnection, basic_handshake, left};
+use super::blocking::{BlockingConnection, basic_handshake, time_left};
 use crate::{
     config::{Address, Config, NodeConfig},
     driver::{clusters::endpoint, connect::nobodys_key},
@@ -29,14 +29,17 @@ use crate::{
     },
 };
 
+/// One server that stores keys of a node.
 pub(super) struct Master<'a> {
+    /// The node's configuration, with the address of this server.
     pub(super) node: Cow<'a, NodeConfig>,
-    /// What it has of a cluster.
+    /// The server's hash slots, or `None` if the node is not a cluster.
     slots: Option<Vec<RangeInclusive<u16>>>,
 }
 
 impl Master<'_> {
-    pub(super) fn has(&self, key: &[u8]) -> bool {
+    /// Returns `true` if `key` belongs on this server.
+    pub(super) fn owns(&self, key: &[u8]) -> bool {
         self.slots.as_ref().is_none_or(|slots| is_in(slots, key))
     }
 
@@ -49,8 +52,8 @@ impl Master<'_> {
         let node = &self.node;
         let mut slots = self.slots.clone().unwrap_or_default();
         let deadline = Instant::now() + config.connect_timeout_of(node);
-        let greeting = basic_handshake(node, config)?.within(&[]);
-        let mut connection = BlockingConnection::open(node, greeting, deadline)?;
+        let handshake = basic_handshake(node, config)?.within(&[]);
+        let mut connection = BlockingConnection::open(node, handshake, deadline)?;
         let name = nobodys_key(config)?;
         for _ in 0..MIGRATING_SLOTS_MAX {
             let Some(key) = name_in(&slots, &name) else { break };
@@ -64,16 +67,17 @@ impl Master<'_> {
         Ok(Self { node: node.clone(), slots: Some(Vec::new()) })
     }
 
-    /// What it is greeted with, where a node alone is greeted so.
-    pub(super) fn greeting(&self, greeting: Greeting) -> Greeting {
+    /// Adapts a node's handshake settings to this server, by moving their keys into its slots.
+    pub(super) fn adapt_handshake(&self, handshake: Greeting) -> Greeting {
         match &self.slots {
-            Some(slots) => greeting.within(slots),
-            None => greeting,
+            Some(slots) => handshake.within(slots),
+            None => handshake,
         }
     }
 }
 
-/// All that there are, as far as any of those says that are named. Nobody is asked about a node that is none of a cluster.
+/// Returns the masters of `node`. For a cluster, requests the slot map from each seed in turn until
+/// one replies. Any other node is its own master and is not contacted.
 pub(super) fn masters<'a>(
     config: &Config,
     node: &'a NodeConfig,
@@ -84,8 +88,8 @@ pub(super) fn masters<'a>(
     };
     let mut first = None;
     for (seed, others) in seeds.iter().zip((0..seeds.len()).rev()) {
-        // The last one leaves as much for the masters.
-        let share = left(deadline) / u32::try_from(others + 2).unwrap_or(u32::MAX);
+        // Split the remaining time between the untried seeds and the later queries to the masters.
+        let share = time_left(deadline) / u32::try_from(others + 2).unwrap_or(u32::MAX);
         match map(config, &node.led_by(seed.clone()), Instant::now() + share) {
             Ok(shards) => return shards.into_iter().map(|shard| master(node, shard)).collect(),
             Err(error) => first = first.or(Some(error)),
@@ -94,8 +98,9 @@ pub(super) fn masters<'a>(
     Err(first.unwrap_or(NodeError::Timeout))
 }
 
-/// Those of a cluster that are named, as if they had nothing.
-pub(super) fn named(node: &NodeConfig) -> Vec<Master<'_>> {
+/// Returns the configured seeds of a cluster as masters without slots. Returns none for other
+/// nodes.
+pub(super) fn seeds_as_masters(node: &NodeConfig) -> Vec<Master<'_>> {
     let Address::Cluster(seeds) = node.address() else {
         return Vec::new();
     };
@@ -112,10 +117,10 @@ fn master(node: &NodeConfig, Shard { master, slots }: Shard) -> Result<Master<'_
     Ok(Master { node: Cow::Owned(node.led_by(address)), slots: Some(slots) })
 }
 
-/// What one server says of the cluster.
+/// Fetches the slot map from one server of a cluster.
 fn map(config: &Config, server: &NodeConfig, deadline: Instant) -> Result<Vec<Shard>, NodeError> {
-    let greeting = basic_handshake(server, config)?.within(&[]);
-    let mut connection = BlockingConnection::open(server, greeting, deadline)?;
+    let handshake = basic_handshake(server, config)?.within(&[]);
+    let mut connection = BlockingConnection::open(server, handshake, deadline)?;
     connection.expect_slot_map();
     connection.send(|out| command(out, QUESTION))?;
     let by = endpoint(server.address()).ok_or(NodeError::Connecting)?;
@@ -126,31 +131,31 @@ fn map(config: &Config, server: &NodeConfig, deadline: Instant) -> Result<Vec<Sh
     }
 }
 
-/// Why there is nothing to be said of a key that none of them has.
+/// Returns the error for a key whose slot has no master.
 pub(super) fn unowned() -> NodeError {
     NodeError::Server("CLUSTERDOWN no master has its slot".into())
 }
 
-/// Asks all of them at once. The answers are in their order.
-pub(super) fn each<T: Send>(
+/// Runs `query` for all masters concurrently. The results are in the order of `masters`.
+pub(super) fn on_each_master<T: Send>(
     masters: &[Master<'_>],
-    ask: impl Fn(&Master<'_>) -> T + Sync,
+    query: impl Fn(&Master<'_>) -> T + Sync,
 ) -> Vec<T> {
     if let [master] = masters {
-        return vec![ask(master)];
+        return vec![query(master)];
     }
     thread::scope(|scope| {
-        let ask = &ask;
-        let begin = |master| {
+        let query = &query;
+        let spawn = |master| {
             let thread = thread::Builder::new().name("quorlock-inspect".into());
-            // Where there are too many threads, this one does it.
-            (thread.spawn_scoped(scope, move || ask(master)), master)
+            // If spawning fails, the query runs on the calling thread below.
+            (thread.spawn_scoped(scope, move || query(master)), master)
         };
-        let begun: Vec<_> = masters.iter().map(begin).collect();
+        let threads: Vec<_> = masters.iter().map(spawn).collect();
         let answer = |(thread, master): (io::Result<ScopedJoinHandle<'_, T>>, _)| match thread {
             Ok(thread) => thread.join().unwrap_or_else(|panic| resume_unwind(panic)),
-            Err(_) => ask(master),
+            Err(_) => query(master),
         };
-        begun.into_iter().map(answer).collect()
+        threads.into_iter().map(answer).collect()
     })
 }

@@ -1,7 +1,7 @@
-//! A look at keys on every node, over blocking connections that are closed again.
+//! Inspects keys and servers over short-lived blocking connections.
 //!
-//! For people who ask, not for locks: it has a thread for each node and shares nothing with the event loop but
-//! the bytes.
+//! This code serves status queries and reports, not locking. It uses one thread per node and is
+//! independent of the event loop.
 
 mod blocking;
 pub(crate) mod follow;
@@ -18,8 +18,8 @@ use std::{
 };
 
 use self::{
-    blocking::{BlockingConnection, basic_handshake, left},
-    masters::{Master, each, masters, unowned},
+    blocking::{BlockingConnection, basic_handshake, time_left},
+    masters::{Master, masters, on_each_master, unowned},
 };
 use super::{connect::nobodys_key, files::unread, sentinels::led};
 use crate::{
@@ -29,44 +29,47 @@ use crate::{
     types::key_state::KeyState,
 };
 
-/// What one node says of a key.
+/// The state of one key on one node.
 #[derive(Clone, Debug)]
+// @rename KeyStatus
 pub(crate) struct Answer {
-    /// What there is in it.
+    /// The content of the key, or the error that prevented reading it.
     pub(crate) state: KeyState,
-    /// Why the node has no vote all the same, if it has none.
+    /// The reason why the node cannot vote although it replied, if any.
     pub(crate) unfit: Option<NodeError>,
-    /// Where its master is, if sentinels say that, or that of its masters which has the key.
+    /// The address of the master that was queried, for a sentinel or cluster node.
     pub(crate) master: Option<Box<str>>,
 }
 
-/// Asks every node at once, each within the connect timeout for all of it. The answers are in the nodes' order, and in the
-/// keys'.
+/// Reads `keys` on all nodes concurrently, allowing each node its connect timeout in total.
+///
+/// The result is indexed by node and then by key.
 pub(crate) fn inspect(config: &Config, keys: Vec<Box<[u8]>>) -> Vec<Vec<Answer>> {
     let (started, count) = (Instant::now(), keys.len());
-    // Without randomness rights are not tried.
-    let nobodys_key = nobodys_key(config).ok();
-    let answers = at_once(config, config.connect_timeout() + GRACE, move |config, node| {
+    // If no random key can be generated, the permission probes are skipped.
+    let probe_key = nobodys_key(config).ok();
+    let answers = on_each_node(config, config.connect_timeout() + GRACE, move |config, node| {
         let deadline = started + config.connect_timeout_of(node);
         let masters = masters(config, node, deadline)?;
-        let ask = |master: &Master<'_>| {
+        let read_owned = |master: &Master<'_>| {
             let own: Vec<&[u8]> =
-                keys.iter().map(|key| &**key).filter(|key| master.has(key)).collect();
-            let asked = || ask(config, (master, &masters), &own, nobodys_key.clone(), deadline);
-            let lost = |error| vec![Answer::unknown(error, master.node.master()); own.len()];
-            if own.is_empty() { Vec::new() } else { asked().unwrap_or_else(lost) }
+                keys.iter().map(|key| &**key).filter(|key| master.owns(key)).collect();
+            let read = || read_keys(config, (master, &masters), &own, probe_key.clone(), deadline);
+            let failed = |error| vec![Answer::unknown(error, master.node.master()); own.len()];
+            if own.is_empty() { Vec::new() } else { read().unwrap_or_else(failed) }
         };
-        let mut answers: Vec<_> = each(&masters, ask).into_iter().map(Vec::into_iter).collect();
+        let mut answers: Vec<_> =
+            on_each_master(&masters, read_owned).into_iter().map(Vec::into_iter).collect();
         let mut next = |key: &[u8]| {
-            let owner = masters.iter().position(|master| master.has(key));
+            let owner = masters.iter().position(|master| master.owns(key));
             owner
                 .and_then(|owner| answers[owner].next())
                 .unwrap_or_else(|| Answer::unknown(unowned(), None))
         };
         Ok(keys.iter().map(|key| next(key)).collect())
     });
-    let lost = |error| vec![Answer::unknown(error, None); count];
-    answers.into_iter().map(|answers| answers.unwrap_or_else(lost)).collect()
+    let failed = |error| vec![Answer::unknown(error, None); count];
+    answers.into_iter().map(|answers| answers.unwrap_or_else(failed)).collect()
 }
 
 impl Answer {
@@ -75,97 +78,105 @@ impl Answer {
     }
 }
 
-/// Asks one server for some keys that it has.
-fn ask(
+/// Reads `keys` from the master that owns them, following cluster redirections.
+fn read_keys(
     config: &Config,
     (master, masters): (&Master<'_>, &[Master<'_>]),
     keys: &[&[u8]],
-    nobodys_key: Option<Box<[u8]>>,
+    probe_key: Option<Box<[u8]>>,
     deadline: Instant,
 ) -> Result<Vec<Answer>, NodeError> {
     let node = &*master.node;
-    let greeting = Greeting { nobodys_key, ..basic_handshake(node, config)? };
-    let mut connection = BlockingConnection::open(node, master.greeting(greeting), deadline)?;
+    let handshake = Greeting { nobodys_key: probe_key, ..basic_handshake(node, config)? };
+    let mut connection =
+        BlockingConnection::open(node, master.adapt_handshake(handshake), deadline)?;
     let states = states(&mut connection, keys)?;
     let answer = |(state, key): (Result<_, _>, &&[u8])| {
         let follow = |error| redirect::follow(config, (master, masters), key, error, deadline);
         match state.or_else(follow) {
-            Ok(state) => {
-                Answer { state, unfit: connection.handshake().unfit(), master: node.master() }
-            }
+            Ok(state) => Answer {
+                state,
+                unfit: connection.handshake().unusable_reason(),
+                master: node.master(),
+            },
             Err(error) => Answer::unknown(error, node.master()),
         }
     };
     Ok(states.into_iter().zip(keys).map(answer).collect())
 }
 
-/// Asks every node in a thread of its own, at the server that is its master now. Only files can keep one for longer than there
-/// is time, and perhaps for good: a node that has kept several is asked no more until they are through.
-fn at_once<T: Send + 'static>(
+/// Runs `query` for each node on its own thread, with sentinel nodes resolved to their current
+/// master, and waits up to `timeout`. The results are in node order.
+///
+/// Only a blocked file read can keep a thread beyond the timeout, possibly forever. A node with
+/// [`STUCK_MAX`] such threads is skipped until one of them ends.
+fn on_each_node<T: Send + 'static>(
     config: &Config,
-    patience: Duration,
-    ask: impl Fn(&Config, &NodeConfig) -> Result<T, NodeError> + Send + Sync + 'static,
+    timeout: Duration,
+    query: impl Fn(&Config, &NodeConfig) -> Result<T, NodeError> + Send + Sync + 'static,
 ) -> Vec<Result<T, NodeError>> {
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     let mut results: Vec<_> = config.nodes.iter().map(|_| Err(unread())).collect();
-    let (answers, answered) = channel();
-    let asked = Arc::new((config.clone(), ask));
-    let mut begun = Vec::new();
+    let (answers, receiver) = channel();
+    let shared = Arc::new((config.clone(), query));
+    let mut started = Vec::new();
     for (index, (node, result)) in config.nodes.iter().zip(&mut results).enumerate() {
         if stuck().iter().filter(|stuck| *stuck.node == *node.name()).count() >= STUCK_MAX {
             continue;
         }
-        let (asked, answers, asking) = (asked.clone(), answers.clone(), Arc::new(()));
+        let (shared, answers, running) = (shared.clone(), answers.clone(), Arc::new(()));
         let (process, node) = (process::id(), node.name().into());
-        begun.push(Stuck { process, node, asking: Arc::downgrade(&asking) });
-        let ask = move || {
-            let (config, ask) = &*asked;
+        started.push(Stuck { process, node, running: Arc::downgrade(&running) });
+        let run = move || {
+            let (config, query) = &*shared;
             let node = &config.nodes[index];
             let node = led(node, config.connect_timeout_of(node));
-            let answer = node.and_then(|node| ask(config, &node));
-            drop(asking);
-            // Fails only if it is too late.
+            let answer = node.and_then(|node| query(config, &node));
+            drop(running);
+            // Sending fails only if the caller has stopped waiting.
             let _ = answers.send((index, answer));
         };
-        let thread = thread::Builder::new().name("quorlock-inspect".into()).spawn(ask);
+        let thread = thread::Builder::new().name("quorlock-inspect".into()).spawn(run);
         if let Err(error) = thread {
             *result = Err(error.into());
         }
     }
     drop(answers);
-    while let Ok((index, answer)) = answered.recv_timeout(left(deadline)) {
+    while let Ok((index, answer)) = receiver.recv_timeout(time_left(deadline)) {
         results[index] = answer;
     }
-    stuck().append(&mut begun);
+    stuck().append(&mut started);
     results
 }
 
-/// A thread that nobody waits for any more.
+/// An inspection thread that its caller no longer waits for.
 struct Stuck {
     process: u32,
     node: Box<str>,
-    /// Gone when it is through.
-    asking: Weak<()>,
+    /// A reference that expires when the thread finishes its query.
+    running: Weak<()>,
 }
 
-/// Those that there are. A fork has none of its parent's.
+/// Locks the list of stuck threads, after removing those that have finished or that belong to the
+/// parent of a forked process.
 fn stuck() -> MutexGuard<'static, Vec<Stuck>> {
     static STUCK: Mutex<Vec<Stuck>> = Mutex::new(Vec::new());
     let mut stuck = STUCK.lock().unwrap_or_else(PoisonError::into_inner);
-    stuck.retain(|stuck| stuck.process == process::id() && stuck.asking.strong_count() > 0);
+    stuck.retain(|stuck| stuck.process == process::id() && stuck.running.strong_count() > 0);
     stuck
 }
 
-/// More than one, as the node may have been given other files since.
+/// The number of stuck threads at which a node is skipped. It is more than one, because the node
+/// may have been configured with other files since.
 const STUCK_MAX: usize = 8;
 
-/// What there is in each key.
+/// Reads the state of each key in pipelined batches. An inner error is a cluster redirection.
 fn states(
     connection: &mut BlockingConnection,
     keys: &[&[u8]],
 ) -> Result<Vec<Result<KeyState, NodeError>>, NodeError> {
     let mut states = Vec::new();
-    for keys in keys.chunks(KEYS_AT_ONCE) {
+    for keys in keys.chunks(KEYS_PER_BATCH) {
         connection.send(|out| keys.iter().for_each(|key| key_query::ask(out, key)))?;
         for _ in keys {
             states.push(state(connection)?);
@@ -187,10 +198,12 @@ fn state(connection: &mut BlockingConnection) -> Result<Result<KeyState, NodeErr
     Ok(value.and_then(|value| Ok(key_query::state(value, pttl?))))
 }
 
-/// Few enough for a node to answer while more are being sent.
-const KEYS_AT_ONCE: usize = 400;
+/// The number of keys per pipeline. It is small enough that the server can reply while the client
+/// is still writing.
+const KEYS_PER_BATCH: usize = 400;
 
-/// Who waits until the deadline says afterwards what for. Only a file that blocks takes longer.
+/// Extra time for a thread that has reached its deadline to report its own error. Only a blocked
+/// file read takes longer.
 const GRACE: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
@@ -199,22 +212,22 @@ mod tests {
     use crate::config::Builder;
 
     #[test]
-    fn a_node_that_keeps_threads_is_left_alone_until_they_are_through() {
+    fn node_with_stuck_threads_is_skipped_until_they_finish() {
         static FILE: Mutex<()> = Mutex::new(());
         let config = |nodes: &[&str]| Builder::new().nodes(nodes).parse().unwrap();
         let (late, both) = (config(&["redis://late"]), config(&["redis://late", "redis://well"]));
-        let ask = || {
-            let answers = at_once(&both, Duration::from_secs(600), |_, _| Ok(()));
+        let query = || {
+            let answers = on_each_node(&both, Duration::from_secs(600), |_, _| Ok(()));
             answers.iter().map(Result::is_ok).collect::<Vec<_>>()
         };
         let blocked = FILE.lock().unwrap();
         for _ in 0..STUCK_MAX {
-            assert_eq!(ask(), [true, true]);
-            at_once(&late, Duration::ZERO, |_, _| Ok(FILE.lock().is_ok()));
+            assert_eq!(query(), [true, true]);
+            on_each_node(&late, Duration::ZERO, |_, _| Ok(FILE.lock().is_ok()));
         }
-        assert_eq!(ask(), [false, true]);
+        assert_eq!(query(), [false, true]);
         drop(blocked);
-        while ask() != [true, true] {
+        while query() != [true, true] {
             thread::yield_now();
         }
     }

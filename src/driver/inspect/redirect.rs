@@ -34,8 +34,8 @@ pub(super) fn follow(
     to.resolve(&by, known.iter())?;
     let address = Address::told(&to.host, to.port).ok_or(ProtocolError::UnexpectedReply)?;
     let node = master.node.led_by(address);
-    let greeting = basic_handshake(&node, config)?.within(&[]);
-    let mut connection = BlockingConnection::open(&node, greeting, deadline)?;
+    let handshake = basic_handshake(&node, config)?.within(&[]);
+    let mut connection = BlockingConnection::open(&node, handshake, deadline)?;
     connection.send(|out| {
         for name in [&b"GET"[..], b"PTTL"] {
             command(out, &[b"ASKING"]);

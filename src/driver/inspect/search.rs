@@ -1,4 +1,4 @@
-//! Which locks there are: looked for among all keys of every node, for so long and up to so many.
+//! Lists the locks on every node by scanning its keys, within a time limit and a count limit.
 
 use std::{
     collections::BTreeSet,
@@ -7,9 +7,10 @@ use std::{
 };
 
 use super::{
-    GRACE, at_once,
+    GRACE,
     blocking::{BlockingConnection, basic_handshake},
-    masters::{Master, each, masters},
+    masters::{Master, masters, on_each_master},
+    on_each_node,
 };
 use crate::{
     config::Config,
@@ -20,16 +21,17 @@ use crate::{
     },
 };
 
-/// The keys on one node, and why there may be others, if so.
+/// The lock keys found on one node, and the error that left the list incomplete, if any.
 pub(crate) type Found = (BTreeSet<Box<[u8]>>, Option<NodeError>);
 
-/// Searches every node for keys with this prefix that hold a lock. What was found is in the nodes' order.
+/// Scans every node for keys that start with `prefix` and hold a lock. The results are in node
+/// order.
 pub(crate) fn search(config: &Config, prefix: &[u8]) -> Vec<Found> {
     let prefix: Box<[u8]> = prefix.into();
-    let patience = config.connect_timeout() + TIME_MAX + GRACE;
-    let found = at_once(config, patience, move |config, node| {
+    let timeout = config.connect_timeout() + TIME_MAX + GRACE;
+    let found = on_each_node(config, timeout, move |config, node| {
         let deadline = Instant::now() + config.connect_timeout_of(node);
-        let found = each(&masters(config, node, deadline)?, |master| {
+        let found = on_each_master(&masters(config, node, deadline)?, |master| {
             let mut found = Found::default();
             if let Err(error) = search_master(config, master, deadline, &prefix, &mut found) {
                 found.1 = Some(error);
@@ -47,6 +49,7 @@ pub(crate) fn search(config: &Config, prefix: &[u8]) -> Vec<Found> {
         .collect()
 }
 
+/// Scans one master and adds its lock keys to `found`.
 fn search_master(
     config: &Config,
     master: &Master<'_>,
@@ -55,29 +58,34 @@ fn search_master(
     found: &mut Found,
 ) -> Result<(), NodeError> {
     let node = &*master.node;
-    let greeting = master.greeting(basic_handshake(node, config)?);
-    let mut connection = BlockingConnection::open(node, greeting, deadline)?;
+    let handshake = master.adapt_handshake(basic_handshake(node, config)?);
+    let mut connection = BlockingConnection::open(node, handshake, deadline)?;
     connection.set_deadline(Instant::now() + TIME_MAX);
     let mut cursor = Some(Box::from(key_search::START));
     while let Some(page) = cursor {
         if found.0.len() >= LOCKS_MAX {
-            return Err(cut(format!("not searched to the end: it has {LOCKS_MAX} locks and more")));
+            return Err(incomplete(format!(
+                "not searched to the end: it has {LOCKS_MAX} locks and more"
+            )));
         }
         cursor =
             search_page(&mut connection, &page, prefix, found).map_err(|error| match error {
-                NodeError::Timeout => cut(format!("not searched to the end in {TIME_MAX:?}")),
+                NodeError::Timeout => {
+                    incomplete(format!("not searched to the end in {TIME_MAX:?}"))
+                }
                 error => error,
             })?;
     }
     Ok(())
 }
 
-/// Adds the locks of one page, and says where the next one begins, if there is one.
+/// Adds the lock keys of one `SCAN` page to the results. Returns the next cursor, or `None` after
+/// the last page.
 fn search_page(
     connection: &mut BlockingConnection,
     cursor: &[u8],
     prefix: &[u8],
-    (found, why_not_all): &mut Found,
+    (found, partial_error): &mut Found,
 ) -> Result<Option<Box<[u8]>>, NodeError> {
     connection.send(|out| key_search::ask_names(out, cursor, prefix))?;
     let Page { names, next } = connection.reply(key_search::page)??;
@@ -87,7 +95,7 @@ fn search_page(
             Ok(true) => drop(found.insert(name)),
             Ok(false) => {}
             Err(error) if ServerError::told(&error) == Some(ServerError::Moved) => {
-                *why_not_all = Some(cut("keys were moved while it was searched".into()));
+                *partial_error = Some(incomplete("keys were moved while it was searched".into()));
             }
             Err(error) => return Err(error),
         }
@@ -95,12 +103,13 @@ fn search_page(
     Ok(next)
 }
 
-fn cut(why: String) -> NodeError {
-    io::Error::other(why).into()
+/// Returns the error for a search that could not cover all keys.
+fn incomplete(reason: String) -> NodeError {
+    io::Error::other(reason).into()
 }
 
-/// More than anybody reads.
+/// The number of locks at which the scan of one master stops.
 const LOCKS_MAX: usize = 10_000;
 
-/// Enough for some millions of keys in a server nearby.
+/// The time limit for scanning one master, enough for a few million keys on a nearby server.
 const TIME_MAX: Duration = Duration::from_secs(5);

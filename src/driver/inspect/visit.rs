@@ -1,15 +1,18 @@
-//! Two visits to every node: one asks it what it is, and one comes as a locker does and tries what a lock takes.
+//! Collects the facts for a report on every node.
 //!
-//! All that is left there is a key with a name of its own, which is deleted, and ends by itself where that fails.
+//! Each server gets two connections. The first reads its configuration and clock. The second runs a
+//! locker's handshake and tries the commands that locks need. The test lock uses a random key,
+//! which is deleted afterwards and expires if the deletion fails.
 
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::BytesMut;
 
 use super::{
-    GRACE, at_once,
-    blocking::{BlockingConnection, socket, time},
-    masters::{Master, each, masters, named},
+    GRACE,
+    blocking::{BlockingConnection, socket, time_left_or_timeout},
+    masters::{Master, masters, on_each_master, seeds_as_masters},
+    on_each_node,
 };
 use crate::{
     config::{Address, Config, Host, NodeConfig},
@@ -32,65 +35,73 @@ use crate::{
     types::node_report::{Clock, NodeReport, Reached},
 };
 
-/// Visits all nodes at once, each within its connect timeout for either visit. The reports are in the nodes' order: one of
-/// each, but for a cluster, where there is one of each master, or else of a server that does not say which there are.
+/// Examines all nodes concurrently, allowing the node's connect timeout for each connection.
+///
+/// Returns the reports in node order. A cluster has one report per master, or one per seed if its
+/// slot map is unavailable. Any other node has one report.
 pub(crate) fn visit(config: &Config) -> Vec<Vec<NodeReport>> {
     let visits = 2 + u32::from(config.nodes.iter().any(NodeConfig::is_cluster));
-    let reports = at_once(config, config.connect_timeout() * visits + GRACE, |config, node| {
-        let deadline = Instant::now() + config.connect_timeout_of(node);
-        let masters = match masters(config, node, deadline) {
-            Ok(masters) => masters,
-            // Those that are named are no masters, or not reached. A node that is no cluster is its own.
-            Err(error) => return Ok(reports(config, &named(node), Some(&error))),
-        };
-        Ok(reports(config, &masters, None))
-    });
+    let reports =
+        on_each_node(config, config.connect_timeout() * visits + GRACE, |config, node| {
+            let deadline = Instant::now() + config.connect_timeout_of(node);
+            let masters = match masters(config, node, deadline) {
+                Ok(masters) => masters,
+                // Only a cluster can fail here. Report on its seeds instead of its masters.
+                Err(error) => return Ok(reports(config, &seeds_as_masters(node), Some(&error))),
+            };
+            Ok(reports(config, &masters, None))
+        });
     let name = |(node, reports): (&NodeConfig, Result<_, _>)| {
-        // Of one that fails over: nobody says where it is.
+        // For a node that fails over, an error here means that no master's address is known.
         let reached = if node.fails_over() { Reached::Nothing } else { Reached::Address };
-        let lost =
+        let failed =
             |error| vec![NodeReport { reached, error: Some(error), ..NodeReport::default() }];
-        let mut reports: Vec<_> = reports.unwrap_or_else(lost);
+        let mut reports: Vec<_> = reports.unwrap_or_else(failed);
         reports.iter_mut().for_each(|report| report.name = node.name().into());
         reports
     };
     config.nodes.iter().zip(reports).map(name).collect()
 }
 
-/// What each of these is. They have no vote for this reason, if there is one, or else for their own.
-fn reports(config: &Config, masters: &[Master<'_>], why: Option<&NodeError>) -> Vec<NodeReport> {
-    each(masters, |master| {
+/// Returns a report for each of `masters`. A server without an error of its own gets
+/// `fallback_error`.
+fn reports(
+    config: &Config,
+    masters: &[Master<'_>],
+    fallback_error: Option<&NodeError>,
+) -> Vec<NodeReport> {
+    on_each_master(masters, |master| {
         let mut report = NodeReport::default();
-        let mut result = look_at(config, master, &mut report);
+        let mut result = examine(config, master, &mut report);
         let is_migrating = matches!(&result, Err(NodeError::Server(it)) if it.starts_with("ASK"));
         if is_migrating && master.is_in_cluster() {
             result = master.avoiding_migrations(config).and_then(|master| {
                 report = NodeReport::default();
-                look_at(config, &master, &mut report)
+                examine(config, &master, &mut report)
             });
         }
-        let error = result.err().or_else(|| why.cloned());
+        let error = result.err().or_else(|| fallback_error.cloned());
         NodeReport { error, master: master.node.master(), ..report }
     })
 }
 
-/// Says what keeps it from voting.
-fn look_at(config: &Config, master: &Master<'_>, report: &mut NodeReport) -> Result<(), NodeError> {
+/// Fills in `report` for one server. Returns the error that keeps the server from voting, if any.
+fn examine(config: &Config, master: &Master<'_>, report: &mut NodeReport) -> Result<(), NodeError> {
     let node = &*master.node;
     let unread = |error: NodeError| NodeError::Auth(error.to_string().into());
-    let greeting = greeting(node, config, nobodys_key(config)?);
+    let settings = greeting(node, config, nobodys_key(config)?);
     let credentials = credentials(node).map_err(unread)?;
-    let greeting = master.greeting(Greeting { credentials, ..greeting });
-    let key = greeting.nobodys_key.clone();
-    let follows_redirects = greeting.is_part;
-    let mut handshake = Handshake::new(greeting);
+    let settings = master.adapt_handshake(Greeting { credentials, ..settings });
+    let key = settings.nobodys_key.clone();
+    let follows_redirects = settings.is_part;
+    let mut handshake = Handshake::new(settings);
     handshake.set_tenure(node.tenure);
     let mut connection = BlockingConnection::new(handshake);
     let timeout = config.connect_timeout_of(node);
-    match ask(node, &mut connection, Instant::now() + timeout, report) {
+    match query_server(node, &mut connection, Instant::now() + timeout, report) {
         Err(error) if report.reached < Reached::Channel => return Err(error),
         Err(error @ NodeError::Timeout) if report.reached < Reached::Server => return Err(error),
-        // What it does not take here a locker may do without.
+        // A locker does not need these queries, so other failures do not stop the examination.
         _ => {}
     }
     let deadline = Instant::now() + timeout;
@@ -98,33 +109,34 @@ fn look_at(config: &Config, master: &Master<'_>, report: &mut NodeReport) -> Res
     identify(report, connection.handshake().identity(), config);
     connected?;
     report.reached = Reached::Server;
-    report.tells = config.tracking.then_some(connection.handshake().tells());
-    // No lock of ours can be on a master that has no such key.
+    report.tells = config.tracking.then_some(connection.handshake().supports_tracking());
+    // Without a probe key in the master's slots there is nothing to lock.
     key.map_or(Ok(()), |key| {
         lock(&mut connection, &key, &config.key_prefix, follows_redirects, report)
     })?;
-    connection.handshake().unfit().map_or(Ok(()), Err)
+    connection.handshake().unusable_reason().map_or(Ok(()), Err)
 }
 
-/// Asks what the node is, for as long as it answers.
-fn ask(
+/// Connects without a handshake and reads the server's information, persistence setting and clock.
+/// Records in `report` how far the connection got.
+fn query_server(
     node: &NodeConfig,
     connection: &mut BlockingConnection,
     deadline: Instant,
     report: &mut NodeReport,
 ) -> Result<(), NodeError> {
     if let Address::Tcp { host: Host::Name(name), .. } = node.address() {
-        resolve_within(time(deadline)?, name)?;
+        resolve_within(time_left_or_timeout(deadline)?, name)?;
     }
     report.reached = Reached::Address;
     let socket = socket(node, deadline)?;
     report.reached = Reached::Port;
     report.tls = connection.connect_without_handshake(socket, node)?;
     report.reached = Reached::Channel;
-    let mut questions = BytesMut::new();
-    let logs_in = connection.handshake().log_in_again(&mut questions);
-    node_query::ask(&mut questions);
-    connection.send(|out| out.extend_from_slice(&questions))?;
+    let mut commands = BytesMut::new();
+    let logs_in = connection.handshake().encode_login(&mut commands);
+    node_query::ask(&mut commands);
+    connection.send(|out| out.extend_from_slice(&commands))?;
     if logs_in {
         connection.reply(|_| ())?;
     }
@@ -135,7 +147,8 @@ fn ask(
     Ok(())
 }
 
-/// Says who answered the second time, and what a locker that begins now would make of it.
+/// Records the identity from the handshake, and the quarantine that a new locker would apply to the
+/// server.
 fn identify(report: &mut NodeReport, identity: &Identity, config: &Config) {
     report.replication_id.clone_from(&identity.replication_id);
     report.run_ids.extend(identity.run_id.clone());
@@ -147,7 +160,7 @@ fn identify(report: &mut NodeReport, identity: &Identity, config: &Config) {
     report.stays_away = restarts.stays_away(now, config.longest() + left_within);
 }
 
-/// Takes a lock that nobody else wants, and tries on it what else locks take.
+/// Takes a test lock on `key` and probes the other permissions that locks need.
 fn lock(
     connection: &mut BlockingConnection,
     key: &[u8],
@@ -157,26 +170,27 @@ fn lock(
 ) -> Result<(), NodeError> {
     connection.send(|out| node_query::lock(out, key))?;
     let locked = connection.reply(node_query::tried)?;
-    // What may be written and not be read is of no use.
+    // If the write succeeded, a later key denial means that read access is missing.
     let lacks = if locked.is_ok() { "%R~" } else { "~" };
     let keys = format!("{lacks}{}*", prefix.escape_ascii());
     node_query::record_probe(report, Permission::Set, (prefix, &keys), &locked);
-    let rights = connection
+    let permissions = connection
         .send(|out| node_query::probe_permissions(out, key, prefix, report, follows_redirects))?;
-    for right in rights {
+    for permission in permissions {
         let Ok(tried) = connection.reply(node_query::tried) else {
-            break; // It may be a proxy that does not know it, and locks get along without.
+            break; // A proxy may not know the command, and plain locks work without it.
         };
-        node_query::record_probe(report, right, (prefix, &keys), &tried);
+        node_query::record_probe(report, permission, (prefix, &keys), &tried);
     }
     match locked {
-        // The user may have the right to the keys of locks all the same.
+        // The ACL may deny the test key and still allow the keys of real locks.
         Err(error) if ServerError::told(&error) == Some(ServerError::KeyDenied) => Ok(()),
         locked => locked,
     }
 }
 
-/// As many round trips as there is time for, up to ten. The shortest says most of the clock.
+/// Sends `TIME` up to [`ROUND_TRIPS`] times. Records the median round-trip time, and the clock
+/// offset from the fastest round trip, which is the most accurate.
 fn measure(connection: &mut BlockingConnection, report: &mut NodeReport) {
     let mut trip = || {
         let (sent_at, started) = (SystemTime::now(), Instant::now());

@@ -1,4 +1,4 @@
-//! What probes have established about one server: its last failover and those of its slots.
+//! The failover history of one server and its slots, as established by probes.
 
 use std::{ops::RangeInclusive, time::Duration};
 
@@ -25,6 +25,7 @@ impl Moment {
         Self(self.0.saturating_sub(age.as_millis().try_into().unwrap_or(i64::MAX)))
     }
 
+    /// Returns the time from this moment to `now`, or zero if the moment is later.
     pub(super) fn age(self, now: Time) -> Duration {
         Duration::from_millis(millis(now).saturating_sub(self.0).try_into().unwrap_or(0))
     }
@@ -35,8 +36,8 @@ impl Moment {
 pub(super) struct History {
     /// When the server took over with locks possibly missing, according to its marker.
     pub(super) failover: Option<Moment>,
-    /// Like `failover`, but only assumed: the server has no slot in which to keep a marker, or the
-    /// restart guard distrusts every new process.
+    /// The time of a failover that is assumed without proof, because the server has no slot in
+    /// which to keep a marker or because the restart guard distrusts every new process.
     pub(super) assumed_failover: Option<Moment>,
     /// Whether the server appeared in place of a master that has left the slot map.
     pub(super) is_replacement: bool,
@@ -46,8 +47,11 @@ pub(super) struct History {
     pub(super) has_marker: bool,
     /// The run that the marker last named, and when clients first saw it.
     run: Option<(Box<str>, Moment)>,
+    /// The server's `run_id` at the last probe.
     process: Box<str>,
+    /// The server's `master_replid` at the last probe.
     replication_id: Option<Box<str>>,
+    /// The slot record, including local changes that may not be stored yet.
     record: Option<SlotRecord>,
     /// The stored record as last read.
     stored: Option<Vec<u8>>,
@@ -87,6 +91,7 @@ impl History {
         }
     }
 
+    /// Updates the failover time and the restart count from a marker that was read at `now`.
     fn apply_marker(&mut self, now: Moment, marker: Marker, is_strict: bool) {
         let mut since = now.before(marker.age);
         match &self.run {
@@ -106,10 +111,12 @@ impl History {
         self.record.is_some()
     }
 
+    /// Returns `true` if the slot record has an entry for `slot`.
     pub(super) fn lists_slot(&self, slot: u16) -> bool {
         self.record.as_ref().is_some_and(|record| record.entry(slot).is_some())
     }
 
+    /// Returns `true` if the slot record lists `slots` and no others.
     pub(super) fn lists_exactly(&self, slots: &[RangeInclusive<u16>]) -> bool {
         self.record.as_ref().is_some_and(|record| record.lists(slots))
     }
@@ -148,12 +155,12 @@ impl History {
         (self.record, self.stored) = (None, None);
     }
 
-    /// Converts a server time, erring towards later.
+    /// Converts a time on the server's clock to the client's clock, erring towards later.
     fn client_time(&self, time: i64) -> Moment {
         Moment(time.saturating_sub(self.clock_offset.0))
     }
 
-    /// Converts a client time, erring towards later.
+    /// Converts a time on the client's clock to the server's clock, erring towards later.
     fn server_time(&self, moment: Moment) -> i64 {
         moment.0.saturating_add(self.clock_offset.1)
     }

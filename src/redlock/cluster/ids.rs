@@ -1,15 +1,16 @@
-//! Servers and commands by number.
+//! Identifiers for the servers and commands of a cluster router.
 
 use crate::types::time::Time;
 
-/// A server, by its place among those that are known.
+/// The index of a server among those that the router knows.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct ServerId(pub(super) u16);
 
 impl ServerId {
-    /// Nobody.
+    /// A placeholder that identifies no server.
     pub(super) const NONE: Self = Self(u16::MAX);
 
+    /// Returns the ID for `index`, or `None` if the index is too large.
     pub fn at(index: usize) -> Option<Self> {
         u16::try_from(index).ok().map(Self)
     }
@@ -19,13 +20,15 @@ impl ServerId {
     }
 }
 
-/// A command, by its place in the session's stream.
+/// The sequence number of a command in the session's stream.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(super) struct Number(pub(super) u64);
+pub(super) struct CommandNumber(pub(super) u64);
 
-/// Who has said something, and since when it is so at the least.
+/// The source of a report that some server is a master.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Word {
+pub(super) struct Witness {
+    /// The server that made the report.
     pub(super) by: ServerId,
-    pub(super) asked_at: Time,
+    /// When the request that produced the report was sent. The report is no older than this.
+    pub(super) requested_at: Time,
 }

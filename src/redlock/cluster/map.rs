@@ -1,12 +1,13 @@
-//! Which master has which slots, as the servers say: asked for again where a reply shows that it is old, and before it is.
+//! Maintains the slot map. It is refreshed when a reply shows that it is stale, and when the
+//! evidence that a server is a master gets old.
 
 use std::{ops::RangeInclusive, time::Duration};
 
 use super::{
     Cluster, Stage, Wish,
-    commands::Place,
+    commands::Status,
     id_of,
-    ids::{ServerId, Word},
+    ids::{ServerId, Witness},
     server::Server,
 };
 use crate::{
@@ -15,86 +16,95 @@ use crate::{
     types::time::Time,
 };
 
-// Asking.
+// Requesting the slot map.
 impl Cluster {
-    /// What is known is old. It is asked for at once, unless it was a moment ago.
-    pub(super) fn want_map(&mut self, now: Time) {
-        self.wants_map = true;
-        self.is_restless = true;
-        self.look_again(now);
+    /// Marks the slot map as stale and requests it, subject to the rate limit.
+    pub(super) fn mark_map_stale(&mut self, now: Time) {
+        self.is_map_stale = true;
+        self.is_timer_stale = true;
+        self.refresh_map(now);
     }
 
-    /// Requests the map, if it is wanted, from three servers: one may be silent, and another
-    /// cannot vouch for itself.
-    pub(super) fn look_again(&mut self, now: Time) {
-        if !self.wants_map || now.since(self.asked_at) < MAP_PAUSE {
+    /// Requests a stale slot map if the rate limit allows. Up to three servers are queried, because
+    /// one may be silent and another cannot vouch for itself.
+    pub(super) fn refresh_map(&mut self, now: Time) {
+        if !self.is_map_stale || now.since(self.map_requested_at) < MAP_INTERVAL_MIN {
             return;
         }
         let ready: Vec<_> =
-            self.servers().filter(|id| self.servers[id.index()].may_be_asked()).collect();
-        // Another one each time.
-        let turn = usize::try_from(now.as_nanos() >> 10).unwrap_or(0) % ready.len().max(1);
-        for id in ready.iter().cycle().skip(turn).take(ready.len().min(3)) {
-            self.ask_map(now, *id);
+            self.servers().filter(|id| self.servers[id.index()].can_request_map()).collect();
+        // Vary the choice of servers, using the clock as a source of randomness.
+        let offset = usize::try_from(now.as_nanos() >> 10).unwrap_or(0) % ready.len().max(1);
+        for id in ready.iter().cycle().skip(offset).take(ready.len().min(3)) {
+            self.request_map(now, *id);
         }
     }
 
-    pub(super) fn ask_map(&mut self, now: Time, id: ServerId) {
+    /// Requests the slot map from one server and restarts the rate limit.
+    pub(super) fn request_map(&mut self, now: Time, id: ServerId) {
         self.servers[id.index()].request_map(now);
-        (self.wants_map, self.asked_at) = (false, now);
-        self.is_restless = true;
+        (self.is_map_stale, self.map_requested_at) = (false, now);
+        self.is_timer_stale = true;
     }
 
-    /// Has a server that was just greeted say what it knows, while there are masters that nobody has named but themselves.
-    pub(super) fn ask_newcomer(&mut self, now: Time, id: ServerId) {
-        let owing = self.servers.iter().filter(|server| server.owes_map_since().is_some()).count();
-        let is_unnamed = |server: &Server| server.is_master() && server.named_at.is_none();
-        if owing < 2 && (self.map_at < self.begun_at || self.servers.iter().any(is_unnamed)) {
-            self.ask_map(now, id);
+    /// Requests the slot map from a newly connected server while the router is opening.
+    ///
+    /// This happens only if no map has arrived yet or some master lacks a witness, and if fewer
+    /// than two servers have a request outstanding.
+    pub(super) fn request_initial_map(&mut self, now: Time, id: ServerId) {
+        let pending =
+            self.servers.iter().filter(|server| server.map_pending_since().is_some()).count();
+        let lacks_witness = |server: &Server| server.is_master() && server.witnessed_at.is_none();
+        if pending < 2
+            && (self.map_received_at < self.opened_at || self.servers.iter().any(lacks_witness))
+        {
+            self.request_map(now, id);
         }
     }
 
-    /// When to ask again, if that is wanted, and anybody may be asked who does not owe an answer.
-    pub(super) fn next_question(&self) -> Option<Time> {
-        let is_due = self.wants_map && self.servers.iter().any(Server::may_be_asked);
-        is_due.then(|| self.asked_at.after(MAP_PAUSE))
+    /// Returns when to request a stale slot map, or `None` if it is current or no server can be
+    /// queried.
+    pub(super) fn next_map_request(&self) -> Option<Time> {
+        let is_due = self.is_map_stale && self.servers.iter().any(Server::can_request_map);
+        is_due.then(|| self.map_requested_at.after(MAP_INTERVAL_MIN))
     }
 }
 
-// Heeding.
+// Applying the slot map.
 impl Cluster {
-    /// Takes in what a server says of all of them.
-    pub(super) fn heed_map(
+    /// Applies the slot map that the server `witness.by` has returned. An invalid or empty map is
+    /// an error only while the router is opening.
+    pub(super) fn apply_map(
         &mut self,
         now: Time,
-        word: Word,
+        witness: Witness,
         shards: Result<Vec<Shard>, NodeError>,
     ) -> Result<(), NodeError> {
-        self.is_restless = true;
+        self.is_timer_stale = true;
         // A replaced master that is cut off would keep claiming its slots.
-        let sender = &self.servers[word.by.index()];
-        if self.is_open() && !sender.is_master() && sender.named_at.is_none() {
+        let sender = &self.servers[witness.by.index()];
+        if self.is_open() && !sender.is_master() && sender.witnessed_at.is_none() {
             return Ok(());
         }
         let shards = match shards {
             Ok(shards) if !shards.is_empty() => shards,
-            // Those that there are may do meanwhile.
+            // Keep using the current map until a valid one arrives.
             _ if self.is_open() => {
-                self.wants_map = true;
+                self.is_map_stale = true;
                 return Ok(());
             }
             Ok(_) => return Err(NodeError::Server("CLUSTERDOWN no master has any slot".into())),
             Err(error) => return Err(error),
         };
-        self.map_at = now;
-        self.give_slots(now, word, &shards);
-        if let Stage::Looking { .. } = self.stage {
+        self.map_received_at = now;
+        self.assign_slots(now, witness, &shards);
+        if let Stage::Discovering { .. } = self.stage {
             let until = Some(now.after(self.settings.connect_timeout / 2));
-            self.stage = Stage::Gathering { until };
+            self.stage = Stage::Connecting { until };
             self.candidates.clear();
         }
         self.close_unused(now);
-        self.start_survey(now, word.by);
+        self.start_survey(now, witness.by);
         self.servers().for_each(|id| self.reconcile_record(now, id));
         if self.is_open() {
             self.send_waiting(now);
@@ -102,7 +112,8 @@ impl Cluster {
         Ok(())
     }
 
-    fn give_slots(&mut self, now: Time, word: Word, shards: &[Shard]) {
+    /// Replaces the slot assignment with `shards`, and connects to new masters.
+    fn assign_slots(&mut self, now: Time, witness: Witness, shards: &[Shard]) {
         let ids: Vec<_> = shards.iter().map(|shard| self.server_at(now, &shard.master)).collect();
         for (shard, id) in shards.iter().zip(&ids) {
             if !self.servers[id.index()].is_master() {
@@ -121,14 +132,16 @@ impl Cluster {
         }
         self.servers().filter(|id| !ids.contains(id)).for_each(|id| self.set_slots(id, &[]));
         // A replica is no witness, because it may be cut off together with its master.
-        if ids.contains(&word.by) {
-            // Nobody can take the place of a master that is alone.
-            let by = if ids.len() == 1 { ServerId::NONE } else { word.by };
-            ids.iter().for_each(|id| self.named(*id, Word { by, ..word }));
+        if ids.contains(&witness.by) {
+            // A cluster's only master has no other master to vouch for it, so it may vouch for
+            // itself.
+            let by = if ids.len() == 1 { ServerId::NONE } else { witness.by };
+            ids.iter().for_each(|id| self.record_witness(*id, Witness { by, ..witness }));
         }
-        self.note_astray();
+        self.mark_detoured();
     }
 
+    /// Sets the slots of one server. A server without slots loses its state as a master.
     fn set_slots(&mut self, id: ServerId, slots: &[RangeInclusive<u16>]) {
         let server = &mut self.servers[id.index()];
         if server.slots == slots {
@@ -137,16 +150,17 @@ impl Cluster {
         server.slots = slots.into();
         server.probe.set_slots(slots, self.settings.greeting.marker.as_deref());
         if slots.is_empty() {
-            (server.is_greeted, server.named_at) = (false, None);
+            (server.has_master_handshake, server.witnessed_at) = (false, None);
             server.history.forget_record();
         }
     }
 
-    /// Somebody says that it is a master.
-    pub(super) fn named(&mut self, id: ServerId, word: Word) {
-        if id != word.by {
+    /// Records that `witness` has named the server `id` as a master. A server's report about itself
+    /// is ignored.
+    pub(super) fn record_witness(&mut self, id: ServerId, witness: Witness) {
+        if id != witness.by {
             let server = &mut self.servers[id.index()];
-            server.named_at = server.named_at.max(Some(word.asked_at));
+            server.witnessed_at = server.witnessed_at.max(Some(witness.requested_at));
         }
     }
 
@@ -155,46 +169,49 @@ impl Cluster {
         for index in 0..self.servers.len() {
             let server = &mut self.servers[index];
             let (is_ready, is_idle) = (server.is_ready(), server.is_idle());
-            // One that is being connected to is there for a command, unless it was to say what is known by now.
-            let is_over = is_ready && is_idle || !is_ready && self.stage != Stage::Open;
+            // Once the router is open, a connection attempt is left to finish because it was
+            // started for a command. Before that it served discovery, which is now complete.
+            let can_close = is_ready && is_idle || !is_ready && self.stage != Stage::Open;
             let is_unused = !server.is_master() && !self.commands.involves(id_of(index));
-            if is_unused && !server.is_away() && is_over {
+            if is_unused && !server.is_disconnected() && can_close {
                 server.reset(now);
-                self.wishes.push_back(Wish::Close(id_of(index)));
+                self.actions.push_back(Wish::Close(id_of(index)));
             }
         }
     }
 
-    /// A master says that this one has the slot.
+    /// Reassigns `slot` to the server `to` after its owner has replied with `MOVED`.
     pub(super) fn moved(&mut self, now: Time, slot: u16, to: ServerId) {
         if let Some(owner) = self.owners.get_mut(usize::from(slot)) {
             *owner = to;
         }
         if !self.servers[to.index()].is_master() {
-            self.want_map(now);
+            self.mark_map_stale(now);
         }
-        self.note_astray();
+        self.mark_detoured();
     }
 
-    /// Commands that are with a master which has their slot no more will be sent on: later ones wait for them.
-    fn note_astray(&mut self) {
+    /// Marks as detoured the commands that are outstanding at a server that does not own their
+    /// slot. They may be redirected, so later commands of the slot must wait for them.
+    fn mark_detoured(&mut self) {
         for number in self.commands.numbers() {
             let Some(command) = self.commands.find(number) else {
                 continue;
             };
-            if let Place::Sent(route) = command.place {
+            if let Status::Sent(route) = command.status {
                 if self.owner(route.slot) != Some(route.server()) {
-                    self.commands.set_astray(number, true);
+                    self.commands.set_detoured(number, true);
                 }
             }
         }
     }
 
-    /// Who has a slot, as far as is known.
+    /// Returns the owner of `slot` according to the slot map.
     pub(super) fn owner(&self, slot: u16) -> Option<ServerId> {
         self.owners.get(usize::from(slot)).copied().filter(|owner| *owner != ServerId::NONE)
     }
 }
 
-/// Between two questions: long beside a server's time for a map, and short beside a failover.
-const MAP_PAUSE: Duration = Duration::from_millis(100);
+/// The shortest interval between slot map refreshes. It is long compared with the server's cost of
+/// producing a map and short compared with a failover.
+const MAP_INTERVAL_MIN: Duration = Duration::from_millis(100);

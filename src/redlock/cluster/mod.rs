@@ -1,25 +1,27 @@
-//! A cluster of servers, spoken to as if it were one.
+//! A router that presents a Redis Cluster to a session as if it were one server.
 //!
-//! A node's session writes its commands here and reads the replies, in order, as from a server. Behind that each command goes
-//! to the master that has its key, and is sent on where that says so. Knows no lock, no socket and no session: a driver does
-//! what [`poll_wish`](Cluster::poll_wish) wants, and moves bytes.
+//! The session writes its commands to the router and reads the replies in order. The router sends
+//! each command to the master that owns its key and follows redirections. It performs no I/O: the
+//! driver executes the actions from [`poll_action`](Cluster::poll_action) and moves the bytes.
 //!
-//! Invariants: a command is with one server at a time. `ASKING` is said to a server only when the master that has the slot, by the
-//! map, has just answered this very command by `ASK`: it makes the other one take what its own master may still hold. And
-//! a command waits for earlier ones of its slot unless they are on the same way, so that a release stays behind what it undoes.
+//! The router keeps three invariants. A command on a key is outstanding at only one server at a
+//! time. `ASKING` is sent only after the slot's owner, according to the slot map, has redirected
+//! that same command with `ASK`, because the importing server would otherwise accept a key that the
+//! owner may still hold. A command waits for earlier commands of its slot unless they take the same
+//! route, so a release never overtakes its acquire.
 
 mod commands;
-mod gathering;
+mod discovery;
 mod history;
 mod ids;
 mod map;
+mod parse;
 mod probing;
 mod routing;
 mod server;
 mod stalls;
 mod survey;
 mod trust;
-mod words;
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -29,9 +31,9 @@ pub use self::ids::ServerId;
 use self::{
     commands::Commands,
     history::Moment,
-    ids::{Number, Word},
+    ids::{CommandNumber, Witness},
     routing::Answer,
-    server::{Asked, Server},
+    server::{Purpose, Server},
 };
 #[cfg(feature = "internals")]
 pub use crate::redlock::wire::cluster::CLAIM;
@@ -50,85 +52,97 @@ use crate::{
     types::time::Time,
 };
 
-/// What a cluster is told once.
+/// The configuration of a cluster router.
 #[derive(Debug)]
 pub struct Settings {
-    /// Some of its servers, to be asked which others there are.
+    /// The servers from which the first slot map is requested.
     pub seeds: Vec<Endpoint>,
-    /// For each of its servers alike. Its key is a name that each gets one of its own behind.
+    /// The handshake settings for every server. Their keys get a hash tag for each master's slots.
+    // @rename handshake
     pub greeting: Greeting,
     pub restart_guard: RestartGuard,
     pub connect_timeout: Duration,
-    /// How long a command waits for a connection, or its reply for a verdict.
+    /// How long a command may wait for a connection, or its reply for a verdict.
+    // @rename node_timeout
     pub patience: Duration,
 }
 
+/// The router for one node that is a Redis Cluster.
 #[derive(Debug)]
 pub struct Cluster {
     settings: Settings,
     stage: Stage,
+    /// The known servers, indexed by [`ServerId`].
     servers: Vec<Server>,
-    /// Which server has each slot, if any.
+    /// The owner of each hash slot, or [`ServerId::NONE`]. Empty until the first slot map arrives.
     owners: Vec<ServerId>,
-    /// Who is still to be asked for the map, the next one at the end.
+    /// The seeds not yet tried during discovery, in reverse order.
     candidates: Vec<Endpoint>,
-    /// Whether it is known to be old, when somebody was last asked for it, and when the last one came.
-    wants_map: bool,
-    asked_at: Time,
-    map_at: Time,
-    /// When it was last begun to connect.
-    begun_at: Time,
+    /// Whether the slot map should be requested again.
+    is_map_stale: bool,
+    /// When the slot map was last requested.
+    map_requested_at: Time,
+    /// When the last slot map was applied.
+    map_received_at: Time,
+    /// When `open` was last called.
+    opened_at: Time,
     commands: Commands,
-    /// What goes out with the next command.
-    prefix: Option<Number>,
-    /// What the session has last said of what servers are to remember.
+    /// A `CLIENT CACHING` command that must go to the same server as the next command.
+    prefix: Option<CommandNumber>,
+    /// The session's latest `CLIENT TRACKING` command, which is replayed on new connections.
     tracking: Vec<u8>,
-    /// How long locks may live that one of them has forgotten, as far as the session was last told.
-    forgotten: Forgotten,
-    /// How often servers were seen to have been restarted that are forgotten.
+    /// The parameters for the length of a quarantine, as passed to the last `write`.
+    quarantine_policy: Forgotten,
+    /// Number of restarts observed on servers whose entries have since been reused.
     restarts: u64,
     /// The latest failover that this client has read from any marker.
     latest_failover: Option<Moment>,
-    wishes: VecDeque<Wish>,
+    actions: VecDeque<Wish>,
     event: Option<Event>,
-    answers: BytesMut,
+    /// Replies and push messages that the session has yet to read.
+    replies: BytesMut,
+    /// The cached time of the next timeout, not counting stalls and idle connections.
     due: Option<Time>,
-    /// Whether that may have changed.
-    is_restless: bool,
+    /// Whether `due` must be recomputed.
+    is_timer_stale: bool,
 }
 
+/// The state of the router as a whole.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Stage {
+    /// There are no connections.
     Closed,
-    /// Somebody is to say which masters there are. If nobody does, one more is asked then.
-    Looking {
-        next_at: Time,
-    },
-    /// They are connected to. Those that are late are waited for until then, and no more if it is over.
-    Gathering {
-        until: Option<Time>,
-    },
+    /// The router waits for a slot map. It tries another seed at `next_at`.
+    Discovering { next_at: Time },
+    /// The router has a slot map and connects to the masters. It waits for slow ones until `until`,
+    /// which is `None` once that time has passed.
+    Connecting { until: Option<Time> },
+    /// The router accepts commands.
     Open,
 }
 
-/// What the driver is to do.
+/// An I/O operation that the router needs the driver to perform.
 #[derive(Clone, Debug, Eq, PartialEq)]
+// @rename IoAction
 pub enum Wish {
-    /// To end the connection, if there is one.
+    /// Close the connection to this server, if there is one.
     Close(ServerId),
-    /// To connect there.
+    /// Connect to this server at the given endpoint.
     Open(ServerId, Endpoint),
 }
 
-/// What became of the connection that the session asked for.
+/// A change in the state of the cluster, which the session treats as one connection.
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// The servers are greeted, and this is what they are together. They are known by the master that has the first slot.
+    /// The cluster accepts commands. The capabilities are those common to the connected masters,
+    /// and the identity is that of the owner of slot 0 if it is connected.
     Ready(Box<Traits>),
+    /// All connections were closed because of this error.
     Ended(NodeError),
 }
 
 impl Cluster {
+    /// Creates a closed router.
     pub fn new(settings: Settings) -> Self {
         Self {
             settings,
@@ -136,25 +150,25 @@ impl Cluster {
             servers: Vec::new(),
             owners: Vec::new(),
             candidates: Vec::new(),
-            wants_map: false,
-            asked_at: Time::from_nanos(0),
-            map_at: Time::from_nanos(0),
-            begun_at: Time::from_nanos(0),
+            is_map_stale: false,
+            map_requested_at: Time::from_nanos(0),
+            map_received_at: Time::from_nanos(0),
+            opened_at: Time::from_nanos(0),
             commands: Commands::default(),
             prefix: None,
             tracking: Vec::new(),
-            forgotten: Forgotten::default(),
+            quarantine_policy: Forgotten::default(),
             restarts: 0,
             latest_failover: None,
-            wishes: VecDeque::new(),
+            actions: VecDeque::new(),
             event: None,
-            answers: BytesMut::new(),
+            replies: BytesMut::new(),
             due: None,
-            is_restless: false,
+            is_timer_stale: false,
         }
     }
 
-    /// From now on its servers know us by these.
+    /// Sets the credentials for all later handshakes with the cluster's servers.
     pub fn set_credentials(&mut self, credentials: &Credentials) {
         self.settings.greeting.credentials = credentials.clone();
         for server in &mut self.servers {
@@ -163,40 +177,44 @@ impl Cluster {
     }
 }
 
-// What the session wants.
+// The session's side.
 impl Cluster {
-    /// Looks for the masters and connects to them. Ends in an event.
+    /// Starts discovering the masters and connecting to them. [`poll_event`](Self::poll_event)
+    /// reports the outcome.
     pub fn open(&mut self, now: Time) {
         self.close(now);
-        self.begun_at = now;
-        self.look(now);
-        self.rest();
+        self.opened_at = now;
+        self.start_discovery(now);
+        self.update_timer();
     }
 
-    /// Ends all connections. What was asked over them has no replies.
+    /// Closes all connections. Outstanding commands get no reply.
     pub fn close(&mut self, now: Time) {
         self.note_unreachable(now);
         for index in 0..self.servers.len() {
-            if !self.servers[index].is_away() {
+            if !self.servers[index].is_disconnected() {
                 self.servers[index].reset(now);
-                self.wishes.push_back(Wish::Close(id_of(index)));
+                self.actions.push_back(Wish::Close(id_of(index)));
             }
         }
         self.stage = Stage::Closed;
         self.commands.clear();
-        self.answers.clear();
-        (self.prefix, self.event, self.wants_map) = (None, None, false);
+        self.replies.clear();
+        (self.prefix, self.event, self.is_map_stale) = (None, None, false);
         self.tracking.clear();
-        self.is_restless = true;
-        self.rest();
+        self.is_timer_stale = true;
+        self.update_timer();
     }
 
-    /// Takes what the session has written, and says how much of it. So long locks may live that a server has `forgotten`.
-    pub fn write(&mut self, now: Time, bytes: &[u8], forgotten: Forgotten) -> usize {
+    /// Routes the commands in `bytes`. Returns the number of bytes accepted, which is zero if the
+    /// router is not open or a server has a backlog.
+    ///
+    /// `quarantine_policy` determines how long a server that may have lost locks is quarantined.
+    pub fn write(&mut self, now: Time, bytes: &[u8], quarantine_policy: Forgotten) -> usize {
         if self.stage != Stage::Open || self.is_full() {
             return 0;
         }
-        self.forgotten = forgotten;
+        self.quarantine_policy = quarantine_policy;
         self.commands.add(bytes);
         while let Some(number) = self.commands.next() {
             self.route(now, number);
@@ -205,21 +223,25 @@ impl Cluster {
         bytes.len()
     }
 
-    /// Replies that were not [heard](Self::heard) yet.
+    /// Returns the replies for the session since the last [`clear_replies`](Self::clear_replies).
+    // @rename replies
     pub fn answers(&self) -> &[u8] {
-        &self.answers
+        &self.replies
     }
 
+    /// Discards the buffered replies after the session has read them.
+    // @rename clear_replies
     pub fn heard(&mut self) {
-        self.answers.clear();
+        self.replies.clear();
     }
 
-    /// Whether there is anything to be heard, or an event.
+    /// Returns `true` if there are replies or an event for the session.
+    // @rename has_output
     pub fn has_told(&self) -> bool {
-        !self.answers.is_empty() || self.event.is_some()
+        !self.replies.is_empty() || self.event.is_some()
     }
 
-    /// Whether the servers take no more for now.
+    /// Returns `true` if a server that is not stalled has too many unwritten bytes.
     fn is_full(&self) -> bool {
         self.servers.iter().any(|server| {
             !server.is_stalled && server.connection.outgoing().len() > UNWRITTEN_BYTES_MAX
@@ -227,62 +249,68 @@ impl Cluster {
     }
 }
 
-// What is to be done, and when.
+// Events, I/O actions and timeouts.
 impl Cluster {
-    /// What became of it. Its answers come before that.
+    /// Takes the pending event. The caller must pass the buffered replies to the session first.
     pub fn poll_event(&mut self) -> Option<Event> {
         self.event.take()
     }
 
-    /// What is to be done with connections, in order.
+    /// Takes the next I/O action. The driver must perform the actions in order.
+    // @rename poll_action
     pub fn poll_wish(&mut self) -> Option<Wish> {
-        self.wishes.pop_front()
+        self.actions.pop_front()
     }
 
-    /// All servers that there may be something to write to.
+    /// Returns the IDs of all known servers.
     pub fn servers(&self) -> impl Iterator<Item = ServerId> + use<> {
         (0..self.servers.len()).map(id_of)
     }
 
+    /// Returns the bytes that the driver has yet to write to `server`.
     pub fn outgoing(&self, server: ServerId) -> &[u8] {
         self.servers[server.index()].connection.outgoing()
     }
 
+    /// Records that the driver has written the first `bytes` of [`outgoing`](Self::outgoing).
     pub fn wrote(&mut self, server: ServerId, bytes: usize) {
         self.servers[server.index()].connection.wrote(bytes);
     }
 
-    /// When to call [`handle_timeout`](Self::handle_timeout) if nothing comes.
+    /// Returns when to call [`handle_timeout`](Self::handle_timeout) next.
     pub fn poll_timeout(&self) -> Option<Time> {
         let stall = self.next_stall().map(|(_, due)| due);
         self.due.into_iter().chain(stall).chain(self.next_replacement()).min()
     }
 }
 
-// What the network did.
+// Transport events.
 impl Cluster {
+    /// Starts the handshake with a server whose transport has connected.
     pub fn handle_connected(&mut self, server: ServerId) {
         let server = &mut self.servers[server.index()];
         if let State::Connecting { since } = server.connection.state() {
-            server.greet(since, &self.settings.greeting);
+            server.start_handshake(since, &self.settings.greeting);
         }
     }
 
+    /// Handles a closed connection or a failed connection attempt.
     pub fn handle_disconnected(&mut self, now: Time, server: ServerId, error: NodeError) {
-        if !self.servers[server.index()].is_away() {
+        if !self.servers[server.index()].is_disconnected() {
             self.failed(now, server, error);
         }
         self.advance(now);
     }
 
+    /// Processes bytes that were read from `server`.
     pub fn handle_input(&mut self, now: Time, server: ServerId, bytes: &[u8]) {
         let from = &mut self.servers[server.index()];
-        if from.is_away() {
+        if from.is_disconnected() {
             return;
         }
         let mut result = from.connection.feed(bytes);
-        while result.is_ok() && !self.servers[server.index()].is_away() {
-            match self.next(now, server) {
+        while result.is_ok() && !self.servers[server.index()].is_disconnected() {
+            match self.process_message(now, server) {
                 Ok(true) => {}
                 Ok(false) => break,
                 Err(error) => result = Err(error),
@@ -294,8 +322,8 @@ impl Cluster {
         self.advance(now);
     }
 
-    /// Sees to one thing that a server has said. Says whether there was one.
-    fn next(&mut self, now: Time, id: ServerId) -> Result<bool, NodeError> {
+    /// Processes one buffered message from a server. Returns `false` if more bytes are needed.
+    fn process_message(&mut self, now: Time, id: ServerId) -> Result<bool, NodeError> {
         let server = &mut self.servers[id.index()];
         let Some(input) = server.connection.next(now)? else {
             return Ok(false);
@@ -305,28 +333,28 @@ impl Cluster {
             Input::Handshake(Progress::Waiting | Progress::Again) => {}
             Input::Handshake(Progress::Done) => {
                 server.error = None;
-                self.greeted(now, id);
+                self.handle_ready(now, id);
             }
-            Input::Push(push) => self.commands.forward_push(push.raw(), &mut self.answers),
+            Input::Push(push) => self.commands.forward_push(push.raw(), &mut self.replies),
             Input::Reply { entry: None, .. } => {
                 server.connection.pop();
                 return Err(ProtocolError::Unasked.into());
             }
-            Input::Reply { reply, entry: Some(entry), handshake } => match entry.asked {
-                Asked::Courtesy => server.complete_oldest(now),
-                Asked::Probe(step) => {
+            Input::Reply { reply, entry: Some(entry), handshake } => match entry.purpose {
+                Purpose::Discard => server.complete_oldest(now),
+                Purpose::Probe(step) => {
                     server.probe.findings.read(step, reply, handshake)?;
                     server.complete_oldest(now);
                     if step == Step::Time {
                         self.probed(now, id)?;
                     }
                 }
-                Asked::Map(asked_at) => {
+                Purpose::Map(requested_at) => {
                     let shards = shards(reply, &server.endpoint);
                     server.complete_oldest(now);
-                    self.heed_map(now, Word { by: id, asked_at }, shards)?;
+                    self.apply_map(now, Witness { by: id, requested_at }, shards)?;
                 }
-                Asked::Command(number) => {
+                Purpose::Command(number) => {
                     let answer = Answer::read(reply, &server.endpoint);
                     server.complete_oldest(now);
                     self.answered(now, number, answer);
@@ -337,9 +365,9 @@ impl Cluster {
     }
 }
 
-// Getters.
+// Statistics.
 impl Cluster {
-    /// How often one of its masters was seen to have been restarted, or replaced.
+    /// Returns the number of observed restarts and replacements of masters.
     pub fn restarts(&self) -> u64 {
         self.restarts + self.servers.iter().map(|server| server.history.restarts).sum::<u64>()
     }
@@ -349,5 +377,6 @@ fn id_of(index: usize) -> ServerId {
     ServerId::at(index).unwrap_or(ServerId::NONE)
 }
 
-/// Some hundred commands. What comes behind them stays with the session, which knows what to make of that.
+/// The backlog at one server, a few hundred commands, above which the router accepts no more.
+/// Further commands stay in the session, which has its own limit.
 const UNWRITTEN_BYTES_MAX: usize = 1 << 16;

@@ -1,8 +1,9 @@
-//! Sends probes and applies their results.
+//! Schedules and sends probes, which read a master's role and failover marker, and applies their
+//! results.
 
 use std::{mem, ops::RangeInclusive};
 
-use super::{Cluster, ids::ServerId, server::Asked};
+use super::{Cluster, ids::ServerId, server::Purpose};
 use crate::{
     error::NodeError,
     redlock::{
@@ -23,10 +24,11 @@ pub(super) struct Probe {
     pub(super) stores_record: bool,
     /// Send time of the probe in flight, and the slot of its keys.
     pub(super) in_flight: Option<(Time, Option<u16>)>,
-    /// The earliest send time that satisfies all requests.
+    /// The time at or after which a probe must have been sent to satisfy all requests for one.
     pub(super) needed_since: Option<Time>,
+    /// The keys that probes read, or `None` if the server has no usable slot for them.
     pub(super) keys: Option<Keys>,
-    /// The slots in which the keys were redirected.
+    /// The slots in which a probe was redirected, and which are therefore avoided for its keys.
     pub(super) migrating: Vec<u16>,
 }
 
@@ -42,6 +44,8 @@ impl Probe {
         self.choose_keys(slots, marker);
     }
 
+    /// Chooses the probe's keys in slots that are not known to be migrating. New keys invalidate
+    /// the last result.
     pub(super) fn choose_keys(&mut self, slots: &[RangeInclusive<u16>], marker: Option<&[u8]>) {
         let slots = self.migrating.iter().fold(slots.to_vec(), |left, slot| without(&left, *slot));
         let marker = marker.filter(|_| self.migrating.len() < MIGRATING_SLOTS_MAX);
@@ -51,10 +55,12 @@ impl Probe {
         }
     }
 
+    /// Returns `true` if a probe with the current keys has completed.
     pub(super) fn has_read_record(&self) -> bool {
         self.keys.is_some() && self.last.is_some()
     }
 
+    /// Returns `true` if no probe is in flight and the last one is missing or too old.
     pub(super) fn is_due(&self) -> bool {
         let is_current = self.last.as_ref().is_some_and(|(at, _)| Some(*at) >= self.needed_since);
         self.in_flight.is_none() && !is_current
@@ -66,23 +72,23 @@ impl Cluster {
     /// its quarantine starts only when its marker is written.
     pub(super) fn send_probe(&mut self, now: Time, id: ServerId) {
         let server = &mut self.servers[id.index()];
-        let is_needed = server.is_greeted || server.probe.needed_since.is_some();
+        let is_needed = server.has_master_handshake || server.probe.needed_since.is_some();
         if !(server.is_ready() && is_needed && server.probe.is_due()) {
             return;
         }
         let keys = server.probe.keys.take();
         server.probe.in_flight = Some((now, keys.as_ref().map(|keys| slot_of(&keys.marker))));
         let reads_marker = !server.history.has_marker || server.probe.last.is_none();
-        probe::commands(keys.as_ref(), reads_marker, |step, words| {
-            server.send(now, Asked::Probe(step), words);
+        probe::commands(keys.as_ref(), reads_marker, |step, args| {
+            server.send(now, Purpose::Probe(step), args);
         });
         server.probe.keys = keys;
-        self.is_restless = true;
+        self.is_timer_stale = true;
     }
 
-    /// Applies a complete probe. An inconclusive one leaves the next probe due.
+    /// Applies the replies to a completed probe. After an inconclusive probe, another one is due.
     pub(super) fn probed(&mut self, now: Time, id: ServerId) -> Result<(), NodeError> {
-        self.is_restless = true;
+        self.is_timer_stale = true;
         let is_open = self.is_open();
         let server = &mut self.servers[id.index()];
         let mut findings = mem::take(&mut server.probe.findings);
@@ -94,7 +100,7 @@ impl Cluster {
                 return Err(error);
             }
             server.probe.last = Some((sent_at, Err(error)));
-            self.want_map(now);
+            self.mark_map_stale(now);
             return Ok(());
         }
         server.probe.last = None;
@@ -139,8 +145,8 @@ impl Cluster {
         let key = server.probe.keys.as_ref().and_then(|keys| keys.record.clone());
         let key = key.filter(|_| server.is_ready());
         if let Some((key, value)) = key.zip(server.history.value_to_store(self.latest_failover)) {
-            server.send(now, Asked::Courtesy, &[b"SET", &key, value.as_bytes()]);
-            self.is_restless = true;
+            server.send(now, Purpose::Discard, &[b"SET", &key, value.as_bytes()]);
+            self.is_timer_stale = true;
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Each command's way: to the master that has its key, on from there if that says so, and its reply back.
+//! Sends each command to the master that owns its key, follows redirections and returns the reply.
 
 use std::{io, time::Duration};
 
@@ -7,11 +7,11 @@ use smallvec::SmallVec;
 
 use super::{
     Cluster, Stage,
-    commands::{Place, Route},
-    ids::{Number, ServerId, Word},
-    server::{Asked, Server},
+    commands::{Route, Status},
+    ids::{CommandNumber, ServerId, Witness},
+    parse::{Effect, ParsedCommand, Target, is_refusal},
+    server::{Purpose, Server},
     trust::Verdict,
-    words::{Effect, Target, Words, is_refusal},
 };
 use crate::{
     error::NodeError,
@@ -29,70 +29,75 @@ use crate::{
     types::time::Time,
 };
 
+/// A server's response to one of the session's commands.
 #[derive(Debug)]
 pub(super) enum Answer {
-    SentOn(Redirection),
-    /// As it goes to the session.
-    Said(SmallVec<[u8; 64]>),
+    /// A `MOVED`, `ASK` or `TRYAGAIN` error.
+    Redirected(Redirection),
+    /// Any other reply, encoded for the session.
+    Reply(SmallVec<[u8; 64]>),
 }
 
 impl Answer {
-    /// Who has said an error stands behind it.
+    /// Classifies a reply from the server `by`. An error gets the server's endpoint appended.
     pub(super) fn read(reply: Reply<'_>, by: &Endpoint) -> Self {
         let (Kind::Error(text) | Kind::BulkError(text)) = reply.kind() else {
-            return Self::Said(SmallVec::from_slice(reply.raw()));
+            return Self::Reply(SmallVec::from_slice(reply.raw()));
         };
         if let Some(redirection) = Redirection::read(text, by) {
-            return Self::SentOn(redirection);
+            return Self::Redirected(redirection);
         }
         let by = format!(" [{by}]\r\n");
-        Self::Said([b"-", unwrapped(text), by.as_bytes()].into_iter().flatten().copied().collect())
+        Self::Reply([b"-", unwrapped(text), by.as_bytes()].into_iter().flatten().copied().collect())
     }
 }
 
-// On their way out.
+// Sending commands.
 impl Cluster {
-    /// Sends a new command to whom it is for.
-    pub(super) fn route(&mut self, now: Time, number: Number) {
+    /// Sends a newly parsed command to its destination, or queues or rejects it.
+    pub(super) fn route(&mut self, now: Time, number: CommandNumber) {
         let target = self.commands.get(number).target;
         match target {
-            Target::Next => self.prefix = Some(number),
+            Target::WithNext => self.prefix = Some(number),
             Target::All => self.send_to_all(now, number),
-            Target::Cache => self.load_script(now, number),
-            Target::Apart => {
-                let why = apart(self.commands.bytes(number));
-                self.not_sent(now, number, &why);
+            Target::ScriptCache => self.load_script(now, number),
+            Target::CrossSlot => {
+                let reason = cross_slot_error(self.commands.bytes(number));
+                self.not_sent(now, number, &reason);
             }
             Target::Slot(slot) if self.commands.waits_for_another(number, slot) => {
                 self.drop_prefix();
-                self.stray(number, Place::Behind);
+                self.detour(number, Status::Queued);
             }
             Target::Slot(slot) => self.send_to_owner(now, number, slot),
         }
     }
 
-    fn send_to_all(&mut self, now: Time, number: Number) {
+    /// Sends a command to every connected server. A `CLIENT TRACKING` command is also kept for
+    /// servers that connect later.
+    fn send_to_all(&mut self, now: Time, number: CommandNumber) {
         let bytes = self.commands.bytes(number);
         if bytes.windows(TRACKING.len()).any(|window| window == TRACKING) {
             self.tracking = bytes.to_vec();
         }
         let mut count = 0;
         for server in self.servers.iter_mut().filter(|server| server.is_ready()) {
-            server.ask(now, Asked::Command(number), bytes);
+            server.send_encoded(now, Purpose::Command(number), bytes);
             count += 1;
         }
-        self.commands.get(number).place = Place::SentTo(count);
+        self.commands.get(number).status = Status::Broadcast(count);
         if count == 0 {
             self.end_broadcast(now, number);
         }
     }
 
     /// Settles a command for all servers with the replies received so far.
-    pub(super) fn end_broadcast(&mut self, now: Time, number: Number) {
+    pub(super) fn end_broadcast(&mut self, now: Time, number: CommandNumber) {
         let reply = self.commands.take_reply(number);
         if !reply.is_empty() {
             self.settle(now, number, &reply);
-        } else if Words::read(self.commands.bytes(number)).is_some_and(|it| it.is_setting()) {
+        } else if ParsedCommand::read(self.commands.bytes(number)).is_some_and(|it| it.is_setting())
+        {
             // A server applies the setting when it catches up or reconnects.
             self.settle(now, number, b"+OK\r\n");
         } else {
@@ -101,110 +106,126 @@ impl Cluster {
     }
 
     /// Loads a script on every connected server. The `EVAL` fallback covers any that misses it.
-    fn load_script(&mut self, now: Time, number: Number) {
+    fn load_script(&mut self, now: Time, number: CommandNumber) {
         for server in self.servers.iter_mut().filter(|server| server.is_ready()) {
-            server.ask(now, Asked::Courtesy, self.commands.bytes(number));
+            server.send_encoded(now, Purpose::Discard, self.commands.bytes(number));
         }
-        self.is_restless = true;
+        self.is_timer_stale = true;
         self.settle(now, number, b"$0\r\n\r\n");
     }
 
-    fn send_to_owner(&mut self, now: Time, number: Number, slot: u16) {
+    /// Sends a command to the owner of `slot`, or rejects it if the slot has none.
+    fn send_to_owner(&mut self, now: Time, number: CommandNumber, slot: u16) {
         match self.owner(slot) {
             Some(owner) => self.send(number, Route { slot, owner, importer: None, sent_at: now }),
             None => {
-                self.want_map(now);
-                self.not_sent(now, number, &away(format!("no master has slot {slot}")));
+                self.mark_map_stale(now);
+                self.not_sent(now, number, &unavailable(format!("no master has slot {slot}")));
             }
         }
     }
 
-    /// Sends a command along a route, at once or as soon as the server can be used.
-    fn send(&mut self, number: Number, route: Route) {
+    /// Sends a command along `route`. If the server is unavailable, parks the command if the server
+    /// may become available in time, and otherwise rejects it.
+    fn send(&mut self, number: CommandNumber, route: Route) {
         let (now, to, effect) = (route.sent_at, route.server(), self.commands.get(number).effect);
-        let fit = self.is_fit(to, effect);
-        let fit = fit.and_then(|()| self.prepare(route, effect).map_err(|why| (None, why)));
-        if let Err((until, why)) = fit {
+        let available = self.check_available(to, effect);
+        let available =
+            available.and_then(|()| self.prepare(route, effect).map_err(|reason| (None, reason)));
+        if let Err((until, reason)) = available {
             self.drop_prefix();
-            let asked_by = route.importer.map(|_| route.owner);
+            let redirected_by = route.importer.map(|_| route.owner);
             return match until.filter(|until| now < *until) {
-                Some(until) => self.stray(number, Place::Parked { server: to, asked_by, until }),
-                None => self.not_sent(now, number, &why),
+                Some(until) => {
+                    self.detour(number, Status::Parked { server: to, redirected_by, until })
+                }
+                None => self.not_sent(now, number, &reason),
             };
         }
         let server = &mut self.servers[to.index()];
         if route.importer.is_some() {
-            server.send(now, Asked::Courtesy, &[b"ASKING"]);
+            server.send(now, Purpose::Discard, &[b"ASKING"]);
         } else if let Some(prefix) = self.prefix.take() {
-            server.ask(now, Asked::Command(prefix), self.commands.bytes(prefix));
-            self.commands.get(prefix).place = Place::SentTo(1);
+            server.send_encoded(now, Purpose::Command(prefix), self.commands.bytes(prefix));
+            self.commands.get(prefix).status = Status::Broadcast(1);
         }
-        server.ask(now, Asked::Command(number), self.commands.bytes(number));
-        self.commands.get(number).place = Place::Sent(route);
+        server.send_encoded(now, Purpose::Command(number), self.commands.bytes(number));
+        self.commands.get(number).status = Status::Sent(route);
     }
 
-    /// Whether a server can be sent a command now, which may take a lock. If not, why, and until when that may change.
-    fn is_fit(&self, id: ServerId, effect: Effect) -> Result<(), (Option<Time>, NodeError)> {
-        let patience = self.settings.patience;
-        let Server { ref connection, disconnected_at, is_greeted, is_stalled, .. } =
+    /// Checks that a command with this `effect` can be sent to a server now.
+    ///
+    /// The error holds the time until which waiting is worthwhile, if any, and the reason.
+    fn check_available(
+        &self,
+        id: ServerId,
+        effect: Effect,
+    ) -> Result<(), (Option<Time>, NodeError)> {
+        let node_timeout = self.settings.patience;
+        let Server { ref connection, disconnected_at, has_master_handshake, is_stalled, .. } =
             self.servers[id.index()];
         match connection.state() {
             State::Ready => {}
             State::Connecting { since } | State::Handshaking { since } => {
-                return Err((Some(since.after(patience)), self.why_away(id)));
+                return Err((Some(since.after(node_timeout)), self.unavailable_error(id)));
             }
-            // Another one may be in its place, if nobody was asked since.
+            // A slot map newer than the disconnect may name a replacement, so wait for one.
             State::Disconnected { .. } => {
-                let until =
-                    (self.map_at < disconnected_at).then(|| disconnected_at.after(patience));
-                return Err((until, self.why_away(id)));
+                let until = (self.map_received_at < disconnected_at)
+                    .then(|| disconnected_at.after(node_timeout));
+                return Err((until, self.unavailable_error(id)));
             }
         }
-        if effect != Effect::Takes {
+        if effect != Effect::Acquires {
             return Ok(());
         }
         if is_stalled {
-            return Err((None, away(format!("{} is not replying", self.endpoint(id)))));
+            return Err((None, unavailable(format!("{} is not replying", self.endpoint(id)))));
         }
-        // It is about to be, unless it owes answers.
-        if !is_greeted && self.servers[id.index()].is_master() {
-            return Err((Some(self.map_at.after(patience)), self.why_away(id)));
+        // A new master repeats the handshake as soon as it has no outstanding replies.
+        if !has_master_handshake && self.servers[id.index()].is_master() {
+            return Err((
+                Some(self.map_received_at.after(node_timeout)),
+                self.unavailable_error(id),
+            ));
         }
         Ok(())
     }
 
-    /// What was to go out with a command that does not go out now would be about another one. It was a courtesy.
+    /// Answers a held `CLIENT CACHING` command without sending it, because the command that it
+    /// applies to is not being sent now. It would otherwise apply to a different command.
     fn drop_prefix(&mut self) {
         if let Some(prefix) = self.prefix.take() {
-            self.commands.settle(prefix, b"+OK\r\n", &mut self.answers);
+            self.commands.settle(prefix, b"+OK\r\n", &mut self.replies);
         }
     }
 
-    /// It is not with the master that has its slot.
-    fn stray(&mut self, number: Number, place: Place) {
-        self.commands.get(number).place = place;
-        self.commands.set_astray(number, true);
-        self.is_restless = true;
+    /// Gives a command a waiting `status` and makes later commands of its slot wait for it.
+    fn detour(&mut self, number: CommandNumber, status: Status) {
+        self.commands.get(number).status = status;
+        self.commands.set_detoured(number, true);
+        self.is_timer_stale = true;
     }
 
-    /// No server was told anything of it.
-    pub(super) fn not_sent(&mut self, now: Time, number: Number, why: &NodeError) {
+    /// Answers a command with an error that marks it as not executed, so that it is safe to retry.
+    pub(super) fn not_sent(&mut self, now: Time, number: CommandNumber, reason: &NodeError) {
         let mut reply = BytesMut::new();
-        router_error::not_sent(&mut reply, why);
+        router_error::not_sent(&mut reply, reason);
         self.settle(now, number, &reply);
     }
 }
 
-// On their way back.
+// Handling replies.
 impl Cluster {
-    pub(super) fn answered(&mut self, now: Time, number: Number, answer: Answer) {
+    /// Handles a server's response to one of the session's commands.
+    pub(super) fn answered(&mut self, now: Time, number: CommandNumber, answer: Answer) {
         let command = self.commands.get(number);
         let effect = command.effect;
-        match (command.place, answer) {
-            (Place::Sent(route), Answer::Said(reply)) => {
+        match (command.status, answer) {
+            (Status::Sent(route), Answer::Reply(reply)) => {
                 // A refused acquire is judged too, to report a quarantine instead of contention.
                 let is_harmless = match effect {
-                    Effect::Takes => reply.starts_with(b"-"),
+                    Effect::Acquires => reply.starts_with(b"-"),
                     Effect::Keeps => is_refusal(&reply),
                     Effect::None => true,
                 };
@@ -214,34 +235,35 @@ impl Cluster {
                 match self.verdict(route, effect, now) {
                     Verdict::Counts => self.settle(now, number, &reply),
                     Verdict::Pending(..) => self.commands.hold(now, number, route, &reply),
-                    Verdict::Rejected(why) => self.reject(now, number, &why),
+                    Verdict::Rejected(reason) => self.reject(now, number, &reason),
                 }
             }
-            (Place::Sent(route), Answer::SentOn(mut redirection)) => {
+            (Status::Sent(route), Answer::Redirected(mut redirection)) => {
                 match self.resolve(route.server(), &mut redirection) {
                     Ok(()) => self.follow(now, route, number, redirection),
-                    Err(why) => {
-                        self.want_map(now);
-                        self.not_sent(now, number, &why);
+                    Err(reason) => {
+                        self.mark_map_stale(now);
+                        self.not_sent(now, number, &reason);
                     }
                 }
             }
             (_, answer) => {
-                let said = match answer {
-                    Answer::Said(reply) => reply,
-                    Answer::SentOn(_) => SmallVec::from_slice(b"-ERR sent on\r\n"),
+                let reply = match answer {
+                    Answer::Reply(reply) => reply,
+                    Answer::Redirected(_) => SmallVec::from_slice(b"-ERR sent on\r\n"),
                 };
-                if let Some(reply) = self.commands.said_by_one(number, &said) {
+                if let Some(reply) = self.commands.record_broadcast_reply(number, &reply) {
                     self.settle(now, number, &reply);
                 }
             }
         }
     }
 
-    /// Answers a command that was sent with the reason why it does not count.
-    pub(super) fn reject(&mut self, now: Time, number: Number, why: &NodeError) {
+    /// Answers a command that was sent to a server with an error that explains why its result does
+    /// not count.
+    pub(super) fn reject(&mut self, now: Time, number: CommandNumber, reason: &NodeError) {
         let mut reply = BytesMut::new();
-        router_error::done(&mut reply, why);
+        router_error::done(&mut reply, reason);
         self.settle(now, number, &reply);
     }
 
@@ -254,82 +276,85 @@ impl Cluster {
         to.resolve(self.endpoint(by), masters.map(|server| &server.endpoint))
     }
 
-    /// Once for each reason: a slot that moves does so for a moment.
-    fn follow(&mut self, now: Time, route: Route, number: Number, redirection: Redirection) {
+    /// Follows a redirection. Each kind is followed only once per command, because a slot normally
+    /// moves only briefly. `TRYAGAIN` allows one more `ASK`.
+    fn follow(&mut self, now: Time, route: Route, number: CommandNumber, redirection: Redirection) {
         let (by, Route { slot, sent_at, .. }) = (route.server(), route);
         let is_owner = self.owner(slot) == Some(by);
         if let Redirection::Ask(to) | Redirection::Moved(to) = &redirection {
             let to = self.server_at(now, to);
-            self.named(to, Word { by, asked_at: sent_at });
+            self.record_witness(to, Witness { by, requested_at: sent_at });
             if is_owner && matches!(redirection, Redirection::Moved(_)) {
                 self.moved(now, slot, to);
             }
         }
-        // Its release is on its way, and would come first.
+        // A later command on the key, such as its release, was already sent and would run first.
         if self.commands.get(number).effect != Effect::None && self.commands.is_overtaken(number) {
-            return self.give_back(now, number, &redirection);
+            return self.abort_redirect(now, number, &redirection);
         }
         // Before Redis 7, `ASK` means only that some key is missing. A replaced master may still
         // have the lock, while the importer got the slot from a promoted replica that lost it.
         let is_split = is_owner
             && matches!(redirection, Redirection::Ask(_))
-            && Words::read(self.commands.bytes(number)).is_some_and(|it| it.creates_several_keys());
+            && ParsedCommand::read(self.commands.bytes(number))
+                .is_some_and(|it| it.creates_several_keys());
         let redirection = if is_split { Redirection::TryAgain } else { redirection };
         let command = self.commands.get(number);
         match redirection {
-            Redirection::Ask(ref to) if is_owner && !command.was_asked => {
-                command.was_asked = true;
+            Redirection::Ask(ref to) if is_owner && !command.followed_ask => {
+                command.followed_ask = true;
                 let to = self.server_at(now, to);
-                self.commands.set_astray(number, true);
+                self.commands.set_detoured(number, true);
                 self.send(number, Route { slot, owner: by, importer: Some(to), sent_at: now });
             }
             Redirection::TryAgain if !command.was_retried => {
-                (command.was_retried, command.was_asked) = (true, false);
-                self.stray(number, Place::Paused(now.after(RETRY_PAUSE)));
+                (command.was_retried, command.followed_ask) = (true, false);
+                self.detour(number, Status::Paused(now.after(RETRY_DELAY)));
             }
-            // What somebody says who has the slot no more is old: the master that has it knows.
-            Redirection::Ask(_) | Redirection::Moved(_) if !command.was_moved => {
-                command.was_moved = true;
+            // The sender does not own the slot, or no longer does, so retry at the current owner.
+            Redirection::Ask(_) | Redirection::Moved(_) if !command.followed_moved => {
+                command.followed_moved = true;
                 self.send_again(now, number, slot);
             }
-            _ => self.give_back(now, number, &redirection),
+            _ => self.abort_redirect(now, number, &redirection),
         }
     }
 
-    /// It was sent on too often. Nobody has done it, and somebody will another time.
-    fn give_back(&mut self, now: Time, number: Number, redirection: &Redirection) {
-        self.want_map(now);
-        let why = match redirection {
+    /// Stops following redirections for a command and reports it as not executed.
+    fn abort_redirect(&mut self, now: Time, number: CommandNumber, redirection: &Redirection) {
+        self.mark_map_stale(now);
+        let reason = match redirection {
             Redirection::Ask(to) | Redirection::Moved(to) => format!("its slot is moving to {to}"),
             Redirection::TryAgain => SPLIT_KEYS.into(),
         };
-        self.not_sent(now, number, &away(why));
+        self.not_sent(now, number, &unavailable(reason));
     }
 
-    pub(super) fn settle(&mut self, now: Time, number: Number, reply: &[u8]) {
+    /// Records the final reply to a command and sends the commands that were waiting for it.
+    pub(super) fn settle(&mut self, now: Time, number: CommandNumber, reply: &[u8]) {
         let command = self.commands.get(number);
-        let (target, was_astray) = (command.target, command.is_astray);
-        self.commands.settle(number, reply, &mut self.answers);
-        if let (Target::Slot(slot), true) = (target, was_astray) {
-            self.let_go_on(now, slot);
+        let (target, was_detoured) = (command.target, command.is_detoured);
+        self.commands.settle(number, reply, &mut self.replies);
+        if let (Target::Slot(slot), true) = (target, was_detoured) {
+            self.send_queued(now, slot);
         }
     }
 
-    /// Sends those of a slot that have waited for one, as far as they do not wait for another.
-    pub(super) fn let_go_on(&mut self, now: Time, slot: u16) {
-        while let Some(number) = self.commands.next_behind(slot) {
-            self.commands.set_astray(number, false);
+    /// Sends the queued commands for `slot` that no longer wait for an earlier command.
+    pub(super) fn send_queued(&mut self, now: Time, slot: u16) {
+        while let Some(number) = self.commands.next_queued(slot) {
+            self.commands.set_detoured(number, false);
             self.send_to_owner(now, number, slot);
         }
     }
 }
 
-// When something is due.
+// Resending waiting commands.
 impl Cluster {
-    /// Sends what has waited for a server, or for a moment, as far as there is nothing more to wait for.
+    /// Retries all parked commands, and the paused commands whose delay has passed.
     pub(super) fn send_waiting(&mut self, now: Time) {
         for number in self.commands.numbers() {
-            if !self.commands.has_astray() {
+            if !self.commands.has_detoured() {
                 return;
             }
             let Some(command) = self.commands.find(number) else {
@@ -338,64 +363,67 @@ impl Cluster {
             let Target::Slot(slot) = command.target else {
                 continue;
             };
-            match command.place {
-                Place::Parked { server, asked_by: Some(owner), .. } => {
+            match command.status {
+                Status::Parked { server, redirected_by: Some(owner), .. } => {
                     self.send(number, Route { slot, owner, importer: Some(server), sent_at: now });
                 }
-                Place::Parked { .. } => self.send_again(now, number, slot),
-                Place::Paused(until) if until <= now => self.send_again(now, number, slot),
+                Status::Parked { .. } => self.send_again(now, number, slot),
+                Status::Paused(until) if until <= now => self.send_again(now, number, slot),
                 _ => {}
             }
         }
     }
 
-    /// Sends a command that has waited, and those behind it.
-    fn send_again(&mut self, now: Time, number: Number, slot: u16) {
-        self.commands.set_astray(number, false);
+    /// Sends a command to the current owner of `slot`, followed by the commands queued after it.
+    fn send_again(&mut self, now: Time, number: CommandNumber, slot: u16) {
+        self.commands.set_detoured(number, false);
         self.send_to_owner(now, number, slot);
-        self.let_go_on(now, slot);
+        self.send_queued(now, slot);
     }
 
-    /// When the next command that waits is to be looked at.
+    /// Returns the earliest time at which a parked or paused command is due.
     pub(super) fn next_waiting(&self) -> Option<Time> {
-        let at = |place| match place {
-            Place::Parked { until, .. } | Place::Paused(until) => Some(until),
+        let at = |status| match status {
+            Status::Parked { until, .. } | Status::Paused(until) => Some(until),
             _ => None,
         };
-        self.commands.has_astray().then(|| self.commands.places().filter_map(at).min())?
+        self.commands.has_detoured().then(|| self.commands.statuses().filter_map(at).min())?
     }
 
-    pub(super) fn why_away(&self, id: ServerId) -> NodeError {
+    /// Returns the error for a server that is not ready, with its endpoint and last failure.
+    pub(super) fn unavailable_error(&self, id: ServerId) -> NodeError {
         let Server { endpoint, error, .. } = &self.servers[id.index()];
-        let why = error.as_ref().map_or_else(|| "still connecting".into(), ToString::to_string);
-        away(format!("{endpoint}: {why}"))
+        let reason = error.as_ref().map_or_else(|| "still connecting".into(), ToString::to_string);
+        unavailable(format!("{endpoint}: {reason}"))
     }
 
     fn endpoint(&self, id: ServerId) -> &Endpoint {
         &self.servers[id.index()].endpoint
     }
 
-    /// Whether commands are taken.
+    /// Returns `true` if the router accepts commands.
     pub(super) fn is_open(&self) -> bool {
         self.stage == Stage::Open
     }
 }
 
-pub(super) fn away(why: String) -> NodeError {
-    io::Error::new(io::ErrorKind::NotConnected, why).into()
+/// Returns a `NotConnected` error with the given message.
+pub(super) fn unavailable(reason: String) -> NodeError {
+    io::Error::new(io::ErrorKind::NotConnected, reason).into()
 }
 
-/// The error for a command that no server of a cluster can do.
-fn apart(command: &[u8]) -> NodeError {
-    let words = Words::read(command);
-    let keys = words.iter().flat_map(|words| words.keys());
+/// Returns the error for a command whose keys are in different slots.
+fn cross_slot_error(command: &[u8]) -> NodeError {
+    let parsed = ParsedCommand::read(command);
+    let keys = parsed.iter().flat_map(|parsed| parsed.keys());
     let keys: Vec<_> = keys.map(|key| format!("\"{}\"", key.escape_ascii())).collect();
     let text = format!("{} are in different slots of the cluster", keys.join(" and "));
     NodeError::Config(text.into())
 }
 
-/// Longer than a few keys take to move. All replies behind it wait as long.
-const RETRY_PAUSE: Duration = Duration::from_millis(5);
+/// The delay before retrying after `TRYAGAIN`. It is long enough for a few keys to migrate, and
+/// short because it also delays all later replies.
+const RETRY_DELAY: Duration = Duration::from_millis(5);
 
 const SPLIT_KEYS: &str = "its slot is moving, which blocks fenced and multi-resource locks; \
     wait for the migration to end, or finish a stuck one with redis-cli --cluster fix";

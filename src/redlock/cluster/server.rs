@@ -1,4 +1,4 @@
-//! One server of a cluster: a connection that is made and greeted, and what is asked over it.
+//! The router's state for one server of a cluster.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -6,7 +6,7 @@ use bytes::BytesMut;
 
 use super::{
     history::History,
-    ids::{Number, ServerId},
+    ids::{CommandNumber, ServerId},
     probing::Probe,
 };
 use crate::{
@@ -27,62 +27,72 @@ use crate::{
     types::time::Time,
 };
 
+/// One server of a cluster, with its connection, slots and health.
 #[derive(Debug)]
 pub(super) struct Server {
     pub(super) endpoint: Endpoint,
-    /// What it has as a master. None, and it is one that we were sent to, or that is asked for the map.
+    /// The slots that the server owns. Empty for a seed or redirection target that is not known to
+    /// be a master.
     pub(super) slots: Vec<RangeInclusive<u16>>,
     pub(super) connection: Connection<Expected>,
     /// When the last connection ended.
     pub(super) disconnected_at: Time,
-    /// When others were last asked who said that it is a master.
-    pub(super) named_at: Option<Time>,
-    /// Whether it was greeted as a master, on a key of its own.
-    pub(super) is_greeted: bool,
-    /// Why it was not reached the last time. `None` once it was.
+    /// The send time of the latest request in reply to which another server named this one as a
+    /// master. A cluster's only master may name itself.
+    pub(super) witnessed_at: Option<Time>,
+    /// Whether this connection has started a handshake as a master, which probes permissions on a
+    /// key in the server's slots.
+    pub(super) has_master_handshake: bool,
+    /// The error that ended the last connection. Cleared by a successful handshake and at the start
+    /// of discovery.
     pub(super) error: Option<NodeError>,
-    /// Whether it has timed out, or failed twice in a row. The router does not wait for it then.
+    /// Whether the server has timed out or failed twice in a row. The router does not wait for an
+    /// unreachable server.
     pub(super) is_unreachable: bool,
     /// Whether a command was abandoned and no reply has arrived since.
     pub(super) is_stalled: bool,
     pub(super) history: History,
     pub(super) probe: Probe,
     pub(super) survey: Option<Survey>,
-    /// When its slot map was last requested for a survey.
+    /// When the server's own slot map was last requested for a survey.
     pub(super) surveyed_at: Option<Time>,
-    /// When it last replied, or was sent a command while idle.
+    /// When the server last replied to a command, or was sent one while idle.
     active_at: Time,
-    /// When it last replied.
+    /// When the last message from the server arrived.
     pub(super) replied_at: Time,
     /// Period in which the connection is replaced if it is silent. Cleared by any reply.
     pub(super) replace_during: Option<Range<Time>>,
 }
 
-/// A pending update of one master's slot record.
+/// A pending update of one master's slot record. It completes once all masters have been probed for
+/// failovers.
 #[derive(Debug)]
 pub(super) struct Survey {
     /// The slots that the master reported as its own.
     pub(super) slots: Vec<RangeInclusive<u16>>,
-    /// All masters in that report.
+    /// All masters in the slot map that started the survey.
     pub(super) masters: Vec<ServerId>,
     pub(super) started_at: Time,
 }
 
-/// What its next reply is to.
+/// The reason for which a command was sent to a server, which determines how its reply is used.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Asked {
-    Command(Number),
+pub(super) enum Purpose {
+    /// A command from the session.
+    Command(CommandNumber),
     /// A command whose reply is discarded.
-    Courtesy,
-    /// For the map, at that time.
+    Discard,
+    /// A request for the slot map, sent at the given time.
     Map(Time),
+    /// One step of a probe.
     Probe(Step),
 }
 
+/// An entry in a server's queue of unanswered commands.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Expected {
-    pub(super) asked: Asked,
-    /// Where in the connection's stream the command ends.
+    pub(super) purpose: Purpose,
+    /// The offset in the outgoing stream at which the command ends.
     end: u64,
 }
 
@@ -99,8 +109,8 @@ impl Server {
             slots: Vec::new(),
             connection: Connection::new(handshake, LIMITS, Time::from_nanos(0)),
             disconnected_at: Time::from_nanos(0),
-            named_at: None,
-            is_greeted: false,
+            witnessed_at: None,
+            has_master_handshake: false,
             error: None,
             is_unreachable: false,
             is_stalled: false,
@@ -118,7 +128,7 @@ impl Server {
         !self.slots.is_empty()
     }
 
-    pub(super) fn is_away(&self) -> bool {
+    pub(super) fn is_disconnected(&self) -> bool {
         self.connection.is_disconnected()
     }
 
@@ -126,30 +136,30 @@ impl Server {
         self.connection.is_ready()
     }
 
-    /// Whether nobody knows of it any more.
-    pub(super) fn is_forgotten(&self) -> bool {
-        self.is_away() && !self.is_master()
+    /// Returns `true` if the server is disconnected and owns no slots, so its entry may be reused.
+    pub(super) fn is_reusable(&self) -> bool {
+        self.is_disconnected() && !self.is_master()
     }
 
-    /// Whether it owes no answer.
+    /// Returns `true` if no reply is outstanding.
     pub(super) fn is_idle(&self) -> bool {
         self.connection.pending().is_empty()
     }
 
-    /// Returns since when a reply has been outstanding without any arriving.
+    /// Returns the time since which the server has been silent with a reply outstanding.
     pub(super) fn silent_since(&self) -> Option<Time> {
         (!self.is_idle()).then_some(self.active_at)
     }
 
-    /// Returns when the silence began that the router must time out. The session times out its
-    /// own commands.
+    /// Returns the start of the server's silence if the oldest unanswered command is the router's
+    /// own or was abandoned. The session times out its other commands itself.
     pub(super) fn awaited_since(&self) -> Option<Time> {
-        let is_routers = !matches!(self.connection.pending().front()?.asked, Asked::Command(_));
+        let is_routers = !matches!(self.connection.pending().front()?.purpose, Purpose::Command(_));
         is_routers.then_some(self.active_at)
     }
 
-    /// Restarts the silence if the driver has not written the oldest command yet.
-    pub(super) fn excuse_unwritten(&mut self, now: Time) {
+    /// Restarts the silence timer if the driver has not fully written the oldest command yet.
+    pub(super) fn restart_silence_if_unwritten(&mut self, now: Time) {
         if !self.is_idle() && self.connection.answerable().is_none() {
             self.active_at = self.active_at.max(now);
         }
@@ -158,35 +168,40 @@ impl Server {
     /// Returns `true` if one of the session's commands is outstanding or was abandoned.
     pub(super) fn has_unanswered_command(&self) -> bool {
         self.is_stalled
-            || self.connection.pending().iter().any(|it| matches!(it.asked, Asked::Command(_)))
+            || self.connection.pending().iter().any(|it| matches!(it.purpose, Purpose::Command(_)))
     }
 
-    pub(super) fn owes(&self, number: Number) -> bool {
-        self.connection.pending().iter().any(|expected| expected.asked == Asked::Command(number))
+    /// Returns `true` if the server's reply to the session's command `number` is outstanding.
+    pub(super) fn awaits_reply(&self, number: CommandNumber) -> bool {
+        self.connection
+            .pending()
+            .iter()
+            .any(|expected| expected.purpose == Purpose::Command(number))
     }
 
-    /// Discards the reply to a command when it arrives.
-    pub(super) fn abandon(&mut self, number: Number) {
-        let asked = Asked::Command(number);
-        if let Some(expected) = self.connection.find_mut(|it| it.asked == asked) {
-            (expected.asked, self.is_stalled) = (Asked::Courtesy, true);
+    /// Arranges for the outstanding reply to command `number`, if any, to be discarded, and marks
+    /// the server as stalled.
+    pub(super) fn abandon(&mut self, number: CommandNumber) {
+        let purpose = Purpose::Command(number);
+        if let Some(expected) = self.connection.find_mut(|it| it.purpose == purpose) {
+            (expected.purpose, self.is_stalled) = (Purpose::Discard, true);
         }
     }
 
-    /// Since when it has owed us the map, if it does.
-    pub(super) fn owes_map_since(&self) -> Option<Time> {
-        self.connection.pending().iter().find_map(|expected| match expected.asked {
-            Asked::Map(asked_at) => Some(asked_at),
+    /// Returns the send time of the oldest unanswered slot map request.
+    pub(super) fn map_pending_since(&self) -> Option<Time> {
+        self.connection.pending().iter().find_map(|expected| match expected.purpose {
+            Purpose::Map(requested_at) => Some(requested_at),
             _ => None,
         })
     }
 
-    /// Whether it can say what it knows of the others, and is not being asked.
-    pub(super) fn may_be_asked(&self) -> bool {
-        self.is_ready() && self.owes_map_since().is_none()
+    /// Returns `true` if the server is ready and has no unanswered slot map request.
+    pub(super) fn can_request_map(&self) -> bool {
+        self.is_ready() && self.map_pending_since().is_none()
     }
 
-    /// Since when it is being connected to, if it is.
+    /// Returns the start time of the connection attempt or handshake in progress.
     pub(super) fn connecting_since(&self) -> Option<Time> {
         match self.connection.state() {
             State::Connecting { since } | State::Handshaking { since } => Some(since),
@@ -195,32 +210,34 @@ impl Server {
     }
 
     /// Starts the handshake, which on a master tests the user's permissions on a key.
-    pub(super) fn greet(&mut self, since: Time, greeting: &Greeting) {
-        self.is_greeted = self.is_master();
-        let key = greeting.nobodys_key.as_ref().and_then(|key| name_in(&self.slots, key));
+    pub(super) fn start_handshake(&mut self, since: Time, config: &Greeting) {
+        self.has_master_handshake = self.is_master();
+        let key = config.nobodys_key.as_ref().and_then(|key| name_in(&self.slots, key));
         self.connection.handshake_mut().set_keys(key, None);
-        self.probe.set_slots(&self.slots, greeting.marker.as_deref());
+        self.probe.set_slots(&self.slots, config.marker.as_deref());
         self.connection.start_handshake(since);
     }
 
-    pub(super) fn ask(&mut self, now: Time, asked: Asked, bytes: &[u8]) {
-        self.expect(now, asked, |out| out.extend_from_slice(bytes));
+    /// Queues a command that is already encoded.
+    pub(super) fn send_encoded(&mut self, now: Time, purpose: Purpose, bytes: &[u8]) {
+        self.expect(now, purpose, |out| out.extend_from_slice(bytes));
     }
 
     /// Encodes and queues one of the router's own commands.
-    pub(super) fn send(&mut self, now: Time, asked: Asked, words: &[&[u8]]) {
-        self.expect(now, asked, |out| command(out, words));
+    pub(super) fn send(&mut self, now: Time, purpose: Purpose, args: &[&[u8]]) {
+        self.expect(now, purpose, |out| command(out, args));
     }
 
+    /// Queues a request for the slot map.
     pub(super) fn request_map(&mut self, now: Time) {
-        self.send(now, Asked::Map(now), QUESTION);
+        self.send(now, Purpose::Map(now), QUESTION);
     }
 
-    fn expect(&mut self, now: Time, asked: Asked, encode: impl FnOnce(&mut BytesMut)) {
+    fn expect(&mut self, now: Time, purpose: Purpose, encode: impl FnOnce(&mut BytesMut)) {
         if self.is_idle() {
             self.active_at = now;
         }
-        self.connection.send(encode, |offsets| Expected { asked, end: offsets.end });
+        self.connection.send(encode, |offsets| Expected { purpose, end: offsets.end });
     }
 
     /// Removes the oldest command from the queue after its reply has arrived.
@@ -229,17 +246,18 @@ impl Server {
         (self.active_at, self.is_stalled) = (now, false);
     }
 
-    /// Resets the backoff after a successful probe.
+    /// Resets the backoff and marks the server as reachable after a successful probe.
     pub(super) fn succeeded(&mut self) {
         self.connection.backoff_mut().record_success();
         self.is_unreachable = false;
     }
 
-    /// The connection is over, or could not be made. Says whether it took commands with it.
+    /// Records a closed connection or a failed attempt. Returns `true` if any of the session's
+    /// commands was unanswered.
     pub(super) fn failed(&mut self, now: Time, error: NodeError) -> bool {
         let error = self.connection.diagnose(error);
-        let is_owed = |expected: &Expected| matches!(expected.asked, Asked::Command(_));
-        let is_in_doubt = self.connection.pending().iter().any(is_owed);
+        let is_from_session = |expected: &Expected| matches!(expected.purpose, Purpose::Command(_));
+        let is_in_doubt = self.connection.pending().iter().any(is_from_session);
         self.reset(now);
         let backoff = self.connection.backoff_mut();
         self.is_unreachable |= backoff.has_failed() || matches!(error, NodeError::Timeout);
@@ -248,12 +266,12 @@ impl Server {
         is_in_doubt
     }
 
-    /// There is no connection, and nothing against another one.
+    /// Discards the connection's state and schedules a reconnect, without counting a failure.
     pub(super) fn reset(&mut self, now: Time) {
         let delay = self.connection.backoff_mut().jittered_delay(now);
         self.connection.close(now.after(delay));
         self.disconnected_at = now;
-        (self.is_greeted, self.is_stalled) = (false, false);
+        (self.has_master_handshake, self.is_stalled) = (false, false);
         (self.probe, self.survey, self.surveyed_at) = (Probe::default(), None, None);
     }
 }

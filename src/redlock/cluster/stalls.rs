@@ -4,7 +4,10 @@
 //! three quarters of the node timeout, the router answers it with an error. The connection stays
 //! open, so a release still follows the abandoned acquire.
 
-use super::{Cluster, commands::Place, ids::Number, routing::away, trust::Verdict, words::Effect};
+use super::{
+    Cluster, commands::Status, ids::CommandNumber, parse::Effect, routing::unavailable,
+    trust::Verdict,
+};
 use crate::{error::NodeError, redlock::connection::session::IDLE_MIN, types::time::Time};
 
 impl Cluster {
@@ -30,49 +33,50 @@ impl Cluster {
     }
 
     /// Returns the oldest command and the time at which to abandon it, if there is such a time.
-    pub(super) fn next_stall(&self) -> Option<(Number, Time)> {
-        let (number, place) = self.commands.oldest()?;
-        let patience = self.settings.patience;
-        let since = match place {
-            Place::Held(_, answered_at) if !self.commands.is_blocked() => answered_at,
+    pub(super) fn next_stall(&self) -> Option<(CommandNumber, Time)> {
+        let (number, status) = self.commands.oldest()?;
+        let node_timeout = self.settings.patience;
+        let since = match status {
+            Status::Held(_, answered_at) if !self.commands.is_blocked() => answered_at,
             _ if !self.commands.is_blocked() => return None,
-            Place::Held(route, _) => route.sent_at,
-            Place::Parked { server, until, .. } => {
+            Status::Held(route, _) => route.sent_at,
+            Status::Parked { server, until, .. } => {
                 if self.servers[server.index()].is_unreachable {
-                    return Some((number, until.before(patience)));
+                    return Some((number, until.before(node_timeout)));
                 }
-                until.before(patience)
+                until.before(node_timeout)
             }
-            Place::Sent(route) => self.servers[route.server().index()].silent_since()?,
-            Place::SentTo(_) => {
-                let owing = self.servers.iter().filter(|server| server.owes(number));
-                owing.filter_map(|server| server.silent_since()).max()?
+            Status::Sent(route) => self.servers[route.server().index()].silent_since()?,
+            Status::Broadcast(_) => {
+                let awaited = self.servers.iter().filter(|server| server.awaits_reply(number));
+                awaited.filter_map(|server| server.silent_since()).max()?
             }
-            Place::Answered | Place::Behind | Place::Paused(_) | Place::Unsent => return None,
+            Status::Answered | Status::Queued | Status::Paused(_) | Status::Unsent => return None,
         };
-        Some((number, since.after(patience - patience / 4)))
+        Some((number, since.after(node_timeout - node_timeout / 4)))
     }
 
-    /// Answers every command that has held up the others for too long.
+    /// Answers with an error every command that has held up later replies for too long, and every
+    /// reply that has awaited its verdict for too long.
     pub(super) fn abandon_stalled(&mut self, now: Time) {
         while let Some((number, _)) = self.next_stall().filter(|(_, due)| *due <= now) {
             self.servers.iter_mut().for_each(|server| server.abandon(number));
             let command = self.commands.get(number);
-            match (command.place, command.effect) {
-                (Place::Held(route, answered_at), effect) => {
-                    let why = match self.verdict(route, effect, answered_at) {
-                        Verdict::Pending(id, missing) => away(self.describe(id, missing)),
-                        Verdict::Rejected(why) => why,
+            match (command.status, command.effect) {
+                (Status::Held(route, answered_at), effect) => {
+                    let reason = match self.verdict(route, effect, answered_at) {
+                        Verdict::Pending(id, missing) => unavailable(self.describe(id, missing)),
+                        Verdict::Rejected(reason) => reason,
                         Verdict::Counts => NodeError::Timeout,
                     };
-                    self.reject(now, number, &why);
+                    self.reject(now, number, &reason);
                 }
-                (Place::Parked { server, .. }, _) => {
-                    self.not_sent(now, number, &self.why_away(server));
+                (Status::Parked { server, .. }, _) => {
+                    self.not_sent(now, number, &self.unavailable_error(server));
                 }
                 // Reported as not sent, so that the engine retries a release.
-                (Place::Sent(_), Effect::None) => self.not_sent(now, number, &NodeError::Timeout),
-                (Place::SentTo(_), _) => self.end_broadcast(now, number),
+                (Status::Sent(_), Effect::None) => self.not_sent(now, number, &NodeError::Timeout),
+                (Status::Broadcast(_), _) => self.end_broadcast(now, number),
                 _ => self.reject(now, number, &NodeError::Timeout),
             }
         }

@@ -1,14 +1,15 @@
 //! Keeps slot records current, so that a quarantine follows a slot that migrates.
 //!
-//! A slot that is missing from its owner's record may have come from any master. A survey probes
-//! them all, and the slot inherits the latest failover found. Only the owner's own slot map starts
-//! a survey, because the maps of other servers lag behind.
+//! Each master stores a slot record, which lists its slots and the failovers that they inherited. A
+//! slot that is missing from its owner's record may have come from any master. A survey probes all
+//! masters, and the slot inherits the latest failover found. Only the owner's own slot map starts a
+//! survey, because the maps of other servers lag behind.
 
 use super::{Cluster, history::Moment, ids::ServerId, server::Survey, trust::PROBE_VALIDITY};
 use crate::types::time::Time;
 
 impl Cluster {
-    /// Requests a survey if a master's record disagrees with the slot map.
+    /// Requests a survey if a master's stored slot record disagrees with the slot map.
     pub(super) fn reconcile_record(&mut self, now: Time, id: ServerId) {
         let server = &self.servers[id.index()];
         if server.probe.has_read_record() && !server.history.lists_exactly(&server.slots) {
@@ -20,14 +21,15 @@ impl Cluster {
     /// Requests a server's own slot map, unless it was requested for a survey after `since`.
     pub(super) fn request_survey(&mut self, now: Time, id: ServerId, since: Time) {
         let server = &mut self.servers[id.index()];
-        if server.survey.is_none() && server.surveyed_at < Some(since) && server.may_be_asked() {
+        if server.survey.is_none() && server.surveyed_at < Some(since) && server.can_request_map() {
             server.surveyed_at = Some(now);
             server.request_map(now);
-            self.is_restless = true;
+            self.is_timer_stale = true;
         }
     }
 
-    /// Starts a survey if the slot map that `id` has just returned disagrees with its record.
+    /// Starts a survey if the slot map that the server `id` has just returned disagrees with that
+    /// server's slot record.
     pub(super) fn start_survey(&mut self, now: Time, id: ServerId) {
         let server = &self.servers[id.index()];
         let is_current = server.history.lists_exactly(&server.slots);

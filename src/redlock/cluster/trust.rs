@@ -16,10 +16,10 @@ use std::time::Duration;
 
 use super::{
     Cluster,
-    commands::{Place, Route},
+    commands::{Route, Status},
     history::Moment,
-    ids::{Number, ServerId},
-    words::Effect,
+    ids::{CommandNumber, ServerId},
+    parse::Effect,
 };
 use crate::{
     config::RestartGuard,
@@ -31,17 +31,24 @@ use crate::{
     types::time::Time,
 };
 
+/// The decision on whether a reply counts as a vote.
 pub(super) enum Verdict {
+    /// The reply is passed to the session.
     Counts,
     /// Evidence about this server is missing.
     Pending(ServerId, Missing),
+    /// The reply is replaced with this error.
     Rejected(NodeError),
 }
 
+/// The kind of evidence that a verdict is waiting for.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Missing {
+    /// A recent probe of the server.
     Probe,
+    /// An entry for the slot in its owner's slot record.
     SlotHistory,
+    /// A recent report from another master that the server is a master.
     Witness,
 }
 
@@ -50,10 +57,10 @@ impl Cluster {
     pub(super) fn verdict(&self, route: Route, effect: Effect, answered_at: Time) -> Verdict {
         for id in route.servers() {
             let server = &self.servers[id.index()];
-            if server.is_away() {
-                return Verdict::Rejected(self.why_away(id));
+            if server.is_disconnected() {
+                return Verdict::Rejected(self.unavailable_error(id));
             }
-            if server.named_at.is_none_or(|at| answered_at.since(at) >= LEFT_WITHIN) {
+            if server.witnessed_at.is_none_or(|at| answered_at.since(at) >= LEFT_WITHIN) {
                 return Verdict::Pending(id, Missing::Witness);
             }
             match &server.probe.last {
@@ -83,12 +90,12 @@ impl Cluster {
         for id in route.servers() {
             let server = &mut self.servers[id.index()];
             server.probe.request_since(now.before(PROBE_VALIDITY / 2));
-            if server.named_at.is_none_or(|at| now.since(at) > WITNESS_INTERVAL) {
-                self.want_map(now);
+            if server.witnessed_at.is_none_or(|at| now.since(at) > WITNESS_INTERVAL) {
+                self.mark_map_stale(now);
             }
         }
         // An extension is always sent, so that the key survives the quarantine.
-        let failover = self.known_failover(route).filter(|_| effect == Effect::Takes);
+        let failover = self.known_failover(route).filter(|_| effect == Effect::Acquires);
         self.quarantine(failover, effect, now).map_or(Ok(()), Err)
     }
 
@@ -102,11 +109,12 @@ impl Cluster {
         }
     }
 
-    fn review(&mut self, now: Time, number: Number) {
+    /// Settles one held reply if it has a verdict, and otherwise requests the missing evidence.
+    fn review(&mut self, now: Time, number: CommandNumber) {
         let Some(command) = self.commands.find(number) else {
             return;
         };
-        let (Place::Held(route, answered_at), effect) = (command.place, command.effect) else {
+        let (Status::Held(route, answered_at), effect) = (command.status, command.effect) else {
             return;
         };
         match self.verdict(route, effect, answered_at) {
@@ -114,14 +122,14 @@ impl Cluster {
                 let reply = self.commands.take_reply(number);
                 self.settle(now, number, &reply);
             }
-            Verdict::Rejected(why) => self.reject(now, number, &why),
+            Verdict::Rejected(reason) => self.reject(now, number, &reason),
             Verdict::Pending(id, Missing::Probe) => {
                 self.servers[id.index()].probe.request_since(route.sent_at);
             }
             Verdict::Pending(id, Missing::SlotHistory) => {
                 self.request_survey(now, id, route.sent_at);
             }
-            Verdict::Pending(_, Missing::Witness) => self.want_map(now),
+            Verdict::Pending(_, Missing::Witness) => self.mark_map_stale(now),
         }
     }
 
@@ -138,32 +146,38 @@ impl Cluster {
     }
 
     /// Returns the longest remaining quarantine of any master or slot.
-    pub fn stays_away(&self, now: Time, forgotten: Forgotten) -> Option<Duration> {
+    // @rename quarantine_remaining
+    pub fn stays_away(&self, now: Time, quarantine_policy: Forgotten) -> Option<Duration> {
         let masters = self.servers.iter().filter(|server| server.is_master());
         let failovers = masters.flat_map(|server| {
             let history = &server.history;
             let assumed = history.assumed_failover.filter(|_| history.has_marker);
             [history.failover, assumed, history.latest_inherited().filter(|_| history.has_marker)]
         });
-        forgotten.stays_away(now, &self.guarded(failovers.max()?, now)?)
+        quarantine_policy.stays_away(now, &self.restart_state(failovers.max()?, now)?)
     }
 
+    /// Returns the latest confirmed failover of the route's servers or of its slot.
     fn known_failover(&self, route: Route) -> Option<Moment> {
         let inherited = self.servers[route.owner.index()].history.inherited(route.slot);
         let own = route.servers().filter_map(|id| self.servers[id.index()].history.failover);
         own.chain(inherited).max()
     }
 
+    /// Returns an error if `failover` disqualifies a command with this `effect` that is sent `at`
+    /// the given time.
     fn quarantine(&self, failover: Option<Moment>, effect: Effect, at: Time) -> Option<NodeError> {
-        let restarts = self.guarded(failover, at)?;
+        let restarts = self.restart_state(failover, at)?;
         if effect == Effect::Keeps {
-            return self.forgotten.doubted(at, &restarts);
+            return self.quarantine_policy.doubted(at, &restarts);
         }
-        let stays_away = self.forgotten.stays_away(at, &restarts)?;
+        let stays_away = self.quarantine_policy.stays_away(at, &restarts)?;
         Some(NodeError::Restarted { stays_away })
     }
 
-    fn guarded(&self, failover: Option<Moment>, at: Time) -> Option<Restarts> {
+    /// Converts a failover to the restart state from which a quarantine is computed. Returns `None`
+    /// if there is no failover or the restart guard is off.
+    fn restart_state(&self, failover: Option<Moment>, at: Time) -> Option<Restarts> {
         let guard = self.settings.restart_guard;
         let failover = failover.filter(|_| guard != RestartGuard::Off)?;
         Some(Restarts::after_failover(guard, failover.age(at), at))
@@ -174,5 +188,6 @@ impl Cluster {
 /// resynchronized and promoted again within this time.
 pub(super) const PROBE_VALIDITY: Duration = Duration::from_millis(500);
 
-/// Less than half of `LEFT_WITHIN`, so that one slot map may be lost.
+/// The age at which the evidence that a server is a master is renewed. It is less than half of
+/// `LEFT_WITHIN`, so that one slot map reply may be lost.
 const WITNESS_INTERVAL: Duration = Duration::from_secs(2);

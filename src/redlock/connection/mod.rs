@@ -102,7 +102,7 @@ impl<E: Pending> Connection<E> {
 
     /// Queues the handshake on a new transport, or repeats it on an idle connection.
     pub(crate) fn start_handshake(&mut self, since: Time) {
-        self.handshake.greet(self.outbox.end());
+        self.handshake.start(self.outbox.end());
         self.state = State::Handshaking { since };
     }
 
@@ -125,7 +125,7 @@ impl<E: Pending> Connection<E> {
     /// that it sends on the next attempt.
     pub(crate) fn diagnose(&mut self, error: NodeError) -> NodeError {
         match self.state {
-            State::Handshaking { .. } => self.handshake.broke_off(error),
+            State::Handshaking { .. } => self.handshake.interrupted(error),
             _ => error,
         }
     }
@@ -224,9 +224,12 @@ impl<E: Pending> Connection<E> {
         let progress = self.handshake.reply(reply, self.outbox.unwritten().len())?;
         match progress {
             Progress::Waiting => {}
-            Progress::Again => self.handshake.greet(self.outbox.end()),
+            Progress::Again => self.handshake.start(self.outbox.end()),
             Progress::Done => {
-                self.handshake.unfit().filter(|_| self.requires_locks).map_or(Ok(()), Err)?;
+                self.handshake
+                    .unusable_reason()
+                    .filter(|_| self.requires_locks)
+                    .map_or(Ok(()), Err)?;
                 self.backoff.record_ready(now);
                 self.state = State::Ready;
             }

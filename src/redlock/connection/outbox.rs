@@ -1,13 +1,16 @@
-//! Bytes on their way out, and how far the node's stream is written.
+//! The buffer of bytes that wait to be written to a connection.
 
 use bytes::{Buf, BytesMut};
 
-/// Invariant: `written` counts from the start of the connection, so that places in its stream never shift.
+/// A write buffer that tracks offsets in the outgoing stream.
+///
+/// Offsets count from the start of the connection, so they stay valid as bytes are written.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     unwritten: BytesMut,
+    /// Number of bytes written since the connection started.
     written: u64,
-    /// Where in the stream the memory was last empty.
+    /// The stream offset at which the buffer was last empty.
     empty_at: u64,
 }
 
@@ -16,12 +19,12 @@ impl Outbox {
         &self.unwritten
     }
 
-    /// For what is to go out next.
+    /// Returns the buffer to which new commands are appended.
     pub(super) fn end(&mut self) -> &mut BytesMut {
         &mut self.unwritten
     }
 
-    /// Where in the stream the next byte will stand.
+    /// Returns the stream offset that the next appended byte will have.
     pub(super) fn position(&self) -> u64 {
         self.written + len(self.unwritten.len())
     }
@@ -30,6 +33,7 @@ impl Outbox {
         self.written
     }
 
+    /// Removes the first `bytes` from the buffer after the driver has written them.
     pub(super) fn wrote(&mut self, bytes: usize) {
         self.written += len(bytes);
         if bytes == self.unwritten.len() {
@@ -39,13 +43,14 @@ impl Outbox {
         }
     }
 
-    /// For a new connection. What was to go out is gone, as if it were written.
+    /// Discards the unwritten bytes and restarts the offsets at zero for a new connection.
     pub(super) fn reset(&mut self) {
         self.wrote(self.unwritten.len());
         (self.written, self.empty_at) = (0, 0);
     }
 
-    /// All is written. Keeps the memory for what comes next, unless it may be more than what comes can need.
+    /// Empties the fully written buffer. Keeps the allocation unless it may have grown beyond
+    /// [`KEPT_BYTES_MAX`].
     fn clear(&mut self) {
         self.unwritten.clear();
         if self.written - self.empty_at > KEPT_BYTES_MAX {
@@ -59,14 +64,16 @@ fn len(bytes: usize) -> u64 {
     u64::try_from(bytes).unwrap_or(u64::MAX)
 }
 
-/// A busy turn writes some 30 KiB. Only a node that did not read for a while has ever had so much more to come.
+/// The largest burst after which the buffer's allocation is kept. A busy loop iteration writes
+/// about 30 KiB, so only a node that stopped reading causes a larger one.
 const KEPT_BYTES_MAX: u64 = 1 << 18;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Writes so much in pieces, and says how much memory is kept.
+    /// Queues `bytes` bytes and writes them `piece` bytes at a time. Returns the retained capacity,
+    /// rounded down to a power of two.
     fn write(outbox: &mut Outbox, bytes: usize, piece: usize) -> usize {
         outbox.end().resize(bytes, 0);
         while let len @ 1.. = outbox.unwritten().len() {
@@ -80,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn it_keeps_the_memory_for_a_busy_turn_and_not_for_a_node_that_did_not_read() {
+    fn allocation_is_kept_after_a_normal_burst_and_freed_after_a_backlog() {
         let outbox = &mut Outbox::default();
         for piece in [usize::MAX, 10_000, 1] {
             assert_eq!(write(outbox, 30 << 10, piece), 1 << 14, "written by {piece}");
@@ -92,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn places_in_the_stream_do_not_shift() {
+    fn stream_offsets_survive_partial_writes() {
         let outbox = &mut Outbox::default();
         outbox.end().extend_from_slice(b"0123456789");
         outbox.wrote(4);

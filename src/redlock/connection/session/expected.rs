@@ -1,7 +1,9 @@
-//! The replies that a connection owes, first in first out: the rule that everything rests on.
+//! The entries of a session's reply queue, and the interpretation of each reply.
 //!
-//! A command whose attempt is over stays in the queue, and its reply is consumed when it comes; a reply that does not
-//! fit its place ends the connection. A mis-credited `+OK` would be a second holder.
+//! Replies are matched to commands strictly in order. A command stays in the queue after its
+//! attempt has ended, and its reply is consumed on arrival. A reply that is invalid for its command
+//! closes the connection, because a `+OK` matched to the wrong command could give a lock two
+//! holders.
 
 use crate::{
     error::{NodeError, ProtocolError},
@@ -23,55 +25,62 @@ use crate::{
     types::time::Time,
 };
 
-/// What a reply is credited to.
+/// The identity of a lock command, used to apply its reply to the right lease.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Command {
     pub lease: LeaseId,
     pub kind: Lock,
     pub verb: Verb,
-    /// Tells a lease's extensions from one another.
+    /// A counter that distinguishes successive extensions of one lease.
     pub round: u32,
 }
 
-/// What a reply can be to.
+/// The reason for which a command was sent, which determines how its reply is read.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
+// @rename Purpose
 pub enum Asked {
+    /// A command that acts on a lock.
     Command(Command),
-    /// `AUTH`, on a connection that is in use.
+    /// `AUTH` with new credentials on a connection that is already ready.
     Login,
     /// A permission probe.
     Permission(Permission),
-    /// How long the key of a refused request has to live.
-    Remaining(Question),
-    /// To keep a script, which it has for the next command.
-    Load,
-    /// To remember what is read, so that such a question is a subscription too.
+    /// `PTTL` for the key that blocks a waiter.
+    Ttl(Question),
+    /// `SCRIPT LOAD` for the script that the next command calls.
+    ScriptLoad,
+    /// `CLIENT TRACKING` or `CLIENT CACHING`, which make a TTL query subscribe to its key.
     Tracking,
-    /// Whether others have left word that they wait for a lock, which this stands for.
-    Word(u64),
-    /// Whether those who keep this request out are readers.
-    Who(RequestId),
-    /// To keep such word, of this request.
-    KeepWord(RequestId),
+    /// Deletion of a lock's contention marker. The number identifies the lock.
+    TakeContentionMarker(u64),
+    /// A read that checks whether readers hold the key that blocks this request.
+    ReaderProbe(RequestId),
+    /// Creation of the contention marker on behalf of this request.
+    SetContentionMarker(RequestId),
 }
 
-/// On whose behalf, and after which of its attempts.
+/// The request that sent a TTL query, and the attempt after which it did.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
+// @rename TtlQuery
 pub struct Question {
     pub request: RequestId,
     pub attempt: u32,
 }
 
+/// An entry in a session's queue of unanswered commands.
 #[derive(Clone, Copy, Debug)]
 pub struct Expected {
+    /// The reason for which the command was sent.
+    // @rename purpose
     pub asked: Asked,
-    /// How it was said. After an `EVAL` there is no other way.
+    /// The form in which the command was sent. `EVAL` is the last fallback.
     pub by: By,
-    /// Where in the connection's stream the command starts and ends.
+    /// The offset in the outgoing stream at which the command starts.
     pub(super) start: u64,
+    /// The offset in the outgoing stream at which the command ends.
     pub(super) end: u64,
-    /// A node that has not answered by then is taken for dead.
-    pub(super) overdue: Time,
+    /// The time at which the connection is considered dead if the reply has not arrived.
+    pub(super) deadline: Time,
 }
 
 impl Pending for Expected {
@@ -81,13 +90,14 @@ impl Pending for Expected {
 }
 
 impl Expected {
-    /// Whether any of it can have reached the node, of whose stream `written` bytes were written.
+    /// Returns `true` if any part of the command may have reached the node, given that `written`
+    /// bytes were written to the connection.
     pub fn was_sent(&self, written: u64) -> bool {
         self.start < written
     }
 
-    /// What a reply means to what was asked.
-    pub(super) fn answered(&self, reply: Reply<'_>) -> Result<Output, ProtocolError> {
+    /// Interprets the reply to this command. Fails if the command cannot have such a reply.
+    pub(super) fn interpret(&self, reply: Reply<'_>) -> Result<Output, ProtocolError> {
         Ok(match self.asked {
             Asked::Command(command) => {
                 let ballot = ballot(command.kind, command.verb, self.by, reply)?;
@@ -97,64 +107,68 @@ impl Expected {
             Asked::Permission(permission) => {
                 Output::Permission { permission, is_denied: acl::denies(permission, reply)? }
             }
-            Asked::Remaining(question) => {
+            Asked::Ttl(question) => {
                 Output::Remaining { question, remaining: notification::remaining(reply)? }
             }
-            // Where it is not kept it is sent again with the command.
-            Asked::Load => match reply.kind() {
+            // A failed load is harmless, because the command falls back to `EVAL`.
+            Asked::ScriptLoad => match reply.kind() {
                 Kind::Bulk(_) | Kind::Error(_) => Output::Word(None),
                 _ => return Err(ProtocolError::UnexpectedReply),
             },
             Asked::Tracking => Output::Tracking { is_refused: !notification::tells(reply)? },
-            Asked::Word(mark) => Output::Word(contention_marker::taken(reply)?.then_some(mark)),
-            Asked::Who(request) => {
+            Asked::TakeContentionMarker(lock) => {
+                Output::Word(contention_marker::taken(reply)?.then_some(lock))
+            }
+            Asked::ReaderProbe(request) => {
                 Output::Readers(notification::is_shared(reply)?.then_some(request))
             }
-            Asked::KeepWord(request) => {
+            Asked::SetContentionMarker(request) => {
                 Output::WordKept(contention_marker::left(reply)?.then_some(request))
             }
         })
     }
 }
 
-/// What came of input.
+/// An event that a session produces from the server's input.
 #[derive(Debug)]
 pub enum Output {
-    Answer {
-        command: Command,
-        by: By,
-        ballot: Ballot,
-    },
-    /// A key that was asked about has changed; `None` is all of them.
+    /// The reply to a lock command.
+    // @rename Reply
+    Answer { command: Command, by: By, ballot: Ballot },
+    /// A notification that a tracked key has changed. `None` means that any key may have changed.
     Invalidated(Option<Box<[u8]>>),
-    /// The server has taken other credentials, or says why not.
+    /// The result of logging in with new credentials.
     Login(Result<(), NodeError>),
     /// The result of a permission probe; `is_denied` is `None` if it was inconclusive.
-    Permission {
-        permission: Permission,
-        is_denied: Option<bool>,
-    },
-    /// Whom readers keep out, if it is they.
+    Permission { permission: Permission, is_denied: Option<bool> },
+    /// The result of a reader probe: the request, if readers hold the key that blocks it.
+    // @rename BlockedByReaders
     Readers(Option<RequestId>),
+    /// The handshake has completed.
     Ready,
-    /// A key has so long to live, if it is there and the node says so.
+    /// The reply to a TTL query.
+    // @rename Ttl
     Remaining {
+        /// The request and attempt that sent the query.
+        // @rename query
         question: Question,
         remaining: Remaining,
     },
-    /// The server remembers what is read, or it does not.
-    Tracking {
-        is_refused: bool,
-    },
-    /// What stands for a lock that others wait for in vain, if they have said so.
+    /// The reply to a command that configures key tracking.
+    Tracking { is_refused: bool },
+    /// The identifier of a lock whose contention marker was set, which shows that another client
+    /// waits for it. `None` requires no action.
+    // @rename ContentionMarkerTaken
     Word(Option<u64>),
-    /// Whose word a node keeps, if nobody else's is there.
+    /// The request that has set a contention marker, or `None` if the marker existed already or
+    /// could not be set.
+    // @rename ContentionMarkerSet
     WordKept(Option<RequestId>),
 }
 
-/// The error for a reply that nothing was asked for. An error reply is a server's last word before it hangs
-/// up, and is kept.
-pub(super) fn unasked(reply: Reply<'_>) -> NodeError {
+/// Returns the error for a reply that no command is waiting for. The text of an error reply is
+/// kept, because a server sends one to explain why it closes the connection.
+pub(super) fn unsolicited_error(reply: Reply<'_>) -> NodeError {
     match reply.kind() {
         Kind::Error(text) => NodeError::Server(words(text)),
         _ => ProtocolError::Unasked.into(),

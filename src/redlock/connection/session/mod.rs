@@ -1,6 +1,8 @@
-//! One node's connection, as far as it is bytes: connecting and greeting, what goes out, and whose what comes back is.
+//! The engine's connection to one node.
 //!
-//! Knows no socket. It is told what happened to the transport, and says what to write to it and when to give it up.
+//! A [`Session`] adds lock commands, reply deadlines, parked releases and key tracking to the
+//! connection state machine. It performs no I/O: the engine reports transport events to it, and it
+//! returns the bytes to write and the time of its next timeout.
 mod expected;
 mod parked;
 mod permissions;
@@ -9,7 +11,7 @@ mod tracking;
 
 use std::{collections::VecDeque, time::Duration};
 
-use self::{expected::unasked, parked::Parked, tracking::Tracking};
+use self::{expected::unsolicited_error, parked::Parked, tracking::Tracking};
 pub use self::{
     expected::{Asked, Command, Expected, Output, Question},
     parked::Delivery,
@@ -30,6 +32,7 @@ use crate::{
     types::time::Time,
 };
 
+/// The protocol state of one node, which persists across reconnects.
 #[derive(Debug)]
 pub struct Session {
     connection: Connection<Expected>,
@@ -38,7 +41,7 @@ pub struct Session {
     /// When the current connection attempt times out. It covers the handshake too.
     connect_deadline: Time,
     /// Whether the deadline of the oldest unanswered command has already been extended.
-    is_excused: bool,
+    is_deadline_extended: bool,
     /// When the last reply arrived, or when a command was delivered with no reply outstanding.
     silent_since: Time,
     /// The end offset and send time of the command being timed. As in TCP, one sample at a time is
@@ -46,20 +49,22 @@ pub struct Session {
     timed: Option<(u64, Time)>,
     /// The latest round-trip sample, until the engine takes it.
     round_trip: Option<Duration>,
+    /// The error that ended the last connection, or `Timeout` if none has ended yet.
     last_error: NodeError,
-    ever_ended: bool,
-    /// Whether the credentials were changed behind a greeting's back.
-    is_to_log_in: bool,
+    /// Whether any connection or connection attempt has ended.
+    has_disconnected: bool,
+    /// Whether the credentials changed during the handshake, so that `AUTH` must follow it.
+    needs_login: bool,
     login_error: Option<NodeError>,
-    /// Why this connection is to be ended once all is answered.
+    /// The error with which the connection is closed once all outstanding replies have arrived.
     stale: Option<NodeError>,
     tracking: Tracking,
-    /// The scripts that it was given since it was greeted.
-    given: Vec<Script>,
-    /// Whether several servers are behind it, of which each may fail by itself.
+    /// The scripts loaded on this connection in addition to those of the handshake.
+    loaded_scripts: Vec<Script>,
+    /// Whether the node is a cluster, whose servers can fail independently.
     is_cluster: bool,
-    /// How often it has kept quiet, since it last told, of a key that changed.
-    kept_quiet: u8,
+    /// Number of key changes that the server has failed to notify since its last notification.
+    missed_notifications: u8,
     /// Time of the last input.
     input_at: Time,
     /// Time at which the connection is replaced, unless input arrives first.
@@ -69,42 +74,45 @@ pub struct Session {
 }
 
 impl Session {
-    /// Not connected yet, and due to be.
-    pub fn new(greeting: Greeting, connect_timeout: Duration, now: Time) -> Self {
+    /// Creates a disconnected session whose first connection attempt is due at `now`.
+    pub fn new(config: Greeting, connect_timeout: Duration, now: Time) -> Self {
         Self {
-            connection: Connection::new(Handshake::new(greeting), Limits::default(), now),
+            connection: Connection::new(Handshake::new(config), Limits::default(), now),
             parked: Parked::default(),
             connect_timeout,
             connect_deadline: now,
-            is_excused: false,
+            is_deadline_extended: false,
             silent_since: now,
             timed: None,
             round_trip: None,
             last_error: NodeError::Timeout,
-            ever_ended: false,
-            is_to_log_in: false,
+            has_disconnected: false,
+            needs_login: false,
             login_error: None,
             stale: None,
             tracking: Tracking::default(),
-            given: Vec::new(),
+            loaded_scripts: Vec::new(),
             is_cluster: false,
-            kept_quiet: 0,
+            missed_notifications: 0,
             input_at: now,
             replace_at: None,
             pending_probes: 0,
         }
     }
 
+    /// Returns `true` if the handshake has completed and commands can be sent.
     pub fn is_ready(&self) -> bool {
         self.connection.is_ready()
     }
 
-    /// Backing off: no connection, and none being made.
+    /// Returns `true` if there is no connection and no attempt is in progress.
+    // @rename is_disconnected
     pub fn is_down(&self) -> bool {
         self.connection.is_disconnected()
     }
 
-    /// Whether `bytes` of what it was sent are still to be answered, or too much is kept for it.
+    /// Returns `true` if at least `bytes` of commands are unanswered. If the connection is not
+    /// ready, returns `true` if the queue of parked commands is full.
     pub fn is_full(&self, bytes: u64) -> bool {
         if !self.is_ready() {
             return self.parked.is_full();
@@ -112,11 +120,13 @@ impl Session {
         self.oldest().is_some_and(|first| self.connection.position() - first.start >= bytes)
     }
 
-    /// Whether it has owed an answer for so long, and given none.
+    /// Returns `true` if a reply is outstanding and none has arrived for `node_timeout`.
     pub fn is_silent(&self, now: Time, node_timeout: Duration) -> bool {
         self.is_awaiting() && now.since(self.silent_since) >= node_timeout
     }
 
+    /// Returns `true` if any command is unanswered.
+    // @rename has_pending_replies
     pub fn is_awaiting(&self) -> bool {
         !self.connection.pending().is_empty()
     }
@@ -126,7 +136,8 @@ impl Session {
         self.connection.pending().front()
     }
 
-    /// How long the last command that was timed took to be answered, once.
+    /// Takes the latest round-trip time sample, if there is a new one.
+    // @rename take_round_trip
     pub fn round_trip(&mut self) -> Option<Duration> {
         self.round_trip.take()
     }
@@ -135,32 +146,38 @@ impl Session {
         &self.last_error
     }
 
-    /// Why the last connection ended, if there was one and it did.
+    /// Returns the error that ended the last connection, or `None` if none has ended yet.
+    // @rename disconnect_reason
     pub fn ended_by(&self) -> Option<&NodeError> {
-        (self.ever_ended).then_some(&self.last_error)
+        (self.has_disconnected).then_some(&self.last_error)
     }
 
-    /// Whether the node tells when keys change, as far as it is to be believed.
+    /// Returns `true` if the node can be relied on to send key invalidation notifications.
+    // @rename sends_notifications
     pub fn is_telling(&self) -> bool {
-        let tells = self.connection.handshake().tells() && !self.tracking.is_refused;
-        self.is_ready() && tells && self.kept_quiet < KEPT_QUIET_MAX
+        let is_enabled =
+            self.connection.handshake().supports_tracking() && !self.tracking.is_refused;
+        self.is_ready() && is_enabled && self.missed_notifications < MISSED_NOTIFICATIONS_MAX
     }
 
-    /// It had promised to tell of a key that changed, and has not.
+    /// Records that a tracked key changed without a notification from the server.
+    // @rename record_missed_notification
     pub fn kept_quiet(&mut self) {
-        self.kept_quiet = self.kept_quiet.saturating_add(1);
+        self.missed_notifications = self.missed_notifications.saturating_add(1);
     }
 
-    /// Why the server has refused the credentials that were set last, if it has.
+    /// Returns the error with which the server rejected the latest credentials, if it did.
     pub fn login_error(&self) -> Option<&NodeError> {
         self.login_error.as_ref()
     }
 
+    /// Returns the server's identity as read by the latest handshake.
     pub fn identity(&self) -> &Identity {
         self.connection.handshake().identity()
     }
 
-    /// Which run of its server this connection leads to; empty where it may come to lead to another.
+    /// Returns the identifier of the server run that this connection reaches. It is empty if
+    /// unknown, or if the server behind the connection can change, as with a proxy.
     pub fn run(&self) -> &str {
         self.connection.handshake().run()
     }
@@ -169,9 +186,10 @@ impl Session {
         self.is_cluster
     }
 
-    /// What its server does without a script.
+    /// Returns the compare-and-delete command that the server supports, if any.
+    // @rename compare_delete_support
     pub fn comparing(&self) -> Comparing {
-        self.connection.handshake().comparing()
+        self.connection.handshake().compare_delete_support()
     }
 
     pub fn set_connect_timeout(&mut self, timeout: Duration) {
@@ -179,37 +197,44 @@ impl Session {
     }
 }
 
-// When something is due.
+// Timeouts.
 impl Session {
-    /// When this session next wants something done if nothing comes: to reconnect, or to be given up.
+    /// Returns the next time at which the session needs attention without any input: to reconnect,
+    /// to time out, or to resend parked commands.
     pub fn timeout(&self) -> Option<Time> {
         match self.connection.state() {
             State::Disconnected { retry_at } => Some(retry_at),
             State::Connecting { .. } | State::Handshaking { .. } => Some(self.connect_deadline),
-            State::Ready => match (self.overdue(), self.parked.ask_again_at) {
-                (Some(overdue), Some(again)) => Some(overdue.min(again)),
-                (overdue, again) => overdue.or(again),
+            State::Ready => match (self.reply_deadline(), self.parked.retry_at) {
+                (Some(deadline), Some(retry)) => Some(deadline.min(retry)),
+                (deadline, retry) => deadline.or(retry),
             },
         }
     }
 
+    /// Returns `true` if the time returned by [`timeout`](Self::timeout) has been reached.
     pub fn is_due(&self, now: Time) -> bool {
         self.timeout().is_some_and(|at| at <= now)
     }
 
-    /// Whether nothing is due but to ask again for what was put off.
+    /// Returns `true` if the connection is ready and no reply is overdue. A due timeout then only
+    /// means that parked commands should be resent.
+    // @rename is_responsive
     pub fn is_to_ask_again(&self, now: Time) -> bool {
-        self.is_ready() && self.overdue().is_none_or(|at| at > now)
+        self.is_ready() && self.reply_deadline().is_none_or(|at| at > now)
     }
 
-    /// Waits longer for an answer that is overdue, once, if nobody looked in time.
+    /// Extends the oldest command's deadline if the client checked it late, because the command may
+    /// only just have been written. Each command gets at most one extension.
+    // @rename extend_missed_deadline
     pub fn excuse(&mut self, now: Time) {
-        let Some(first) = self.connection.oldest_mut().filter(|_| !self.is_excused) else {
+        let Some(first) = self.connection.oldest_mut().filter(|_| !self.is_deadline_extended)
+        else {
             return;
         };
-        if let Some(until) = first.overdue.excused(now, self.connect_timeout) {
-            first.overdue = until;
-            self.is_excused = true;
+        if let Some(until) = first.deadline.excused(now, self.connect_timeout) {
+            first.deadline = until;
+            self.is_deadline_extended = true;
         }
     }
 
@@ -236,119 +261,137 @@ impl Session {
         }
     }
 
-    fn overdue(&self) -> Option<Time> {
-        let overdue = self.oldest()?.overdue;
-        Some(self.replace_at.map_or(overdue, |at| at.min(overdue)))
+    /// Returns the time at which the connection is closed unless a reply arrives first.
+    fn reply_deadline(&self) -> Option<Time> {
+        let deadline = self.oldest()?.deadline;
+        Some(self.replace_at.map_or(deadline, |at| at.min(deadline)))
     }
 }
 
-// What becomes of the transport.
+// Transport events.
 impl Session {
+    /// Records the start of a connection attempt and sets its deadline.
+    // @rename start_connecting
     pub fn connecting(&mut self, now: Time) {
         self.connection.start_connecting(now);
         self.connect_deadline = now.after(self.connect_timeout);
     }
 
-    /// Connecting has come a step further. A deadline that has passed by then has passed while nobody was
-    /// looking, and that is not held against the node.
+    /// Records that a connection attempt has completed a step.
+    ///
+    /// If the deadline has passed by then, the client failed to check it in time. That is not the
+    /// node's fault, so the connect timeout restarts.
+    // @rename record_connect_progress
     pub fn progressed(&mut self, now: Time) {
         if self.connect_deadline <= now {
             self.connect_deadline = now.after(self.connect_timeout);
         }
     }
 
-    /// The next connection leads to another server than the ones before.
+    /// Forgets which handshake commands the server supports, because the next connection goes to a
+    /// different server.
+    // @rename forget_server
     pub fn meet_another(&mut self) {
-        self.connection.handshake_mut().meet_another();
+        self.connection.handshake_mut().forget_server();
     }
 
-    /// Sets the master's tenure for the next handshake.
+    /// Sets how long sentinels have named the server as the master, for the next handshake.
     pub fn set_tenure(&mut self, tenure: Duration) {
         self.connection.handshake_mut().set_tenure(tenure);
     }
 
-    /// The transport is up: greet. The deadline for connecting covers the greeting too.
+    /// Starts the handshake on a transport that has just connected. The deadline of the connection
+    /// attempt also covers the handshake.
     pub fn connected(&mut self, now: Time) {
         self.progressed(now);
         if let State::Connecting { since } = self.connection.state() {
-            self.is_to_log_in = false;
+            self.needs_login = false;
             self.login_error = None;
             self.connection.start_handshake(since);
         }
     }
 
-    /// The transport is up, and leads to the servers of a cluster, which are greeted.
-    pub fn greeted(&mut self, now: Time, traits: Traits) {
-        self.connection.handshake_mut().vouch(traits);
+    /// Makes the session ready as a cluster node. The cluster router has already run the handshakes
+    /// and passes their combined results.
+    // @rename cluster_connected
+    pub fn greeted(&mut self, now: Time, capabilities: Traits) {
+        self.connection.handshake_mut().set_capabilities(capabilities);
         self.connection.skip_handshake(now);
         (self.is_cluster, self.login_error) = (true, None);
     }
 
-    /// The connection is over, or was never made. Gives back what was expected of it, and how many bytes of
-    /// its stream were written.
+    /// Resets the session after its connection has closed or an attempt has failed.
+    ///
+    /// Returns the unanswered commands and the number of bytes that were written to the connection.
     pub fn fail(&mut self, error: NodeError, retry_at: Time) -> (VecDeque<Expected>, u64) {
         self.connection.backoff_mut().record_failure();
         self.last_error = error;
-        self.ever_ended = true;
+        self.has_disconnected = true;
         self.stale = None;
         self.replace_at = None;
         self.tracking = Tracking::default();
-        self.given.clear();
+        self.loaded_scripts.clear();
         self.pending_probes = 0;
-        self.kept_quiet = 0;
-        self.parked.ask_again_at = None;
-        (self.timed, self.is_excused) = (None, false);
+        self.missed_notifications = 0;
+        self.parked.retry_at = None;
+        (self.timed, self.is_deadline_extended) = (None, false);
         let written = self.connection.written();
         (self.connection.close(retry_at), written)
     }
 
-    /// Why the connection ended, given what was noticed of it: what the peer had said before is better.
-    pub fn explain(&mut self, noticed: NodeError) -> NodeError {
+    /// Returns the most specific cause of a disconnect that was observed as `observed`. An error
+    /// that the server sent during the handshake takes precedence.
+    // @rename diagnose
+    pub fn explain(&mut self, observed: NodeError) -> NodeError {
         let is_handshaking = matches!(self.connection.state(), State::Handshaking { .. });
-        match self.connection.diagnose(noticed) {
-            // It refused credentials that are no more.
-            NodeError::Auth(_) if is_handshaking && self.is_to_log_in => NodeError::Connecting,
+        match self.connection.diagnose(observed) {
+            // The rejected credentials have been replaced since.
+            NodeError::Auth(_) if is_handshaking && self.needs_login => NodeError::Connecting,
             error => error,
         }
     }
 
-    /// What it may mean that it was given up as nothing came.
-    pub fn explain_silence(&mut self, why: NodeError) {
+    /// Replaces the last error with the more specific `reason` if it was a plain timeout.
+    // @rename set_timeout_reason
+    pub fn explain_silence(&mut self, reason: NodeError) {
         if matches!(self.last_error, NodeError::Timeout) {
-            self.last_error = why;
+            self.last_error = reason;
         }
     }
 
-    /// The span that the next wait before reconnecting is drawn from.
+    /// Returns the shortest and longest delay before reconnecting after `error`.
+    // @rename backoff_range
     pub fn backoff(&mut self, now: Time, error: &NodeError) -> (Duration, Duration) {
-        if std::mem::take(&mut self.is_to_log_in) {
-            return (Duration::ZERO, Duration::ZERO); // It was refused for credentials that are no more.
+        if std::mem::take(&mut self.needs_login) {
+            return (Duration::ZERO, Duration::ZERO); // The credentials have changed since.
         }
         let was_ready = self.is_ready();
         self.connection.backoff_mut().delay_range(now, was_ready, error)
     }
 }
 
-// What goes out.
+// Output.
 impl Session {
-    /// What is to be written to the transport.
+    /// Returns the bytes that the driver has yet to write to the transport.
     pub fn outgoing(&self) -> &[u8] {
         self.connection.outgoing()
     }
 
+    /// Records that the driver has written the first `bytes` of [`outgoing`](Self::outgoing).
     pub fn wrote(&mut self, bytes: usize) {
         self.connection.wrote(bytes);
     }
 }
 
-// What comes in.
+// Input.
 impl Session {
+    /// Buffers bytes that were read from the transport.
     pub fn feed(&mut self, bytes: &[u8]) -> Result<(), NodeError> {
         self.connection.feed(bytes)
     }
 
-    /// The command that the next reply is to, if that says that the node did as asked and nothing else. Most do, and take
-    /// no decoding.
+    /// Consumes the next reply if it is the plain success reply to a lock command, and returns that
+    /// command. This fast path handles most replies by comparing bytes instead of decoding them.
     pub fn next_granted(&mut self, now: Time) -> Option<Command> {
         let Asked::Command(command) = self.connection.answerable()?.asked else {
             return None;
@@ -359,8 +402,9 @@ impl Session {
         Some(command)
     }
 
-    /// What the bytes fed so far amount to, one thing at a time. After an error the session is of no use
-    /// until [`fail`](Self::fail) was called.
+    /// Returns the next event from the buffered input, or `None` if more bytes are needed.
+    ///
+    /// After an error the caller must call [`fail`](Self::fail) before using the session again.
     pub fn next(&mut self, now: Time) -> Result<Option<Output>, NodeError> {
         (self.input_at, self.replace_at) = (now, None);
         if !self.is_awaiting() {
@@ -370,7 +414,8 @@ impl Session {
             let output = match input {
                 Input::Push(push) => {
                     let key = notification::invalidated(push);
-                    self.kept_quiet = if key.is_some() { 0 } else { self.kept_quiet };
+                    self.missed_notifications =
+                        if key.is_some() { 0 } else { self.missed_notifications };
                     key.map(Output::Invalidated)
                 }
                 Input::Handshake(Progress::Waiting) => None,
@@ -379,18 +424,18 @@ impl Session {
                     None
                 }
                 Input::Handshake(Progress::Done) => {
-                    if std::mem::take(&mut self.is_to_log_in) {
+                    if std::mem::take(&mut self.needs_login) {
                         self.log_in(now);
                     }
                     Some(Output::Ready)
                 }
                 Input::Reply { reply, entry, .. } => {
                     // After an invalid reply the entry stays queued, so `fail` reports it.
-                    let output = entry.ok_or_else(|| unasked(reply))?.answered(reply)?;
+                    let output = entry.ok_or_else(|| unsolicited_error(reply))?.interpret(reply)?;
                     self.complete_oldest(now);
                     match &output {
                         Output::Answer { command, ballot, .. } => {
-                            self.judge(now, command.verb, ballot)
+                            self.update_health(now, command.verb, ballot)
                         }
                         Output::Permission { permission, is_denied } => {
                             self.record_probe(*permission, *is_denied);
@@ -415,18 +460,18 @@ impl Session {
         if let Some((_, sent)) = self.timed.take_if(|(timed, _)| Some(*timed) == end) {
             self.round_trip = Some(now.since(sent));
         }
-        self.is_excused = false;
+        self.is_deadline_extended = false;
         self.silent_since = now;
         // The node is responsive, so the next command is not overdue just because it was queued.
         if let Some(next) = self.connection.oldest_mut() {
-            next.overdue = next.overdue.max(now.after(self.connect_timeout));
+            next.deadline = next.deadline.max(now.after(self.connect_timeout));
         }
     }
 
-    /// What a command's answer tells of the node. That it answers is not enough: a replica does, and a server that is
-    /// busy.
-    fn judge(&mut self, now: Time, verb: Verb, ballot: &Ballot) {
-        // Where nothing can be released nothing is to be locked. The next greeting sees to that.
+    /// Updates the connection's health from the result of a lock command. A reply alone does not
+    /// show that the node works, because replicas and busy servers reply too.
+    fn update_health(&mut self, now: Time, verb: Verb, ballot: &Ballot) {
+        // A node that denies releases must not grant locks. The next handshake checks that.
         let is_stale = |error: ServerError| {
             error.is_stale() || verb == Verb::Release && error == ServerError::Denied
         };
@@ -440,7 +485,8 @@ impl Session {
             Ballot::Granted | Ballot::Counted { .. } | Ballot::Entered { .. } => {
                 self.connection.backoff_mut().record_success()
             }
-            // A replica says so of any key that is not there, but to a `SET`.
+            // Only a refused `SET` proves a master: a replica also refuses other commands for a
+            // missing key.
             Ballot::Refused if verb == Verb::Acquire => {
                 self.connection.backoff_mut().record_success()
             }
@@ -449,8 +495,10 @@ impl Session {
     }
 }
 
-/// Once may be a chance: `SWAPDB` changes keys that no server tells of.
-const KEPT_QUIET_MAX: u8 = 2;
+/// The number of missed notifications after which the node's notifications are no longer relied on.
+/// One miss is tolerated, because `SWAPDB` changes keys without notifying.
+const MISSED_NOTIFICATIONS_MAX: u8 = 2;
 
-/// A connection with more recent input is assumed to be slow rather than dropped.
+/// The time without input after which a connection counts as idle. A connection with more recent
+/// input is assumed to be slow rather than dropped.
 pub(crate) const IDLE_MIN: Duration = Duration::from_secs(1);

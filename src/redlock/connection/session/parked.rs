@@ -1,32 +1,35 @@
-//! Commands that wait for a node to take them: releases that are owed, mostly.
+//! Commands that wait until a node can accept them. Most are pending releases.
 
 use std::{collections::VecDeque, time::Duration};
 
 use super::expected::Command;
 use crate::{error::NodeError, redlock::wire::command::Verb, types::time::Time};
 
-/// What becomes of a command.
+/// The result of handing a command to a session.
 #[derive(Debug)]
 pub enum Delivery {
-    /// In the outbox.
+    /// The command is queued for writing.
     Sent,
-    /// Kept until there is a connection, which is not being made yet: for now the node has failed.
+    /// The command is a release that is kept for later, because the node is unavailable for the
+    /// given reason.
+    // @rename Deferred
     Owed(NodeError),
-    /// Kept until the connection is ready.
+    /// The command is kept until the connection is ready.
     Parked,
-    /// Not sent, and not going to be.
+    /// The command was not sent and will not be.
     Refused(NodeError),
 }
 
+/// A bounded queue of commands that cannot be sent to a node yet.
 #[derive(Debug, Default)]
 pub(super) struct Parked {
     commands: VecDeque<Command>,
-    /// When to ask again a node that has put them off.
-    pub(super) ask_again_at: Option<Time>,
+    /// When to resend the commands that the node has rejected temporarily.
+    pub(super) retry_at: Option<Time>,
 }
 
 impl Parked {
-    /// Whether there is no more room but for what is owed.
+    /// Returns `true` if the queue has room only for releases.
     pub(super) fn is_full(&self) -> bool {
         self.commands.len() >= COMMANDS_MAX
     }
@@ -35,37 +38,42 @@ impl Parked {
         self.commands.is_empty()
     }
 
-    /// Keeps a command, if there is room for it.
+    /// Appends a command, or refuses it if the queue is full.
     pub(super) fn push(&mut self, command: Command) -> Delivery {
-        let crowded = match command.verb {
-            // What waits for an answer must not push out what is owed.
+        let is_over_limit = match command.verb {
+            // Releases have a higher limit, so that other commands cannot crowd them out.
             Verb::Release => self.commands.len() >= 2 * COMMANDS_MAX,
             _ => self.is_full(),
         };
-        if crowded {
+        if is_over_limit {
             return Delivery::Refused(NodeError::Backlog);
         }
         self.commands.push_back(command);
         Delivery::Parked
     }
 
-    pub(super) fn put_off(&mut self, now: Time) {
-        self.ask_again_at = Some(now.after(PUT_OFF_PAUSE));
+    /// Schedules a resend after [`RETRY_DELAY`].
+    pub(super) fn schedule_retry(&mut self, now: Time) {
+        self.retry_at = Some(now.after(RETRY_DELAY));
     }
 
+    /// Removes all commands and cancels the scheduled resend.
     pub(super) fn take(&mut self) -> VecDeque<Command> {
-        self.ask_again_at = None;
+        self.retry_at = None;
         std::mem::take(&mut self.commands)
     }
 
+    /// Removes the oldest command and cancels the scheduled resend.
     pub(super) fn take_first(&mut self) -> Option<Command> {
-        self.ask_again_at = None;
+        self.retry_at = None;
         self.commands.pop_front()
     }
 }
 
-/// Beyond this the ttl frees the keys.
+/// The queue length at which commands are refused. Releases are refused at twice this length, and
+/// their keys are then left to expire.
 const COMMANDS_MAX: usize = 4096;
 
-/// Short beside what a lock's ttl is, and one command each time.
-const PUT_OFF_PAUSE: Duration = Duration::from_millis(250);
+/// The delay before resending a release that the node rejected temporarily. It is short compared
+/// with a lock's TTL, and a retry usually costs one command.
+const RETRY_DELAY: Duration = Duration::from_millis(250);

@@ -44,23 +44,25 @@ impl Session {
         }
     }
 
+    /// Sends a probe for each permission that only some kinds of lock need.
     pub(super) fn probe_permissions(&mut self, now: Time) {
-        if !self.takes_questions() {
+        if !self.accepts_optional_commands() {
             return;
         }
-        let overdue = now.after(self.connect_timeout);
+        let deadline = now.after(self.connect_timeout);
         for permission in Permission::kind_specific() {
             let Some(key) = self.connection.handshake().probe_key(permission).map(<[u8]>::to_vec)
             else {
                 continue;
             };
             self.pending_probes += 1;
-            self.expect(Asked::Permission(permission), By::Digest, overdue, |out| {
+            self.expect(Asked::Permission(permission), By::Digest, deadline, |out| {
                 encode::command(out, &permission.probe(&key));
             });
         }
     }
 
+    /// Applies the reply to a permission probe. `is_denied` is `None` if it was inconclusive.
     pub(super) fn record_probe(&mut self, permission: Permission, is_denied: Option<bool>) {
         self.pending_probes -= 1;
         if let Some(is_denied) = is_denied {

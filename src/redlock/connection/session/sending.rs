@@ -1,4 +1,4 @@
-//! Commands on their way to a node: sent, kept for later, or refused.
+//! The outgoing side of a session, which sends, parks or refuses each command.
 
 use std::{collections::VecDeque, ops::Range};
 
@@ -8,7 +8,7 @@ use super::{
     Session, State,
     expected::{Asked, Command, Expected, Question},
     parked::Delivery,
-    tracking::Words,
+    tracking::Args,
 };
 use crate::{
     config::Credentials,
@@ -27,14 +27,17 @@ use crate::{
 };
 
 impl Session {
-    /// Sends a command, or keeps it for later, or says why not. A release is always kept: it is owed.
+    /// Sends a lock command if the connection is ready, and otherwise parks or refuses it.
+    ///
+    /// If the node is unavailable, a release is parked for later and any other command is refused.
+    /// `deadline` is the time by which the reply must arrive.
     pub fn deliver(
         &mut self,
         now: Time,
         bytes: &[u8],
         command: Command,
         by: By,
-        overdue: Time,
+        deadline: Time,
     ) -> Delivery {
         if !self.is_awaiting() {
             self.silent_since = now;
@@ -43,13 +46,13 @@ impl Session {
             return Delivery::Refused(error);
         }
         let error = match (self.connection.state(), &self.stale) {
-            // About to be connected to, if only somebody turns the loop.
+            // The next loop iteration will start to connect.
             (State::Disconnected { retry_at }, _) if retry_at <= now => return self.park(command),
             (State::Disconnected { .. }, _) => self.last_error.clone(),
             (State::Connecting { .. } | State::Handshaking { .. }, _) => return self.park(command),
-            // It ends once all is answered, so there is to be no more.
+            // The connection closes once all replies have arrived, so it takes no new commands.
             (State::Ready, Some(error)) => error.clone(),
-            (State::Ready, None) => match self.send(bytes, command, by, overdue) {
+            (State::Ready, None) => match self.send(bytes, command, by, deadline) {
                 Ok(()) => {
                     if self.timed.is_none() {
                         self.timed = Some((self.connection.position(), now));
@@ -68,29 +71,30 @@ impl Session {
         }
     }
 
-    /// Queues a command behind all others. Fails, sending nothing, where too much is waiting already.
+    /// Queues a lock command on a ready connection. Fails without queuing anything if too many
+    /// bytes are unwritten and the command is not a release.
     pub fn send(
         &mut self,
         bytes: &[u8],
         command: Command,
         by: By,
-        overdue: Time,
+        deadline: Time,
     ) -> Result<(), NodeError> {
         debug_assert!(self.is_ready());
-        // There are no more releases than there were acquires, and they must not be lost.
+        // Releases must not be lost, and their number is bounded by the number of acquires.
         let limited = command.verb != Verb::Release;
         if limited && self.outgoing().len() + bytes.len() > UNWRITTEN_BYTES_MAX {
             return Err(NodeError::Backlog);
         }
         if by == By::Digest {
-            self.give(Script::of(command.kind, command.verb), overdue);
+            self.load_script(Script::of(command.kind, command.verb), deadline);
         }
         if !by.is_special() && Script::of(command.kind, command.verb).is_some() {
             let commands = self.tracking.before_script();
-            self.track(commands, overdue);
+            self.track(commands, deadline);
         }
         let is_claim = self.is_cluster && matches!(command.verb, Verb::Adopt | Verb::Confirm);
-        self.expect(Asked::Command(command), by, overdue, |out| {
+        self.expect(Asked::Command(command), by, deadline, |out| {
             if is_claim {
                 out.extend_from_slice(&[CLAIM]);
             }
@@ -99,105 +103,116 @@ impl Session {
         Ok(())
     }
 
-    /// Asks how long a key has to live and, where the server does that, to be told when it changes. Says
-    /// whether it was asked.
-    pub fn ask_remaining(&mut self, key: &[u8], question: Question, overdue: Time) -> bool {
-        if !self.takes_questions() {
+    /// Sends `PTTL` for `key` and, if the server supports tracking, subscribes to changes of the
+    /// key. Returns `false` if the query could not be sent.
+    // @rename query_ttl
+    pub fn ask_remaining(&mut self, key: &[u8], query: Question, deadline: Time) -> bool {
+        if !self.accepts_optional_commands() {
             return false;
         }
-        if self.connection.handshake().tells() {
-            let commands = self.tracking.before_question();
-            self.track(commands, overdue);
+        if self.connection.handshake().supports_tracking() {
+            let commands = self.tracking.before_query();
+            self.track(commands, deadline);
         }
-        self.expect(Asked::Remaining(question), By::Digest, overdue, |out| {
+        self.expect(Asked::Ttl(query), By::Digest, deadline, |out| {
             notification::ask_remaining(out, key);
         });
         true
     }
 
-    /// Asks whether it is readers who keep a request out.
-    pub fn ask_who(&mut self, key: &[u8], request: RequestId, overdue: Time) {
-        if self.takes_questions() {
-            self.expect(Asked::Who(request), By::Digest, overdue, |out| {
+    /// Sends a read that checks whether readers hold `key`, if the node accepts optional commands.
+    // @rename probe_for_readers
+    pub fn ask_who(&mut self, key: &[u8], request: RequestId, deadline: Time) {
+        if self.accepts_optional_commands() {
+            self.expect(Asked::ReaderProbe(request), By::Digest, deadline, |out| {
                 notification::ask_who(out, key)
             });
         }
     }
 
-    /// Leaves word that somebody waits for a lock in vain.
-    pub fn leave_word(&mut self, key: &[u8], request: RequestId, overdue: Time) {
-        if self.takes_questions() {
-            self.expect(Asked::KeepWord(request), By::Digest, overdue, |out| {
+    /// Sets the contention marker for `key`, which shows the holder that `request` waits for the
+    /// lock. Does nothing unless the node accepts optional commands.
+    // @rename set_contention_marker
+    pub fn leave_word(&mut self, key: &[u8], request: RequestId, deadline: Time) {
+        if self.accepts_optional_commands() {
+            self.expect(Asked::SetContentionMarker(request), By::Digest, deadline, |out| {
                 contention_marker::leave(out, key)
             });
         }
     }
 
-    /// Asks whether there is any, of the lock that `mark` stands for.
-    pub fn take_word(&mut self, key: &[u8], mark: u64, overdue: Time) {
-        if self.takes_questions() {
-            self.expect(Asked::Word(mark), By::Digest, overdue, |out| {
+    /// Deletes the contention marker for `key` to learn whether it was set. `lock` identifies the
+    /// lock in the output. Does nothing unless the node accepts optional commands.
+    // @rename take_contention_marker
+    pub fn take_word(&mut self, key: &[u8], lock: u64, deadline: Time) {
+        if self.accepts_optional_commands() {
+            self.expect(Asked::TakeContentionMarker(lock), By::Digest, deadline, |out| {
                 contention_marker::take(out, key)
             });
         }
     }
 
-    /// From now on we are known by these. A connection in use goes on, and says so behind what it was sent.
+    /// Replaces the credentials. A ready connection stays open and sends `AUTH` after the commands
+    /// that are already queued.
     pub fn set_credentials(&mut self, now: Time, credentials: Credentials) {
         self.connection.handshake_mut().set_credentials(credentials);
         match self.connection.state() {
             State::Connecting { .. } => {}
-            // One that refused the ones before, or what they may do, is tried at once.
+            // The new credentials may fix a permanent error, so the backoff ends now.
             State::Disconnected { .. } if self.last_error.is_permanent() => {
                 self.connection.retry_now(now);
                 self.last_error = NodeError::Connecting;
             }
             State::Disconnected { .. } => {}
-            State::Handshaking { .. } => self.is_to_log_in = true,
+            State::Handshaking { .. } => self.needs_login = true,
             State::Ready => self.log_in(now),
         }
     }
 
+    /// Sends `AUTH` with the current credentials, if they have a password, and probes the new
+    /// user's permissions.
     pub(super) fn log_in(&mut self, now: Time) {
         let mut command = BytesMut::new();
-        if self.connection.handshake().log_in_again(&mut command) {
-            let overdue = now.after(self.connect_timeout);
-            self.expect(Asked::Login, By::Digest, overdue, |out| out.extend_from_slice(&command));
+        if self.connection.handshake().encode_login(&mut command) {
+            let deadline = now.after(self.connect_timeout);
+            self.expect(Asked::Login, By::Digest, deadline, |out| out.extend_from_slice(&command));
             self.probe_permissions(now);
         }
     }
 
-    fn track(&mut self, commands: &[Words], overdue: Time) {
-        for words in commands {
-            self.expect(Asked::Tracking, By::Digest, overdue, |out| encode::command(out, words));
+    /// Queues commands that configure key tracking.
+    fn track(&mut self, commands: &[Args], deadline: Time) {
+        for args in commands {
+            self.expect(Asked::Tracking, By::Digest, deadline, |out| encode::command(out, args));
         }
     }
 
-    /// Whether the node can be asked what nobody relies on.
-    pub(super) fn takes_questions(&self) -> bool {
-        let is_behind = self.outgoing().len() > UNWRITTEN_BYTES_MAX;
-        self.is_ready() && self.stale.is_none() && !is_behind
+    /// Returns `true` if commands that no lock depends on may be sent: the connection is ready, is
+    /// not about to close and has no large backlog.
+    pub(super) fn accepts_optional_commands(&self) -> bool {
+        let has_backlog = self.outgoing().len() > UNWRITTEN_BYTES_MAX;
+        self.is_ready() && self.stale.is_none() && !has_backlog
     }
 
-    /// Sends a script in front of the first command that runs it, if it was not part of the greeting: else many that are asked for
-    /// at a time would each have to bring it.
-    fn give(&mut self, script: Option<Script>, overdue: Time) {
+    /// Sends `SCRIPT LOAD` before the first call of a script that the handshake does not load.
+    /// Otherwise each call in a burst would fail and resend the script's source.
+    fn load_script(&mut self, script: Option<Script>, deadline: Time) {
         let Some(script) = script.filter(|script| !Script::LOADED.contains(script)) else {
             return;
         };
-        if !self.given.contains(&script) {
-            self.given.push(script);
-            let words: &[&[u8]] = &[b"SCRIPT", b"LOAD", script.source().as_bytes()];
-            self.expect(Asked::Load, By::Digest, overdue, |out| encode::command(out, words));
+        if !self.loaded_scripts.contains(&script) {
+            self.loaded_scripts.push(script);
+            let args: &[&[u8]] = &[b"SCRIPT", b"LOAD", script.source().as_bytes()];
+            self.expect(Asked::ScriptLoad, By::Digest, deadline, |out| encode::command(out, args));
         }
     }
 
-    /// Appends what is asked, and an entry for its reply.
+    /// Queues the command that `write` encodes, together with the entry for its reply.
     pub(super) fn expect(
         &mut self,
         asked: Asked,
         by: By,
-        overdue: Time,
+        deadline: Time,
         write: impl FnOnce(&mut BytesMut),
     ) {
         self.connection.send(write, |Range { start, end }| Expected {
@@ -205,35 +220,42 @@ impl Session {
             by,
             start,
             end,
-            overdue,
+            deadline,
         });
     }
 
-    /// Keeps a command until the connection is ready.
+    /// Keeps a command until the connection can accept it.
     pub fn park(&mut self, command: Command) -> Delivery {
         self.parked.push(command)
     }
 
-    /// The node will do what was just parked another time, and says by nothing when that is.
+    /// Schedules a resend of the parked commands. The node has rejected one temporarily and will
+    /// not signal when it recovers.
+    // @rename schedule_retry
     pub fn put_off(&mut self, now: Time) {
-        self.parked.put_off(now);
+        self.parked.schedule_retry(now);
     }
 
-    /// Whether there is something parked that this connection can take, now that it has answered. That one server of a
-    /// cluster does is no sign that another one will.
+    /// Returns `true` if parked commands should be sent now that the node has replied. Always
+    /// returns `false` for a cluster, because one server's reply does not show that the others
+    /// work.
+    // @rename can_send_parked
     pub fn takes_parked(&self) -> bool {
         !self.parked.is_empty() && self.stale.is_none() && !self.is_cluster
     }
 
+    /// Removes and returns all parked commands.
     pub fn take_parked(&mut self) -> VecDeque<Command> {
         self.parked.take()
     }
 
-    /// The first of what is parked: enough to see whether the node works again.
+    /// Removes and returns the oldest parked command, which is enough to test whether the node has
+    /// recovered.
     pub fn take_first_parked(&mut self) -> Option<Command> {
         self.parked.take_first()
     }
 }
 
-/// A node that takes no more than this is not worth more: some ten thousand commands.
+/// The largest backlog of unwritten bytes, about ten thousand commands. Beyond it the session
+/// queues no more lock commands except releases.
 const UNWRITTEN_BYTES_MAX: usize = 1 << 20;

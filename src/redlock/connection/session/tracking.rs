@@ -1,100 +1,109 @@
-//! What the server remembers of a connection's reads, to tell of each key once when it changes.
+//! Chooses the `CLIENT TRACKING` mode, in which the server notifies the client once when a key that
+//! the connection has read changes.
 //!
-//! Nothing, until somebody waits here; then all of them, so that a question is one command. Scripts read keys as well,
-//! though, and to remember those costs a server up to a tenth of what a lock and its release do. So a connection with
-//! more of them than of questions goes over to naming the reads that matter, at a second command for each question.
+//! Tracking is off until the first waiter sends a TTL query. It then covers all reads, so each
+//! query is a single command. Scripts also read keys, and tracking those adds up to 10% to the
+//! server's cost of an acquire and release. A connection that runs more scripts than queries
+//! therefore switches to `OPTIN` mode, in which each query needs an extra `CLIENT CACHING YES`.
 
 use crate::redlock::wire::notification::TRACK_READS;
 
-/// One command.
-pub(super) type Words = &'static [&'static [u8]];
+/// The name and arguments of one command.
+pub(super) type Args = &'static [&'static [u8]];
 
+/// The `CLIENT TRACKING` state of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Tracking {
     reads: Reads,
-    /// Whether the server would not do what it was last told. Then nobody knows what it remembers.
+    /// Whether the server rejected the last tracking command, which leaves its mode unknown.
     pub(super) is_refused: bool,
 }
 
+/// The reads that the server tracks.
 #[derive(Clone, Copy, Debug, Default)]
 enum Reads {
+    /// Tracking is off.
     #[default]
     None,
-    /// So many of them by scripts since the last question.
+    /// All reads are tracked. `scripts` counts the script calls since the last TTL query.
     All { scripts: u8 },
-    /// What stands behind `CLIENT CACHING YES`.
-    Named,
+    /// Only reads that follow `CLIENT CACHING YES` are tracked.
+    OptIn,
 }
 
 impl Tracking {
-    /// What has to go out before a question, for the server to remember it.
-    pub(super) fn before_question(&mut self) -> &'static [Words] {
-        let (reads, commands): (_, &[Words]) = match self.reads {
+    /// Returns the commands to send before a TTL query so that the server tracks its key.
+    pub(super) fn before_query(&mut self) -> &'static [Args] {
+        let (reads, commands): (_, &[Args]) = match self.reads {
             _ if self.is_refused => (Reads::All { scripts: 0 }, &[OFF, TRACK_READS]),
             Reads::None => (Reads::All { scripts: 0 }, &[TRACK_READS]),
             Reads::All { .. } => (Reads::All { scripts: 0 }, &[]),
-            Reads::Named => (Reads::Named, &[&[b"CLIENT", b"CACHING", b"YES"]]),
+            Reads::OptIn => (Reads::OptIn, &[&[b"CLIENT", b"CACHING", b"YES"]]),
         };
         self.reads = reads;
         commands
     }
 
-    /// What has to go out before a script. What the server remembers already it does not forget by that.
-    pub(super) fn before_script(&mut self) -> &'static [Words] {
+    /// Returns the commands to send before a script call. Switching to `OPTIN` mode does not cancel
+    /// the notifications for keys that are already tracked.
+    pub(super) fn before_script(&mut self) -> &'static [Args] {
         match &mut self.reads {
             Reads::All { scripts } if *scripts < SCRIPTS_MAX => *scripts += 1,
             Reads::All { .. } => {
-                self.reads = Reads::Named;
+                self.reads = Reads::OptIn;
                 return &[OFF, &[b"CLIENT", b"TRACKING", b"ON", b"OPTIN", b"NOLOOP"]];
             }
-            Reads::None | Reads::Named => {}
+            Reads::None | Reads::OptIn => {}
         }
         &[]
     }
 }
 
-/// Servers go from one way to another only by this.
-const OFF: Words = &[b"CLIENT", b"TRACKING", b"OFF"];
+/// The command that turns tracking off, which servers require before a change of mode.
+const OFF: Args = &[b"CLIENT", b"TRACKING", b"OFF"];
 
-/// Who only waits sends one between two questions at most, the release of an attempt that was refused, and that twice
-/// where the server had not the script.
+/// The number of script calls allowed between two TTL queries before switching to `OPTIN` mode.
+///
+/// A client that only waits calls one script between queries, to release a refused attempt. It
+/// calls that script twice if the server has not cached it.
 const SCRIPTS_MAX: u8 = 2;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// What goes out with questions (`?`) and scripts (`s`). At `!` the server refuses something.
-    fn said(events: &str) -> String {
+    /// Returns the tracking commands sent for a sequence of TTL queries (`?`), script calls (`s`)
+    /// and queries that follow a rejected tracking command (`!`).
+    fn transcript(events: &str) -> String {
         let mut tracking = Tracking::default();
-        let said = events.chars().map(|event| {
+        let transcript = events.chars().map(|event| {
             tracking.is_refused = event == '!';
             let commands = match event {
                 's' => tracking.before_script(),
-                _ => tracking.before_question(),
+                _ => tracking.before_query(),
             };
-            let words = commands.iter().flat_map(|words| &words[1..]);
-            let words: Vec<_> = words.map(|word| String::from_utf8_lossy(word)).collect();
-            words.join(" ") + &event.to_string()
+            let args = commands.iter().flat_map(|args| &args[1..]);
+            let args: Vec<_> = args.map(|arg| String::from_utf8_lossy(arg)).collect();
+            args.join(" ") + &event.to_string()
         });
-        said.collect()
+        transcript.collect()
     }
 
     #[test]
-    fn who_only_waits_asks_by_one_command() {
-        assert_eq!(said("sss?s?ss??"), "sssTRACKING ON NOLOOP?s?ss??");
+    fn waiter_needs_one_command_per_query() {
+        assert_eq!(transcript("sss?s?ss??"), "sssTRACKING ON NOLOOP?s?ss??");
     }
 
     #[test]
-    fn who_has_more_locks_than_questions_names_what_matters() {
-        let over = "TRACKING OFF TRACKING ON OPTIN NOLOOP";
-        let expected = format!("TRACKING ON NOLOOP?ss{over}ssCACHING YES?CACHING YES?s");
-        assert_eq!(said("?ssss??s"), expected);
+    fn frequent_scripts_switch_tracking_to_opt_in() {
+        let switch = "TRACKING OFF TRACKING ON OPTIN NOLOOP";
+        let expected = format!("TRACKING ON NOLOOP?ss{switch}ssCACHING YES?CACHING YES?s");
+        assert_eq!(transcript("?ssss??s"), expected);
     }
 
     #[test]
-    fn after_a_refusal_it_begins_anew() {
+    fn tracking_restarts_after_a_rejection() {
         let expected = "TRACKING ON NOLOOP?TRACKING OFF TRACKING ON NOLOOP!?";
-        assert_eq!(said("?!?"), expected);
+        assert_eq!(transcript("?!?"), expected);
     }
 }

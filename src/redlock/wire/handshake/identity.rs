@@ -1,34 +1,39 @@
-//! Who a server says that it is, and whether that is an independent master.
+//! The identity that a server reports in `INFO`, and the check that it is an independent master.
 
 use super::refusal::{Refusal, config, server};
 use crate::redlock::wire::failover::marker::Marker;
 
-/// Which server process answered. One that was restarted has a new `run_id`.
+/// The identity and relevant settings of the server process that answered a handshake.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Identity {
+    /// The server's `run_id`, which changes at every restart.
     pub run_id: Option<Box<str>>,
-    /// What masters have in common that copy each other.
+    /// The server's `master_replid`. Two nodes with the same ID replicate each other.
     pub replication_id: Option<Box<str>>,
     pub uptime_secs: Option<u64>,
-    /// Whether it keeps an append-only file. Asked only where it matters.
+    /// Whether the append-only file is enabled. Read only if the restart guard needs it.
     pub persisted: bool,
-    /// Whether it throws keys away when its memory is full.
+    /// Whether the server evicts keys when its memory is full.
     pub evicts: bool,
-    /// Which run of it is the node's master, where that fails over from one server to another.
+    /// The failover marker, if the node can fail over from one server to another.
     pub marker: Option<Marker>,
-    /// Whether keys have slots there, so that those of one command must be in the same.
+    /// Whether the server is in cluster mode, in which a command's keys must share a slot.
+    // @rename is_cluster_mode
     pub has_slots: bool,
 }
 
 impl Identity {
-    /// Whether a restart of the server can be told by it.
+    /// Returns `true` if the server has reported a run ID or uptime, which reveal a restart.
+    // @rename can_detect_restart
     pub fn is_told(&self) -> bool {
         self.run_id.is_some() || self.uptime_secs.is_some()
     }
 
-    /// Takes in the reply to an `INFO` of one section. Says what speaks against the server, if anything does: a `late` word
-    /// if it is a replica though others say that it is the master.
-    pub(super) fn read(&mut self, info: &str, late: Option<&str>) -> Option<Refusal> {
+    /// Records one section of `INFO`. Returns a refusal if the server cannot be a node.
+    ///
+    /// If `replica_error` is given, any replica is refused with that text. Otherwise only replicas
+    /// that accept writes are refused.
+    pub(super) fn read(&mut self, info: &str, replica_error: Option<&str>) -> Option<Refusal> {
         let mut refusal = None;
         let mut limited = false;
         let (mut is_replica, mut takes_writes) = (false, true);
@@ -39,18 +44,18 @@ impl Identity {
             match field {
                 "run_id" => self.run_id = Some(value.into()),
                 "uptime_in_seconds" => self.uptime_secs = value.parse().ok(),
-                // In this order, in every version.
+                // Every server version lists `maxmemory` before `maxmemory_policy`.
                 "maxmemory" => limited = value != "0",
                 "maxmemory_policy" => self.evicts = limited && value != "noeviction",
                 "aof_enabled" => self.persisted = value == "1",
-                // Valkey has its own name for it.
+                // Valkey calls the field `server_mode`.
                 "redis_mode" | "server_mode" => self.has_slots = value == "cluster",
                 "master_replid" => {
-                    // All zeros where there is no replication.
-                    let is_told = value.bytes().any(|digit| digit != b'0');
-                    self.replication_id = is_told.then(|| value.into());
+                    // The ID is all zeros if the server does not use replication.
+                    let is_set = value.bytes().any(|digit| digit != b'0');
+                    self.replication_id = is_set.then(|| value.into());
                 }
-                // KeyDB's: two of them take writes, and copy them to each other.
+                // KeyDB's active replicas accept writes and replicate them to each other.
                 "role" if value == "active-replica" => {
                     refuse(config("an active replica: not an independent master"));
                 }
@@ -59,10 +64,10 @@ impl Identity {
                 _ => {}
             }
         }
-        // One that takes no writes votes for nothing, and may be a master by the next command.
-        match late {
+        // A read-only replica is accepted: it grants no locks and may be promoted at any time.
+        match replica_error {
             _ if !is_replica => {}
-            Some(late) => refuse(server(late)),
+            Some(replica_error) => refuse(server(replica_error)),
             None if takes_writes => {
                 refuse(server("a replica that takes writes: not an independent master"));
             }

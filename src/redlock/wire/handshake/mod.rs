@@ -1,13 +1,16 @@
-//! From a bare connection to a usable one: greet, authenticate, select, introduce, identify, load scripts.
+//! The handshake that makes a new connection usable. It authenticates, selects the database, names
+//! the client, probes permissions, loads scripts and identifies the server.
 //!
-//! What we say is the greeting, and all of it goes out in one write. A server that knows no `HELLO` (Redis 5, some
-//! proxies) is greeted a second time in plain RESP2, once every reply to the first greeting was consumed: no reply may
-//! be left behind that a lock command could take for its own (go-redis CVE-2025-29923).
+//! All commands are pipelined in one write. If the server does not support `HELLO` (Redis 5, some
+//! proxies), the handshake is repeated in RESP2. The repeat starts only after every reply to the
+//! first pass has been consumed, because a leftover reply could be matched to a lock command
+//! (go-redis CVE-2025-29923).
 //!
-//! A peer may be a proxy that knows some commands and hangs up at others, or never answers them. What is a courtesy is
-//! left out the next time; what is not is named.
+//! The peer may be a proxy that disconnects at commands it does not know, or never replies to them.
+//! An optional command is then skipped on the next attempt, and a required one is named in the
+//! error.
 //!
-//! A server's words are not repeated from here: Redis 5 echoes the password in them.
+//! Errors from this module never include the server's text, because Redis 5 echoes the password.
 
 mod identity;
 mod permissions;
@@ -44,136 +47,152 @@ use crate::{
     error::{NodeError, ProtocolError},
 };
 
+/// The progress and results of the handshake with one server. It persists across reconnects to
+/// remember which commands the server does not support.
 #[derive(Debug)]
 pub struct Handshake {
-    greeting: Greeting,
+    config: Greeting,
     /// Time for which sentinels have named this server as the master. Zero if unknown.
     tenure: Duration,
-    /// The replies still to come, in order, and how many bytes of the greeting go out behind each command.
+    /// The outstanding steps in order, each with the number of handshake bytes that follow its
+    /// command.
     steps: VecDeque<(Step, usize)>,
-    /// Whether to speak plain RESP2: learnt of the node, and remembered for its later connections.
-    plain: bool,
-    /// Whether the last greeting went through.
-    was_greeted: bool,
-    /// Courtesies that the node did not take: remembered too.
-    left_out: Vec<Step>,
-    /// Whether the node has ever said who it is, and whether it was cut off at that the last time.
-    is_known: bool,
-    is_shy: bool,
-    /// Whether there is more to say, as the server is in cluster mode, and whether that was said.
-    has_more: bool,
-    has_said_all: bool,
-    /// How many replies came since the last greeting.
+    /// Whether to use RESP2 without `HELLO`. Remembered for later connections.
+    use_resp2: bool,
+    /// Whether a handshake has completed since the last interrupted one.
+    has_completed: bool,
+    /// The optional steps that the server does not support. Remembered for later connections.
+    skipped: Vec<Step>,
+    /// Whether the server has ever reported its run ID or uptime.
+    has_identified: bool,
+    /// Whether a handshake with a server that has never identified itself was interrupted at
+    /// `INFO`.
+    was_cut_at_info: bool,
+    /// Whether the next pass is the extra one for a server in cluster mode.
+    starts_cluster_pass: bool,
+    /// Whether the current pass is the extra one for a server in cluster mode.
+    is_cluster_pass: bool,
+    /// Number of replies received since the handshake started.
     replies: usize,
-    /// The first refusal that matters. It decides once all replies are in.
+    /// The first refusal that affects the outcome. It is applied after the last reply.
     refusal: Option<Refusal>,
     identity: Identity,
-    /// Whether the server tells of keys that change, if it is asked to.
-    tells: bool,
-    /// Whether the connection leads to one server, and ends with it.
-    is_own: bool,
-    comparing: Comparing,
+    /// Whether the server supports `CLIENT TRACKING`.
+    supports_tracking: bool,
+    /// Whether the connection goes directly to one server process and closes when that exits.
+    is_direct: bool,
+    compare_delete_support: Comparing,
     /// The probed commands that this server refuses permanently.
     denied: Denied,
-    /// Whether the user may not read the key that is nobody's, and whether it may write it.
-    is_hidden: bool,
-    is_written: bool,
+    /// Whether the ACL denied reading the probe key.
+    is_read_denied: bool,
+    /// Whether the ACL allowed deleting the probe key.
+    is_write_allowed: bool,
 }
 
-/// What a node is, and can do.
+/// The identity and features of a node, as found by the handshake.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
+// @rename NodeCapabilities
 pub struct Traits {
     pub identity: Identity,
-    /// Whether it tells of keys that change, if it is asked to.
+    /// Whether the node can send key invalidation notifications.
+    // @rename supports_tracking
     pub tells: bool,
-    /// What it does without a script.
+    /// The compare-and-delete command that the node supports, if any.
+    // @rename compare_delete_support
     pub comparing: Comparing,
     /// The permissions that the user lacks.
     pub denied: Denied,
 }
 
+/// The state of the handshake after a reply.
 #[derive(Debug, Eq, PartialEq)]
 pub enum Progress {
-    /// No `HELLO` here: greet again.
+    /// Another pass must be sent, because the server lacks `HELLO` or is in cluster mode.
     Again,
-    /// Every reply was consumed and none was a refusal.
+    /// Every reply has been consumed and the server has accepted the handshake.
     Done,
-    /// Replies are still to come.
+    /// More replies are outstanding.
     Waiting,
 }
 
 impl Handshake {
-    pub fn new(greeting: Greeting) -> Self {
+    pub fn new(config: Greeting) -> Self {
         Self {
-            greeting,
+            config,
             tenure: Duration::ZERO,
             steps: VecDeque::new(),
-            plain: false,
-            was_greeted: false,
-            left_out: Vec::new(),
-            is_known: false,
-            is_shy: false,
-            has_more: false,
-            has_said_all: false,
+            use_resp2: false,
+            has_completed: false,
+            skipped: Vec::new(),
+            has_identified: false,
+            was_cut_at_info: false,
+            starts_cluster_pass: false,
+            is_cluster_pass: false,
             replies: 0,
             refusal: None,
             identity: Identity::default(),
-            tells: false,
-            is_own: false,
-            comparing: Comparing::default(),
+            supports_tracking: false,
+            is_direct: false,
+            compare_delete_support: Comparing::default(),
             denied: Denied::default(),
-            is_hidden: false,
-            is_written: false,
+            is_read_denied: false,
+            is_write_allowed: false,
         }
     }
 
-    /// The next greeting is for another server: what was learnt of the one before is of no use.
-    pub fn meet_another(&mut self) {
-        (self.plain, self.was_greeted, self.is_known, self.is_shy) = (false, false, false, false);
-        self.left_out.clear();
+    /// Forgets which commands the server supports, because the next handshake is with a different
+    /// server.
+    pub fn forget_server(&mut self) {
+        (self.use_resp2, self.has_completed, self.has_identified, self.was_cut_at_info) =
+            (false, false, false, false);
+        self.skipped.clear();
     }
 
-    /// Sets the master's tenure, which the next handshake passes to the marker script.
+    /// Sets how long sentinels have named the server as the master. The next handshake passes this
+    /// to the failover marker script.
     pub fn set_tenure(&mut self, tenure: Duration) {
         self.tenure = tenure;
     }
 
-    /// For the next greeting.
+    /// Sets the credentials for later handshakes and logins.
     pub fn set_credentials(&mut self, credentials: Credentials) {
-        self.greeting.credentials = credentials;
+        self.config.credentials = credentials;
     }
 
-    /// What it has found out of the server.
-    pub fn traits(&self) -> Traits {
-        let Self { identity, tells, comparing, denied, .. } = self;
+    /// Returns what the handshake has learned about the server.
+    pub fn capabilities(&self) -> Traits {
+        let Self { identity, supports_tracking, compare_delete_support, denied, .. } = self;
         Traits {
             identity: identity.clone(),
-            tells: *tells,
-            comparing: *comparing,
+            tells: *supports_tracking,
+            comparing: *compare_delete_support,
             denied: denied.clone(),
         }
     }
 
-    /// Somebody else has greeted the node, and has found this.
-    pub fn vouch(&mut self, traits: Traits) {
+    /// Adopts the results of handshakes that ran elsewhere, namely with the servers of a cluster.
+    pub fn set_capabilities(&mut self, capabilities: Traits) {
         Traits {
             identity: self.identity,
-            tells: self.tells,
-            comparing: self.comparing,
+            tells: self.supports_tracking,
+            comparing: self.compare_delete_support,
             denied: self.denied,
-        } = traits;
-        (self.is_own, self.identity.marker) = (false, None);
+        } = capabilities;
+        (self.is_direct, self.identity.marker) = (false, None);
     }
 
-    /// What the next greeting is about: a key to try the user's rights on, and the marker's, if any.
-    pub fn set_keys(&mut self, nobodys: Option<Box<[u8]>>, marker: Option<Box<[u8]>>) {
-        (self.greeting.nobodys_key, self.greeting.marker) = (nobodys, marker);
+    /// Sets the key on which the next handshake probes permissions, and the key of the failover
+    /// marker. `None` skips the corresponding steps.
+    pub fn set_keys(&mut self, probe_key: Option<Box<[u8]>>, marker: Option<Box<[u8]>>) {
+        (self.config.nobodys_key, self.config.marker) = (probe_key, marker);
     }
 
-    /// Appends what a connection in use logs in again with. Says whether there is anything.
-    pub fn log_in_again(&self, out: &mut BytesMut) -> bool {
+    /// Appends `AUTH` with the current credentials to `out`. Returns `false`, appending nothing, if
+    /// there is no password.
+    pub fn encode_login(&self, out: &mut BytesMut) -> bool {
         let before = out.len();
-        self.greeting.authenticate(&mut |_, args| command(out, args));
+        self.config.authenticate(&mut |_, args| command(out, args));
         out.len() > before
     }
 
@@ -181,44 +200,48 @@ impl Handshake {
         &self.identity
     }
 
-    pub fn tells(&self) -> bool {
-        self.tells
+    /// Returns `true` if the server supports `CLIENT TRACKING`.
+    pub fn supports_tracking(&self) -> bool {
+        self.supports_tracking
     }
 
-    /// The server's run, if that is the same for as long as the connection lasts; else empty. Whoever makes another
-    /// server the master ends all connections to both.
+    /// Returns the identifier of the server's run if it is fixed for the life of the connection,
+    /// and otherwise an empty string.
+    ///
+    /// The failover marker's run qualifies, because a failover closes all connections to the old
+    /// and the new master.
     pub fn run(&self) -> &str {
-        let own = self.identity.run_id.as_deref().filter(|_| self.is_own);
+        let own = self.identity.run_id.as_deref().filter(|_| self.is_direct);
         let marker = self.identity.marker.as_ref().map(|marker| &*marker.run);
         marker.or(own).unwrap_or_default()
     }
 
-    /// What it does without a script.
-    pub fn comparing(&self) -> Comparing {
-        self.comparing
+    /// Returns the compare-and-delete command that the server supports, if any.
+    pub fn compare_delete_support(&self) -> Comparing {
+        self.compare_delete_support
     }
 
-    /// Appends the whole greeting, for a new connection or for another try on this one.
-    pub fn greet(&mut self, out: &mut BytesMut) {
-        let has_more = std::mem::take(&mut self.has_more);
-        self.has_said_all = has_more;
-        let Self { greeting, steps, left_out, plain, .. } = self;
+    /// Starts a pass of the handshake by appending all of its commands to `out`.
+    pub fn start(&mut self, out: &mut BytesMut) {
+        let starts_cluster_pass = std::mem::take(&mut self.starts_cluster_pass);
+        self.is_cluster_pass = starts_cluster_pass;
+        let Self { config, steps, skipped, use_resp2, .. } = self;
         steps.clear();
-        let mut say = |step, args: &[&[u8]]| {
-            if !left_out.contains(&step) {
+        let mut emit = |step, args: &[&[u8]]| {
+            if !skipped.contains(&step) {
                 command(out, args);
                 steps.push_back((step, out.len()));
             }
         };
-        if has_more {
-            greeting.say_to_cluster(&mut say);
+        if starts_cluster_pass {
+            config.emit_cluster_steps(&mut emit);
         } else {
-            greeting.say(*plain, self.tenure, &mut say);
+            config.emit_steps(*use_resp2, self.tenure, &mut emit);
         }
         let end = out.len();
-        steps.iter_mut().for_each(|(_, behind)| *behind = end - *behind);
-        if has_more {
-            // What is asked again is not known yet.
+        steps.iter_mut().for_each(|(_, following)| *following = end - *following);
+        if starts_cluster_pass {
+            // The permissions that this pass probes again are unknown until it replies.
             for permission in steps.iter().filter_map(|(step, _)| step.permission()) {
                 self.denied.set(permission, false);
             }
@@ -227,19 +250,22 @@ impl Handshake {
         self.replies = 0;
         self.refusal = None;
         self.identity = Identity::default();
-        self.tells = false;
-        self.is_own = false;
-        self.comparing = Comparing::default();
+        self.supports_tracking = false;
+        self.is_direct = false;
+        self.compare_delete_support = Comparing::default();
         self.denied = Denied::default();
-        (self.is_hidden, self.is_written) = (false, false);
+        (self.is_read_denied, self.is_write_allowed) = (false, false);
     }
 
-    /// Takes the next reply. To a command of which some is among the `unwritten` bytes there is none.
+    /// Processes the next reply.
+    ///
+    /// `unwritten` is the number of handshake bytes not yet written to the transport. A reply to a
+    /// command that is not fully written is an error.
     pub fn reply(&mut self, reply: Reply<'_>, unwritten: usize) -> Result<Progress, NodeError> {
         self.replies += 1;
-        let (step, behind) = *self.steps.front().ok_or(ProtocolError::Unasked)?;
-        if unwritten > behind {
-            return Err(unasked(step, reply, self.greeting.db));
+        let (step, following) = *self.steps.front().ok_or(ProtocolError::Unasked)?;
+        if unwritten > following {
+            return Err(unsolicited_error(step, reply, self.config.db));
         }
         if let Step::Probe(permission) = step {
             self.denied.set(permission, acl::denies(permission, reply)? == Some(true));
@@ -247,39 +273,43 @@ impl Handshake {
         match reply.kind() {
             Kind::Error(text) | Kind::BulkError(text) => {
                 self.refused(step, text);
-                self.heed_last_words(text)?;
+                self.fail_if_client_rejected(text)?;
             }
             _ if step == Step::Shards => self.count_masters(reply)?,
             kind => self.accept(step, kind)?,
         }
-        // Answered only if the reply fits.
+        // An invalid reply returns early, so that `interrupted` still sees its step.
         self.steps.pop_front();
         if !self.steps.is_empty() {
             return Ok(Progress::Waiting);
         }
         match self.refusal.take() {
-            None if self.identity.has_slots && !self.has_said_all && self.greeting.has_more() => {
-                self.has_more = true;
+            None if self.identity.has_slots
+                && !self.is_cluster_pass
+                && self.config.needs_cluster_pass() =>
+            {
+                self.starts_cluster_pass = true;
                 Ok(Progress::Again)
             }
             None => {
-                self.was_greeted = true;
-                self.is_known |= self.identity.is_told();
+                self.has_completed = true;
+                self.has_identified |= self.identity.is_told();
                 Ok(Progress::Done)
             }
             Some(Refusal::Node(error)) => Err(error),
             Some(Refusal::NoHello) => {
-                self.plain = true;
+                self.use_resp2 = true;
                 Ok(Progress::Again)
             }
         }
     }
 
-    /// What a server says to whom it does not let in answers no command, and nothing comes behind it.
-    fn heed_last_words(&mut self, text: &[u8]) -> Result<(), NodeError> {
-        let are_last = matches!(ServerError::of(text), ServerError::Full | ServerError::Protected);
+    /// Fails immediately if `text` is the error with which a server rejects a new client. That
+    /// error answers no command, and no further replies follow it.
+    fn fail_if_client_rejected(&mut self, text: &[u8]) -> Result<(), NodeError> {
+        let is_final = matches!(ServerError::of(text), ServerError::Full | ServerError::Protected);
         match self.refusal.take() {
-            Some(Refusal::Node(error)) if are_last => Err(error),
+            Some(Refusal::Node(error)) if is_final => Err(error),
             refusal => {
                 self.refusal = refusal;
                 Ok(())
@@ -287,11 +317,12 @@ impl Handshake {
         }
     }
 
+    /// Records an error reply to `step` as a missing permission, a refusal, both or neither.
     fn refused(&mut self, step: Step, text: &[u8]) {
         let error = ServerError::of(text);
         let is_missing = match step {
             Step::Delete | Step::Expire | Step::Read => refuses(text, step.command()),
-            // The script that is to be run by its digest may not be there, which is an answer too.
+            // `NOSCRIPT` shows that the user may call `EVALSHA`.
             Step::Load | Step::RunDigest | Step::RunSource => {
                 !error.passes() && error != ServerError::NoScript
             }
@@ -301,15 +332,16 @@ impl Handshake {
         if let Some(permission) = step.permission().filter(|_| is_missing) {
             self.denied.set(permission, true);
         }
-        self.is_hidden |= step == Step::Read && error == ServerError::KeyDenied;
+        self.is_read_denied |= step == Step::Read && error == ServerError::KeyDenied;
         let text = if step == Step::Mark { unwrapped(text) } else { text };
         let denial = if step == Step::Mark { self.marker_denial(text) } else { None };
-        if let Some(refusal) = denial.or_else(|| refusal(step, text, self.greeting.db)) {
+        if let Some(refusal) = denial.or_else(|| refusal(step, text, self.config.db)) {
             self.refusal.get_or_insert(refusal);
         }
     }
 
-    /// A server in cluster mode is as good as any as long as it is the only master there.
+    /// Checks the slot map of a server in cluster mode. The server can act as a standalone node
+    /// only if its cluster has exactly one master.
     fn count_masters(&mut self, reply: Reply<'_>) -> Result<(), NodeError> {
         let masters = shards(reply, &Endpoint::new("", 0))?.len();
         let refusal = match masters {
@@ -323,42 +355,43 @@ impl Handshake {
         Ok(())
     }
 
+    /// Validates a successful reply to `step` and records what it shows about the server.
     fn accept(&mut self, step: Step, kind: Kind<'_>) -> Result<(), ProtocolError> {
         match (step, kind) {
             (Step::Auth | Step::Select, Kind::Simple(b"OK"))
             | (Step::Hello, Kind::Map(_) | Kind::Array(_))
-            // Some proxies say `OK` to whatever begins with `CLIENT`.
-            | (Step::Introduce | Step::Redirection, Kind::Simple(_))
+            // Some proxies reply `OK` to every `CLIENT` subcommand.
+            | (Step::ClientInfo | Step::GetRedir, Kind::Simple(_))
             // `acl::denies` has checked the reply type.
             | (Step::Probe(_), _)
             | (Step::Read, Kind::Null)
             | (Step::Expire, Kind::Integer(0))
             | (Step::RunDigest | Step::RunSource, Kind::Integer(1)) => Ok(()),
             (Step::Delete, Kind::Integer(0)) => {
-                self.is_written = true;
+                self.is_write_allowed = true;
                 Ok(())
             }
             (Step::DelEx, Kind::Integer(0)) => {
-                self.comparing.deletes = Some(By::DelEx);
+                self.compare_delete_support.deletes = Some(By::DelEx);
                 Ok(())
             }
             (Step::DelIfEq, Kind::Integer(0)) => {
-                self.comparing.deletes = Some(By::DelIfEq);
+                self.compare_delete_support.deletes = Some(By::DelIfEq);
                 Ok(())
             }
-            // A digest, and not what comes behind.
+            // The length check keeps a later `INFO` reply from being taken for a digest.
             (Step::Load, Kind::Bulk(digest)) if digest.len() <= 40 => Ok(()),
-            (Step::Redirection, Kind::Integer(_)) => {
-                self.is_own = true;
+            (Step::GetRedir, Kind::Integer(_)) => {
+                self.is_direct = true;
                 Ok(())
             }
             (Step::Track, Kind::Simple(_)) => {
-                self.tells = true;
+                self.supports_tracking = true;
                 Ok(())
             }
             (Step::Info, Kind::Bulk(text) | Kind::Verbatim(text)) => {
-                let late = self.greeting.late_word();
-                let refusal = self.identity.read(&String::from_utf8_lossy(text), late);
+                let replica_error = self.config.replica_error();
+                let refusal = self.identity.read(&String::from_utf8_lossy(text), replica_error);
                 self.refusal = self.refusal.take().or(refusal);
                 Ok(())
             }
@@ -374,55 +407,67 @@ impl Handshake {
 
 // Interrupted handshakes.
 impl Handshake {
-    /// The connection ended before the greeting was through, for this reason as far as is known. Says why if there is
-    /// more to say: servers that take no more clients say so and hang up.
-    pub fn broke_off(&mut self, noticed: NodeError) -> NodeError {
+    /// Handles a disconnect during the handshake and returns its most specific cause.
+    ///
+    /// `observed` is the error that the client saw. An earlier refusal from the server takes
+    /// precedence. If the peer seems not to support a command, the next handshake avoids it if
+    /// possible.
+    pub fn interrupted(&mut self, observed: NodeError) -> NodeError {
         match self.refusal.take() {
             Some(Refusal::Node(error)) => return error,
-            Some(Refusal::NoHello) => self.plain = true,
-            // It may be a proxy that knows no `HELLO` (twemproxy), so the next greeting is of the other kind.
-            None if self.replies == 0 && !noticed.is_permanent() => self.plain = !self.plain,
+            Some(Refusal::NoHello) => self.use_resp2 = true,
+            // The peer may be a proxy without `HELLO` (twemproxy), so try the other protocol next.
+            None if self.replies == 0 && !observed.is_permanent() => {
+                self.use_resp2 = !self.use_resp2
+            }
             None => {}
         }
         let Some(&(step, _)) = self.steps.front() else {
-            return noticed;
+            return observed;
         };
-        if std::mem::take(&mut self.was_greeted) {
-            return noticed; // It took all of it before: this may be its end, and not the command's fault.
+        if std::mem::take(&mut self.has_completed) {
+            return observed; // The same commands worked before, so the server may just be down.
         }
-        let hung_up = matches!(noticed, NodeError::Closed | NodeError::Io(_));
+        let was_closed = matches!(observed, NodeError::Closed | NodeError::Io(_));
         if self.replies == 0 {
-            return if hung_up { silent(step, self.greeting.is_secured) } else { noticed };
+            return if was_closed {
+                closed_without_reply(step, self.config.is_secured)
+            } else {
+                observed
+            };
         }
-        let did = match &noticed {
-            _ if hung_up => Some("hung up at"),
-            // The next reply came in its place. If that is the first at all, this may be no server.
+        let symptom = match &observed {
+            _ if was_closed => Some("hung up at"),
+            // A later command's reply arrived instead. If this was the first reply, the peer may
+            // not be a Redis server at all.
             NodeError::Protocol(ProtocolError::UnexpectedReply) => {
                 Some("did not answer").filter(|_| self.replies > 1)
             }
-            NodeError::Timeout => None, // It may have been paused.
-            _ => return noticed,
+            NodeError::Timeout => None, // The server may only be paused.
+            _ => return observed,
         };
-        self.leave_out(step);
-        did.map_or(noticed, |did| {
+        self.skip(step);
+        symptom.map_or(observed, |symptom| {
             let command = step.command();
-            broken(format!("{did} {command} when greeted: it may be a proxy that does not know it"))
+            aborted(format!(
+                "{symptom} {command} when greeted: it may be a proxy that does not know it"
+            ))
         })
     }
 
-    /// Does without a command at which the node stopped, where that is possible.
-    fn leave_out(&mut self, step: Step) {
+    /// Makes later handshakes avoid `step`, at which the peer stopped, if the step is optional.
+    fn skip(&mut self, step: Step) {
         match step {
-            Step::Hello => self.plain = true,
-            Step::Introduce | Step::Redirection | Step::Track => {
-                self.left_out.extend([Step::Introduce, Step::Redirection, Step::Track]);
+            Step::Hello => self.use_resp2 = true,
+            Step::ClientInfo | Step::GetRedir | Step::Track => {
+                self.skipped.extend([Step::ClientInfo, Step::GetRedir, Step::Track]);
             }
             // Their replies look alike, so the unanswered probe may be an earlier one.
-            Step::Probe(_) => {
-                self.left_out.extend(Permission::ALL.iter().copied().map(Step::Probe))
-            }
-            // Else a restart would go unnoticed, for a connection that broke just there.
-            Step::Info if self.is_known || !std::mem::replace(&mut self.is_shy, true) => {}
+            Step::Probe(_) => self.skipped.extend(Permission::ALL.iter().copied().map(Step::Probe)),
+            // Without `INFO` restarts go unnoticed, so skip it only after a second interruption and
+            // only if the server has never answered it.
+            Step::Info
+                if self.has_identified || !std::mem::replace(&mut self.was_cut_at_info, true) => {}
             Step::DelEx
             | Step::DelIfEq
             | Step::Delete
@@ -430,7 +475,7 @@ impl Handshake {
             | Step::Info
             | Step::Load
             | Step::Read => {
-                self.left_out.push(step);
+                self.skipped.push(step);
             }
             Step::Auth
             | Step::Mark
@@ -442,21 +487,22 @@ impl Handshake {
     }
 }
 
-/// The error for a peer that has hung up, and not said a word.
-fn silent(step: Step, is_secured: bool) -> NodeError {
-    let why = match is_secured {
+/// Returns the error for a peer that closed the connection without sending a reply.
+fn closed_without_reply(step: Step, is_secured: bool) -> NodeError {
+    let reason = match is_secured {
         true => "it may be a proxy that does not know it",
         false => "the port may want TLS (rediss://), or a proxy not know that command",
     };
-    broken(format!("hung up at {} and said nothing: {why}", step.command()))
+    aborted(format!("hung up at {} and said nothing: {reason}", step.command()))
 }
 
-fn broken(text: String) -> NodeError {
+fn aborted(text: String) -> NodeError {
     io::Error::new(io::ErrorKind::ConnectionAborted, text).into()
 }
 
-/// The error for a reply that nothing was asked for. A server that takes no client says so at once.
-fn unasked(step: Step, reply: Reply<'_>, db: u32) -> NodeError {
+/// Returns the error for a reply that arrived before its command was written. A server that rejects
+/// new clients sends its reason that early.
+fn unsolicited_error(step: Step, reply: Reply<'_>, db: u32) -> NodeError {
     match reply.kind() {
         Kind::Error(text) => match refusal(step, text, db) {
             Some(Refusal::Node(error)) => error,

@@ -10,6 +10,7 @@ use crate::{
 };
 
 impl Handshake {
+    /// Returns the permissions that the probes found missing.
     pub fn denied(&self) -> &Denied {
         &self.denied
     }
@@ -21,23 +22,25 @@ impl Handshake {
 
     /// Returns the key on which to probe `permission`, or `None` if the peer does not support that.
     pub fn probe_key(&self, permission: Permission) -> Option<&[u8]> {
-        let is_skipped = self.left_out.iter().any(|step| step.permission() == Some(permission));
-        self.greeting.nobodys_key.as_deref().filter(|_| !is_skipped)
+        let is_skipped = self.skipped.iter().any(|step| step.permission() == Some(permission));
+        self.config.nobodys_key.as_deref().filter(|_| !is_skipped)
     }
 
     /// Returns an error if no lock on this server could be extended and released.
     ///
     /// A denied probe key is not an error, because the user may have access to other keys.
-    pub fn unfit(&self) -> Option<NodeError> {
+    pub fn unusable_reason(&self) -> Option<NodeError> {
         let lacks = |permission| self.denied.contains(permission);
-        let is_loaded = !lacks(Permission::ScriptLoad) && !self.left_out.contains(&Step::Load);
+        let is_loaded = !lacks(Permission::ScriptLoad) && !self.skipped.contains(&Step::Load);
         if lacks(Permission::Eval) && (lacks(Permission::Evalsha) || !is_loaded) {
             let text = "runs no scripts for us (EVAL, EVALSHA): a lock could not be released";
             return Some(NodeError::Config(text.into()));
         }
         let refused: Vec<_> = self.denied.of(&LOCKS).map(Permission::command).collect();
         let what = match &refused[..] {
-            [] if self.is_hidden && self.is_written => "read the keys that it may write".into(),
+            [] if self.is_read_denied && self.is_write_allowed => {
+                "read the keys that it may write".into()
+            }
             [] => return None,
             refused => format!("use {} ({})", refused.join(", "), rules(self.denied.of(&LOCKS))),
         };
@@ -45,6 +48,7 @@ impl Handshake {
         Some(NodeError::Auth(text.into()))
     }
 
+    /// Returns a refusal if the error `text` from the marker script was caused by the ACL.
     pub(super) fn marker_denial(&self, text: &[u8]) -> Option<Refusal> {
         self.marker_error(text).map(Refusal::Node)
     }

@@ -1,4 +1,4 @@
-//! What speaks against a node: an error where a greeting was not taken, or a server that is not fit to vote.
+//! Classifies the error replies that a server sends during the handshake.
 
 use super::steps::Step;
 use crate::{
@@ -9,16 +9,19 @@ use crate::{
     },
 };
 
+/// A reason why a handshake pass cannot succeed.
 #[derive(Debug)]
 pub(super) enum Refusal {
+    /// The connection fails with this error.
     Node(NodeError),
+    /// The server rejected `HELLO`, so the handshake is repeated in RESP2.
     NoHello,
 }
 
-/// What an error reply to `step` means for the connection; `None` for what a server may refuse.
+/// Classifies the error reply `text` to `step`. Returns `None` if the handshake can still succeed.
 pub(super) fn refusal(step: Step, text: &[u8], db: u32) -> Option<Refusal> {
     let auth = |text: &str| Some(Refusal::Node(NodeError::Auth(text.into())));
-    let for_now = |what: &str| {
+    let temporary = |what: &str| {
         let word = first_word(text).unwrap_or("ERR");
         Some(server(&format!("{word}: refused {what} for now")))
     };
@@ -29,29 +32,33 @@ pub(super) fn refusal(step: Step, text: &[u8], db: u32) -> Option<Refusal> {
         (_, ServerError::NotLoggedIn) => auth("wants a password (NOAUTH)"),
         (_, ServerError::WrongPassword) => auth("wrong user or password (WRONGPASS)"),
         (_, ServerError::Full) => Some(server("ERR max number of clients reached")),
-        (Step::Auth, error) if error.passes() => for_now("AUTH"),
+        (Step::Auth, error) if error.passes() => temporary("AUTH"),
         (Step::Auth, _) => auth("refused AUTH"),
-        (Step::Hello, error) if error.passes() => for_now("HELLO"),
-        // Unknown, or not allowed to the user that a connection begins with, whoever it is to be (Redis 6.0).
+        (Step::Hello, error) if error.passes() => temporary("HELLO"),
+        // `HELLO` is unknown, or Redis 6.0 denies it to the default user before it checks the
+        // credentials.
         (Step::Hello, _) => Some(Refusal::NoHello),
-        (Step::Select, error) if error.passes() => for_now(&format!("SELECT {db}")),
+        (Step::Select, error) if error.passes() => temporary(&format!("SELECT {db}")),
         (Step::Select, ServerError::Denied) => auth("the user may not use SELECT (NOPERM)"),
         (Step::Select, _) => Some(config(&format!("refused SELECT {db}"))),
-        (Step::Mark, error) if error.passes() => for_now("the marker"),
-        // Without it nobody would notice when the node fails over.
+        (Step::Mark, error) if error.passes() => temporary("the marker"),
+        // Without the marker, a failover of the node would go unnoticed.
         (Step::Mark, _) => Some(config("cannot keep the marker of failovers (quorlock:run)")),
         (Step::Shards, ServerError::Denied) => {
             auth("in cluster mode, and the user may not ask for its masters (+cluster|slots)")
         }
-        (Step::Shards, error) if error.passes() => for_now("CLUSTER"),
+        (Step::Shards, error) if error.passes() => temporary("CLUSTER"),
         (Step::Shards, _) => Some(config("in cluster mode, and does not say which masters it has")),
-        // It is to be asked again: who it is matters. That it may not be asked is no fault.
-        (Step::Info, error) if error.passes() => for_now("INFO"),
+        // The server's identity matters, so a temporary error is retried. A permanent denial of
+        // `INFO` is tolerated.
+        (Step::Info, error) if error.passes() => temporary("INFO"),
         _ => None,
     }
 }
 
-/// What a server says to other credentials on a connection that is in use. Not in its own words.
+/// Interprets the reply to `AUTH`. The inner error is the server's rejection, without the server's
+/// own text, which may contain the password.
+// @rename parse_auth_reply
 pub fn logged_in(reply: Reply<'_>) -> Result<Result<(), NodeError>, ProtocolError> {
     match reply.kind() {
         Kind::Simple(b"OK") => Ok(Ok(())),
@@ -63,12 +70,12 @@ pub fn logged_in(reply: Reply<'_>) -> Result<Result<(), NodeError>, ProtocolErro
     }
 }
 
-/// Only a person can mend it.
+/// Returns a refusal that lasts until an operator changes the configuration.
 pub(super) fn config(text: &str) -> Refusal {
     Refusal::Node(NodeError::Config(text.into()))
 }
 
-/// It may be over by the next try.
+/// Returns a refusal that may be gone by the next attempt.
 pub(super) fn server(text: &str) -> Refusal {
     Refusal::Node(NodeError::Server(text.into()))
 }

@@ -1,4 +1,4 @@
-//! What is said to a node at each connect, command by command, in the order in which it has to be.
+//! The settings of a handshake and the commands that it sends, in order.
 
 use std::{ops::RangeInclusive, time::Duration};
 
@@ -18,28 +18,35 @@ use crate::{
     },
 };
 
-/// What to say to one node.
+/// The settings of the handshake with one node.
 #[derive(Clone, Debug)]
+// @rename HandshakeConfig
 pub struct Greeting {
     pub credentials: Credentials,
     pub db: u32,
     pub client_name: Box<str>,
-    /// Whether it goes out by TLS.
+    /// Whether the connection uses TLS.
+    // @rename uses_tls
     pub is_secured: bool,
-    /// Whether to ask if the server tells of keys that change.
+    /// Whether to test if the server supports `CLIENT TRACKING`.
     pub tracking: bool,
-    /// Whether to ask how it keeps its data.
+    /// Whether to read the server's persistence settings.
     pub persistence: bool,
-    /// Whether it is one of several servers that are a node together, so that it need not be its cluster's only master.
+    /// Whether the server belongs to a cluster that counts as one node. If not, a server in cluster
+    /// mode must be its cluster's only master.
+    // @rename is_cluster_member
     pub is_part: bool,
-    /// A key that nobody has: what the user may do to a lock is tried on it, if there is one.
+    /// An unused key on which to probe the user's permissions, or `None` to skip those probes.
+    // @rename probe_key
     pub nobodys_key: Option<Box<[u8]>>,
-    /// Where the run is noted that is master, if the node fails over from one server to another.
+    /// The key of the failover marker, which records the master's run. `None` for a node that does
+    /// not fail over.
     pub marker: Option<Box<[u8]>>,
 }
 
 impl Greeting {
-    /// What is to be said to this node in any case.
+    /// Returns the minimal settings for `node`, with tracking, key probes and the marker disabled.
+    // @rename for_node
     pub(crate) fn to(node: &NodeConfig, config: &Config) -> Self {
         Self {
             credentials: node.credentials.clone(),
@@ -55,34 +62,41 @@ impl Greeting {
     }
 }
 
+/// The purpose of one handshake command.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Step {
     Auth,
-    /// Commands that not all servers have, and that would spare us scripts.
+    /// A test for `DELEX`, with which a release needs no script.
     DelEx,
+    /// A test for `DELIFEQ`, with which a release needs no script.
     DelIfEq,
-    /// What the scripts do to a lock's key, like `Expire` and `Read`.
+    /// A probe for `DEL`, which the scripts call on a lock's key.
     Delete,
+    /// A probe for `PEXPIRE`, which the scripts call on a lock's key.
     Expire,
     Hello,
     Info,
-    /// `CLIENT SETNAME` and `CLIENT SETINFO`: courtesies that a server may refuse.
-    Introduce,
+    /// `CLIENT SETNAME` or `CLIENT SETINFO`, which are optional.
+    ClientInfo,
+    /// `SCRIPT LOAD` for a commonly used script.
     Load,
-    /// The script that keeps the marker.
+    /// The script that reads and updates the failover marker.
     Mark,
     /// A probe for a permission that only some features need.
     Probe(Permission),
+    /// A probe for `GET`, which the scripts call on a lock's key.
     Read,
-    /// Which other connection is told of keys in place of this one. None is; but only a server can say so of a
-    /// connection that is ours alone. A proxy whose clients share connections refuses the question, or speaks no RESP3.
-    Redirection,
-    /// A script that does nothing, by its digest or in full: a lock is given back by scripts alone.
+    /// `CLIENT GETREDIR`, used to detect a direct connection. A proxy that shares connections
+    /// between clients rejects the command or does not support RESP3.
+    GetRedir,
+    /// `EVALSHA` of a no-op script, which checks that the release script can run.
     RunDigest,
+    /// `EVAL` of a no-op script, which checks that the release script can run.
     RunSource,
     Select,
-    /// Which masters there are beside it, where it is in cluster mode.
+    /// A request for the slot map, to count the masters of a server in cluster mode.
     Shards,
+    /// A test for `CLIENT TRACKING`.
     Track,
 }
 
@@ -102,6 +116,7 @@ impl Step {
         })
     }
 
+    /// Returns the name of the command that this step sends.
     pub(super) fn command(self) -> &'static str {
         match self {
             Self::Auth => "AUTH",
@@ -111,7 +126,7 @@ impl Step {
             Self::Expire => "PEXPIRE",
             Self::Hello => "HELLO",
             Self::Info => "INFO",
-            Self::Introduce | Self::Redirection | Self::Track => "CLIENT",
+            Self::ClientInfo | Self::GetRedir | Self::Track => "CLIENT",
             Self::Load => "SCRIPT",
             Self::Mark => "EVAL",
             Self::Probe(permission) => permission.command(),
@@ -125,72 +140,82 @@ impl Step {
 }
 
 impl Greeting {
-    /// The same for a master of a cluster that has these slots, with keys that are there.
+    /// Adapts the settings to a cluster master that owns `slots`, by choosing keys in those slots.
+    // @rename for_slots
     pub fn within(self, slots: &[RangeInclusive<u16>]) -> Self {
-        let own = |key: Option<Box<[u8]>>| name_in(slots, &key?);
-        let (nobodys_key, marker) = (own(self.nobodys_key), own(self.marker));
+        let in_slots = |key: Option<Box<[u8]>>| name_in(slots, &key?);
+        let (nobodys_key, marker) = (in_slots(self.nobodys_key), in_slots(self.marker));
         Self { is_part: true, nobodys_key, marker, ..self }
     }
 
-    /// Says all of it: in `plain` RESP2 to a server that knows no `HELLO`.
-    pub(super) fn say(&self, plain: bool, tenure: Duration, say: &mut impl FnMut(Step, &[&[u8]])) {
-        if plain {
-            self.authenticate(say);
+    /// Passes each command of the main handshake pass to `emit`. If `use_resp2` is set, the pass
+    /// avoids `HELLO` and the commands that need RESP3.
+    pub(super) fn emit_steps(
+        &self,
+        use_resp2: bool,
+        tenure: Duration,
+        emit: &mut impl FnMut(Step, &[&[u8]]),
+    ) {
+        if use_resp2 {
+            self.authenticate(emit);
         } else {
-            self.hello(say);
+            self.hello(emit);
         }
         if self.db > 0 {
             let db = Decimal::new(self.db.into());
-            say(Step::Select, &[b"SELECT", db.as_bytes()]);
+            emit(Step::Select, &[b"SELECT", db.as_bytes()]);
         }
         if let Some(key) = &self.nobodys_key {
-            say(Step::Read, &Permission::Get.probe(key));
-            say(Step::Expire, &Permission::Pexpire.probe(key));
-            say(Step::Delete, &Permission::Del.probe(key));
-            say(Step::DelEx, &[b"DELEX", key, b"IFEQ", b"0"]);
-            say(Step::DelIfEq, &[b"DELIFEQ", key, b"0"]);
+            emit(Step::Read, &Permission::Get.probe(key));
+            emit(Step::Expire, &Permission::Pexpire.probe(key));
+            emit(Step::Delete, &Permission::Del.probe(key));
+            emit(Step::DelEx, &[b"DELEX", key, b"IFEQ", b"0"]);
+            emit(Step::DelIfEq, &[b"DELIFEQ", key, b"0"]);
         }
-        say(Step::RunSource, &[b"EVAL", PROBE.as_bytes(), b"0"]);
-        say(Step::RunDigest, &[b"EVALSHA", probe_digest(), b"0"]);
-        if plain {
-            say(Step::Introduce, &[b"CLIENT", b"SETNAME", self.client_name.as_bytes()]);
+        emit(Step::RunSource, &[b"EVAL", PROBE.as_bytes(), b"0"]);
+        emit(Step::RunDigest, &[b"EVALSHA", probe_digest(), b"0"]);
+        if use_resp2 {
+            emit(Step::ClientInfo, &[b"CLIENT", b"SETNAME", self.client_name.as_bytes()]);
         }
         let version = env!("CARGO_PKG_VERSION").as_bytes();
-        say(Step::Introduce, &[b"CLIENT", b"SETINFO", b"LIB-NAME", b"quorlock"]);
-        say(Step::Introduce, &[b"CLIENT", b"SETINFO", b"LIB-VER", version]);
-        if !plain {
-            say(Step::Redirection, &[b"CLIENT", b"GETREDIR"]);
+        emit(Step::ClientInfo, &[b"CLIENT", b"SETINFO", b"LIB-NAME", b"quorlock"]);
+        emit(Step::ClientInfo, &[b"CLIENT", b"SETINFO", b"LIB-VER", version]);
+        if !use_resp2 {
+            emit(Step::GetRedir, &[b"CLIENT", b"GETREDIR"]);
         }
-        if self.tracking && !plain {
-            // It is there to be switched on, then. A server remembers reads for nobody who never waits.
-            say(Step::Track, &[b"CLIENT", b"TRACKING", b"OFF"]);
+        if self.tracking && !use_resp2 {
+            // This only tests for support. Tracking costs the server work, so it stays off until a
+            // waiter needs it.
+            emit(Step::Track, &[b"CLIENT", b"TRACKING", b"OFF"]);
         }
         for script in Script::LOADED {
-            say(Step::Load, &[b"SCRIPT", b"LOAD", script.source().as_bytes()]);
+            emit(Step::Load, &[b"SCRIPT", b"LOAD", script.source().as_bytes()]);
         }
         if let Some(key) = &self.nobodys_key {
             // `INFO` is sent below in any case.
             for permission in Permission::kind_specific().filter(|it| *it != Permission::Info) {
-                say(Step::Probe(permission), &permission.probe(key));
+                emit(Step::Probe(permission), &permission.probe(key));
             }
         }
-        // Last, as their replies are none to any courtesy: one that was not answered is noticed at once.
-        say(Step::Info, &[b"INFO", b"server"]);
-        say(Step::Info, &[b"INFO", b"memory"]);
-        say(Step::Info, &[b"INFO", b"replication"]);
+        // `INFO` follows the optional commands. None of them has a similar reply, so an unanswered
+        // one is detected immediately.
+        emit(Step::Info, &[b"INFO", b"server"]);
+        emit(Step::Info, &[b"INFO", b"memory"]);
+        emit(Step::Info, &[b"INFO", b"replication"]);
         if self.persistence {
-            say(Step::Info, &[b"INFO", b"persistence"]);
+            emit(Step::Info, &[b"INFO", b"persistence"]);
         }
         if let Some(key) = &self.marker {
             let millis = Decimal::new(tenure.as_millis().try_into().unwrap_or(0));
             let argument = if self.is_part { b"part" } else { millis.as_bytes() };
-            let words = [b"EVAL", MARK.as_bytes(), b"1", key, argument];
-            say(Step::Mark, &words[..if self.is_part || !tenure.is_zero() { 5 } else { 4 }]);
+            let args = [b"EVAL", MARK.as_bytes(), b"1", key, argument];
+            emit(Step::Mark, &args[..if self.is_part || !tenure.is_zero() { 5 } else { 4 }]);
         }
     }
 
-    /// Who has named the server as a master, and does so no more if it is a replica.
-    pub(super) fn late_word(&self) -> Option<&'static str> {
+    /// Returns the error text to use if the server turns out to be a replica although sentinels or
+    /// its cluster name it as a master. Returns `None` if the handshake keeps no failover marker.
+    pub(super) fn replica_error(&self) -> Option<&'static str> {
         self.marker.as_ref()?;
         Some(match self.is_part {
             false => "a replica, which its sentinels still name as the master",
@@ -198,48 +223,53 @@ impl Greeting {
         })
     }
 
-    /// Whether there is anything to say to a server that is in cluster mode.
-    pub(super) fn has_more(&self) -> bool {
+    /// Returns `true` if a server in cluster mode needs an extra handshake pass.
+    pub(super) fn needs_cluster_pass(&self) -> bool {
         !self.is_part || self.nobodys_key.is_some()
     }
 
-    /// Says what there is to say to a server that is in cluster mode, once that is known. Some run no scripts that are about no
-    /// key (ElastiCache Serverless).
-    pub(super) fn say_to_cluster(&self, say: &mut impl FnMut(Step, &[&[u8]])) {
+    /// Passes each command of the extra pass for a server in cluster mode to `emit`.
+    ///
+    /// The script probes are repeated with a key, because some servers reject scripts without one
+    /// (ElastiCache Serverless).
+    pub(super) fn emit_cluster_steps(&self, emit: &mut impl FnMut(Step, &[&[u8]])) {
         if !self.is_part {
-            say(Step::Shards, QUESTION);
+            emit(Step::Shards, QUESTION);
         }
         if let Some(key) = &self.nobodys_key {
             if self.is_part {
                 // `ASKING` applies to the next command, so it must not end the handshake.
-                say(Step::Probe(Permission::Asking), &Permission::Asking.probe(key));
+                emit(Step::Probe(Permission::Asking), &Permission::Asking.probe(key));
             }
-            say(Step::RunSource, &[b"EVAL", PROBE.as_bytes(), b"1", key]);
-            say(Step::RunDigest, &[b"EVALSHA", probe_digest(), b"1", key]);
+            emit(Step::RunSource, &[b"EVAL", PROBE.as_bytes(), b"1", key]);
+            emit(Step::RunDigest, &[b"EVALSHA", probe_digest(), b"1", key]);
         }
     }
 
-    fn hello(&self, say: &mut impl FnMut(Step, &[&[u8]])) {
+    /// Passes `HELLO 3` to `emit`, with the client name and any credentials.
+    fn hello(&self, emit: &mut impl FnMut(Step, &[&[u8]])) {
         let name = self.client_name.as_bytes();
         let Credentials { user, password } = &self.credentials;
         let Some(password) = password else {
-            return say(Step::Hello, &[b"HELLO", b"3", b"SETNAME", name]);
+            return emit(Step::Hello, &[b"HELLO", b"3", b"SETNAME", name]);
         };
         let user = user.as_ref().map_or(&b"default"[..], |user| user.as_bytes());
         let password = password.as_bytes();
-        say(Step::Hello, &[b"HELLO", b"3", b"AUTH", user, password, b"SETNAME", name]);
+        emit(Step::Hello, &[b"HELLO", b"3", b"AUTH", user, password, b"SETNAME", name]);
     }
 
-    pub(super) fn authenticate(&self, say: &mut impl FnMut(Step, &[&[u8]])) {
+    /// Passes `AUTH` to `emit` if the credentials have a password.
+    pub(super) fn authenticate(&self, emit: &mut impl FnMut(Step, &[&[u8]])) {
         let login = login(&self.credentials);
         if !login.is_empty() {
-            say(Step::Auth, &login);
+            emit(Step::Auth, &login);
         }
     }
 }
 
-/// The command that logs in where no `HELLO` does; empty where there is nothing to log in with. Redis 5 knows no users: the
-/// default user is spoken of by the password alone.
+/// Returns the `AUTH` command for `credentials`, or an empty list if they have no password.
+///
+/// The user name `default` is omitted, because Redis 5 accepts only a password.
 pub fn login(credentials: &Credentials) -> SmallVec<[&[u8]; 3]> {
     let Credentials { user, password } = credentials;
     let Some(password) = password else {

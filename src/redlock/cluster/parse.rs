@@ -1,60 +1,63 @@
-//! A command of the session's, taken apart: which keys it is about, and so to whom it goes.
+//! Parses a session's commands to find their keys, their destination and their effect on locks.
 //!
-//! We have written it ourselves: an array of bulks, and all of it there, or more to come.
+//! The input comes from this crate's own encoder, so it is always an array of bulk strings,
+//! although it may be incomplete.
 
 use smallvec::SmallVec;
 
 use crate::redlock::{util::hash_slot::slot_of, wire::script::Script};
 
+/// One command, split into its name and arguments.
 #[derive(Debug)]
-pub(super) struct Words<'a> {
-    words: SmallVec<[&'a [u8]; 12]>,
-    /// How long the command is on the wire.
+pub(super) struct ParsedCommand<'a> {
+    args: SmallVec<[&'a [u8]; 12]>,
+    /// The length of the encoded command in bytes.
     pub(super) len: usize,
 }
 
-/// To whom a command goes.
+/// The destination of a command.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Target {
-    /// To every server alike: it is about the connection.
+    /// Every connected server, because the command has no key and concerns the connection.
     All,
-    /// To nobody, as its keys are in several slots.
-    Apart,
-    /// To every server, without waiting for a reply: it loads a script.
-    Cache,
-    /// To whoever gets the next one, which it is about.
-    Next,
-    /// To the master that has this slot.
+    /// No server, because the command's keys are in different slots.
+    CrossSlot,
+    /// Every connected server, without waiting for replies, because the command loads a script.
+    ScriptCache,
+    /// The server that receives the next command, to which this `CLIENT CACHING` applies.
+    WithNext,
+    /// The master that owns this slot.
     Slot(u16),
 }
 
-/// What a successful reply to a command means for a lock.
+/// The meaning of a command's successful reply for a lock.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Effect {
-    /// The caller has a new lock, which is wrong if the server has lost another holder's.
-    Takes,
+    /// The caller gains a lock. That is unsafe if the server has lost another holder's lock.
+    Acquires,
     /// The caller still has its lock.
     Keeps,
     /// No holder relies on the reply: a release or a read.
     None,
 }
 
-impl<'a> Words<'a> {
-    /// Reads the first command, if all of it is there.
+impl<'a> ParsedCommand<'a> {
+    /// Parses the first command in `bytes`, or returns `None` if it is incomplete.
     pub(super) fn read(bytes: &'a [u8]) -> Option<Self> {
         let (count, mut rest) = header(bytes)?;
-        let mut words = SmallVec::new();
+        let mut args = SmallVec::new();
         for _ in 0..count {
-            let (len, behind) = header(rest)?;
-            words.push(behind.get(..len)?);
-            rest = behind.get(len + LINE_END..)?;
+            let (len, after) = header(rest)?;
+            args.push(after.get(..len)?);
+            rest = after.get(len + LINE_END..)?;
         }
-        Some(Self { words, len: bytes.len() - rest.len() })
+        Some(Self { args, len: bytes.len() - rest.len() })
     }
 
-    /// Scripts say how many there are. All else that has any begins with one.
+    /// Returns the command's keys. A script call declares their number, `DEL` takes only keys, and
+    /// any other command with a key has it as its first argument.
     pub(super) fn keys(&self) -> &[&'a [u8]] {
-        match self.words[..] {
+        match self.args[..] {
             [b"EVAL" | b"EVALSHA", _, count, ref rest @ ..] => {
                 &rest[..digits(count).unwrap_or(0).min(rest.len())]
             }
@@ -65,30 +68,32 @@ impl<'a> Words<'a> {
         }
     }
 
+    /// Returns the destination that follows from the command's keys.
     pub(super) fn target(&self) -> Target {
         let mut slots = self.keys().iter().map(|key| slot_of(key));
         match slots.next() {
-            None if self.words.get(1) == Some(&&b"CACHING"[..]) => Target::Next,
-            None if self.words.first() == Some(&&b"SCRIPT"[..]) => Target::Cache,
+            None if self.args.get(1) == Some(&&b"CACHING"[..]) => Target::WithNext,
+            None if self.args.first() == Some(&&b"SCRIPT"[..]) => Target::ScriptCache,
             None => Target::All,
             Some(first) if slots.all(|slot| slot == first) => Target::Slot(first),
-            Some(_) => Target::Apart,
+            Some(_) => Target::CrossSlot,
         }
     }
 
     /// Returns `true` if the command changes a setting of the connection.
     pub(super) fn is_setting(&self) -> bool {
-        matches!(self.words[..], [b"AUTH" | b"CLIENT", ..])
+        matches!(self.args[..], [b"AUTH" | b"CLIENT", ..])
     }
 
     /// Returns `true` if the command acquires or repairs a fenced or multi-resource lock.
     pub(super) fn creates_several_keys(&self) -> bool {
-        self.keys().len() > 1 && self.effect() == Effect::Takes
+        self.keys().len() > 1 && self.effect() == Effect::Acquires
     }
 
-    /// Classifies the command. Only those listed as harmless skip the failover checks.
+    /// Returns what a successful reply to the command means for a lock. Unknown commands count as
+    /// acquires, so that only those listed as harmless skip the failover checks.
     pub(super) fn effect(&self) -> Effect {
-        match self.words[..] {
+        match self.args[..] {
             [b"EVAL" | b"EVALSHA", script, ..] => match Script::named(script) {
                 Some(
                     Script::Release
@@ -97,13 +102,13 @@ impl<'a> Words<'a> {
                     | Script::ReleaseListed,
                 ) => Effect::None,
                 Some(script) if !script.takes_locks() => Effect::Keeps,
-                _ => Effect::Takes,
+                _ => Effect::Acquires,
             },
             [b"DEL" | b"DELEX" | b"DELIFEQ", ..]
             | [b"EXISTS" | b"GET" | b"GETRANGE" | b"HGET" | b"HMGET" | b"MGET" | b"PTTL", ..] => {
                 Effect::None
             }
-            _ => Effect::Takes,
+            _ => Effect::Acquires,
         }
     }
 }
@@ -112,19 +117,19 @@ impl<'a> Words<'a> {
 pub(super) fn is_refusal(reply: &[u8]) -> bool {
     match reply {
         [b'-' | b'_', ..] | [b':' | b'$', b'-', ..] => true,
-        _ => said(reply).is_some_and(|it| it.starts_with(b"taken ") || it.starts_with(b"gone ")),
+        _ => payload(reply).is_some_and(|it| it.starts_with(b"taken ") || it.starts_with(b"gone ")),
     }
 }
 
-/// What a number or a text says.
-fn said(reply: &[u8]) -> Option<&[u8]> {
+/// Returns the content of an encoded integer or string reply.
+fn payload(reply: &[u8]) -> Option<&[u8]> {
     let (kind, rest) = reply.split_first()?;
     let mut lines = rest.split(|byte| *byte == b'\r');
     let first = lines.next()?;
     if *kind == b'$' { lines.next()?.strip_prefix(b"\n") } else { Some(first) }
 }
 
-/// The number behind a type byte, and what comes behind its line.
+/// Parses a RESP length line. Returns the length and the bytes after the line.
 fn header(bytes: &[u8]) -> Option<(usize, &[u8])> {
     let len = bytes.iter().position(|byte| *byte == b'\r')?;
     Some((digits(bytes.get(1..len)?)?, bytes.get(len + LINE_END..)?))
@@ -151,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_goes_where_its_keys_are() {
+    fn target_follows_from_the_keys() {
         let foo = Target::Slot(12182);
         for (text, target) in [
             ("SET foo token NX PX 1000", foo),
@@ -160,51 +165,51 @@ mod tests {
             ("PEXPIRE foo 1", foo),
             ("DEL foo", foo),
             ("DEL foo {foo}:a", foo),
-            ("DEL foo bar", Target::Apart),
+            ("DEL foo bar", Target::CrossSlot),
             ("EVALSHA digest 1 foo bar", foo),
             ("EVAL source 2 foo {foo}:c bar", foo),
-            ("EVAL source 3 foo {foo}:c bar", Target::Apart),
+            ("EVAL source 3 foo {foo}:c bar", Target::CrossSlot),
             ("EVAL source 0 foo", Target::All),
-            ("SCRIPT LOAD source", Target::Cache),
+            ("SCRIPT LOAD source", Target::ScriptCache),
             ("AUTH user password", Target::All),
             ("CLIENT TRACKING ON NOLOOP", Target::All),
-            ("CLIENT CACHING YES", Target::Next),
+            ("CLIENT CACHING YES", Target::WithNext),
         ] {
             let bytes = written(text);
-            let words = Words::read(&bytes).unwrap();
-            assert_eq!((words.target(), words.len), (target, bytes.len()), "{text}");
+            let args = ParsedCommand::read(&bytes).unwrap();
+            assert_eq!((args.target(), args.len), (target, bytes.len()), "{text}");
         }
     }
 
     #[test]
-    fn what_is_not_all_there_is_no_command_yet() {
+    fn incomplete_command_is_not_parsed() {
         let bytes = written("GET a\r\n$1");
         for len in 0..bytes.len() {
-            assert!(Words::read(&bytes[..len]).is_none(), "{len}");
+            assert!(ParsedCommand::read(&bytes[..len]).is_none(), "{len}");
         }
         let two = [&bytes[..], &written("DEL b")].concat();
-        assert_eq!(Words::read(&two).map(|words| words.len), Some(bytes.len()));
+        assert_eq!(ParsedCommand::read(&two).map(|args| args.len), Some(bytes.len()));
     }
 
     #[test]
     fn only_releases_and_reads_skip_the_failover_checks() {
         let call = |script: Script| format!("EVALSHA {} 1 foo", script.digest().escape_ascii());
         for (text, expected) in [
-            ("SET foo token NX PX 1000", Effect::Takes),
-            (&call(Script::Acquire), Effect::Takes),
-            ("EVALSHA unknown 1 foo", Effect::Takes),
-            ("UNKNOWN foo", Effect::Takes),
+            ("SET foo token NX PX 1000", Effect::Acquires),
+            (&call(Script::Acquire), Effect::Acquires),
+            ("EVALSHA unknown 1 foo", Effect::Acquires),
+            ("UNKNOWN foo", Effect::Acquires),
             (&call(Script::Extend), Effect::Keeps),
             (&call(Script::Confirm), Effect::Keeps),
             (&call(Script::Release), Effect::None),
             ("DELIFEQ foo token", Effect::None),
             ("PTTL foo", Effect::None),
         ] {
-            assert_eq!(Words::read(&written(text)).unwrap().effect(), expected, "{text}");
+            assert_eq!(ParsedCommand::read(&written(text)).unwrap().effect(), expected, "{text}");
         }
         let mut source = Vec::new();
         command(&mut source, &[b"EVAL", Script::Release.source().as_bytes(), b"1", b"foo"]);
-        assert_eq!(Words::read(&source).unwrap().effect(), Effect::None);
+        assert_eq!(ParsedCommand::read(&source).unwrap().effect(), Effect::None);
     }
 
     #[test]

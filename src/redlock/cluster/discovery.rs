@@ -1,11 +1,11 @@
-//! Which servers there are: asked of any of them, connected to, and looked for again when they are not where they were.
+//! Discovers the servers of a cluster, connects to them and handles their failures and timeouts.
 
 use std::{io, time::Duration};
 
 use super::{
     Cluster, Event, Stage, Wish, id_of,
     ids::ServerId,
-    server::{Asked, Server},
+    server::{Purpose, Server},
 };
 use crate::{
     error::NodeError,
@@ -20,10 +20,11 @@ use crate::{
     types::time::Time,
 };
 
-// Connections.
+// Discovery and connections.
 impl Cluster {
-    /// Begins to look for the map: at the masters that were there before, all at once, and then at one seed after another.
-    pub(super) fn look(&mut self, now: Time) {
+    /// Starts looking for a slot map. Connects to all previously known masters at once, and then to
+    /// the seeds one at a time.
+    pub(super) fn start_discovery(&mut self, now: Time) {
         self.candidates = self.settings.seeds.clone();
         for index in 0..self.servers.len() {
             let server = &mut self.servers[index];
@@ -34,46 +35,50 @@ impl Cluster {
             }
         }
         self.candidates.reverse();
-        if self.servers.iter().all(Server::is_away) {
-            return self.look_further(now);
+        if self.servers.iter().all(Server::is_disconnected) {
+            return self.try_next_seed(now);
         }
-        self.stage = Stage::Looking { next_at: now.after(self.look_pause()) };
+        self.stage = Stage::Discovering { next_at: now.after(self.seed_delay()) };
     }
 
-    /// Asks one more, if there is one.
-    fn look_further(&mut self, now: Time) {
-        self.is_restless = true;
-        self.stage = Stage::Looking { next_at: now.after(self.look_pause()) };
+    /// Connects to the next untried seed. Ends discovery with an error if no seed is left and every
+    /// connection has failed.
+    fn try_next_seed(&mut self, now: Time) {
+        self.is_timer_stale = true;
+        self.stage = Stage::Discovering { next_at: now.after(self.seed_delay()) };
         match self.candidates.pop() {
             Some(endpoint) => {
                 self.server_at(now, &endpoint);
             }
-            None if self.servers.iter().all(Server::is_away) => self.end(now, self.why_nobody()),
+            None if self.servers.iter().all(Server::is_disconnected) => {
+                self.end(now, self.discovery_error())
+            }
             None => {}
         }
     }
 
-    /// How long to wait for those that were asked before one more is.
-    fn look_pause(&self) -> Duration {
+    /// Returns how long to wait for a slot map before trying another seed.
+    fn seed_delay(&self) -> Duration {
         let others = u32::try_from(self.candidates.len()).unwrap_or(u32::MAX);
-        (self.settings.connect_timeout / others.saturating_add(1)).min(LOOK_PAUSE_MAX)
+        (self.settings.connect_timeout / others.saturating_add(1)).min(SEED_DELAY_MAX)
     }
 
-    /// The place of this server, which is connected to if it is not.
+    /// Returns the ID of the server at `endpoint`, adding the server if it is unknown. Starts
+    /// connecting to it unless its last connection failed.
     pub(super) fn server_at(&mut self, now: Time, endpoint: &Endpoint) -> ServerId {
         let known = self.servers.iter().position(|server| server.endpoint == *endpoint);
         let is_free =
-            |id: ServerId| self.servers[id.index()].is_forgotten() && !self.commands.involves(id);
-        let place = known.or_else(|| self.servers().position(is_free));
-        let index = place.unwrap_or(self.servers.len());
+            |id: ServerId| self.servers[id.index()].is_reusable() && !self.commands.involves(id);
+        let existing = known.or_else(|| self.servers().position(is_free));
+        let index = existing.unwrap_or(self.servers.len());
         if known.is_none() {
-            let greeting =
+            let config =
                 Greeting { nobodys_key: None, marker: None, ..self.settings.greeting.clone() };
-            let server = Server::new(endpoint.clone(), Handshake::new(greeting));
+            let server = Server::new(endpoint.clone(), Handshake::new(config));
             match self.servers.get_mut(index) {
-                Some(forgotten) => {
-                    self.restarts += forgotten.history.restarts;
-                    *forgotten = server;
+                Some(unused) => {
+                    self.restarts += unused.history.restarts;
+                    *unused = server;
                 }
                 None => self.servers.push(server),
             }
@@ -85,64 +90,70 @@ impl Cluster {
         id
     }
 
+    /// Starts connecting to a server if it is disconnected.
     fn connect(&mut self, now: Time, id: ServerId) {
         let server = &mut self.servers[id.index()];
-        if server.is_away() {
+        if server.is_disconnected() {
             server.connection.start_connecting(now);
-            self.wishes.push_back(Wish::Open(id, server.endpoint.clone()));
-            self.is_restless = true;
+            self.actions.push_back(Wish::Open(id, server.endpoint.clone()));
+            self.is_timer_stale = true;
         }
     }
 
-    /// A server can be used.
-    pub(super) fn greeted(&mut self, now: Time, id: ServerId) {
-        self.is_restless = true;
+    /// Puts a server to use after its handshake has completed.
+    pub(super) fn handle_ready(&mut self, now: Time, id: ServerId) {
+        self.is_timer_stale = true;
         match self.stage {
             Stage::Closed => {}
-            Stage::Looking { .. } | Stage::Gathering { .. } => self.ask_newcomer(now, id),
+            Stage::Discovering { .. } | Stage::Connecting { .. } => {
+                self.request_initial_map(now, id)
+            }
             Stage::Open => {
                 if !self.tracking.is_empty() {
-                    self.servers[id.index()].ask(now, Asked::Courtesy, &self.tracking);
-                    // Whatever has changed there meanwhile, it has told nobody.
-                    self.answers.extend_from_slice(ALL_CHANGED);
+                    self.servers[id.index()].send_encoded(now, Purpose::Discard, &self.tracking);
+                    // Keys may have changed without notification while it was disconnected.
+                    self.replies.extend_from_slice(ALL_CHANGED);
                 }
                 self.send_waiting(now);
             }
         }
     }
 
-    /// A server has no connection any more, or none could be made.
+    /// Handles a server's closed connection or failed connection attempt.
     pub(super) fn failed(&mut self, now: Time, id: ServerId, error: NodeError) {
-        self.is_restless = true;
+        self.is_timer_stale = true;
         let server = &mut self.servers[id.index()];
         let is_in_doubt = server.failed(now, error);
-        self.wishes.push_back(Wish::Close(id));
+        self.actions.push_back(Wish::Close(id));
         match self.stage {
             Stage::Closed => {}
-            Stage::Looking { .. } => self.look_further(now),
-            Stage::Gathering { .. } => self.look_around(now),
-            // What it was sent may have run or not: the session knows what to make of that.
+            Stage::Discovering { .. } => self.try_next_seed(now),
+            Stage::Connecting { .. } => self.try_open(now),
+            // Unanswered commands may or may not have run. Report a disconnect, which the session
+            // already handles that way.
             Stage::Open if is_in_doubt || !self.servers.iter().any(Server::is_ready) => {
-                let why = self.why(id);
-                self.end(now, why);
+                let reason = self.server_error(id);
+                self.end(now, reason);
             }
             Stage::Open => {
-                self.want_map(now);
+                self.mark_map_stale(now);
                 self.send_waiting(now);
             }
         }
     }
 
-    /// The connection is over, as far as the session is concerned.
+    /// Closes all connections and reports a disconnect to the session.
     fn end(&mut self, now: Time, error: NodeError) {
-        let answers = std::mem::take(&mut self.answers);
+        let replies = std::mem::take(&mut self.replies);
         self.close(now);
-        // What was said before counts.
-        self.answers = answers;
+        // Replies that arrived before the failure are still delivered.
+        self.replies = replies;
         self.event = Some(Event::Ended(error));
     }
 
-    /// Who has not answered, where nobody has said anything in time.
+    /// Returns a timeout error that names the servers still connecting, or `None` if there are
+    /// none.
+    // @rename timeout_reason
     pub fn silence(&self) -> Option<NodeError> {
         let silent = self.servers.iter().filter(|server| server.connecting_since().is_some());
         let names: Vec<_> = silent.map(|server| server.endpoint.to_string()).collect();
@@ -150,15 +161,17 @@ impl Cluster {
         (!names.is_empty()).then(|| io::Error::new(io::ErrorKind::TimedOut, text).into())
     }
 
-    fn why(&self, id: ServerId) -> NodeError {
+    /// Returns a server's last error, prefixed with its endpoint.
+    fn server_error(&self, id: ServerId) -> NodeError {
         let Server { endpoint, error, .. } = &self.servers[id.index()];
-        error.as_ref().map_or(NodeError::Closed, |error| named(endpoint, error))
+        error.as_ref().map_or(NodeError::Closed, |error| with_endpoint(endpoint, error))
     }
 
-    /// Why there is no map.
-    fn why_nobody(&self) -> NodeError {
+    /// Returns the error for a failed discovery: the first permanent error, or else a list of all
+    /// errors.
+    fn discovery_error(&self) -> NodeError {
         let failed = (0..self.servers.len()).filter(|index| self.servers[*index].error.is_some());
-        let errors: Vec<_> = failed.map(|index| self.why(id_of(index))).collect();
+        let errors: Vec<_> = failed.map(|index| self.server_error(id_of(index))).collect();
         if let Some(error) = errors.iter().find(|error| error.is_permanent()) {
             return error.clone();
         }
@@ -167,19 +180,20 @@ impl Cluster {
     }
 }
 
-// When there are enough of them.
+// Opening the router.
 impl Cluster {
-    /// Whether enough of the masters can be used: all but those that have failed, or are late.
-    pub(super) fn look_around(&mut self, now: Time) {
-        let Stage::Gathering { until } = self.stage else {
+    /// Opens the router if at least one master is ready and the others are ready, have failed or
+    /// have run out of time. A permanent error from any master closes the router instead.
+    pub(super) fn try_open(&mut self, now: Time) {
+        let Stage::Connecting { until } = self.stage else {
             return;
         };
         let masters = || self.servers.iter().filter(|server| server.is_master());
-        let unfit =
+        let unusable =
             masters().find(|server| server.error.as_ref().is_some_and(NodeError::is_permanent));
-        if let Some(Server { endpoint, error: Some(error), .. }) = unfit {
-            let why = named(endpoint, error);
-            return self.end(now, why);
+        if let Some(Server { endpoint, error: Some(error), .. }) = unusable {
+            let reason = with_endpoint(endpoint, error);
+            return self.end(now, reason);
         }
         let is_settled = |server: &Server| match server.is_ready() {
             true => server.is_idle() && server.probe.last.is_some() && server.survey.is_none(),
@@ -189,32 +203,34 @@ impl Cluster {
         if is_waiting {
             return;
         }
-        self.is_restless = true;
+        self.is_timer_stale = true;
         if !masters().any(Server::is_ready) {
-            self.stage = Stage::Gathering { until: until.filter(|until| now < *until) };
+            self.stage = Stage::Connecting { until: until.filter(|until| now < *until) };
             return;
         }
         let first = self.owner(0).filter(|owner| self.servers[owner.index()].is_ready());
         let first = first.map(|owner| &self.servers[owner.index()]);
         let first = first.or_else(|| masters().find(|server| server.is_ready()));
-        let Some(mut traits) = first.map(|server| server.connection.handshake().traits()) else {
+        let Some(mut capabilities) =
+            first.map(|server| server.connection.handshake().capabilities())
+        else {
             return;
         };
         for server in masters().filter(|server| server.is_ready()) {
-            let of_one = server.connection.handshake().traits();
-            traits.identity.evicts |= of_one.identity.evicts;
-            traits.tells &= of_one.tells;
-            traits.denied.merge(&of_one.denied);
-            if traits.comparing != of_one.comparing {
-                traits.comparing = Comparing::default();
+            let other = server.connection.handshake().capabilities();
+            capabilities.identity.evicts |= other.identity.evicts;
+            capabilities.tells &= other.tells;
+            capabilities.denied.merge(&other.denied);
+            if capabilities.comparing != other.comparing {
+                capabilities.comparing = Comparing::default();
             }
         }
         self.stage = Stage::Open;
         self.note_unreachable(now);
-        self.event = Some(Event::Ready(Box::new(traits)));
+        self.event = Some(Event::Ready(Box::new(capabilities)));
     }
 
-    /// Marks the servers that have been silent for half of the connect timeout.
+    /// Marks as unreachable the servers that have been silent for half of the connect timeout.
     pub(super) fn note_unreachable(&mut self, now: Time) {
         let limit = self.settings.connect_timeout / 2;
         for server in &mut self.servers {
@@ -228,14 +244,14 @@ impl Cluster {
     }
 }
 
-// When something is due.
+// Timeouts.
 impl Cluster {
-    /// Sees to all that is due.
+    /// Handles all timeouts that are due at `now`.
     pub fn handle_timeout(&mut self, now: Time) {
         if self.poll_timeout().is_none_or(|due| due > now) {
             return;
         }
-        self.is_restless = true;
+        self.is_timer_stale = true;
         if self.next_replacement().is_some_and(|due| due <= now) {
             return self.end(now, NodeError::Timeout);
         }
@@ -246,15 +262,15 @@ impl Cluster {
                 self.failed(now, id_of(index), NodeError::Timeout);
             } else if server.is_master() && is_due(server, now) && self.stage != Stage::Closed {
                 self.connect(now, id_of(index));
-                self.want_map(now);
+                self.mark_map_stale(now);
             }
         }
         match self.stage {
-            Stage::Looking { next_at } if next_at <= now => self.look_further(now),
-            Stage::Gathering { .. } => self.look_around(now),
+            Stage::Discovering { next_at } if next_at <= now => self.try_next_seed(now),
+            Stage::Connecting { .. } => self.try_open(now),
             Stage::Open => {
                 self.send_waiting(now);
-                self.look_again(now);
+                self.refresh_map(now);
             }
             _ => {}
         }
@@ -274,20 +290,24 @@ impl Cluster {
         self.review_held(now);
         for id in self.servers() {
             let server = &mut self.servers[id.index()];
-            server.excuse_unwritten(now);
-            if server.is_master() && server.is_ready() && !server.is_greeted && server.is_idle() {
-                server.greet(now, &self.settings.greeting);
-                self.is_restless = true;
+            server.restart_silence_if_unwritten(now);
+            if server.is_master()
+                && server.is_ready()
+                && !server.has_master_handshake
+                && server.is_idle()
+            {
+                server.start_handshake(now, &self.settings.greeting);
+                self.is_timer_stale = true;
             }
             self.send_probe(now, id);
         }
-        self.look_around(now);
-        self.rest();
+        self.try_open(now);
+        self.update_timer();
     }
 
-    /// Nothing more is done now: notes when something is due.
-    pub(super) fn rest(&mut self) {
-        if !std::mem::take(&mut self.is_restless) && !self.commands.has_astray() {
+    /// Recomputes the time of the next timeout if it may have changed.
+    pub(super) fn update_timer(&mut self) {
+        if !std::mem::take(&mut self.is_timer_stale) && !self.commands.has_detoured() {
             return;
         }
         let stage = match self.stage {
@@ -295,9 +315,9 @@ impl Cluster {
                 self.due = None;
                 return;
             }
-            Stage::Looking { next_at } => Some(next_at),
-            Stage::Gathering { until } => until,
-            Stage::Open => self.next_question(),
+            Stage::Discovering { next_at } => Some(next_at),
+            Stage::Connecting { until } => until,
+            Stage::Open => self.next_map_request(),
         };
         let servers = self.servers.iter().filter_map(|server| match server.connection.state() {
             State::Disconnected { retry_at } => Some(retry_at).filter(|_| server.is_master()),
@@ -307,12 +327,13 @@ impl Cluster {
     }
 }
 
+/// Returns `true` if a disconnected server's backoff has ended.
 fn is_due(server: &Server, now: Time) -> bool {
     matches!(server.connection.state(), State::Disconnected { retry_at } if retry_at <= now)
 }
 
-/// An error of one server, and which one that is.
-fn named(endpoint: &Endpoint, error: &NodeError) -> NodeError {
+/// Returns `error` with the server's endpoint prefixed to its message.
+fn with_endpoint(endpoint: &Endpoint, error: &NodeError) -> NodeError {
     let text = format!("{endpoint}: {error}");
     match error {
         NodeError::Auth(_) => NodeError::Auth(text.into()),
@@ -323,8 +344,9 @@ fn named(endpoint: &Endpoint, error: &NodeError) -> NodeError {
     }
 }
 
-/// What a server says that remembers reads, after `FLUSHALL`.
+/// The push message that invalidates all tracked keys, as a server sends after `FLUSHALL`.
 const ALL_CHANGED: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
 
-/// As for the addresses of a name.
-const LOOK_PAUSE_MAX: Duration = Duration::from_millis(250);
+/// The longest wait before trying another seed. It matches the delay between the addresses of a
+/// host name.
+const SEED_DELAY_MAX: Duration = Duration::from_millis(250);
