@@ -41,31 +41,15 @@ pub(super) fn basic_handshake(node: &NodeConfig, config: &Config) -> Result<Gree
 /// A blocking connection to one server. No read or write waits beyond the current deadline.
 pub(super) struct BlockingConnection {
     connection: Untracked,
-    socket: Socket,
+    /// The socket, possibly wrapped in TLS. An empty placeholder while disconnected.
+    stream: Box<dyn Stream>,
+    deadline: Deadline,
     /// Whether a push message has arrived that `wait_for_notification` has not reported yet.
     was_notified: bool,
 }
 
 /// The current deadline. It is shared with the raw socket, which a TLS stream may wrap.
 type Deadline = Rc<Cell<Instant>>;
-
-/// A connected byte stream and the handle that sets its deadline.
-pub(super) struct Socket {
-    stream: Box<dyn Stream>,
-    deadline: Deadline,
-}
-
-impl Socket {
-    /// Returns the placeholder that a connection holds while it is disconnected.
-    fn closed() -> Self {
-        Self { stream: Box::new(io::empty()), deadline: Deadline::new(Instant::now().into()) }
-    }
-
-    fn new(socket: impl AsFd + Read + Write + 'static, deadline: Instant) -> Self {
-        let deadline = Deadline::new(deadline.into());
-        Self { stream: Box::new(Timed { socket, deadline: deadline.clone() }), deadline }
-    }
-}
 
 trait Stream: Read + Write {}
 
@@ -82,16 +66,17 @@ impl BlockingConnection {
     /// Creates a connection that is not connected yet.
     pub(super) fn new(handshake: Handshake) -> Self {
         let connection = Untracked::for_inspection(handshake, NO_TIME);
-        Self { connection, socket: Socket::closed(), was_notified: false }
+        let deadline = Deadline::new(Instant::now().into());
+        Self { connection, stream: Box::new(io::empty()), deadline, was_notified: false }
     }
 
-    /// Connects to `node` and completes the handshake that `greeting` describes.
+    /// Connects to `node` and completes a handshake with the given settings.
     pub(super) fn open(
         node: &NodeConfig,
-        greeting: Greeting,
+        handshake: Greeting,
         deadline: Instant,
     ) -> Result<Self, NodeError> {
-        let mut connection = Self::new(Handshake::new(greeting));
+        let mut connection = Self::new(Handshake::new(handshake));
         connection.connect(node, deadline)?;
         Ok(connection)
     }
@@ -122,12 +107,10 @@ impl BlockingConnection {
         }
     }
 
-    /// Replaces the current socket, if any, with a new one and runs one handshake on it.
+    /// Opens a new socket and runs one handshake on it.
     fn connect_once(&mut self, node: &NodeConfig, deadline: Instant) -> Result<(), NodeError> {
-        self.connection.close(NO_TIME);
-        (self.socket, self.was_notified) = (Socket::closed(), false);
-        self.connection.start_connecting(NO_TIME);
-        self.attach(socket(node, deadline)?, node)?;
+        self.open_socket(node, deadline)?;
+        self.start_tls(node)?;
         self.connection.start_handshake(NO_TIME);
         self.flush()?;
         while !self.connection.is_ready() {
@@ -141,32 +124,36 @@ impl BlockingConnection {
         Ok(())
     }
 
-    /// Uses `socket` without a Redis handshake. Returns the TLS parameters if `node` uses TLS.
-    pub(super) fn connect_without_handshake(
+    /// Closes the current socket, if any, and opens a TCP or Unix socket to `node`.
+    pub(super) fn open_socket(
         &mut self,
-        socket: Socket,
         node: &NodeConfig,
-    ) -> Result<Option<Encryption>, NodeError> {
-        self.connection.skip_handshake(NO_TIME);
-        self.attach(socket, node)
+        deadline: Instant,
+    ) -> Result<(), NodeError> {
+        self.connection.close(NO_TIME);
+        (self.stream, self.was_notified) = (Box::new(io::empty()), false);
+        self.set_deadline(deadline);
+        self.connection.start_connecting(NO_TIME);
+        self.stream = socket(node, self.deadline.clone())?;
+        Ok(())
     }
 
-    /// Adopts `socket`. If `node` uses TLS, runs the TLS handshake and returns its parameters.
-    fn attach(
-        &mut self,
-        socket: Socket,
-        node: &NodeConfig,
-    ) -> Result<Option<Encryption>, NodeError> {
+    /// If `node` uses TLS, runs the TLS handshake on the open socket and returns its parameters.
+    pub(super) fn start_tls(&mut self, node: &NodeConfig) -> Result<Option<Encryption>, NodeError> {
         let Some(tls) = &node.tls else {
-            self.socket = socket;
             return Ok(None);
         };
         let client = Client::new(tls, node.address());
         let client = client.map_err(|error| NodeError::Config(error.to_string().into()))?;
-        let stream = client.stream(socket.stream)?;
+        let stream = client.stream(mem::replace(&mut self.stream, Box::new(io::empty())))?;
         let encryption = encryption(&stream);
-        self.socket = Socket { stream: Box::new(stream), ..socket };
+        self.stream = Box::new(stream);
         Ok(encryption)
+    }
+
+    /// Allows commands on the open socket without a Redis handshake.
+    pub(super) fn skip_handshake(&mut self) {
+        self.connection.skip_handshake(NO_TIME);
     }
 
     /// Returns what the handshake has learned so far, even if it failed.
@@ -181,7 +168,7 @@ impl BlockingConnection {
 
     /// Sets the deadline for all later reads and writes.
     pub(super) fn set_deadline(&self, deadline: Instant) {
-        self.socket.deadline.set(deadline);
+        self.deadline.set(deadline);
     }
 
     /// Sends the commands that `encode` writes, and returns the result of `encode`.
@@ -222,7 +209,7 @@ impl BlockingConnection {
 
     /// Writes all outgoing bytes. They are discarded if the write fails.
     fn flush(&mut self) -> Result<(), NodeError> {
-        let (stream, bytes) = (&mut self.socket.stream, self.connection.outgoing());
+        let (stream, bytes) = (&mut self.stream, self.connection.outgoing());
         let result = stream.write_all(bytes).and_then(|()| stream.flush());
         self.connection.wrote(bytes.len());
         result.map_err(node_error)
@@ -231,7 +218,7 @@ impl BlockingConnection {
     /// Blocks for one read from the socket and feeds the bytes to the state machine.
     fn read(&mut self) -> Result<(), NodeError> {
         let mut input = [0; INPUT_BYTES];
-        match self.socket.stream.read(&mut input) {
+        match self.stream.read(&mut input) {
             Ok(0) => Err(NodeError::Closed),
             Ok(len) => self.connection.feed(&input[..len]),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(()),
@@ -269,28 +256,29 @@ impl<S: AsFd + Write> Write for Timed<S> {
 }
 
 /// Opens a TCP or Unix socket to `node` before `deadline`.
-pub(super) fn socket(node: &NodeConfig, deadline: Instant) -> Result<Socket, NodeError> {
+fn socket(node: &NodeConfig, deadline: Deadline) -> Result<Box<dyn Stream>, NodeError> {
+    let until = deadline.get();
     let socket = match node.address() {
         Address::Unix(path) => {
             // A blocking connect would wait for as long as the server's backlog is full.
             let socket = UnixStream::from(mio::net::UnixStream::connect(path)?);
             socket.set_nonblocking(false)?;
-            return Ok(Socket::new(socket, deadline));
+            return Ok(Box::new(Timed { socket, deadline }));
         }
         Address::Tcp { host: Host::Ip(ip), port } => {
             let address = (*ip, *port).into();
-            TcpStream::connect_timeout(&address, time_left_or_timeout(deadline)?)
+            TcpStream::connect_timeout(&address, time_left_or_timeout(until)?)
                 .map_err(node_error)?
         }
         Address::Tcp { host: Host::Name(name), port } => {
-            let mut addresses = resolve_within(time_left_or_timeout(deadline)?, name)?;
+            let mut addresses = resolve_within(time_left_or_timeout(until)?, name)?;
             addresses.iter_mut().for_each(|address| address.set_port(*port));
-            connect(&addresses, deadline)?
+            connect(&addresses, until)?
         }
         // The caller must resolve a cluster or sentinel service to one server first.
         Address::Cluster(_) | Address::Service(_) => return Err(NodeError::Connecting),
     };
-    Ok(Socket::new(socket, deadline))
+    Ok(Box::new(Timed { socket, deadline }))
 }
 
 /// Tries `addresses` in order. Each gets an equal share of the remaining time, so that an

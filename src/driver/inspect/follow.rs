@@ -13,8 +13,8 @@ use std::{
 use super::{
     GRACE,
     blocking::{BlockingConnection, time_left},
-    masters::{masters, unowned},
-    redirect, state,
+    masters::{follow_redirect, masters, parse_redirect, unowned},
+    state,
 };
 use crate::{
     config::Config,
@@ -131,7 +131,8 @@ impl Follower {
         let handshake = Greeting { credentials, marker: None, ..handshake };
         let mut connection =
             BlockingConnection::open(node, master.adapt_handshake(handshake), deadline)?;
-        let tells = connection.handshake().supports_tracking() && enable_tracking(&mut connection)?;
+        let tells =
+            connection.handshake().capabilities().tells && enable_tracking(&mut connection)?;
         let mut has_told = false;
         loop {
             let read_at = Instant::now();
@@ -139,9 +140,9 @@ impl Follower {
             let state = read_key(&mut connection, key)?;
             // A key in a migrating slot is polled on the importing server.
             let tells = tells && state.is_ok();
-            let state = state.or_else(|error| match redirect::read(master, &error) {
+            let state = state.or_else(|error| match parse_redirect(master, &error) {
                 Some((_, Redirection::Ask(_))) => {
-                    redirect::follow(config, (master, &masters), key, error, read_at + timeout)
+                    follow_redirect(config, (master, &masters), key, error, read_at + timeout)
                 }
                 _ => Err(error),
             })?;

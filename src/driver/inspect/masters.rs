@@ -1,4 +1,5 @@
 //! Finds the servers that store a node's keys: the node itself, or the masters of a cluster.
+//! Also follows the redirections of those masters.
 
 use std::{
     borrow::Cow,
@@ -18,6 +19,7 @@ use crate::{
         util::hash_slot::{is_in, name_in, slot_of, without},
         wire::{
             cluster::{
+                endpoint::{Endpoint, Redirection},
                 map::{QUESTION, Shard, shards},
                 probe::MIGRATING_SLOTS_MAX,
             },
@@ -27,6 +29,7 @@ use crate::{
             server_error::ServerError,
         },
     },
+    types::key_state::KeyState,
 };
 
 /// One server that stores keys of a node.
@@ -158,4 +161,47 @@ pub(super) fn on_each_master<T: Send>(
         };
         threads.into_iter().map(answer).collect()
     })
+}
+
+/// Reads `key` from the server named in `error`, or returns `error` if it is not a redirection.
+pub(super) fn follow_redirect(
+    config: &Config,
+    (master, masters): (&Master<'_>, &[Master<'_>]),
+    key: &[u8],
+    error: NodeError,
+    deadline: Instant,
+) -> Result<KeyState, NodeError> {
+    let Some((by, Redirection::Ask(mut to) | Redirection::Moved(mut to))) =
+        parse_redirect(master, &error)
+    else {
+        return Err(error);
+    };
+    let known: Vec<_> = masters.iter().filter_map(|it| endpoint(it.node.address())).collect();
+    to.resolve(&by, known.iter())?;
+    let address = Address::told(&to.host, to.port).ok_or(ProtocolError::UnexpectedReply)?;
+    let node = master.node.led_by(address);
+    let handshake = basic_handshake(&node, config)?.within(&[]);
+    let mut connection = BlockingConnection::open(&node, handshake, deadline)?;
+    connection.send(|out| {
+        for name in [&b"GET"[..], b"PTTL"] {
+            command(out, &[b"ASKING"]);
+            command(out, &[name, key]);
+        }
+    })?;
+    connection.reply(|_| ())?;
+    let value = connection.reply(key_query::value)??;
+    connection.reply(|_| ())?;
+    Ok(key_query::state(value, connection.reply(key_query::pttl)??))
+}
+
+/// Parses a cluster master's error as a redirection, and returns it with the master's endpoint.
+pub(super) fn parse_redirect(
+    master: &Master<'_>,
+    error: &NodeError,
+) -> Option<(Endpoint, Redirection)> {
+    let NodeError::Server(text) = error else {
+        return None;
+    };
+    let by = endpoint(master.node.address()).filter(|_| master.is_in_cluster())?;
+    Redirection::read(text.as_bytes(), &by).map(|redirection| (by, redirection))
 }

@@ -6,7 +6,6 @@
 mod blocking;
 pub(crate) mod follow;
 mod masters;
-mod redirect;
 pub(crate) mod search;
 pub(crate) mod visit;
 
@@ -19,7 +18,7 @@ use std::{
 
 use self::{
     blocking::{BlockingConnection, basic_handshake, time_left},
-    masters::{Master, masters, on_each_master, unowned},
+    masters::{Master, follow_redirect, masters, on_each_master, unowned},
 };
 use super::{connect::nobodys_key, files::unread, sentinels::led};
 use crate::{
@@ -92,7 +91,7 @@ fn read_keys(
         BlockingConnection::open(node, master.adapt_handshake(handshake), deadline)?;
     let states = states(&mut connection, keys)?;
     let answer = |(state, key): (Result<_, _>, &&[u8])| {
-        let follow = |error| redirect::follow(config, (master, masters), key, error, deadline);
+        let follow = |error| follow_redirect(config, (master, masters), key, error, deadline);
         match state.or_else(follow) {
             Ok(state) => Answer {
                 state,

@@ -10,7 +10,7 @@ use bytes::BytesMut;
 
 use super::{
     GRACE,
-    blocking::{BlockingConnection, socket, time_left_or_timeout},
+    blocking::{BlockingConnection, time_left_or_timeout},
     masters::{Master, masters, on_each_master, seeds_as_masters},
     on_each_node,
 };
@@ -41,16 +41,16 @@ use crate::{
 /// slot map is unavailable. Any other node has one report.
 pub(crate) fn visit(config: &Config) -> Vec<Vec<NodeReport>> {
     let visits = 2 + u32::from(config.nodes.iter().any(NodeConfig::is_cluster));
-    let reports =
-        on_each_node(config, config.connect_timeout() * visits + GRACE, |config, node| {
-            let deadline = Instant::now() + config.connect_timeout_of(node);
-            let masters = match masters(config, node, deadline) {
-                Ok(masters) => masters,
-                // Only a cluster can fail here. Report on its seeds instead of its masters.
-                Err(error) => return Ok(reports(config, &seeds_as_masters(node), Some(&error))),
-            };
-            Ok(reports(config, &masters, None))
-        });
+    let timeout = config.connect_timeout() * visits + GRACE;
+    let reports = on_each_node(config, timeout, |config, node| {
+        let deadline = Instant::now() + config.connect_timeout_of(node);
+        let masters = match masters(config, node, deadline) {
+            Ok(masters) => masters,
+            // Only a cluster can fail here. Report on its seeds instead of its masters.
+            Err(error) => return Ok(reports(config, &seeds_as_masters(node), Some(&error))),
+        };
+        Ok(reports(config, &masters, None))
+    });
     let name = |(node, reports): (&NodeConfig, Result<_, _>)| {
         // For a node that fails over, an error here means that no master's address is known.
         let reached = if node.fails_over() { Reached::Nothing } else { Reached::Address };
@@ -106,10 +106,10 @@ fn examine(config: &Config, master: &Master<'_>, report: &mut NodeReport) -> Res
     }
     let deadline = Instant::now() + timeout;
     let connected = connection.connect(node, deadline);
-    identify(report, connection.handshake().identity(), config);
+    identify(report, &connection.handshake().capabilities().identity, config);
     connected?;
     report.reached = Reached::Server;
-    report.tells = config.tracking.then_some(connection.handshake().supports_tracking());
+    report.tells = config.tracking.then_some(connection.handshake().capabilities().tells);
     // Without a probe key in the master's slots there is nothing to lock.
     key.map_or(Ok(()), |key| {
         lock(&mut connection, &key, &config.key_prefix, follows_redirects, report)
@@ -129,9 +129,10 @@ fn query_server(
         resolve_within(time_left_or_timeout(deadline)?, name)?;
     }
     report.reached = Reached::Address;
-    let socket = socket(node, deadline)?;
+    connection.open_socket(node, deadline)?;
     report.reached = Reached::Port;
-    report.tls = connection.connect_without_handshake(socket, node)?;
+    report.tls = connection.start_tls(node)?;
+    connection.skip_handshake();
     report.reached = Reached::Channel;
     let mut commands = BytesMut::new();
     let logs_in = connection.handshake().encode_login(&mut commands);

@@ -211,13 +211,12 @@ impl Cluster {
         let first = self.owner(0).filter(|owner| self.servers[owner.index()].is_ready());
         let first = first.map(|owner| &self.servers[owner.index()]);
         let first = first.or_else(|| masters().find(|server| server.is_ready()));
-        let Some(mut capabilities) =
-            first.map(|server| server.connection.handshake().capabilities())
-        else {
+        let Some(first) = first else {
             return;
         };
+        let mut capabilities = first.connection.capabilities().clone();
         for server in masters().filter(|server| server.is_ready()) {
-            let other = server.connection.handshake().capabilities();
+            let other = server.connection.capabilities();
             capabilities.identity.evicts |= other.identity.evicts;
             capabilities.tells &= other.tells;
             capabilities.denied.merge(&other.denied);

@@ -110,7 +110,7 @@ impl Cluster {
             return Ok(());
         }
         server.probe.stores_record |= findings.record.is_none();
-        let process = server.connection.handshake().identity().run_id.as_deref().unwrap_or("-");
+        let process = server.connection.capabilities().identity.run_id.as_deref().unwrap_or("-");
         server.history.update(findings, process, sent_at..=now, self.settings.restart_guard);
         if !server.history.has_marker && server.probe.keys.is_some() {
             return Ok(());

@@ -146,6 +146,11 @@ impl Server {
         self.connection.pending().is_empty()
     }
 
+    /// Returns the purposes of the unanswered commands, oldest first.
+    fn purposes(&self) -> impl Iterator<Item = Purpose> {
+        self.connection.pending().iter().map(|expected| expected.purpose)
+    }
+
     /// Returns the time since which the server has been silent with a reply outstanding.
     pub(super) fn silent_since(&self) -> Option<Time> {
         (!self.is_idle()).then_some(self.active_at)
@@ -154,7 +159,7 @@ impl Server {
     /// Returns the start of the server's silence if the oldest unanswered command is the router's
     /// own or was abandoned. The session times out its other commands itself.
     pub(super) fn awaited_since(&self) -> Option<Time> {
-        let is_routers = !matches!(self.connection.pending().front()?.purpose, Purpose::Command(_));
+        let is_routers = !matches!(self.purposes().next()?, Purpose::Command(_));
         is_routers.then_some(self.active_at)
     }
 
@@ -167,16 +172,12 @@ impl Server {
 
     /// Returns `true` if one of the session's commands is outstanding or was abandoned.
     pub(super) fn has_unanswered_command(&self) -> bool {
-        self.is_stalled
-            || self.connection.pending().iter().any(|it| matches!(it.purpose, Purpose::Command(_)))
+        self.is_stalled || self.purposes().any(|it| matches!(it, Purpose::Command(_)))
     }
 
     /// Returns `true` if the server's reply to the session's command `number` is outstanding.
     pub(super) fn awaits_reply(&self, number: CommandNumber) -> bool {
-        self.connection
-            .pending()
-            .iter()
-            .any(|expected| expected.purpose == Purpose::Command(number))
+        self.purposes().any(|purpose| purpose == Purpose::Command(number))
     }
 
     /// Arranges for the outstanding reply to command `number`, if any, to be discarded, and marks
@@ -190,7 +191,7 @@ impl Server {
 
     /// Returns the send time of the oldest unanswered slot map request.
     pub(super) fn map_pending_since(&self) -> Option<Time> {
-        self.connection.pending().iter().find_map(|expected| match expected.purpose {
+        self.purposes().find_map(|purpose| match purpose {
             Purpose::Map(requested_at) => Some(requested_at),
             _ => None,
         })
@@ -256,8 +257,7 @@ impl Server {
     /// commands was unanswered.
     pub(super) fn failed(&mut self, now: Time, error: NodeError) -> bool {
         let error = self.connection.diagnose(error);
-        let is_from_session = |expected: &Expected| matches!(expected.purpose, Purpose::Command(_));
-        let is_in_doubt = self.connection.pending().iter().any(is_from_session);
+        let is_in_doubt = self.purposes().any(|it| matches!(it, Purpose::Command(_)));
         self.reset(now);
         let backoff = self.connection.backoff_mut();
         self.is_unreachable |= backoff.has_failed() || matches!(error, NodeError::Timeout);

@@ -21,7 +21,7 @@ use self::{backoff::Backoff, outbox::Outbox};
 use crate::{
     error::NodeError,
     redlock::wire::{
-        handshake::{Handshake, Progress},
+        handshake::{Handshake, Progress, Traits},
         resp::decode::{Decoder, Kind, Limits, Reply},
     },
     types::time::Time,
@@ -152,6 +152,11 @@ impl<E: Pending> Connection<E> {
 
     pub(crate) fn handshake(&self) -> &Handshake {
         &self.handshake
+    }
+
+    /// Returns what the handshake has learned about the server.
+    pub(crate) fn capabilities(&self) -> &Traits {
+        self.handshake.capabilities()
     }
 
     pub(crate) fn handshake_mut(&mut self) -> &mut Handshake {

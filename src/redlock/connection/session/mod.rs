@@ -5,7 +5,6 @@
 //! returns the bytes to write and the time of its next timeout.
 mod expected;
 mod parked;
-mod permissions;
 mod sending;
 mod tracking;
 
@@ -155,8 +154,7 @@ impl Session {
     /// Returns `true` if the node can be relied on to send key invalidation notifications.
     // @rename sends_notifications
     pub fn is_telling(&self) -> bool {
-        let is_enabled =
-            self.connection.handshake().supports_tracking() && !self.tracking.is_refused;
+        let is_enabled = self.connection.capabilities().tells && !self.tracking.is_refused;
         self.is_ready() && is_enabled && self.missed_notifications < MISSED_NOTIFICATIONS_MAX
     }
 
@@ -173,7 +171,7 @@ impl Session {
 
     /// Returns the server's identity as read by the latest handshake.
     pub fn identity(&self) -> &Identity {
-        self.connection.handshake().identity()
+        &self.connection.capabilities().identity
     }
 
     /// Returns the identifier of the server run that this connection reaches. It is empty if
@@ -189,7 +187,7 @@ impl Session {
     /// Returns the compare-and-delete command that the server supports, if any.
     // @rename compare_delete_support
     pub fn comparing(&self) -> Comparing {
-        self.connection.handshake().compare_delete_support()
+        self.connection.capabilities().comparing
     }
 
     pub fn set_connect_timeout(&mut self, timeout: Duration) {

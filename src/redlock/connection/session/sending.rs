@@ -16,9 +16,12 @@ use crate::{
     redlock::{
         util::ids::RequestId,
         wire::{
+            acl::Permission,
             cluster::CLAIM,
             command::{By, Verb},
-            contention_marker, notification,
+            contention_marker,
+            kind::Kind,
+            notification,
             resp::encode,
             script::Script,
         },
@@ -110,7 +113,7 @@ impl Session {
         if !self.accepts_optional_commands() {
             return false;
         }
-        if self.connection.handshake().supports_tracking() {
+        if self.connection.capabilities().tells {
             let commands = self.tracking.before_query();
             self.track(commands, deadline);
         }
@@ -123,33 +126,24 @@ impl Session {
     /// Sends a read that checks whether readers hold `key`, if the node accepts optional commands.
     // @rename probe_for_readers
     pub fn ask_who(&mut self, key: &[u8], request: RequestId, deadline: Time) {
-        if self.accepts_optional_commands() {
-            self.expect(Asked::ReaderProbe(request), By::Digest, deadline, |out| {
-                notification::ask_who(out, key)
-            });
-        }
+        let purpose = Asked::ReaderProbe(request);
+        self.send_optional(purpose, deadline, |out| notification::ask_who(out, key));
     }
 
     /// Sets the contention marker for `key`, which shows the holder that `request` waits for the
     /// lock. Does nothing unless the node accepts optional commands.
     // @rename set_contention_marker
     pub fn leave_word(&mut self, key: &[u8], request: RequestId, deadline: Time) {
-        if self.accepts_optional_commands() {
-            self.expect(Asked::SetContentionMarker(request), By::Digest, deadline, |out| {
-                contention_marker::leave(out, key)
-            });
-        }
+        let purpose = Asked::SetContentionMarker(request);
+        self.send_optional(purpose, deadline, |out| contention_marker::leave(out, key));
     }
 
     /// Deletes the contention marker for `key` to learn whether it was set. `lock` identifies the
     /// lock in the output. Does nothing unless the node accepts optional commands.
     // @rename take_contention_marker
     pub fn take_word(&mut self, key: &[u8], lock: u64, deadline: Time) {
-        if self.accepts_optional_commands() {
-            self.expect(Asked::TakeContentionMarker(lock), By::Digest, deadline, |out| {
-                contention_marker::take(out, key)
-            });
-        }
+        let purpose = Asked::TakeContentionMarker(lock);
+        self.send_optional(purpose, deadline, |out| contention_marker::take(out, key));
     }
 
     /// Replaces the credentials. A ready connection stays open and sends `AUTH` after the commands
@@ -187,9 +181,16 @@ impl Session {
         }
     }
 
+    /// Queues a command that no lock depends on, if the node accepts such commands.
+    fn send_optional(&mut self, purpose: Asked, deadline: Time, write: impl FnOnce(&mut BytesMut)) {
+        if self.accepts_optional_commands() {
+            self.expect(purpose, By::Digest, deadline, write);
+        }
+    }
+
     /// Returns `true` if commands that no lock depends on may be sent: the connection is ready, is
     /// not about to close and has no large backlog.
-    pub(super) fn accepts_optional_commands(&self) -> bool {
+    fn accepts_optional_commands(&self) -> bool {
         let has_backlog = self.outgoing().len() > UNWRITTEN_BYTES_MAX;
         self.is_ready() && self.stale.is_none() && !has_backlog
     }
@@ -208,13 +209,7 @@ impl Session {
     }
 
     /// Queues the command that `write` encodes, together with the entry for its reply.
-    pub(super) fn expect(
-        &mut self,
-        asked: Asked,
-        by: By,
-        deadline: Time,
-        write: impl FnOnce(&mut BytesMut),
-    ) {
+    fn expect(&mut self, asked: Asked, by: By, deadline: Time, write: impl FnOnce(&mut BytesMut)) {
         self.connection.send(write, |Range { start, end }| Expected {
             asked,
             by,
@@ -253,6 +248,64 @@ impl Session {
     /// recovered.
     pub fn take_first_parked(&mut self) -> Option<Command> {
         self.parked.take_first()
+    }
+}
+
+// Permissions. The handshake probes them first. The session probes again after a refused lock, a
+// denied command or a login, so an ACL change takes effect without a reconnect.
+impl Session {
+    /// Returns an error if the user lacks a permission that this kind of lock needs.
+    pub fn check_permissions(
+        &mut self,
+        now: Time,
+        kind: Kind,
+        verb: Verb,
+    ) -> Result<(), NodeError> {
+        match self.connection.capabilities().denied.refusal(kind, verb) {
+            Some(error) if self.is_ready() => {
+                self.refresh_permissions(now);
+                Err(error)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the permissions that the probes found missing.
+    pub fn denied_permissions(&self) -> impl Iterator<Item = Permission> {
+        self.connection.capabilities().denied.iter()
+    }
+
+    /// Probes the permissions unless a probe is already in flight.
+    pub(super) fn refresh_permissions(&mut self, now: Time) {
+        if self.pending_probes == 0 {
+            self.probe_permissions(now);
+        }
+    }
+
+    /// Sends a probe for each permission that only some kinds of lock need.
+    fn probe_permissions(&mut self, now: Time) {
+        if !self.accepts_optional_commands() {
+            return;
+        }
+        let deadline = now.after(self.connect_timeout);
+        for permission in Permission::kind_specific() {
+            let Some(key) = self.connection.handshake().probe_key(permission).map(<[u8]>::to_vec)
+            else {
+                continue;
+            };
+            self.pending_probes += 1;
+            self.expect(Asked::Permission(permission), By::Digest, deadline, |out| {
+                encode::command(out, &permission.probe(&key));
+            });
+        }
+    }
+
+    /// Applies the reply to a permission probe. `is_denied` is `None` if it was inconclusive.
+    pub(super) fn record_probe(&mut self, permission: Permission, is_denied: Option<bool>) {
+        self.pending_probes -= 1;
+        if let Some(is_denied) = is_denied {
+            self.connection.handshake_mut().set_denied(permission, is_denied);
+        }
     }
 }
 

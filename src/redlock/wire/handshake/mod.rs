@@ -13,7 +13,6 @@
 //! Errors from this module never include the server's text, because Redis 5 echoes the password.
 
 mod identity;
-mod permissions;
 mod refusal;
 mod steps;
 
@@ -31,7 +30,7 @@ use self::{
     steps::Step,
 };
 use super::{
-    acl::{self, Denied, Permission},
+    acl::{self, Denied, FAILOVER, LACKS, LOCKS, Permission, rules},
     cluster::{endpoint::Endpoint, map::shards},
     command::By,
     compare_commands::Comparing,
@@ -49,7 +48,7 @@ use crate::{
 
 /// The progress and results of the handshake with one server. It persists across reconnects to
 /// remember which commands the server does not support.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Handshake {
     config: Greeting,
     /// Time for which sentinels have named this server as the master. Zero if unknown.
@@ -76,14 +75,9 @@ pub struct Handshake {
     replies: usize,
     /// The first refusal that affects the outcome. It is applied after the last reply.
     refusal: Option<Refusal>,
-    identity: Identity,
-    /// Whether the server supports `CLIENT TRACKING`.
-    supports_tracking: bool,
+    capabilities: Traits,
     /// Whether the connection goes directly to one server process and closes when that exits.
     is_direct: bool,
-    compare_delete_support: Comparing,
-    /// The probed commands that this server refuses permanently.
-    denied: Denied,
     /// Whether the ACL denied reading the probe key.
     is_read_denied: bool,
     /// Whether the ACL allowed deleting the probe key.
@@ -118,27 +112,7 @@ pub enum Progress {
 
 impl Handshake {
     pub fn new(config: Greeting) -> Self {
-        Self {
-            config,
-            tenure: Duration::ZERO,
-            steps: VecDeque::new(),
-            use_resp2: false,
-            has_completed: false,
-            skipped: Vec::new(),
-            has_identified: false,
-            was_cut_at_info: false,
-            starts_cluster_pass: false,
-            is_cluster_pass: false,
-            replies: 0,
-            refusal: None,
-            identity: Identity::default(),
-            supports_tracking: false,
-            is_direct: false,
-            compare_delete_support: Comparing::default(),
-            denied: Denied::default(),
-            is_read_denied: false,
-            is_write_allowed: false,
-        }
+        Self { config, ..Self::default() }
     }
 
     /// Forgets which commands the server supports, because the next handshake is with a different
@@ -161,25 +135,14 @@ impl Handshake {
     }
 
     /// Returns what the handshake has learned about the server.
-    pub fn capabilities(&self) -> Traits {
-        let Self { identity, supports_tracking, compare_delete_support, denied, .. } = self;
-        Traits {
-            identity: identity.clone(),
-            tells: *supports_tracking,
-            comparing: *compare_delete_support,
-            denied: denied.clone(),
-        }
+    pub fn capabilities(&self) -> &Traits {
+        &self.capabilities
     }
 
     /// Adopts the results of handshakes that ran elsewhere, namely with the servers of a cluster.
     pub fn set_capabilities(&mut self, capabilities: Traits) {
-        Traits {
-            identity: self.identity,
-            tells: self.supports_tracking,
-            comparing: self.compare_delete_support,
-            denied: self.denied,
-        } = capabilities;
-        (self.is_direct, self.identity.marker) = (false, None);
+        self.capabilities = capabilities;
+        (self.is_direct, self.capabilities.identity.marker) = (false, None);
     }
 
     /// Sets the key on which the next handshake probes permissions, and the key of the failover
@@ -196,29 +159,15 @@ impl Handshake {
         out.len() > before
     }
 
-    pub fn identity(&self) -> &Identity {
-        &self.identity
-    }
-
-    /// Returns `true` if the server supports `CLIENT TRACKING`.
-    pub fn supports_tracking(&self) -> bool {
-        self.supports_tracking
-    }
-
     /// Returns the identifier of the server's run if it is fixed for the life of the connection,
     /// and otherwise an empty string.
     ///
     /// The failover marker's run qualifies, because a failover closes all connections to the old
     /// and the new master.
     pub fn run(&self) -> &str {
-        let own = self.identity.run_id.as_deref().filter(|_| self.is_direct);
-        let marker = self.identity.marker.as_ref().map(|marker| &*marker.run);
+        let own = self.capabilities.identity.run_id.as_deref().filter(|_| self.is_direct);
+        let marker = self.capabilities.identity.marker.as_ref().map(|marker| &*marker.run);
         marker.or(own).unwrap_or_default()
-    }
-
-    /// Returns the compare-and-delete command that the server supports, if any.
-    pub fn compare_delete_support(&self) -> Comparing {
-        self.compare_delete_support
     }
 
     /// Starts a pass of the handshake by appending all of its commands to `out`.
@@ -243,17 +192,14 @@ impl Handshake {
         if starts_cluster_pass {
             // The permissions that this pass probes again are unknown until it replies.
             for permission in steps.iter().filter_map(|(step, _)| step.permission()) {
-                self.denied.set(permission, false);
+                self.capabilities.denied.set(permission, false);
             }
             return;
         }
         self.replies = 0;
         self.refusal = None;
-        self.identity = Identity::default();
-        self.supports_tracking = false;
+        self.capabilities = Traits::default();
         self.is_direct = false;
-        self.compare_delete_support = Comparing::default();
-        self.denied = Denied::default();
         (self.is_read_denied, self.is_write_allowed) = (false, false);
     }
 
@@ -268,7 +214,7 @@ impl Handshake {
             return Err(unsolicited_error(step, reply, self.config.db));
         }
         if let Step::Probe(permission) = step {
-            self.denied.set(permission, acl::denies(permission, reply)? == Some(true));
+            self.set_denied(permission, acl::denies(permission, reply)? == Some(true));
         }
         match reply.kind() {
             Kind::Error(text) | Kind::BulkError(text) => {
@@ -284,7 +230,7 @@ impl Handshake {
             return Ok(Progress::Waiting);
         }
         match self.refusal.take() {
-            None if self.identity.has_slots
+            None if self.capabilities.identity.has_slots
                 && !self.is_cluster_pass
                 && self.config.needs_cluster_pass() =>
             {
@@ -293,7 +239,7 @@ impl Handshake {
             }
             None => {
                 self.has_completed = true;
-                self.has_identified |= self.identity.is_told();
+                self.has_identified |= self.capabilities.identity.is_told();
                 Ok(Progress::Done)
             }
             Some(Refusal::Node(error)) => Err(error),
@@ -330,12 +276,14 @@ impl Handshake {
             _ => false,
         };
         if let Some(permission) = step.permission().filter(|_| is_missing) {
-            self.denied.set(permission, true);
+            self.set_denied(permission, true);
         }
         self.is_read_denied |= step == Step::Read && error == ServerError::KeyDenied;
         let text = if step == Step::Mark { unwrapped(text) } else { text };
-        let denial = if step == Step::Mark { self.marker_denial(text) } else { None };
-        if let Some(refusal) = denial.or_else(|| refusal(step, text, self.config.db)) {
+        let denial = if step == Step::Mark { self.marker_error(text) } else { None };
+        if let Some(refusal) =
+            denial.map(Refusal::Node).or_else(|| refusal(step, text, self.config.db))
+        {
             self.refusal.get_or_insert(refusal);
         }
     }
@@ -357,6 +305,7 @@ impl Handshake {
 
     /// Validates a successful reply to `step` and records what it shows about the server.
     fn accept(&mut self, step: Step, kind: Kind<'_>) -> Result<(), ProtocolError> {
+        let found = &mut self.capabilities;
         match (step, kind) {
             (Step::Auth | Step::Select, Kind::Simple(b"OK"))
             | (Step::Hello, Kind::Map(_) | Kind::Array(_))
@@ -366,42 +315,80 @@ impl Handshake {
             | (Step::Probe(_), _)
             | (Step::Read, Kind::Null)
             | (Step::Expire, Kind::Integer(0))
-            | (Step::RunDigest | Step::RunSource, Kind::Integer(1)) => Ok(()),
-            (Step::Delete, Kind::Integer(0)) => {
-                self.is_write_allowed = true;
-                Ok(())
-            }
-            (Step::DelEx, Kind::Integer(0)) => {
-                self.compare_delete_support.deletes = Some(By::DelEx);
-                Ok(())
-            }
-            (Step::DelIfEq, Kind::Integer(0)) => {
-                self.compare_delete_support.deletes = Some(By::DelIfEq);
-                Ok(())
-            }
+            | (Step::RunDigest | Step::RunSource, Kind::Integer(1)) => {}
+            (Step::Delete, Kind::Integer(0)) => self.is_write_allowed = true,
+            (Step::DelEx, Kind::Integer(0)) => found.comparing.deletes = Some(By::DelEx),
+            (Step::DelIfEq, Kind::Integer(0)) => found.comparing.deletes = Some(By::DelIfEq),
             // The length check keeps a later `INFO` reply from being taken for a digest.
-            (Step::Load, Kind::Bulk(digest)) if digest.len() <= 40 => Ok(()),
-            (Step::GetRedir, Kind::Integer(_)) => {
-                self.is_direct = true;
-                Ok(())
-            }
-            (Step::Track, Kind::Simple(_)) => {
-                self.supports_tracking = true;
-                Ok(())
-            }
+            (Step::Load, Kind::Bulk(digest)) if digest.len() <= 40 => {}
+            (Step::GetRedir, Kind::Integer(_)) => self.is_direct = true,
+            (Step::Track, Kind::Simple(_)) => found.tells = true,
             (Step::Info, Kind::Bulk(text) | Kind::Verbatim(text)) => {
                 let replica_error = self.config.replica_error();
-                let refusal = self.identity.read(&String::from_utf8_lossy(text), replica_error);
+                let refusal = found.identity.read(&String::from_utf8_lossy(text), replica_error);
                 self.refusal = self.refusal.take().or(refusal);
-                Ok(())
             }
             (Step::Mark, Kind::Bulk(text)) => {
                 let marker = Marker::read(text).ok_or(ProtocolError::UnexpectedReply)?;
-                self.identity.marker = Some(marker);
-                Ok(())
+                found.identity.marker = Some(marker);
             }
-            _ => Err(ProtocolError::UnexpectedReply),
+            _ => return Err(ProtocolError::UnexpectedReply),
         }
+        Ok(())
+    }
+}
+
+// Permissions.
+impl Handshake {
+    /// Records the result of a permission probe.
+    pub fn set_denied(&mut self, permission: Permission, is_denied: bool) {
+        self.capabilities.denied.set(permission, is_denied);
+    }
+
+    /// Returns the key on which to probe `permission`, or `None` if the peer does not support that.
+    pub fn probe_key(&self, permission: Permission) -> Option<&[u8]> {
+        let is_skipped = self.skipped.iter().any(|step| step.permission() == Some(permission));
+        self.config.nobodys_key.as_deref().filter(|_| !is_skipped)
+    }
+
+    /// Returns an error if no lock on this server could be extended and released.
+    ///
+    /// A denied probe key is not an error, because the user may have access to other keys.
+    pub fn unusable_reason(&self) -> Option<NodeError> {
+        let denied = &self.capabilities.denied;
+        let lacks = |permission| denied.contains(permission);
+        let is_loaded = !lacks(Permission::ScriptLoad) && !self.skipped.contains(&Step::Load);
+        if lacks(Permission::Eval) && (lacks(Permission::Evalsha) || !is_loaded) {
+            let text = "runs no scripts for us (EVAL, EVALSHA): a lock could not be released";
+            return Some(NodeError::Config(text.into()));
+        }
+        let refused: Vec<_> = denied.of(&LOCKS).map(Permission::command).collect();
+        let what = match &refused[..] {
+            [] if self.is_read_denied && self.is_write_allowed => {
+                "read the keys that it may write".into()
+            }
+            [] => return None,
+            refused => format!("use {} ({})", refused.join(", "), rules(denied.of(&LOCKS))),
+        };
+        let text = format!("the user may not {what}: a lock could not be kept or released");
+        Some(NodeError::Auth(text.into()))
+    }
+
+    /// Names the missing permissions if the marker script failed because of the ACL.
+    pub fn marker_error(&self, text: &[u8]) -> Option<NodeError> {
+        let denied = &self.capabilities.denied;
+        let known = rules(denied.of(&LOCKS).chain(denied.of(&FAILOVER)));
+        let cause = match ServerError::of(text) {
+            ServerError::KeyDenied => format!("{LACKS} a key pattern that covers it"),
+            ServerError::Denied | ServerError::NoSource if !known.is_empty() => {
+                format!("{LACKS} {known}")
+            }
+            // `SET` is the only command of the script that is not probed.
+            ServerError::Denied => format!("{LACKS} +set, or scripts cannot call INFO or TIME"),
+            _ => return None,
+        };
+        let text = format!("may not keep the marker of failovers (quorlock:run): {cause}");
+        Some(NodeError::Auth(text.into()))
     }
 }
 
@@ -488,8 +475,8 @@ impl Handshake {
 }
 
 /// Returns the error for a peer that closed the connection without sending a reply.
-fn closed_without_reply(step: Step, is_secured: bool) -> NodeError {
-    let reason = match is_secured {
+fn closed_without_reply(step: Step, uses_tls: bool) -> NodeError {
+    let reason = match uses_tls {
         true => "it may be a proxy that does not know it",
         false => "the port may want TLS (rediss://), or a proxy not know that command",
     };

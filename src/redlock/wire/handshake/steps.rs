@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The settings of the handshake with one node.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 // @rename HandshakeConfig
 pub struct Greeting {
     pub credentials: Credentials,
@@ -53,11 +53,7 @@ impl Greeting {
             db: node.db,
             client_name: config.client_name_at(node).into(),
             is_secured: node.tls.is_some(),
-            tracking: false,
-            persistence: false,
-            is_part: false,
-            nobodys_key: None,
-            marker: None,
+            ..Self::default()
         }
     }
 }
