@@ -1,0 +1,331 @@
+//! Drives the connection state machine over a blocking socket, with a deadline on every wait.
+
+use std::{
+    cell::Cell,
+    io::{self, Read, Write},
+    mem,
+    net::{SocketAddr, TcpStream},
+    os::{fd::AsFd, unix::net::UnixStream},
+    rc::Rc,
+    time::{Duration, Instant},
+};
+
+use bytes::BytesMut;
+use rustix::net::sockopt::{Timeout, set_socket_timeout};
+
+use crate::{
+    config::{Address, Config, Host, NodeConfig},
+    driver::{
+        files::credentials,
+        race::{by_address, no_address},
+        resolve::resolve_within,
+        tls::{Client, encryption, explained},
+    },
+    error::{NodeError, ProtocolError},
+    redlock::{
+        connection::{Input, Untracked},
+        wire::{
+            cluster::map::LIMITS,
+            handshake::{Greeting, Handshake, Progress},
+            resp::decode::Reply,
+        },
+    },
+    types::{node_report::Encryption, time::Time},
+};
+
+/// Returns the handshake settings for read-only access to `node`, with its current credentials.
+pub(super) fn basic_handshake(node: &NodeConfig, config: &Config) -> Result<Greeting, NodeError> {
+    Ok(Greeting { credentials: credentials(node)?, ..Greeting::to(node, config) })
+}
+
+/// A blocking connection to one server. No read or write waits beyond the current deadline.
+pub(super) struct BlockingConnection {
+    connection: Untracked,
+    /// The socket, possibly wrapped in TLS. An empty placeholder while disconnected.
+    stream: Box<dyn Stream>,
+    deadline: Deadline,
+    /// Whether a push message has arrived that `wait_for_notification` has not reported yet.
+    was_notified: bool,
+}
+
+/// The current deadline. It is shared with the raw socket, which a TLS stream may wrap.
+type Deadline = Rc<Cell<Instant>>;
+
+trait Stream: Read + Write {}
+
+impl<S: Read + Write> Stream for S {}
+
+/// A socket whose reads and writes all end by one deadline. A fixed socket timeout would not be
+/// enough, because one TLS operation can need several of them.
+struct Timed<S> {
+    socket: S,
+    deadline: Deadline,
+}
+
+impl BlockingConnection {
+    /// Creates a connection that is not connected yet.
+    pub(super) fn new(handshake: Handshake) -> Self {
+        let connection = Untracked::for_inspection(handshake, NO_TIME);
+        let deadline = Deadline::new(Instant::now().into());
+        Self { connection, stream: Box::new(io::empty()), deadline, was_notified: false }
+    }
+
+    /// Connects to `node` and completes a handshake with the given settings.
+    pub(super) fn open(
+        node: &NodeConfig,
+        handshake: Greeting,
+        deadline: Instant,
+    ) -> Result<Self, NodeError> {
+        let mut connection = Self::new(Handshake::new(handshake));
+        connection.connect(node, deadline)?;
+        Ok(connection)
+    }
+
+    /// Connects to `node` and completes the handshake.
+    ///
+    /// A proxy may disconnect or break the protocol at a command that it does not know. The
+    /// handshake is then retried with other commands. If no variant works, the first error is
+    /// returned.
+    pub(super) fn connect(
+        &mut self,
+        node: &NodeConfig,
+        deadline: Instant,
+    ) -> Result<(), NodeError> {
+        let (mut retries, mut first) = (1..HANDSHAKE_ATTEMPTS_MAX, None);
+        loop {
+            match self.connect_once(node, deadline) {
+                Err(error @ (NodeError::Closed | NodeError::Protocol(_))) => {
+                    let error = self.connection.handshake_mut().interrupted(error);
+                    let first = first.get_or_insert(error);
+                    if retries.next().is_none() {
+                        return Err(first.clone());
+                    }
+                }
+                Err(NodeError::Timeout) => return Err(first.unwrap_or(NodeError::Timeout)),
+                result => return result,
+            }
+        }
+    }
+
+    /// Opens a new socket and runs one handshake on it.
+    fn connect_once(&mut self, node: &NodeConfig, deadline: Instant) -> Result<(), NodeError> {
+        self.open_socket(node, deadline)?;
+        self.start_tls(node)?;
+        self.connection.start_handshake(NO_TIME);
+        self.flush()?;
+        while !self.connection.is_ready() {
+            match self.connection.next(NO_TIME)? {
+                Some(Input::Handshake(Progress::Again)) => self.flush()?,
+                Some(Input::Push(_)) => self.was_notified = true,
+                Some(_) => {}
+                None => self.read()?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Closes the current socket, if any, and opens a TCP or Unix socket to `node`.
+    pub(super) fn open_socket(
+        &mut self,
+        node: &NodeConfig,
+        deadline: Instant,
+    ) -> Result<(), NodeError> {
+        self.connection.close(NO_TIME);
+        (self.stream, self.was_notified) = (Box::new(io::empty()), false);
+        self.set_deadline(deadline);
+        self.connection.start_connecting(NO_TIME);
+        self.stream = socket(node, self.deadline.clone())?;
+        Ok(())
+    }
+
+    /// If `node` uses TLS, runs the TLS handshake on the open socket and returns its parameters.
+    pub(super) fn start_tls(&mut self, node: &NodeConfig) -> Result<Option<Encryption>, NodeError> {
+        let Some(tls) = &node.tls else {
+            return Ok(None);
+        };
+        let client = Client::new(tls, node.address());
+        let client = client.map_err(|error| NodeError::Config(error.to_string().into()))?;
+        let stream = client.stream(mem::replace(&mut self.stream, Box::new(io::empty())))?;
+        let encryption = encryption(&stream);
+        self.stream = Box::new(stream);
+        Ok(encryption)
+    }
+
+    /// Allows commands on the open socket without a Redis handshake.
+    pub(super) fn skip_handshake(&mut self) {
+        self.connection.skip_handshake(NO_TIME);
+    }
+
+    /// Returns what the handshake has learned so far, even if it failed.
+    pub(super) fn handshake(&self) -> &Handshake {
+        self.connection.handshake()
+    }
+
+    /// Raises the size limits to fit a slot map. No reply may be outstanding.
+    pub(super) fn expect_slot_map(&mut self) {
+        self.connection.set_limits(LIMITS);
+    }
+
+    /// Sets the deadline for all later reads and writes.
+    pub(super) fn set_deadline(&self, deadline: Instant) {
+        self.deadline.set(deadline);
+    }
+
+    /// Sends the commands that `encode` writes, and returns the result of `encode`.
+    pub(super) fn send<T>(
+        &mut self,
+        encode: impl FnOnce(&mut BytesMut) -> T,
+    ) -> Result<T, NodeError> {
+        let result = encode(self.connection.buffer());
+        self.flush().map(|()| result)
+    }
+
+    /// Waits for the next reply and passes it to `parse`.
+    pub(super) fn reply<T>(&mut self, parse: impl FnOnce(Reply<'_>) -> T) -> Result<T, NodeError> {
+        loop {
+            match self.connection.next(NO_TIME)? {
+                Some(Input::Reply { reply, .. }) => return Ok(parse(reply)),
+                Some(Input::Push(_)) => self.was_notified = true,
+                Some(Input::Handshake(_)) => {}
+                None => self.read()?,
+            }
+        }
+    }
+
+    /// Sets the socket's read or write timeout to the time left. Fails if the deadline has passed.
+    pub(super) fn wait_for_notification(&mut self) -> Result<bool, NodeError> {
+        while !mem::take(&mut self.was_notified) {
+            match self.connection.next(NO_TIME)? {
+                Some(Input::Push(_)) => self.was_notified = true,
+                Some(_) => return Err(ProtocolError::Unasked.into()),
+                None => match self.read() {
+                    Err(NodeError::Timeout) => return Ok(false),
+                    read => read?,
+                },
+            }
+        }
+        Ok(true)
+    }
+
+    /// Writes all outgoing bytes. They are discarded if the write fails.
+    fn flush(&mut self) -> Result<(), NodeError> {
+        let (stream, bytes) = (&mut self.stream, self.connection.outgoing());
+        let result = stream.write_all(bytes).and_then(|()| stream.flush());
+        self.connection.wrote(bytes.len());
+        result.map_err(node_error)
+    }
+
+    /// Blocks for one read from the socket and feeds the bytes to the state machine.
+    fn read(&mut self) -> Result<(), NodeError> {
+        let mut input = [0; INPUT_BYTES];
+        match self.stream.read(&mut input) {
+            Ok(0) => Err(NodeError::Closed),
+            Ok(len) => self.connection.feed(&input[..len]),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(()),
+            Err(error) => Err(node_error(error)),
+        }
+    }
+}
+
+impl<S: AsFd> Timed<S> {
+    fn wait_for(&self, direction: Timeout) -> io::Result<()> {
+        let left = time_left(self.deadline.get());
+        if left.is_zero() {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        Ok(set_socket_timeout(&self.socket, direction, Some(left))?)
+    }
+}
+
+impl<S: AsFd + Read> Read for Timed<S> {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        self.wait_for(Timeout::Recv)?;
+        self.socket.read(buf)
+    }
+}
+
+impl<S: AsFd + Write> Write for Timed<S> {
+    fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
+        self.wait_for(Timeout::Send)?;
+        self.socket.write(buf)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.socket.flush()
+    }
+}
+
+/// Opens a TCP or Unix socket to `node` before `deadline`.
+fn socket(node: &NodeConfig, deadline: Deadline) -> Result<Box<dyn Stream>, NodeError> {
+    let until = deadline.get();
+    let socket = match node.address() {
+        Address::Unix(path) => {
+            // A blocking connect would wait for as long as the server's backlog is full.
+            let socket = UnixStream::from(mio::net::UnixStream::connect(path)?);
+            socket.set_nonblocking(false)?;
+            return Ok(Box::new(Timed { socket, deadline }));
+        }
+        Address::Tcp { host: Host::Ip(ip), port } => {
+            let address = (*ip, *port).into();
+            TcpStream::connect_timeout(&address, time_left_or_timeout(until)?)
+                .map_err(node_error)?
+        }
+        Address::Tcp { host: Host::Name(name), port } => {
+            let mut addresses = resolve_within(time_left_or_timeout(until)?, name)?;
+            addresses.iter_mut().for_each(|address| address.set_port(*port));
+            connect(&addresses, until)?
+        }
+        // The caller must resolve a cluster or sentinel service to one server first.
+        Address::Cluster(_) | Address::Service(_) => return Err(NodeError::Connecting),
+    };
+    Ok(Box::new(Timed { socket, deadline }))
+}
+
+/// Tries `addresses` in order. Each gets an equal share of the remaining time, so that an
+/// unresponsive address cannot use all of it.
+fn connect(addresses: &[SocketAddr], deadline: Instant) -> Result<TcpStream, NodeError> {
+    let mut error = None;
+    for (address, others) in addresses.iter().zip((1..=addresses.len()).rev()) {
+        let share = time_left_or_timeout(deadline)? / u32::try_from(others).unwrap_or(u32::MAX);
+        match TcpStream::connect_timeout(address, share.max(SHARE_MIN)) {
+            Ok(stream) => return Ok(stream),
+            Err(failed) => error = Some(by_address(error, *address, &failed)),
+        }
+    }
+    Err(node_error(error.unwrap_or_else(no_address)))
+}
+
+/// Returns the time until `deadline`, or a timeout error if none is left.
+pub(super) fn time_left_or_timeout(deadline: Instant) -> Result<Duration, NodeError> {
+    Some(time_left(deadline)).filter(|left| !left.is_zero()).ok_or(NodeError::Timeout)
+}
+
+/// Returns the time until `deadline`, or zero if it has passed.
+pub(super) fn time_left(deadline: Instant) -> Duration {
+    deadline.saturating_duration_since(Instant::now())
+}
+
+/// Converts a socket error, recognizing timeouts and closed connections.
+fn node_error(error: io::Error) -> NodeError {
+    match error.kind() {
+        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => NodeError::Timeout,
+        io::ErrorKind::BrokenPipe
+        | io::ErrorKind::ConnectionReset
+        | io::ErrorKind::UnexpectedEof => NodeError::Closed,
+        _ => explained(error),
+    }
+}
+
+/// The time passed to the state machine. It affects only the backoff, which inspection does not
+/// use.
+const NO_TIME: Time = Time::from_nanos(0);
+
+/// The shortest connect timeout for one address. A timeout of zero is invalid.
+const SHARE_MIN: Duration = Duration::from_millis(1);
+
+/// The number of handshakes to try on a peer that keeps disconnecting. It allows for the full
+/// handshake, RESP2, and skipping three kinds of optional commands, of which `INFO` is tried twice.
+const HANDSHAKE_ATTEMPTS_MAX: usize = 6;
+
+/// The size of the read buffer, which holds all replies to a handshake.
+const INPUT_BYTES: usize = 16 * 1024;
