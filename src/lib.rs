@@ -116,8 +116,8 @@ pub mod internal {
             connection::session,
             engine,
             kind::{self, script, semaphore},
-            lease, request,
-            rules::{fence, handoff_streak, keep_alive, master, quarantine, quorum, restart},
+            lease, quorum, request,
+            rules::{fence, handoff_streak, keep_alive, master, quarantine, restart},
             util::{hash_slot, ids, names, nodes, random, sha1, slab, timers},
             wire::{
                 acl, ballot, command, compare_commands, contention_marker, failover, handshake,

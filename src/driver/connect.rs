@@ -17,7 +17,8 @@ use crate::{
     redlock::{
         cluster::{self, Cluster},
         engine::{Engine, Room, Settings},
-        rules::{quorum::Verdict, restart::LEFT_WITHIN},
+        quorum::Verdict,
+        rules::restart::LEFT_WITHIN,
         wire::{failover::marker::MARKER, handshake::Greeting},
     },
     types::{time::Time, token::Token, ttl::Ttl},

@@ -394,8 +394,7 @@ mod tests {
     use super::*;
     use crate::{
         config::{Builder, RetryPolicy},
-        redlock::wire::kind::Kind,
-        redlock::{request::Spec, rules::keep_alive::Care},
+        redlock::{kind::Kind, request::Spec, rules::keep_alive::Care},
         testing::{Server, Servers},
         types::{fencing::Fencing, ttl::Ttl},
     };

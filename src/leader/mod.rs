@@ -9,7 +9,7 @@ use crate::{
     error::{AcquireError, InvalidRequest},
     lock_request::LockRequest,
     locker::{LockGuard, Locker, LostSignal},
-    redlock::wire::kind::Kind,
+    redlock::kind::Kind,
     types::fencing::FencingToken,
 };
 

@@ -9,8 +9,8 @@ use crate::{
     lock_request::GuardState,
     redlock::{
         engine::{Event, Grant},
+        kind::Kind,
         lease::Ownership,
-        wire::kind::Kind,
     },
     telemetry::{Step, Trail},
     types::{fencing::FencingToken, time::Time, token::Token},

@@ -4,7 +4,7 @@ use std::{fmt, time::Duration};
 
 use crate::{
     error::{Attempt, ExtendError, InvalidRequest},
-    redlock::{engine::Grant, util::ids::LeaseId, wire::kind::Kind},
+    redlock::{engine::Grant, kind::Kind, util::ids::LeaseId},
     types::{fencing::FencingToken, token::Token, ttl::Ttl},
 };
 

@@ -13,11 +13,12 @@ use crate::{
     config::{Config, NodeConfig, RetryPolicy},
     error::{InvalidRequest, RESOURCE_LEN_MAX},
     redlock::{
+        kind::Kind,
         lease::COUNTER_SUFFIX,
         request::Spec,
         rules::keep_alive::Care,
         util::names,
-        wire::{contention_marker::WORD_SUFFIX, failover::marker::MARKER, kind::Kind},
+        wire::{contention_marker::WORD_SUFFIX, failover::marker::MARKER},
     },
     types::{fencing::Fencing, resource::Resource, time::Time, token::Token},
 };

@@ -10,12 +10,13 @@ use super::{
         Kind,
         slots::{self, SlotCursor},
     },
-    rules::{keep_alive::Care, quorum::Verdict},
+    rules::keep_alive::Care,
     util::ids::LeaseId,
 };
 use crate::{
     config::RetryPolicy,
     error::{AcquireError, Attempt, NodeError, Vote},
+    redlock::quorum::Verdict,
     types::{fencing::Fencing, time::Time, token::Token, ttl::Ttl},
 };
 

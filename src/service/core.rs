@@ -18,13 +18,13 @@ use crate::{
     error::{ExtendError, LostReason},
     redlock::{
         engine::{Event, Grant},
+        kind::Kind,
         lease::Ownership,
         request::Spec,
         util::{
             by_slot::BySlot,
             ids::{LeaseId, RequestId},
         },
-        wire::kind::Kind,
     },
     telemetry::Trail,
     types::{time::Time, ttl::Ttl},

@@ -14,12 +14,12 @@ use super::{
 use crate::{
     config::Credentials,
     driver::connect::{Connected, Quorum},
-    error::{AcquireError, Attempt, ExtendError},
+    error::{AcquireError, ExtendError},
     redlock::{
         engine::Grant,
+        kind::Kind,
         request::Spec,
         util::ids::{LeaseId, RequestId},
-        wire::kind::Kind,
     },
     telemetry::Trail,
     types::{stats::Stats, time::Time, token::Token, ttl::Ttl},
@@ -108,7 +108,7 @@ pub(crate) enum Message {
     #[cfg(feature = "internals")]
     Votes {
         lease: LeaseId,
-        answer: Promise<Votes>,
+        answer: Promise<crate::redlock::lease::Votes>,
     },
 }
 
@@ -128,10 +128,6 @@ impl Message {
 
 /// The result of an extension: the new end of the lock's validity, or the error.
 pub(crate) type Extended = Result<Time, ExtendError>;
-
-/// The nodes' votes on a lock's acquisition, and on its latest extension if there was one.
-#[cfg(feature = "internals")]
-pub(crate) type Votes = (crate::Attempt, Option<crate::Attempt>);
 
 /// A request to wait until the nodes have confirmed all pending releases. Its result is the number
 /// of locks whose release is still unconfirmed when the wait ends.

@@ -5,7 +5,7 @@
 
 use smallvec::SmallVec;
 
-use crate::redlock::{util::hash_slot::slot_of, wire::script::Script};
+use crate::redlock::{kind::script::Script, util::hash_slot::slot_of};
 
 /// One command, split into its name and arguments.
 #[derive(Debug)]

@@ -5,8 +5,8 @@ use crate::{
     error::{AcquireError, Attempt, Vote},
     redlock::{
         kind::{Kind, Verb},
+        quorum::Verdict,
         request::Spec,
-        rules::quorum::Verdict,
         util::{
             ids::{LeaseId, RequestId},
             nodes::NodeSet,

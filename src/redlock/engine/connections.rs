@@ -8,10 +8,8 @@ use crate::{
     error::{NodeError, Vote},
     redlock::{
         connection::session::{Asked, Output},
-        rules::{
-            quarantine::Forgotten,
-            quorum::{Tally, Verdict},
-        },
+        quorum::{Tally, Verdict},
+        rules::quarantine::Forgotten,
         util::nodes::{NodeId, NodeSet},
         wire::handshake::{Identity, Traits},
     },

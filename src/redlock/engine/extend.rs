@@ -7,8 +7,8 @@ use crate::{
     error::{Attempt, ExtendError, LostReason, NodeError, Vote},
     redlock::{
         kind::{Verb, rwlock},
-        lease::{Lease, Phase},
-        rules::quorum::Verdict,
+        lease::{Extension, Lease, Phase},
+        quorum::Verdict,
         util::{ids::LeaseId, nodes::NodeSet},
     },
     types::{time::Time, ttl::Ttl},
@@ -88,15 +88,16 @@ impl Engine {
             return self.defer_lease(now, id, node_timeout, is_requested);
         }
         let (lease, drift) = (self.leases.get_mut(id), self.settings.drift);
-        let Some(extension) = lease.and_then(|it| it.begin_extension(now, self.quorum, drift))
+        let Some(Extension { targets, shortened_to, is_early }) =
+            lease.and_then(|it| it.begin_extension(now, self.quorum, drift))
         else {
             return;
         };
-        if let Some(until) = extension.shortened_to {
+        if let Some(until) = shortened_to {
             self.emit(Event::Shortened { lease: id, until });
         }
-        self.broadcast(now, id, Verb::Extend, extension.targets);
-        if !extension.is_early {
+        self.broadcast(now, id, Verb::Extend, targets);
+        if !is_early {
             match self.repair_targets(id) {
                 missing if !missing.is_empty() => self.broadcast(now, id, Verb::Repair, missing),
                 _ => self.leases.get_mut(id).into_iter().for_each(Lease::repairs_done),

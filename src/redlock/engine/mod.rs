@@ -34,12 +34,12 @@ pub use self::event::{Event, Grant};
 use self::{backlog::Backlog, quarantine::Quarantines};
 pub use super::settings::{Room, Settings};
 use crate::{
-    error::{AcquireError, Attempt, LostReason},
+    error::{AcquireError, LostReason},
     redlock::{
         connection::session::Session,
         lease::Lease,
+        quorum::Quorum,
         request::Request,
-        rules::quorum::Quorum,
         util::{
             ids::{LeaseId, LeaseTag, RequestTag},
             nodes::{NodeId, NodeSet},
@@ -228,7 +228,7 @@ impl Engine {
 
     /// Returns the votes so far on a lock's acquire, and on its latest extension if it had one.
     #[cfg(feature = "internals")]
-    pub fn votes(&self, now: Time, id: LeaseId) -> Option<(Attempt, Option<Attempt>)> {
+    pub fn votes(&self, now: Time, id: LeaseId) -> Option<super::lease::Votes> {
         Some(self.leases.get(id)?.votes(now, &self.settings))
     }
 

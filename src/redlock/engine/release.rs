@@ -5,7 +5,7 @@ use crate::{
     redlock::{
         kind::Verb,
         lease::{Lease, Ownership, Phase},
-        rules::quorum::Verdict,
+        quorum::Verdict,
         util::{
             ids::{LeaseId, RequestId},
             nodes::NodeSet,

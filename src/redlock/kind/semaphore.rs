@@ -34,7 +34,7 @@ use smallvec::SmallVec;
 use super::{Profile, Script, rwlock};
 use crate::{
     redlock::{
-        rules::quorum::Quorum,
+        quorum::Quorum,
         util::nodes::{NodeId, NodeSet},
     },
     types::{time::Time, token::Token},

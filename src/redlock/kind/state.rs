@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     redlock::{
-        rules::quorum::Quorum,
+        quorum::Quorum,
         util::nodes::{NodeId, NodeSet},
     },
     types::{time::Time, token::Token},

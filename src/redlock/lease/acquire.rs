@@ -7,11 +7,11 @@ use crate::{
     error::{Attempt, NodeError, Vote},
     redlock::{
         kind::Verb,
+        quorum::{Quorum, Verdict},
         request::Request,
         rules::{
             fence::{Block, Fence},
             keep_alive::Care,
-            quorum::{Quorum, Verdict},
         },
         settings::Settings,
         util::{

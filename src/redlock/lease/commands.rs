@@ -8,7 +8,7 @@ use crate::{
     redlock::{
         connection::session::Command,
         kind::{Verb, script::Script, semaphore::Entry},
-        rules::quorum::Quorum,
+        quorum::Quorum,
         settings::Settings,
         util::{
             ids::LeaseId,

@@ -7,10 +7,8 @@ use crate::{
     error::{ExtendError, NodeError, Vote},
     redlock::{
         kind::Verb,
-        rules::{
-            keep_alive::{Schedule, Steps},
-            quorum::{Quorum, Verdict},
-        },
+        quorum::{Quorum, Verdict},
+        rules::keep_alive::{Schedule, Steps},
         settings::Settings,
         util::nodes::{NodeId, NodeSet},
     },

@@ -7,8 +7,9 @@ use crate::{
     error::{Attempt, NodeError, ReleaseError, Vote},
     redlock::{
         kind::Kind,
+        quorum::Verdict,
         request::Spec,
-        rules::{handoff_streak::Series, keep_alive::Care, quorum::Verdict},
+        rules::{handoff_streak::Series, keep_alive::Care},
         settings::Settings,
         util::nodes::{NodeId, NodeSet},
     },

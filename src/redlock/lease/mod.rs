@@ -29,14 +29,11 @@ use self::{
     round::Round, stray::Strays,
 };
 use crate::{
-    error::Attempt,
     redlock::{
         kind::{Conflicts, Kind, KindState},
+        quorum::{Quorum, Verdict},
         request::Request,
-        rules::{
-            handoff_streak::Series,
-            quorum::{Quorum, Verdict},
-        },
+        rules::handoff_streak::Series,
         settings::Settings,
         util::ids::RequestId,
     },
@@ -232,7 +229,7 @@ impl Lease {
 
     /// Returns the votes on the acquire, and those on the latest later round if there was one.
     #[cfg(feature = "internals")]
-    pub fn votes(&self, now: Time, settings: &Settings) -> (Attempt, Option<Attempt>) {
+    pub fn votes(&self, now: Time, settings: &Settings) -> Votes {
         let change = (self.round > 0).then(|| self.change.record(now, 1, &settings.names));
         (self.claim.record(now, 1, &settings.names), change)
     }
@@ -315,6 +312,10 @@ impl Lease {
         round.excuse(now, self.node_timeout, limit)
     }
 }
+
+/// The votes on a lock's acquire, and those on its latest later round if there was one.
+#[cfg(feature = "internals")]
+pub type Votes = (crate::error::Attempt, Option<crate::error::Attempt>);
 
 /// Entry points for `tests/fencing_model`, which stores its own compact state between steps.
 #[cfg(feature = "internals")]

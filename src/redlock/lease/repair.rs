@@ -8,7 +8,8 @@
 use super::{Lease, Membership, Phase, nodes::NodeState};
 use crate::{
     redlock::{
-        rules::{keep_alive::RepairTimer, quorum::Quorum},
+        quorum::Quorum,
+        rules::keep_alive::RepairTimer,
         util::nodes::{NodeId, NodeSet},
     },
     types::time::Time,

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use crate::{
     error::{self, NodeError, Vote},
     redlock::{
-        rules::quorum::{Quorum, Tally, Verdict},
+        quorum::{Quorum, Tally, Verdict},
         util::nodes::{NodeId, NodeSet},
     },
     types::time::Time,

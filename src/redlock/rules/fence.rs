@@ -24,9 +24,11 @@
 
 use smallvec::SmallVec;
 
-use super::quorum::Quorum;
 use crate::{
-    redlock::util::nodes::{NodeId, NodeSet},
+    redlock::{
+        quorum::Quorum,
+        util::nodes::{NodeId, NodeSet},
+    },
     types::fencing::{Fencing, FencingToken},
 };
 
@@ -179,7 +181,7 @@ impl Block {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::redlock::wire::script::Script;
+    use crate::redlock::kind::script::Script;
 
     fn fence(mode: Fencing, counts: [u64; 3]) -> (Fence, Vec<NodeId>, NodeSet) {
         let mut fence = Fence::default();

@@ -5,5 +5,4 @@ pub mod handoff_streak;
 pub mod keep_alive;
 pub mod master;
 pub mod quarantine;
-pub mod quorum;
 pub mod restart;

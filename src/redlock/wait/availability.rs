@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 use crate::{
     redlock::{
-        rules::quorum::Quorum,
+        quorum::Quorum,
         util::nodes::{NodeId, NodeSet},
     },
     types::time::Time,

@@ -27,7 +27,7 @@ use super::{
     kind::Kind,
     lease::Lease,
     request::{RESERVATION_RETRY_MAX, Request},
-    rules::{handoff_streak::Series, keep_alive::Care, quorum::Quorum},
+    rules::{handoff_streak::Series, keep_alive::Care},
     settings::Settings,
     util::{
         by_slot::BySlot,
@@ -40,6 +40,7 @@ use super::{
 };
 use crate::{
     error::{Attempt, NodeError, Vote},
+    redlock::quorum::Quorum,
     types::{stats::Stats, time::Time},
 };
 

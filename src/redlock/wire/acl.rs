@@ -7,13 +7,16 @@ use smallvec::SmallVec;
 
 use self::Permission as P;
 use super::{
-    kind::Kind,
     resp::decode::{Kind as ReplyKind, Reply},
-    script::{PROBE, probe_digest},
     server_error::ServerError,
-    verb::Verb,
 };
-use crate::error::{NodeError, ProtocolError};
+use crate::{
+    error::{NodeError, ProtocolError},
+    redlock::kind::{
+        Kind, Verb,
+        script::{PROBE, probe_digest},
+    },
+};
 
 /// A quorlock feature and the ACL permissions that it needs.
 #[derive(Debug)]
@@ -434,7 +437,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::redlock::wire::{failover::marker::MARK, script::Script};
+    use crate::redlock::{kind::script::Script, wire::failover::marker::MARK};
 
     const SECURITY: &str = include_str!("../../../SECURITY.md");
 

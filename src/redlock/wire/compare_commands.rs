@@ -8,7 +8,8 @@
 //! refused when the server's memory is full. Redis 8.8.0 also loses keys while it is in use: in a
 //! test, three or four of 4000 keys vanished without being deleted while the number of keys shrank.
 
-use super::{command::By, kind::Kind, verb::Verb};
+use super::command::By;
+use crate::redlock::kind::{Kind, Verb};
 
 /// A server's support for releasing a lock without a script.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]

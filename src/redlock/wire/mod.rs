@@ -17,7 +17,3 @@ pub mod resp;
 pub mod server_error;
 
 pub(crate) use self::queries::{key_query, key_search, node_query};
-pub use super::kind::{self, script}; // SHIM
-pub(crate) mod verb {
-    pub(crate) use crate::redlock::kind::Verb;
-} // SHIM

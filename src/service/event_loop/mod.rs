@@ -24,7 +24,6 @@ use super::{
 use crate::{
     callbacks,
     driver::{Poller, clock},
-    redlock::wire::kind::Kind,
     types::time::Time,
 };
 

@@ -4,7 +4,7 @@ use std::ops::Deref;
 
 use super::{call::Call, tracking::Track};
 use crate::{
-    redlock::wire::{contention_marker::WORD_SUFFIX, script::Script},
+    redlock::{kind::script::Script, wire::contention_marker::WORD_SUFFIX},
     types::token::Token,
 };
 

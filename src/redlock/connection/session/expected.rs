@@ -9,14 +9,14 @@ use crate::{
     error::{NodeError, ProtocolError},
     redlock::{
         connection::Pending,
+        kind::{Kind as Lock, Verb},
         util::ids::{LeaseId, RequestId},
         wire::{
             acl::{self, Permission},
             ballot::{Ballot, ballot},
-            command::{By, Verb},
+            command::By,
             contention_marker,
             handshake::logged_in,
-            kind::Kind as Lock,
             notification::{self, Remaining},
             resp::decode::{Kind, Reply},
             server_error::words,

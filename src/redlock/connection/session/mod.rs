@@ -18,15 +18,16 @@ pub use self::{
 use super::{Connection, Input, State};
 use crate::{
     error::NodeError,
-    redlock::wire::{
-        ballot::{Ballot, granted},
-        command::Verb,
-        compare_commands::Comparing,
-        handshake::{Greeting, Handshake, Identity, Progress, Traits},
-        notification,
-        resp::decode::Limits,
-        script::Script,
-        server_error::ServerError,
+    redlock::{
+        kind::{Verb, script::Script},
+        wire::{
+            ballot::{Ballot, granted},
+            compare_commands::Comparing,
+            handshake::{Greeting, Handshake, Identity, Progress, Traits},
+            notification,
+            resp::decode::Limits,
+            server_error::ServerError,
+        },
     },
     types::time::Time,
 };

@@ -14,16 +14,11 @@ use crate::{
     config::Credentials,
     error::NodeError,
     redlock::{
+        kind::{Kind, Verb, script::Script},
         util::ids::RequestId,
         wire::{
-            acl::Permission,
-            cluster::CLAIM,
-            command::{By, Verb},
-            contention_marker,
-            kind::Kind,
-            notification,
+            acl::Permission, cluster::CLAIM, command::By, contention_marker, notification,
             resp::encode,
-            script::Script,
         },
     },
     types::time::Time,

@@ -7,13 +7,10 @@ use smallvec::SmallVec;
 use crate::{
     config::{Config, Credentials, NodeConfig},
     redlock::{
+        kind::script::{PROBE, Script, probe_digest},
         util::hash_slot::name_in,
         wire::{
-            acl::Permission,
-            cluster::map::QUESTION,
-            failover::marker::MARK,
-            resp::encode::Decimal,
-            script::{PROBE, Script, probe_digest},
+            acl::Permission, cluster::map::QUESTION, failover::marker::MARK, resp::encode::Decimal,
         },
     },
 };
