@@ -54,14 +54,13 @@ pub(crate) fn wake(waker: Waker) {
         }
     });
     if let Some(waker) = waker {
-        contained(|| waker.wake());
+        ignore_panic(|| waker.wake());
     }
 }
 
 /// Runs `call` when [`wake`] would wake a task, in order with the task wakeups.
 #[cfg(feature = "tracing")]
-// @rename call_deferred
-pub(crate) fn later(call: impl Fn() + Send + Sync + 'static) {
+pub(crate) fn call_deferred(call: impl Fn() + Send + Sync + 'static) {
     struct Call<F>(F);
     impl<F: Fn() + Send + Sync + 'static> Wake for Call<F> {
         fn wake(self: Arc<Self>) {
@@ -72,8 +71,7 @@ pub(crate) fn later(call: impl Fn() + Send + Sync + 'static) {
 }
 
 /// Runs `call` immediately and discards any panic.
-// @rename ignore_panic
-pub(crate) fn contained(call: impl FnOnce()) {
+pub(crate) fn ignore_panic(call: impl FnOnce()) {
     if let Err(panic) = catch_unwind(AssertUnwindSafe(call)) {
         mem::forget(panic); // Dropping the payload could panic again.
     }

@@ -163,7 +163,7 @@ fn use_a_lock(world: &mut World, paused: Option<NodeId>, pause: Duration) {
 fn handoff_sends_nothing_and_allocates_nothing() {
     const HOUR: Duration = Duration::from_secs(3600);
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
-    let change = |settings: &mut Settings| settings.hand_overs = u32::MAX;
+    let change = |settings: &mut Settings| settings.max_handoffs = u32::MAX;
     let mut world = World::with_settings(World::greetings(5), change).connected();
     let request = Spec { deadline: Some(world.now.after(HOUR)), ..watched("x") };
     let mut lease = world.acquired_by(request).lease;

@@ -11,9 +11,9 @@ use quorlock::{
     NodeError, RestartGuard,
     internal::{
         Credentials,
-        cluster::{Cluster, Endpoint, Event, ServerId, Settings, Wish},
-        handshake::Greeting,
-        quarantine::Forgotten,
+        cluster::{Cluster, Endpoint, Event, IoAction, ServerId, Settings},
+        handshake::HandshakeConfig,
+        quarantine::QuarantinePolicy,
         resp::{
             decode::{Decoder, Limits},
             encode::command,
@@ -26,7 +26,7 @@ use super::{
     bytes::Bytes,
     model::{
         bulk,
-        command::{Command, Words},
+        command::{Command, RawCommand},
         server::Server,
     },
 };
@@ -56,23 +56,23 @@ struct Scenario {
 
 impl Scenario {
     fn new(piece: usize) -> Self {
-        let greeting = Greeting {
+        let greeting = HandshakeConfig {
             credentials: Credentials::default(),
             db: 0,
             client_name: "quorlock".into(),
-            is_secured: false,
+            uses_tls: false,
             tracking: false,
             persistence: false,
-            is_part: true,
-            nobodys_key: None,
+            is_cluster_member: true,
+            probe_key: None,
             marker: None,
         };
         let settings = Settings {
             seeds: vec![Endpoint::new("a", 1)],
-            greeting,
+            handshake: greeting,
             restart_guard: RestartGuard::AfterChange,
             connect_timeout: Duration::from_secs(1),
-            patience: Duration::from_millis(50),
+            node_timeout: Duration::from_millis(50),
         };
         Self {
             cluster: Cluster::new(settings),
@@ -128,7 +128,7 @@ impl Scenario {
         };
         let mut written = Vec::new();
         command(&mut written, words);
-        let taken = self.cluster.write(self.now, &written, Forgotten::default());
+        let taken = self.cluster.write(self.now, &written, QuarantinePolicy::default());
         assert!(taken == 0 || taken == written.len());
         self.outstanding += usize::from(taken > 0);
     }
@@ -167,7 +167,7 @@ impl Scenario {
             ([b"SET" | b"PTTL" | b"EVAL" | b"EVALSHA", ..], 2) => "-TRYAGAIN x\r\n".into(),
             (_, 3) => "-ERR x\r\n".into(),
             ([b"TIME"], _) => "*2\r\n$1\r\n1\r\n$1\r\n0\r\n".into(),
-            _ => match Command::known(&words) {
+            _ => match Command::try_parse(&words) {
                 Some(known) => {
                     let reply = Server::new(server).execute(self.now, &known);
                     String::from_utf8(reply).expect("a text")
@@ -195,11 +195,11 @@ impl Scenario {
     fn settle(&mut self) {
         for _ in 0..STEPS_MAX {
             let mut opened = Vec::new();
-            while let Some(wish) = self.cluster.poll_wish() {
+            while let Some(wish) = self.cluster.poll_action() {
                 self.transcript.push_str(&format!("{wish:?}\n"));
                 match wish {
-                    Wish::Close(server) => self.pending[server.index()].clear(),
-                    Wish::Open(server, _) => {
+                    IoAction::Close(server) => self.pending[server.index()].clear(),
+                    IoAction::Open(server, _) => {
                         let known = self.pending.len().max(server.index() + 1);
                         self.pending.resize_with(known, VecDeque::new);
                         self.received.resize_with(known, Vec::new);
@@ -222,7 +222,7 @@ impl Scenario {
             let bytes = self.cluster.outgoing(server).to_vec();
             self.cluster.wrote(server, bytes.len());
             let mut rest = &bytes[..];
-            while let Some(words) = Words::next(&mut rest) {
+            while let Some(words) = RawCommand::next(&mut rest) {
                 let words = words.to_vecs();
                 self.asking += usize::from(words[0] == b"ASKING");
                 self.pending[server.index()].push_back(words);
@@ -235,8 +235,8 @@ impl Scenario {
     }
 
     fn read(&mut self) {
-        self.answers.feed(self.cluster.answers()).expect("as servers answer");
-        self.cluster.heard();
+        self.answers.feed(self.cluster.replies()).expect("as servers answer");
+        self.cluster.clear_replies();
         while let Some(reply) = self.answers.decode().expect("as servers answer") {
             let is_push = reply.raw().starts_with(b">");
             self.outstanding =

@@ -6,7 +6,7 @@
 
 use quorlock::{
     ProtocolError,
-    internal::resp::decode::{Decoder, Kind, Limits, Reply},
+    internal::resp::decode::{Decoder, Limits, Reply, ReplyKind},
 };
 
 use super::bytes::pieces;
@@ -78,20 +78,20 @@ impl Outcome {
         assert!(depth <= Limits::default().depth, "deeper than allowed");
         self.consumed += 3;
         match reply.kind() {
-            Kind::Array(len) => self.children(1, len, reply, depth),
-            Kind::Map(pairs) => self.children(2, 2 * pairs, reply, depth),
-            Kind::Push(len) => self.children(3, len, reply, depth),
-            Kind::Set(len) => self.children(4, len, reply, depth),
-            Kind::BigNumber(digits) => self.text(5, digits),
-            Kind::Boolean(boolean) => self.mix(6, u64::from(boolean)),
-            Kind::Bulk(bytes) => self.text(7, bytes),
-            Kind::BulkError(text) => self.text(8, text),
-            Kind::Double(double) => self.mix(9, double.to_bits()),
-            Kind::Error(text) => self.text(10, text),
-            Kind::Integer(integer) => self.mix(11, u64::from_ne_bytes(integer.to_ne_bytes())),
-            Kind::Null => self.mix(12, 0),
-            Kind::Simple(text) => self.text(13, text),
-            Kind::Verbatim(text) => self.text(14, text),
+            ReplyKind::Array(len) => self.children(1, len, reply, depth),
+            ReplyKind::Map(pairs) => self.children(2, 2 * pairs, reply, depth),
+            ReplyKind::Push(len) => self.children(3, len, reply, depth),
+            ReplyKind::Set(len) => self.children(4, len, reply, depth),
+            ReplyKind::BigNumber(digits) => self.text(5, digits),
+            ReplyKind::Boolean(boolean) => self.mix(6, u64::from(boolean)),
+            ReplyKind::Bulk(bytes) => self.text(7, bytes),
+            ReplyKind::BulkError(text) => self.text(8, text),
+            ReplyKind::Double(double) => self.mix(9, double.to_bits()),
+            ReplyKind::Error(text) => self.text(10, text),
+            ReplyKind::Integer(integer) => self.mix(11, u64::from_ne_bytes(integer.to_ne_bytes())),
+            ReplyKind::Null => self.mix(12, 0),
+            ReplyKind::Simple(text) => self.text(13, text),
+            ReplyKind::Verbatim(text) => self.text(14, text),
         }
     }
 

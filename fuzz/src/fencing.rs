@@ -3,7 +3,7 @@
 
 use quorlock::internal::time::Time;
 
-use super::model::command::Key;
+use super::model::command::KeyAndToken;
 
 #[derive(Default)]
 pub struct FencingHistory {
@@ -13,7 +13,7 @@ pub struct FencingHistory {
 }
 
 pub struct IssuedToken {
-    pub by: Key,
+    pub by: KeyAndToken,
     pub token: u64,
     /// The time at which the holder received the token.
     pub at: Time,
@@ -46,7 +46,7 @@ impl FencingHistory {
 
     /// Asserts that no higher confirmed token had been issued before `at`, the start of a
     /// successful extension by the holder of `token`.
-    pub fn assert_latest(&self, claim: &Key, token: u64, at: Time) {
+    pub fn assert_latest(&self, claim: &KeyAndToken, token: u64, at: Time) {
         let later = self.of(&claim.key).find(|issued| {
             issued.token > token
                 && issued.instant.is_some()

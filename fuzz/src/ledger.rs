@@ -7,7 +7,7 @@ use quorlock::{Attempt, Fencing, Vote, internal::time::Time};
 
 use super::{
     fencing::{FencingHistory, IssuedToken},
-    model::command::{Command, Key},
+    model::command::{Command, KeyAndToken},
     wire::{Meaning, Sent},
 };
 
@@ -25,7 +25,7 @@ pub struct Ledger {
     pub drift: DriftAllowance,
     /// Whether the client may restore a lock on nodes that lack it.
     repair: bool,
-    by_key: HashMap<Key, TokenHistory>,
+    by_key: HashMap<KeyAndToken, TokenHistory>,
     /// The fencing tokens issued so far, shared by all clients.
     fencing_history: Rc<RefCell<FencingHistory>>,
 }
@@ -138,7 +138,7 @@ impl Ledger {
         }
     }
 
-    fn record_acquire(&mut self, node: usize, key: &Key, at: Time) {
+    fn record_acquire(&mut self, node: usize, key: &KeyAndToken, at: Time) {
         let highest_before = self.fencing_history.borrow().highest(&key.key);
         let claim = TokenHistory { highest_before, ..TokenHistory::default() };
         let on = &mut self.by_key.entry(key.clone()).or_insert(claim).on[node];
@@ -149,7 +149,7 @@ impl Ledger {
     }
 
     /// Returns the node's history for a command that is only allowed between acquire and release.
-    fn active_history(&mut self, node: usize, key: &Key) -> &mut NodeHistory {
+    fn active_history(&mut self, node: usize, key: &KeyAndToken) -> &mut NodeHistory {
         let claim = self.by_key.get_mut(key).expect("a lock that was never set");
         let on = &mut claim.on[node];
         assert!(!on.releasing, "a command was sent after the release");
@@ -220,17 +220,23 @@ impl Ledger {
         self.by_key.values_mut().for_each(|claim| claim.on[node].unanswered.clear());
     }
 
-    pub fn knows(&self, key: &Key) -> bool {
+    pub fn knows(&self, key: &KeyAndToken) -> bool {
         self.by_key.contains_key(key)
     }
 
-    pub fn get(&self, key: &Key) -> &TokenHistory {
+    pub fn get(&self, key: &KeyAndToken) -> &TokenHistory {
         self.by_key.get(key).expect("a lock was granted that no node was asked for")
     }
 
     /// Records that a lock was granted with fencing token `token`, and checks that a quorum
     /// supports that token.
-    pub fn record_fencing_token(&mut self, now: Time, key: &Key, token: u64, fencing: Fencing) {
+    pub fn record_fencing_token(
+        &mut self,
+        now: Time,
+        key: &KeyAndToken,
+        token: u64,
+        fencing: Fencing,
+    ) {
         let quorum = self.quorum();
         let claim = self.by_key.get_mut(key).expect("a lock that nodes were asked for");
         assert!(claim.token.replace(token).is_none(), "a lock has two fencing tokens");
@@ -244,7 +250,7 @@ impl Ledger {
     }
 
     /// Records an extension that is valid until `until`, and checks that the replies justify it.
-    pub fn extended(&mut self, key: &Key, until: Time) {
+    pub fn extended(&mut self, key: &KeyAndToken, until: Time) {
         let claim = self.get(key);
         let justified = self.justified(claim);
         assert!(justified >= Some(until), "{until:?} is more than {justified:?} of {claim:#?}");
@@ -276,7 +282,7 @@ impl Ledger {
     }
 
     /// Asserts that a quorum of nodes has denied holding the lock or disputed its fencing token.
-    pub fn assert_denied(&self, key: &Key) {
+    pub fn assert_denied(&self, key: &KeyAndToken) {
         let claim = self.get(key);
         let denied = claim.on.iter().filter(|on| on.has_denied()).count();
         assert!(denied >= self.quorum(), "{denied} nodes deny {claim:#?}");
@@ -402,6 +408,6 @@ impl NodeHistory {
     }
 }
 
-fn assert_counter_key(counter: &[u8], claim: &Key) {
+fn assert_counter_key(counter: &[u8], claim: &KeyAndToken) {
     assert_eq!(counter, [&claim.key, &b":fencing-counter"[..]].concat(), "another lock's counter");
 }

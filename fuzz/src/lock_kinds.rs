@@ -1,12 +1,12 @@
 //! Interprets the scripts and replies of shared, semaphore and multi-resource locks. Like
 //! `wire.rs`, it is written independently of the session that it checks.
 
-use quorlock::internal::{resp::decode::Kind, script::Script};
+use quorlock::internal::{resp::decode::ReplyKind, script::Script};
 
 use super::{
     model::{
         call::Call,
-        command::{Command, ID_LEN, Key},
+        command::{Command, ID_LEN, KeyAndToken},
     },
     wire::Meaning,
 };
@@ -14,10 +14,10 @@ use super::{
 /// Returns the exclusive-lock command that a waiting writer's script is equivalent to if there are
 /// no readers.
 pub fn exclusive_equivalent(asked: &Command) -> Option<Command> {
-    let Command::Together(Call { script, keys, counters, token, rest, by_source }) = asked else {
+    let Command::ScriptCall(Call { script, keys, counters, token, rest, by_source }) = asked else {
         return None;
     };
-    let claim = Key { key: keys[0].clone(), token: token.clone().into() };
+    let claim = KeyAndToken { key: keys[0].clone(), token: token.clone().into() };
     let by_source = *by_source;
     match (script, counters.first().cloned()) {
         (Script::AcquireWriting, None) => Some(Command::Set { claim, ttl_ms: rest[0] }),
@@ -38,17 +38,17 @@ pub fn releases(call: &Call) -> bool {
 }
 
 /// Interprets the reply to `call`, or returns `None` if it is not a valid reply to that script.
-pub fn meaning(call: &Call, reply: Kind<'_>, checks_token_ids: bool) -> Option<Meaning> {
+pub fn meaning(call: &Call, reply: ReplyKind<'_>, checks_token_ids: bool) -> Option<Meaning> {
     let is_extension = matches!(call.script, Script::ExtendAll | Script::ExtendListed);
     let is_repair = matches!(call.script, Script::Repair | Script::RepairListed);
     match reply {
-        Kind::Integer(4) if is_repair => Some(Meaning::Granted),
-        Kind::Integer(-4) if is_repair => Some(Meaning::Refused),
-        Kind::Integer(2) if is_extension => Some(Meaning::Granted),
-        Kind::Integer(-2 | -3) if is_extension => Some(Meaning::Refused),
-        Kind::Integer(1) if releases(call) => Some(Meaning::Granted),
-        Kind::Integer(0 | -1) if releases(call) => Some(Meaning::Refused),
-        Kind::Bulk(text) if !is_extension && !is_repair && !releases(call) => {
+        ReplyKind::Integer(4) if is_repair => Some(Meaning::Granted),
+        ReplyKind::Integer(-4) if is_repair => Some(Meaning::Refused),
+        ReplyKind::Integer(2) if is_extension => Some(Meaning::Granted),
+        ReplyKind::Integer(-2 | -3) if is_extension => Some(Meaning::Refused),
+        ReplyKind::Integer(1) if releases(call) => Some(Meaning::Granted),
+        ReplyKind::Integer(0 | -1) if releases(call) => Some(Meaning::Refused),
+        ReplyKind::Bulk(text) if !is_extension && !is_repair && !releases(call) => {
             let words: Vec<_> = std::str::from_utf8(text).ok()?.split(' ').collect();
             text_meaning(call, &words, checks_token_ids)
         }

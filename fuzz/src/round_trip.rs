@@ -6,11 +6,11 @@ use std::time::Duration;
 use quorlock::{
     Drift,
     internal::{
-        command::{self, By, Company, Subject, Verb},
-        kind::Kind as Lock,
+        command::{self, CommandArgs, Invocation, ScriptArgs, Verb},
+        kind::LockKind as Lock,
         random::TokenSource,
         resp::{
-            decode::{Decoder, Kind, Limits, Reply},
+            decode::{Decoder, Limits, Reply, ReplyKind},
             encode,
         },
         script::Script,
@@ -42,7 +42,7 @@ fn any_command(mut bytes: Bytes<'_>) {
 fn lock_command(mut bytes: Bytes<'_>) {
     let seed = bytes.byte();
     let verb = bytes.pick(VERBS);
-    let by = bytes.pick(&[By::Digest, By::Source]);
+    let by = bytes.pick(&[Invocation::Digest, Invocation::Source]);
     let token = TokenSource::new([bytes.byte(); 32]).token();
     let millis = 10 + (u64::from(bytes.byte()) << 16 | u64::from(bytes.byte()));
     let ttl = Ttl::parse(Duration::from_millis(millis), Drift::new(0, Duration::ZERO));
@@ -58,7 +58,7 @@ fn lock_command(mut bytes: Bytes<'_>) {
     let key = if bytes.is_empty() { b"k" } else { bytes.0 };
     let mut wire = Vec::new();
     let counter_ttl = Duration::from_secs(60);
-    let subject = Subject {
+    let subject = CommandArgs {
         kind: Lock::Exclusive,
         key,
         counter,
@@ -66,10 +66,10 @@ fn lock_command(mut bytes: Bytes<'_>) {
         token: &token,
         label: "",
         ttl,
-        outlives: Duration::ZERO,
+        keep_for: Duration::ZERO,
         count,
-        run: "0123",
-        company: Company::default(),
+        run_id: "0123",
+        script_args: ScriptArgs::default(),
     };
     command::encode(&mut wire, verb, by, subject);
 
@@ -89,7 +89,7 @@ fn lock_command(mut bytes: Bytes<'_>) {
         Verb::Repair => (Script::Repair, &[b"2", key, counter, token, millis, count, b"60000"]),
     };
     let run: [&[u8]; 2] = match by {
-        By::Digest => [b"EVALSHA", script.digest()],
+        Invocation::Digest => [b"EVALSHA", script.digest()],
         _ => [b"EVAL", script.source().as_bytes()],
     };
     assert_words(&wire, seed, &[&run, arguments].concat());
@@ -208,22 +208,22 @@ impl Tree {
     fn assert_is(&self, reply: Reply<'_>) {
         let kind = reply.kind();
         let same = match (self, kind) {
-            (Self::Boolean(ours), Kind::Boolean(theirs)) => *ours == theirs,
-            (Self::Double(ours), Kind::Double(theirs)) => {
+            (Self::Boolean(ours), ReplyKind::Boolean(theirs)) => *ours == theirs,
+            (Self::Double(ours), ReplyKind::Double(theirs)) => {
                 ours.to_bits() == theirs.to_bits() || ours.is_nan() && theirs.is_nan()
             }
-            (Self::Integer(ours), Kind::Integer(theirs)) => *ours == theirs,
-            (Self::Line('+', ours), Kind::Simple(theirs))
-            | (Self::Line('-', ours), Kind::Error(theirs))
-            | (Self::Line('(', ours), Kind::BigNumber(theirs))
-            | (Self::Text('$', ours), Kind::Bulk(theirs))
-            | (Self::Text('!', ours), Kind::BulkError(theirs))
-            | (Self::Text('=', ours), Kind::Verbatim(theirs)) => ours == theirs,
-            (Self::Null(_), Kind::Null) => true,
-            (Self::Many('*', ours), Kind::Array(theirs))
-            | (Self::Many('~', ours), Kind::Set(theirs))
-            | (Self::Many('>', ours), Kind::Push(theirs)) => ours.len() == theirs,
-            (Self::Many('%', ours), Kind::Map(pairs)) => ours.len() == 2 * pairs,
+            (Self::Integer(ours), ReplyKind::Integer(theirs)) => *ours == theirs,
+            (Self::Line('+', ours), ReplyKind::Simple(theirs))
+            | (Self::Line('-', ours), ReplyKind::Error(theirs))
+            | (Self::Line('(', ours), ReplyKind::BigNumber(theirs))
+            | (Self::Text('$', ours), ReplyKind::Bulk(theirs))
+            | (Self::Text('!', ours), ReplyKind::BulkError(theirs))
+            | (Self::Text('=', ours), ReplyKind::Verbatim(theirs)) => ours == theirs,
+            (Self::Null(_), ReplyKind::Null) => true,
+            (Self::Many('*', ours), ReplyKind::Array(theirs))
+            | (Self::Many('~', ours), ReplyKind::Set(theirs))
+            | (Self::Many('>', ours), ReplyKind::Push(theirs)) => ours.len() == theirs,
+            (Self::Many('%', ours), ReplyKind::Map(pairs)) => ours.len() == 2 * pairs,
             _ => false,
         };
         assert!(same, "{kind:?}");

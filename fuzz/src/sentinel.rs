@@ -3,7 +3,7 @@
 
 use quorlock::internal::{
     Credentials, Secret,
-    failover::sentinel::{Sentinel, Word},
+    failover::sentinel::{Sentinel, SentinelMessage},
     time::Time,
 };
 
@@ -23,20 +23,20 @@ pub fn check(data: &[u8]) {
 fn messages<'a>(
     choice: u8,
     pieces: impl IntoIterator<Item = &'a [u8]>,
-) -> (Vec<Word>, Option<String>) {
+) -> (Vec<SentinelMessage>, Option<String>) {
     let password = (choice & 1 == 1).then(|| Secret::new(b"pw".to_vec()));
     let mut sentinel = Sentinel::new("svc", Credentials { user: None, password });
-    sentinel.greet();
+    sentinel.start_handshake();
     if choice & 8 != 0 {
         sentinel.request_details();
     }
     let queries = u64::from(choice >> 1 & 3);
-    (0..queries).for_each(|asked_at| sentinel.ask(Time::from_nanos(asked_at)));
+    (0..queries).for_each(|asked_at| sentinel.request_master(Time::from_nanos(asked_at)));
     let mut messages = Vec::new();
     for piece in pieces {
         let fed = sentinel.feed(piece);
         loop {
-            match fed.clone().and_then(|()| sentinel.hear()) {
+            match fed.clone().and_then(|()| sentinel.next_message()) {
                 Ok(None) => break,
                 Ok(Some(message)) => messages.push(message),
                 Err(error) => return (checked(messages, queries), Some(error.to_string())),
@@ -48,10 +48,10 @@ fn messages<'a>(
 }
 
 /// Asserts that replies match the queries in order and do not outnumber them.
-fn checked(messages: Vec<Word>, queries: u64) -> Vec<Word> {
+fn checked(messages: Vec<SentinelMessage>, queries: u64) -> Vec<SentinelMessage> {
     let answered = messages.iter().filter_map(|message| match message {
-        Word::Master { asked_at, .. } => Some(asked_at.as_nanos()),
-        Word::Switched => None,
+        SentinelMessage::Master { requested_at: asked_at, .. } => Some(asked_at.as_nanos()),
+        SentinelMessage::Switched => None,
     });
     assert!(answered.zip(0..queries + 1).all(|(asked, index)| asked == index && index < queries));
     messages

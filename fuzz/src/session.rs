@@ -10,12 +10,12 @@ use std::{collections::VecDeque, time::Duration};
 use quorlock::internal::{
     Credentials, Secret,
     ballot::Ballot,
-    command::{By, Company, Subject, Verb, encode},
-    handshake::Greeting,
+    command::{CommandArgs, Invocation, ScriptArgs, Verb, encode},
+    handshake::HandshakeConfig,
     ids::{LeaseTag, RequestTag},
-    kind::Kind,
+    kind::LockKind,
     names,
-    session::{Command, Output, Question, Session},
+    session::{Command, Output, Session, TtlQuery},
     slab::Slab,
     time::Time,
     token::Token,
@@ -95,23 +95,23 @@ struct Model {
 impl Model {
     fn new(setup: &Setup) -> Self {
         let secret = |text: &str| Some(Secret::new(text.into()));
-        let greeting = Greeting {
+        let greeting = HandshakeConfig {
             credentials: Credentials {
                 user: setup.password.then(|| secret("alice")).flatten(),
                 password: setup.password.then(|| secret("hunter2")).flatten(),
             },
             db: setup.db,
             client_name: "quorlock".into(),
-            is_secured: false,
+            uses_tls: false,
             tracking: setup.tracking,
             persistence: false,
-            is_part: false,
-            nobodys_key: None,
+            is_cluster_member: false,
+            probe_key: None,
             marker: None,
         };
         let now = Time::from_nanos(1_000_000_000);
         let mut session = Session::new(greeting, Duration::from_secs(1), now);
-        session.connecting(now);
+        session.start_connecting(now);
         session.connected(now);
         let wire = Wire::default();
         let (meanings, transcript) = (VecDeque::new(), String::new());
@@ -158,33 +158,33 @@ impl Model {
         let overdue = self.now.after(Duration::from_secs(1));
         let Some(verb) = VERBS[usize::from(choice % 8)] else {
             match choice >> 3 & 3 {
-                1 => self.session.leave_word(b"key", request, overdue),
-                2 => self.session.take_word(b"key", 7, overdue),
+                1 => self.session.set_contention_marker(b"key", request, overdue),
+                2 => self.session.take_contention_marker(b"key", 7, overdue),
                 _ => {
-                    let question = Question { request, attempt: 1 };
-                    assert!(self.session.ask_remaining(b"key", question, overdue));
+                    let question = TtlQuery { request, attempt: 1 };
+                    assert!(self.session.query_ttl(b"key", question, overdue));
                     self.asked += 1;
                 }
             }
             return;
         };
-        let by = if choice & 8 == 0 { By::Digest } else { By::Source };
+        let by = if choice & 8 == 0 { Invocation::Digest } else { Invocation::Source };
         let mut bytes = Vec::new();
         let kind = KINDS[usize::from(choice >> 5)];
-        let is_counted = choice & 16 == 0 && kind == Kind::Exclusive || verb.names_the_run();
+        let is_counted = choice & 16 == 0 && kind == LockKind::Exclusive || verb.includes_run_id();
         let (mut key, mut counter) = (Vec::new(), Vec::new());
         match kind {
-            Kind::Several => {
+            LockKind::MultiResource => {
                 [b"key", b"two"].iter().for_each(|name| names::push(&mut key, &[*name]))
             }
             _ => key.extend_from_slice(b"key"),
         }
         if is_counted {
-            kind.put(&mut counter, b"", &key, b"counter");
+            kind.write_keys(&mut counter, b"", &key, b"counter");
         }
         let (token, ttl, count) = (&Token::NONE, Ttl::NONE, choice.into());
         let counter_ttl = Duration::from_secs(60);
-        let subject = Subject {
+        let subject = CommandArgs {
             kind,
             key: &key,
             counter: &counter,
@@ -192,10 +192,10 @@ impl Model {
             token,
             label: "",
             ttl,
-            outlives: Duration::ZERO,
+            keep_for: Duration::ZERO,
             count,
-            run: "0123",
-            company: Company::default(),
+            run_id: "0123",
+            script_args: ScriptArgs::default(),
         };
         encode(&mut bytes, verb, by, subject);
         let command = Command { lease, kind, verb, round: choice.into() };
@@ -216,12 +216,11 @@ impl Model {
             match &result {
                 Ok(None) => break,
                 Ok(Some(output)) => {
-                    let credited =
-                        matches!(output, Output::Answer { .. } | Output::Remaining { .. });
+                    let credited = matches!(output, Output::Reply { .. } | Output::Ttl { .. });
                     self.answered += usize::from(credited);
-                    if let Output::Answer { ballot, by, .. } = output {
+                    if let Output::Reply { ballot, by, .. } = output {
                         let meaning = self.meanings.pop_front().expect("a reply that means it");
-                        let right = ballot_matches(ballot, *by == By::Source, meaning);
+                        let right = ballot_matches(ballot, *by == Invocation::Source, meaning);
                         assert!(right, "{ballot:?} for {meaning:?}");
                     }
                     self.transcript.push_str(&format!("{output:?}\n"));
@@ -249,12 +248,12 @@ impl Model {
 fn ballot_matches(ballot: &Ballot, by_source: bool, meaning: Meaning) -> bool {
     match (ballot, meaning) {
         (Ballot::Counted { count, .. }, Meaning::Counted(counted)) => *count == counted,
-        (Ballot::Entered { entry, .. }, Meaning::Entered(round, others)) => {
+        (Ballot::Listed { entry, .. }, Meaning::Entered(round, others)) => {
             (entry.round, entry.others.len()) == (round, others)
         }
         (Ballot::Failed(_) | Ballot::Unsent(_), Meaning::Failed | Meaning::Deferred)
         | (Ballot::Granted, Meaning::Granted)
-        | (Ballot::Refused | Ballot::RefusedTo { .. }, Meaning::Refused) => true,
+        | (Ballot::Refused | Ballot::RefusedByScript { .. }, Meaning::Refused) => true,
         // `NOSCRIPT` in reply to `EVAL` is an ordinary error.
         (Ballot::NoScript, Meaning::NoScript) => !by_source,
         (Ballot::NoScript, Meaning::Failed) => by_source,
@@ -263,15 +262,15 @@ fn ballot_matches(ballot: &Ballot, by_source: bool, meaning: Meaning) -> bool {
 }
 
 /// The lock kinds to choose from, weighted towards exclusive locks.
-const KINDS: [Kind; 8] = [
-    Kind::Exclusive,
-    Kind::Exclusive,
-    Kind::Exclusive,
-    Kind::Exclusive,
-    Kind::Writing,
-    Kind::Several,
-    Kind::Shared,
-    Kind::Permit,
+const KINDS: [LockKind; 8] = [
+    LockKind::Exclusive,
+    LockKind::Exclusive,
+    LockKind::Exclusive,
+    LockKind::Exclusive,
+    LockKind::WriteIntent,
+    LockKind::MultiResource,
+    LockKind::Shared,
+    LockKind::Permit,
 ];
 
 /// The commands to choose from. `None` stands for a `PTTL` check or a contention marker command.

@@ -5,13 +5,13 @@
 use std::collections::VecDeque;
 
 use quorlock::internal::{
-    resp::decode::{Decoder, Kind, Limits, Reply},
+    resp::decode::{Decoder, Limits, Reply, ReplyKind},
     time::Time,
 };
 
 use super::{
     lock_kinds,
-    model::command::{Command, ID_LEN, Words},
+    model::command::{Command, ID_LEN, RawCommand},
 };
 
 pub struct Wire {
@@ -97,7 +97,7 @@ impl Wire {
         self.partial.extend_from_slice(bytes);
         let mut rest = self.partial.as_slice();
         let mut complete = Vec::new();
-        while let Some(words) = Words::next(&mut rest) {
+        while let Some(words) = RawCommand::next(&mut rest) {
             let asked = Command::parse(&words);
             let exclusive = lock_kinds::exclusive_equivalent(&asked);
             complete.push(Sent { asked, at: self.since, exclusive });
@@ -129,7 +129,7 @@ impl Wire {
                 Ok(None) => return true,
                 Err(_) => return false,
             };
-            if matches!(reply.kind(), Kind::Push(_)) {
+            if matches!(reply.kind(), ReplyKind::Push(_)) {
                 continue;
             }
             let Some(front) = self.sent.front() else {
@@ -149,13 +149,13 @@ impl Wire {
 }
 
 pub fn is_lock_command(asked: &Command) -> bool {
-    asked.claim().is_some() || matches!(asked, Command::Together(_))
+    asked.claim().is_some() || matches!(asked, Command::ScriptCall(_))
 }
 
 fn releases(asked: &Command) -> bool {
     match asked {
         Command::Release { .. } => true,
-        Command::Together(call) => lock_kinds::releases(call),
+        Command::ScriptCall(call) => lock_kinds::releases(call),
         _ => false,
     }
 }
@@ -163,36 +163,39 @@ fn releases(asked: &Command) -> bool {
 /// Interprets `reply`, or returns `None` if it is not a valid reply to `asked`.
 fn meaning(asked: &Command, reply: Reply<'_>, checks_token_ids: bool) -> Option<Meaning> {
     let kind = reply.kind();
-    if let Kind::Error(text) | Kind::BulkError(text) = kind {
+    if let ReplyKind::Error(text) | ReplyKind::BulkError(text) = kind {
         return Some(if is_lock_command(asked) { failure(asked, text) } else { Meaning::Other });
     }
     match (asked, kind) {
-        (Command::Together(call), kind) => lock_kinds::meaning(call, kind, checks_token_ids),
-        (Command::SetFenced { claim, .. }, Kind::Bulk(text)) => {
+        (Command::ScriptCall(call), kind) => lock_kinds::meaning(call, kind, checks_token_ids),
+        (Command::SetFenced { claim, .. }, ReplyKind::Bulk(text)) => {
             counted(text, b"set", b"taken", checks_token_ids.then_some(&claim.token))
         }
-        (Command::Confirm { claim, .. }, Kind::Bulk(text)) => {
+        (Command::Confirm { claim, .. }, ReplyKind::Bulk(text)) => {
             counted(text, b"count", b"gone", checks_token_ids.then_some(&claim.token))
         }
-        (Command::Set { .. }, Kind::Simple(b"OK"))
-        | (Command::Extend { .. }, Kind::Integer(2))
-        | (Command::Release { .. }, Kind::Integer(1))
-        | (Command::Repair { .. }, Kind::Integer(4)) => Some(Meaning::Granted),
-        (Command::Set { .. }, Kind::Null)
-        | (Command::Extend { .. }, Kind::Integer(-2 | -3))
-        | (Command::Release { .. }, Kind::Integer(0 | -1))
-        | (Command::Repair { .. }, Kind::Integer(-4)) => Some(Meaning::Refused),
-        (Command::Auth | Command::Select | Command::LeaveWord { .. }, Kind::Simple(b"OK"))
-        | (Command::LeaveWord { .. }, Kind::Null)
-        | (Command::TakeWord { .. }, Kind::Integer(0 | 1))
-        | (Command::Read { .. }, Kind::Bulk(_) | Kind::Null)
-        | (Command::Hello, Kind::Map(_) | Kind::Array(_))
-        | (Command::Introduce | Command::Redirection | Command::Track(_), Kind::Simple(_))
-        | (Command::Redirection, Kind::Integer(_))
-        | (Command::Load, Kind::Bulk(_))
-        | (Command::Info, Kind::Bulk(_) | Kind::Verbatim(_))
-        | (Command::Probe, Kind::Integer(1))
-        | (Command::Remaining { .. }, Kind::Integer(-2..)) => Some(Meaning::Other),
+        (Command::Set { .. }, ReplyKind::Simple(b"OK"))
+        | (Command::Extend { .. }, ReplyKind::Integer(2))
+        | (Command::Release { .. }, ReplyKind::Integer(1))
+        | (Command::Repair { .. }, ReplyKind::Integer(4)) => Some(Meaning::Granted),
+        (Command::Set { .. }, ReplyKind::Null)
+        | (Command::Extend { .. }, ReplyKind::Integer(-2 | -3))
+        | (Command::Release { .. }, ReplyKind::Integer(0 | -1))
+        | (Command::Repair { .. }, ReplyKind::Integer(-4)) => Some(Meaning::Refused),
+        (
+            Command::Auth | Command::Select | Command::SetContentionMarker { .. },
+            ReplyKind::Simple(b"OK"),
+        )
+        | (Command::SetContentionMarker { .. }, ReplyKind::Null)
+        | (Command::TakeContentionMarker { .. }, ReplyKind::Integer(0 | 1))
+        | (Command::Read { .. }, ReplyKind::Bulk(_) | ReplyKind::Null)
+        | (Command::Hello, ReplyKind::Map(_) | ReplyKind::Array(_))
+        | (Command::SetClientInfo | Command::GetRedir | Command::Track(_), ReplyKind::Simple(_))
+        | (Command::GetRedir, ReplyKind::Integer(_))
+        | (Command::Load, ReplyKind::Bulk(_))
+        | (Command::Info, ReplyKind::Bulk(_) | ReplyKind::Verbatim(_))
+        | (Command::Probe, ReplyKind::Integer(1))
+        | (Command::Remaining { .. }, ReplyKind::Integer(-2..)) => Some(Meaning::Other),
         _ => None,
     }
 }
@@ -200,7 +203,7 @@ fn meaning(asked: &Command, reply: Reply<'_>, checks_token_ids: bool) -> Option<
 fn failure(asked: &Command, text: &[u8]) -> Meaning {
     let word = text.split(|byte| *byte == b' ').next().unwrap_or_default();
     let by_source = match asked {
-        Command::Together(call) => call.by_source,
+        Command::ScriptCall(call) => call.by_source,
         Command::Confirm { by_source, .. }
         | Command::Extend { by_source, .. }
         | Command::Release { by_source, .. }
@@ -246,7 +249,7 @@ fn counted(
 /// Returns `true` if an error reply shows the server to be unusable. That includes `NOPERM` for a
 /// release, because a client that cannot release must not acquire.
 fn is_stale(asked: &Command, reply: Reply<'_>) -> bool {
-    let (Kind::Error(text) | Kind::BulkError(text)) = reply.kind() else {
+    let (ReplyKind::Error(text) | ReplyKind::BulkError(text)) = reply.kind() else {
         return false;
     };
     let words = [&b"MASTERDOWN"[..], b"NOAUTH", b"READONLY"];

@@ -239,8 +239,7 @@ impl NodeConfig {
     }
 
     /// Returns a copy of this node that keeps its name but connects directly to `master`.
-    // @rename with_master
-    pub(crate) fn led_by(&self, master: Address) -> Self {
+    pub(crate) fn with_master(&self, master: Address) -> Self {
         Self { address: master, ..self.clone() }
     }
 

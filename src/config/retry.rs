@@ -48,8 +48,7 @@ impl RetryPolicy {
     }
 
     /// Returns the upper bound of the delay after `attempts` failed attempts.
-    // @rename max_delay
-    pub(crate) fn longest(self, attempts: u32) -> Duration {
+    pub(crate) fn max_delay(self, attempts: u32) -> Duration {
         match self.grows {
             true => self.min.saturating_mul(2_u32.saturating_pow(attempts)).min(self.max),
             false => self.max,
@@ -92,9 +91,10 @@ mod tests {
     #[test]
     fn max_delay_doubles_up_to_the_limit() {
         let (min, max) = (Duration::from_millis(50), Duration::from_millis(300));
-        let longest = |policy: RetryPolicy| [1, 2, 3, 4, 99].map(|n| policy.longest(n).as_millis());
+        let longest =
+            |policy: RetryPolicy| [1, 2, 3, 4, 99].map(|n| policy.max_delay(n).as_millis());
         assert_eq!(longest(RetryPolicy::growing(min, max)), [100, 200, 300, 300, 300]);
         assert_eq!(longest(RetryPolicy::jittered(min, max)), [300; 5]);
-        assert_eq!(RetryPolicy::growing(max, max).longest(1), max);
+        assert_eq!(RetryPolicy::growing(max, max).max_delay(1), max);
     }
 }

@@ -14,9 +14,9 @@ use crate::{
     config::{Address, Credentials, Host},
     error::NodeError,
     redlock::{
-        cluster::{Cluster, Endpoint, Event, ServerId, Wish},
+        cluster::{Cluster, Endpoint, Event, IoAction, ServerId},
         engine::Engine,
-        rules::quarantine::Forgotten,
+        rules::quarantine::QuarantinePolicy,
         util::nodes::NodeId,
     },
     types::time::Time,
@@ -62,7 +62,7 @@ impl Clusters {
             cluster.router.handle_timeout(now);
             cluster.apply_actions(network);
             cluster.write(network);
-            if cluster.router.has_told() {
+            if cluster.router.has_output() {
                 network.notify_router_output(cluster.node);
             }
         }
@@ -119,12 +119,12 @@ impl ClusterNode {
 
     /// Opens and closes the connections that the router has requested.
     pub(super) fn apply_actions(&mut self, network: &mut Network) {
-        while let Some(action) = self.router.poll_wish() {
+        while let Some(action) = self.router.poll_action() {
             match action {
-                Wish::Close(server) => {
+                IoAction::Close(server) => {
                     network.close(self.links[server.index()]);
                 }
-                Wish::Open(server, endpoint) => self.open(server, &endpoint, network),
+                IoAction::Open(server, endpoint) => self.open(server, &endpoint, network),
             }
         }
     }
@@ -137,7 +137,7 @@ impl ClusterNode {
             self.links.push(link);
         }
         let link = self.links[server.index()];
-        let address = Address::told(&endpoint.host, endpoint.port);
+        let address = Address::from_reported(&endpoint.host, endpoint.port);
         let unknown = || NodeError::Config("no address that can be connected to".into());
         match address.ok_or_else(unknown).and_then(|address| network.set_address(link, address)) {
             Ok(()) => network.open(link),
@@ -164,7 +164,7 @@ impl ClusterNode {
     /// Closes all connections to the cluster. Returns an error naming the unresponsive servers, if
     /// there were any.
     pub(super) fn close(&mut self, now: Time, network: &mut Network) -> Option<NodeError> {
-        let silence = self.router.silence();
+        let silence = self.router.timeout_reason();
         self.router.close(now);
         self.apply_actions(network);
         silence
@@ -173,13 +173,13 @@ impl ClusterNode {
     /// Passes the router's replies and connection events to the engine, as if they came from one
     /// server.
     fn forward_to_engine(&mut self, now: Time, engine: &mut Engine) {
-        let answers = self.router.answers();
+        let answers = self.router.replies();
         if !answers.is_empty() {
             engine.handle_input(now, self.node, answers);
-            self.router.heard();
+            self.router.clear_replies();
         }
         match self.router.poll_event() {
-            Some(Event::Ready(traits)) => engine.handle_greeted(now, self.node, *traits),
+            Some(Event::Ready(traits)) => engine.handle_cluster_ready(now, self.node, *traits),
             Some(Event::Ended(error)) => engine.handle_disconnected(now, self.node, error),
             None => {}
         }
@@ -191,8 +191,12 @@ impl ClusterNode {
 
     /// Returns the longest remaining quarantine in the cluster, and how often its masters were
     /// restarted or replaced.
-    pub(super) fn restarts(&self, now: Time, forgotten: Forgotten) -> (Option<Duration>, u64) {
-        (self.router.stays_away(now, forgotten), self.router.restarts())
+    pub(super) fn restarts(
+        &self,
+        now: Time,
+        forgotten: QuarantinePolicy,
+    ) -> (Option<Duration>, u64) {
+        (self.router.quarantine_remaining(now, forgotten), self.router.restarts())
     }
 }
 

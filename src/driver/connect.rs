@@ -16,10 +16,10 @@ use crate::{
     error::{Attempt, ConnectError, NodeError, Vote},
     redlock::{
         cluster::{self, Cluster},
-        engine::{Engine, Room, Settings},
+        engine::{Engine, SendWindow, Settings},
         quorum::Verdict,
-        rules::restart::LEFT_WITHIN,
-        wire::{failover::marker::MARKER, handshake::Greeting},
+        rules::restart::STALE_MASTER_WINDOW,
+        wire::{failover::marker::MARKER_KEY, handshake::HandshakeConfig},
     },
     types::{time::Time, token::Token, ttl::Ttl},
 };
@@ -43,8 +43,7 @@ pub(crate) fn quorum(config: &Config) -> Result<(Driver, Names), ConnectError> {
 /// A wait for a quorum of ready nodes, followed by a short grace period for slower nodes, which
 /// would otherwise miss the first locks.
 #[derive(Debug)]
-// @rename QuorumWait
-pub(crate) struct Quorum {
+pub(crate) struct QuorumWait {
     started: Time,
     /// Time at which to stop waiting. Shortened to the end of the grace period once there is a
     /// quorum.
@@ -55,17 +54,16 @@ pub(crate) struct Quorum {
 }
 
 /// The result of waiting for a quorum. The error has each node's name and connection outcome.
-// @rename ConnectResult
-pub(crate) type Connected = Result<(), (Names, Vec<Vote>)>;
+pub(crate) type ConnectResult = Result<(), (Names, Vec<Vote>)>;
 
-impl Quorum {
+impl QuorumWait {
     pub(crate) fn new(started: Time, deadline: Time, grace: Duration) -> Self {
         Self { started, deadline, grace, has_quorum: false }
     }
 
     /// Returns the result if the wait has ended. It fails before the deadline if permanent errors,
     /// such as a wrong password, rule out a quorum.
-    pub(crate) fn check(&mut self, now: Time, engine: &Engine) -> Option<Connected> {
+    pub(crate) fn check(&mut self, now: Time, engine: &Engine) -> Option<ConnectResult> {
         if !self.has_quorum {
             match engine.connections() {
                 (Verdict::Won, _) => {}
@@ -83,10 +81,10 @@ impl Quorum {
 impl Driver {
     /// Runs the event loop until a quorum of nodes is ready, then for at most as long again for the
     /// other nodes.
-    pub(crate) fn await_quorum(&mut self, started: Time, deadline: Time) -> Connected {
-        let mut quorum = Quorum::new(started, deadline, Duration::MAX);
+    pub(crate) fn await_quorum(&mut self, started: Time, deadline: Time) -> ConnectResult {
+        let mut quorum = QuorumWait::new(started, deadline, Duration::MAX);
         loop {
-            self.turn(Some(quorum.deadline));
+            self.run_once(Some(quorum.deadline));
             if let Some(result) = quorum.check(clock::now(), self.engine()) {
                 return result;
             }
@@ -118,15 +116,16 @@ pub(crate) fn driver(config: &Config, now: Time) -> Result<(Driver, Names), Conn
         drift: config.drift,
         recheck: config.recheck,
         counter_ttl: config.counter_ttl,
-        hand_overs: config.hand_overs,
+        max_handoffs: config.hand_overs,
         restart_guard: config.restart_guard,
-        left_within: LEFT_WITHIN,
+        failover_window: STALE_MASTER_WINDOW,
         repair: config.repair,
-        ttl_longest: config.ttl_max.unwrap_or(Ttl::NONE),
-        room: Room::default(),
+        longest_ttl: config.ttl_max.unwrap_or(Ttl::NONE),
+        send_window: SendWindow::default(),
     };
-    let nobodys_key = nobodys_key(config).map_err(io)?;
-    let greetings = config.nodes.iter().map(|node| greeting(node, config, nobodys_key.clone()));
+    let nobodys_key = probe_key(config).map_err(io)?;
+    let greetings =
+        config.nodes.iter().map(|node| handshake_config(node, config, nobodys_key.clone()));
     let mut engine = Engine::new(settings, greetings, seed, now);
     let timeouts = config.nodes.iter().map(|node| config.connect_timeout_of(node));
     for (node, timeout) in engine.nodes().zip(timeouts.clone()) {
@@ -146,14 +145,17 @@ pub(crate) fn driver(config: &Config, now: Time) -> Result<(Driver, Names), Conn
 }
 
 /// Returns the handshake configuration that a locker uses for `node`.
-// @rename handshake_config
-pub(super) fn greeting(node: &NodeConfig, config: &Config, nobodys_key: Box<[u8]>) -> Greeting {
-    Greeting {
-        marker: node.fails_over().then(|| [&config.key_prefix, MARKER].concat().into()),
+pub(super) fn handshake_config(
+    node: &NodeConfig,
+    config: &Config,
+    nobodys_key: Box<[u8]>,
+) -> HandshakeConfig {
+    HandshakeConfig {
+        marker: node.fails_over().then(|| [&config.key_prefix, MARKER_KEY].concat().into()),
         tracking: config.tracking,
         persistence: config.restart_guard == RestartGuard::TrustPersisted,
-        nobodys_key: Some(nobodys_key),
-        ..Greeting::to(node, config)
+        probe_key: Some(nobodys_key),
+        ..HandshakeConfig::for_node(node, config)
     }
 }
 
@@ -166,17 +168,19 @@ fn cluster(
 ) -> cluster::Settings {
     cluster::Settings {
         seeds: seeds.iter().filter_map(endpoint).collect(),
-        greeting: Greeting { is_part: true, ..greeting(node, config, nobodys_key) },
+        handshake: HandshakeConfig {
+            is_cluster_member: true,
+            ..handshake_config(node, config, nobodys_key)
+        },
         restart_guard: config.restart_guard,
         connect_timeout: config.connect_timeout_of(node),
-        patience: config.node_timeout_for(config.ttl),
+        node_timeout: config.node_timeout_for(config.ttl),
     }
 }
 
 /// Generates a key on which the handshake can test ACL permissions. It is as random as a token, so
 /// it does not exist, and it is under the key prefix, where the user's permissions apply.
-// @rename probe_key
-pub(super) fn nobodys_key(config: &Config) -> io::Result<Box<[u8]>> {
+pub(super) fn probe_key(config: &Config) -> io::Result<Box<[u8]>> {
     let mut random = [0; Token::BYTES];
     getrandom::fill(&mut random)?;
     let name = Token::from_random(random);

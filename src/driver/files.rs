@@ -69,8 +69,7 @@ impl FileReader {
 }
 
 /// Returns the error for a connection attempt that timed out while its files were being read.
-// @rename read_timeout_error
-pub(super) fn unread() -> NodeError {
+pub(super) fn read_timeout_error() -> NodeError {
     let text = "the files with its password or certificates were not read in time";
     io::Error::new(io::ErrorKind::TimedOut, text).into()
 }

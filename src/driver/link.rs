@@ -5,7 +5,7 @@ use std::{io, mem, net::SocketAddr, sync::Arc, time::Duration};
 use mio::{Registry, Token, Waker};
 
 use super::{
-    files::{PasswordFile, unread},
+    files::{PasswordFile, read_timeout_error},
     race::Race,
     sentinels::{Master, MasterState, MasterStatus},
     socket::{Socket, Target},
@@ -274,7 +274,7 @@ impl Link {
         match mem::replace(&mut self.state, State::Closed) {
             State::Closed | State::Resolving => {}
             State::AwaitingMaster => return Some(self.no_master_error()),
-            State::ReadingFiles => return Some(unread()),
+            State::ReadingFiles => return Some(read_timeout_error()),
             State::Connecting(race) => race.close(registry),
             State::Handshaking(transport) => {
                 self.failures += 1;

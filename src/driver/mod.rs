@@ -78,8 +78,8 @@ impl Driver {
         spin: Duration,
     ) -> io::Result<Self> {
         let network = Network::new(engine.nodes().zip(links), connect_timeout)?;
-        if telemetry::IS_BUILT_IN {
-            engine.tell_attempts();
+        if telemetry::IS_ENABLED {
+            engine.report_attempts();
         }
         let nodes = Nodes::new(&engine.counts().nodes);
         let (checked_at, process) = (clock::now(), std::process::id());
@@ -114,15 +114,13 @@ impl Driver {
 
     /// Returns `true` if this driver was inherited across `fork`. Such a copy shares its parent's
     /// sockets and would generate the same tokens.
-    // @rename is_inherited
-    pub(crate) fn is_foreign(&self) -> bool {
+    pub(crate) fn is_inherited(&self) -> bool {
         std::process::id() != self.process
     }
 
     /// Discards the per-node telemetry in a forked child without running its destructors. The nodes
     /// belong to the parent, and a subscriber may have been locked at the time of the fork.
-    // @rename forget_telemetry
-    pub(crate) fn keep_quiet(&mut self) {
+    pub(crate) fn forget_telemetry(&mut self) {
         mem::forget(mem::take(&mut self.nodes));
     }
 
@@ -160,10 +158,11 @@ impl Driver {
         let (now, nodes) = (clock::now(), self.engine.nodes());
         for (node, id) in stats.nodes.iter_mut().zip(nodes) {
             if let Some(cluster) = self.clusters.get(id) {
-                (node.stays_away, node.restarts) = cluster.restarts(now, self.engine.forgotten());
+                (node.stays_away, node.restarts) =
+                    cluster.restarts(now, self.engine.quarantine_rule());
                 node.stale_certificates = cluster.stale_certificates(&self.network);
             } else {
-                node.stays_away = self.engine.stays_away(now, id);
+                node.stays_away = self.engine.quarantine_remaining(now, id);
                 node.stale_certificates = self.network.stale_certificates(id);
                 node.sentinel_warning = self.network.sentinel_warning(id);
             }
@@ -176,7 +175,7 @@ impl Driver {
     pub(crate) fn resume(&mut self) {
         let now = clock::now();
         if now.since(self.checked_at) > MAX_POLL_AGE {
-            self.turn(Some(now));
+            self.run_once(Some(now));
         }
     }
 
@@ -234,8 +233,7 @@ impl Driver {
 
     /// Runs one iteration of the event loop, sleeping until `until` at the latest. The caller must
     /// handle the engine's events before the next iteration.
-    // @rename run_once
-    pub(crate) fn turn(&mut self, until: Option<Time>) {
+    pub(crate) fn run_once(&mut self, until: Option<Time>) {
         self.flush();
         self.wait(until);
         self.handle_io_events();
@@ -246,7 +244,7 @@ impl Driver {
     /// I/O events.
     pub(crate) fn flush(&mut self) {
         self.close_abandoned();
-        if telemetry::IS_BUILT_IN {
+        if telemetry::IS_ENABLED {
             while let Some(node) = self.engine.poll_change() {
                 self.nodes.changed(node.index(), &self.stats().nodes[node.index()]);
             }
@@ -262,7 +260,7 @@ impl Driver {
             if !outgoing.is_empty() {
                 let written = match self.clusters.get_mut(node) {
                     Some(cluster) => {
-                        cluster.router.write(clock::now(), outgoing, self.engine.forgotten())
+                        cluster.router.write(clock::now(), outgoing, self.engine.quarantine_rule())
                     }
                     None => self.network.write(node, outgoing),
                 };
@@ -311,7 +309,7 @@ impl Driver {
                     self.network.continue_connect(node);
                 }
             }
-            IoEvent::MasterChanged(node, master) => self.engine.led_by(node, &master),
+            IoEvent::MasterChanged(node, master) => self.engine.set_master(node, &master),
             IoEvent::Resolved(node) => self.engine.handle_resolved(now, node),
             IoEvent::Connected(node) => {
                 self.engine.set_tenure(node, self.network.tenure(node));
@@ -330,7 +328,7 @@ impl Driver {
 
     fn record_round_trip(&mut self, node: NodeId) {
         if let Some(time) = self.engine.round_trip(node) {
-            self.nodes.answered(node.index(), time);
+            self.nodes.record_round_trip(node.index(), time);
         }
     }
 
@@ -394,7 +392,7 @@ mod tests {
     use super::*;
     use crate::{
         config::{Builder, RetryPolicy},
-        redlock::{kind::Kind, request::Spec, rules::keep_alive::Care},
+        redlock::{kind::LockKind, request::Spec, rules::keep_alive::Supervision},
         testing::{Server, Servers},
         types::{fencing::Fencing, ttl::Ttl},
     };
@@ -413,17 +411,17 @@ mod tests {
     /// Starts an acquire attempt, as the event loop of a `Locker` does.
     fn acquire(driver: &mut Driver) {
         let spec = Spec {
-            kind: Kind::Exclusive,
-            most: 0,
+            kind: LockKind::Exclusive,
+            max_holders: 0,
             resource: b"r",
             token: None,
             ttl: ttl(TTL),
             deadline: None,
-            rest: Duration::ZERO,
+            initial_delay: Duration::ZERO,
             retry: RetryPolicy::default(),
             min_validity: Duration::ZERO,
             node_timeout: TTL,
-            care: Care::Engine { keep_alive: None },
+            supervision: Supervision::Engine { keep_alive: None },
             fencing: Fencing::Off,
         };
         driver.engine().acquire(clock::now(), spec);
@@ -440,7 +438,7 @@ mod tests {
         let config = builder.connect_timeout(Duration::from_millis(200)).parse().unwrap();
         let mut driver = connect::driver(&config, clock::now()).unwrap().0;
         while driver.engine().stats().nodes[0].last_error.is_none() {
-            driver.turn(None);
+            driver.run_once(None);
         }
         fs::write(&pipe, "secret").unwrap();
         while !driver.network.has_pending() {
@@ -466,7 +464,7 @@ mod tests {
         loop {
             match driver.engine().poll_event() {
                 Some(event) => return event,
-                None => driver.turn(None),
+                None => driver.run_once(None),
             }
         }
     }
@@ -476,7 +474,7 @@ mod tests {
         let mut driver = driver(["unix:/no/such/socket"]);
         // Fail once, so that the node is in backoff.
         while driver.engine().stats().nodes[0].last_error.is_none() {
-            driver.turn(None);
+            driver.run_once(None);
         }
         acquire(&mut driver);
         let event = next_event(&mut driver);
@@ -492,7 +490,7 @@ mod tests {
         // Fail once first, so that the node backs off instead of reconnecting immediately after the
         // kill.
         while driver.engine().stats().nodes[0].last_error.is_none() {
-            driver.turn(None);
+            driver.run_once(None);
         }
         symlink(servers[0].socket_path(), &link).unwrap();
         let now = clock::now();
@@ -514,12 +512,12 @@ mod tests {
         let now = clock::now();
         driver.await_quorum(now, now.after(TTL)).unwrap();
         while !driver.engine().stats().nodes.iter().all(|node| node.ready) {
-            driver.turn(None);
+            driver.run_once(None);
         }
         acquire(&mut driver);
         let Event::Acquired { grant, .. } = next_event(&mut driver) else { panic!() };
         while driver.engine().is_awaiting() {
-            driver.turn(None);
+            driver.run_once(None);
         }
         servers[..2].iter_mut().for_each(kill);
         for ttl in [ttl(TTL), ttl(TTL / 2)] {

@@ -7,8 +7,7 @@ use smallvec::SmallVec;
 use super::node::NodeError;
 
 /// Pairs of a node index and the resource that was already locked on that node.
-// @rename ContendedResources
-type Taken = Arc<[(usize, Box<[u8]>)]>;
+type ContendedResources = Arc<[(usize, Box<[u8]>)]>;
 
 /// The record of one attempt to acquire, extend or release a lock, with each node's [`Vote`].
 ///
@@ -22,7 +21,7 @@ pub struct Attempt {
     pub(crate) names: Arc<[Box<str>]>,
     pub(crate) number: u32,
     /// For a multi-resource lock, the resource that caused each node's refusal.
-    pub(crate) taken: Option<Taken>,
+    pub(crate) taken: Option<ContendedResources>,
     pub(crate) votes: SmallVec<[Vote; 7]>,
 }
 

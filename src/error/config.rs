@@ -66,25 +66,25 @@ impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::BadUrl { url, reason } => {
-                write!(f, "bad node URL {:?}: {reason}", clipped(url))
+                write!(f, "bad node URL {:?}: {reason}", truncated(url))
             }
             Self::DuplicateGroup(group) => {
                 write!(
                     f,
                     "group {:?} is configured twice: give all its nodes at once",
-                    clipped(group)
+                    truncated(group)
                 )
             }
             Self::DuplicateNode(name) => {
                 write!(f, "{name} is configured twice: a node has one vote")
             }
-            Self::Group { group, error } => write!(f, "group {:?}: {error}", clipped(group)),
+            Self::Group { group, error } => write!(f, "group {:?}: {error}", truncated(group)),
             Self::Node { node, error } => write!(f, "{node}: {error}"),
             Self::NoGroups => f.write_str("no group is configured: give each its name and nodes"),
             Self::NoNodes => f.write_str("no node is configured: give the URL of each"),
             Self::Setting { name, reason } => write!(f, "{name}: {reason}"),
             Self::SharedNode { node, groups: [first, second] } => {
-                let [first, second] = [first, second].map(|group| clipped(group));
+                let [first, second] = [first, second].map(|group| truncated(group));
                 write!(f, "{node} is in group {first:?} and in group {second:?}: give it to one")
             }
             Self::TooManyNodes(nodes) => {
@@ -97,8 +97,7 @@ impl fmt::Display for ConfigError {
 impl std::error::Error for ConfigError {}
 
 /// Shortens user input for an error message to [`DISPLAY_CHARS_MAX`] characters and an ellipsis.
-// @rename truncated
-pub(crate) fn clipped(text: &str) -> Cow<'_, str> {
+pub(crate) fn truncated(text: &str) -> Cow<'_, str> {
     match text.char_indices().nth(DISPLAY_CHARS_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]).into(),
         None => text.into(),

@@ -20,6 +20,6 @@ pub use self::{
     request::InvalidRequest,
 };
 pub(crate) use self::{
-    config::{NODES_MAX, clipped},
+    config::{NODES_MAX, truncated},
     request::RESOURCE_LEN_MAX,
 };

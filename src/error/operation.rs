@@ -134,8 +134,7 @@ impl ExtendError {
 
     /// Returns the reason for the loss if this error means that the lock has expired or was denied
     /// by the nodes.
-    // @rename lost_reason
-    pub(crate) fn loss(&self) -> Option<LostReason> {
+    pub(crate) fn lost_reason(&self) -> Option<LostReason> {
         match self {
             Self::Expired => Some(LostReason::Expired),
             Self::Lost(_) => Some(LostReason::Refused),

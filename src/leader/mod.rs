@@ -9,7 +9,7 @@ use crate::{
     error::{AcquireError, InvalidRequest},
     lock_request::LockRequest,
     locker::{LockGuard, Locker, LostSignal},
-    redlock::kind::Kind,
+    redlock::kind::LockKind,
     types::fencing::FencingToken,
 };
 
@@ -100,7 +100,7 @@ impl LockRequest<'static, Locker> {
     /// [shared](Self::shared). Node failures are reported later, by [`Leader::elected`].
     #[doc(alias("leader_election", "elect"))]
     pub fn campaign(self) -> Result<Leader, InvalidRequest> {
-        if self.release_kind() == Kind::Shared {
+        if self.release_kind() == LockKind::Shared {
             return Err(InvalidRequest::NotShared);
         }
         let request = self.for_election();

@@ -9,10 +9,10 @@ use crate::{
     lock_request::GuardState,
     redlock::{
         engine::{Event, Grant},
-        kind::Kind,
+        kind::LockKind,
         lease::Ownership,
     },
-    telemetry::{Step, Trail},
+    telemetry::{LockTelemetry, OperationSpan},
     types::{fencing::FencingToken, time::Time, token::Token},
 };
 
@@ -42,11 +42,16 @@ pub struct LocalGuard {
     resource: Vec<u8>,
     valid_until: Cell<Time>,
     /// The lock's telemetry. `None` once the lock has been reported as released or lost.
-    trail: Cell<Option<Trail>>,
+    trail: Cell<Option<LockTelemetry>>,
 }
 
 impl LocalGuard {
-    pub(super) fn new(shared: Rc<Shared>, resource: &[u8], grant: Grant, trail: Trail) -> Self {
+    pub(super) fn new(
+        shared: Rc<Shared>,
+        resource: &[u8],
+        grant: Grant,
+        trail: LockTelemetry,
+    ) -> Self {
         let valid_until = Cell::new(grant.valid_until);
         let mut buffer = shared.buffers.borrow_mut().pop().unwrap_or_default();
         buffer.extend_from_slice(resource);
@@ -117,10 +122,10 @@ impl LocalGuard {
     /// Extends the lock, or downgrades it if `downgrade` is set, and reports the outcome to tracing
     /// and metrics.
     fn extend_and_report(&self, ttl: Duration, downgrade: bool) -> Result<Duration, ExtendError> {
-        let mut step = Step::extend(&self.shared.config.naming, self.resource());
+        let mut step = OperationSpan::extend(&self.shared.config.naming, self.resource());
         let result = self.run_extension(ttl, downgrade);
         step.end(&result);
-        if let Some(reason) = result.as_ref().err().and_then(ExtendError::loss) {
+        if let Some(reason) = result.as_ref().err().and_then(ExtendError::lost_reason) {
             self.report_end(|| reason);
         }
         result
@@ -134,7 +139,7 @@ impl LocalGuard {
             return Err(ExtendError::Expired);
         }
         let mut driver = self.shared.driver.borrow_mut();
-        if driver.is_foreign() {
+        if driver.is_inherited() {
             return Err(ExtendError::Closed);
         }
         driver.resume();
@@ -214,7 +219,7 @@ impl LocalGuard {
     /// Blocks for one round trip to the fastest quorum, at most for the node timeout.
     #[doc(alias = "unlock")]
     pub fn release(mut self) -> Result<(), ReleaseError> {
-        let mut step = Step::release(&self.shared.config.naming, self.resource());
+        let mut step = OperationSpan::release(&self.shared.config.naming, self.resource());
         let result = self.run_release();
         step.end(&result);
         result
@@ -225,12 +230,12 @@ impl LocalGuard {
         self.state.released = true;
         self.report_release();
         let mut driver = self.shared.driver.borrow_mut();
-        if driver.is_foreign() {
+        if driver.is_inherited() {
             return Err(ReleaseError::Closed);
         }
         driver.resume();
         let released =
-            driver.engine().let_go(clock::now(), self.state.lease, self.ownership(), true);
+            driver.engine().release_owned(clock::now(), self.state.lease, self.ownership(), true);
         let event = driver
             .run(|event| matches!(event, Event::Released { lease, .. } if *lease == released));
         match event {
@@ -250,11 +255,11 @@ impl LocalGuard {
     /// only remaining resource.
     pub fn release_one(&mut self, resource: impl AsRef<[u8]>) -> Result<(), InvalidRequest> {
         let resource = resource.as_ref();
-        let remaining = self.state.kind.others(&self.resource, resource);
+        let remaining = self.state.kind.remove_resource(&self.resource, resource);
         self.resource = remaining.ok_or(InvalidRequest::NotOneOfSeveral)?;
         let mut driver = self.shared.driver.borrow_mut();
-        if !driver.is_foreign() {
-            let one = Ownership { kind: Kind::Exclusive, resource, ..self.ownership() };
+        if !driver.is_inherited() {
+            let one = Ownership { kind: LockKind::Exclusive, resource, ..self.ownership() };
             driver.engine().release_one(clock::now(), self.state.lease, one);
             driver.flush();
         }
@@ -270,8 +275,8 @@ impl LocalGuard {
         self.state.released = true;
         self.report_release();
         let mut driver = self.shared.driver.borrow_mut();
-        if !driver.is_foreign() {
-            driver.engine().leave(clock::now(), self.state.lease);
+        if !driver.is_inherited() {
+            driver.engine().detach(clock::now(), self.state.lease);
         }
         self.state.token
     }
@@ -286,7 +291,7 @@ impl LocalGuard {
 
     /// Returns the names of all resources that this guard holds.
     pub fn resources(&self) -> impl Iterator<Item = &[u8]> {
-        self.state.kind.each(&self.resource)
+        self.state.kind.split(&self.resource)
     }
 
     /// Returns the random token that identifies this lock on the nodes.
@@ -336,11 +341,11 @@ impl LocalGuard {
     fn queue_release(&self) {
         // The driver is already borrowed only if a panic inside it is unwinding through this drop.
         let driver = self.shared.driver.try_borrow_mut();
-        let Some(mut driver) = driver.ok().filter(|driver| !driver.is_foreign()) else {
-            return self.trail.take().map_or((), Trail::forget);
+        let Some(mut driver) = driver.ok().filter(|driver| !driver.is_inherited()) else {
+            return self.trail.take().map_or((), LockTelemetry::forget);
         };
-        let _step = Step::release(&self.shared.config.naming, self.resource());
-        driver.engine().let_go(clock::now(), self.state.lease, self.ownership(), false);
+        let _step = OperationSpan::release(&self.shared.config.naming, self.resource());
+        driver.engine().release_owned(clock::now(), self.state.lease, self.ownership(), false);
         driver.flush();
         self.report_release();
     }
@@ -350,7 +355,7 @@ impl LocalGuard {
     fn ownership(&self) -> Ownership<'_> {
         let GuardState { kind, token, at_least, .. } = self.state;
         let node_timeout = self.shared.config.release_timeout();
-        Ownership { kind, resource: &self.resource, token, node_timeout, at_least }
+        Ownership { kind, resource: &self.resource, token, node_timeout, min_hold: at_least }
     }
 }
 

@@ -11,7 +11,7 @@ use crate::{
     driver::{Driver, clock, connect},
     error::{ConfigError, ConnectError},
     lock_request::LockRequest,
-    telemetry::Step,
+    telemetry::OperationSpan,
     types::resource::Resource,
 };
 
@@ -180,14 +180,14 @@ impl LocalLocker {
     /// Blocks until each release has a reply from every node it was sent to, for at most `timeout`.
     pub fn flush(&self, timeout: Duration) -> usize {
         let mut driver = self.shared.driver.borrow_mut();
-        if driver.is_foreign() {
+        if driver.is_inherited() {
             return 0;
         }
         driver.resume();
         let deadline = clock::now().after(timeout);
         driver.expedite_releases(clock::now(), deadline);
         while driver.engine().releasing() > 0 && clock::now() < deadline {
-            driver.turn(Some(deadline));
+            driver.run_once(Some(deadline));
         }
         driver.engine().releasing()
     }
@@ -225,14 +225,14 @@ impl LocalLocker {
         password: impl Into<Vec<u8>>,
     ) -> Result<(), ConfigError> {
         let credentials = Credentials::parse(user.into(), password.into())?;
-        self.apply_credentials(Some(self.shared.config.place_of(node)?), &credentials);
+        self.apply_credentials(Some(self.shared.config.node_index(node)?), &credentials);
         Ok(())
     }
 
     /// Sets the credentials of the node with index `node`, or of all nodes if it is `None`.
     fn apply_credentials(&self, node: Option<usize>, credentials: &Credentials) {
         let mut driver = self.shared.driver.borrow_mut();
-        if !driver.is_foreign() {
+        if !driver.is_inherited() {
             driver.set_credentials(node, credentials);
             driver.flush();
         }
@@ -277,7 +277,7 @@ impl Builder {
     /// up.
     pub fn connect_local(self) -> Result<LocalLocker, ConnectError> {
         let config = self.parse()?;
-        let mut step = Step::connect();
+        let mut step = OperationSpan::connect();
         let connected = connect::quorum(&config);
         step.end(&connected);
         let (driver, names) = connected?;
@@ -306,13 +306,13 @@ struct Shared {
 impl Drop for Shared {
     fn drop(&mut self) {
         let driver = self.driver.get_mut();
-        if driver.is_foreign() {
-            return driver.keep_quiet();
+        if driver.is_inherited() {
+            return driver.forget_telemetry();
         }
         let deadline = clock::now().after(self.config.linger);
         driver.expedite_releases(clock::now(), deadline);
-        while driver.engine().is_owed() && clock::now() < deadline {
-            driver.turn(Some(deadline));
+        while driver.engine().has_pending_release() && clock::now() < deadline {
+            driver.run_once(Some(deadline));
         }
     }
 }

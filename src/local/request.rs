@@ -6,7 +6,7 @@ use crate::{
     error::AcquireError,
     lock_request::LockRequest,
     redlock::{engine::Event, request::Spec},
-    telemetry::Trail,
+    telemetry::LockTelemetry,
     types::token::Token,
 };
 
@@ -87,12 +87,12 @@ impl LocalLocker {
     /// Submits `spec` and runs the event loop until the request succeeds or fails.
     fn acquire(&self, spec: Spec<'_>) -> Result<LocalGuard, AcquireError> {
         let mut driver = self.shared.driver.borrow_mut();
-        if driver.is_foreign() {
+        if driver.is_inherited() {
             return Err(AcquireError::Closed);
         }
         driver.resume();
         let name = spec.kind.first(spec.resource);
-        let mut trail = Trail::begin(&self.shared.config.naming, name, clock::now, true);
+        let mut trail = LockTelemetry::begin(&self.shared.config.naming, name, clock::now, true);
         let request = driver.engine().acquire(clock::now(), spec);
         let event = driver.run(|event| match event {
             Event::Attempted { attempt, .. } => {

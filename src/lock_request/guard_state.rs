@@ -4,7 +4,7 @@ use std::{fmt, time::Duration};
 
 use crate::{
     error::{Attempt, ExtendError, InvalidRequest},
-    redlock::{engine::Grant, kind::Kind, util::ids::LeaseId},
+    redlock::{engine::Grant, kind::LockKind, util::ids::LeaseId},
     types::{fencing::FencingToken, token::Token, ttl::Ttl},
 };
 
@@ -12,7 +12,7 @@ use crate::{
 /// [`LockGuard`](crate::LockGuard) or a [`LocalGuard`](crate::LocalGuard).
 pub(crate) struct GuardState {
     pub(crate) lease: LeaseId,
-    pub(crate) kind: Kind,
+    pub(crate) kind: LockKind,
     pub(crate) slot: Option<usize>,
     pub(crate) token: Token,
     pub(crate) fencing_token: Option<FencingToken>,
@@ -32,10 +32,10 @@ impl GuardState {
 
     /// Records that the lock is now shared, or fails if its kind cannot be. Sends nothing.
     pub(crate) fn downgrade(&mut self) -> Result<(), ExtendError> {
-        if !self.kind.can_be_shared() {
+        if !self.kind.can_downgrade() {
             return Err(ExtendError::InvalidRequest(InvalidRequest::NotShared));
         }
-        self.kind = Kind::Shared;
+        self.kind = LockKind::Shared;
         Ok(())
     }
 

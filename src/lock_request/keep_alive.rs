@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::{
     error::InvalidRequest,
-    redlock::rules::keep_alive::Steps,
+    redlock::rules::keep_alive::KeepAliveParams,
     types::{drift::Drift, ttl::Ttl},
 };
 
@@ -68,7 +68,7 @@ impl KeepAlive {
     }
 
     /// Validates the settings for a lock with this `ttl`, and returns the extension schedule.
-    pub(crate) fn parse(self, ttl: Ttl, drift: Drift) -> Result<Steps, InvalidRequest> {
+    pub(crate) fn parse(self, ttl: Ttl, drift: Drift) -> Result<KeepAliveParams, InvalidRequest> {
         let every = self.every.unwrap_or_else(|| ttl.duration() / 3);
         if every.is_zero() || every >= ttl.validity(drift) {
             return Err(InvalidRequest::KeepAlive(every));
@@ -77,6 +77,6 @@ impl KeepAlive {
             Some(hold) if hold < ttl.duration() => Ttl::parse(hold, drift)?,
             _ => ttl,
         };
-        Ok(Steps { ttl, every, at_most: self.at_most })
+        Ok(KeepAliveParams { ttl, interval: every, max_hold: self.at_most })
     }
 }

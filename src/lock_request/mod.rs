@@ -13,12 +13,12 @@ use crate::{
     config::{Config, NodeConfig, RetryPolicy},
     error::{InvalidRequest, RESOURCE_LEN_MAX},
     redlock::{
-        kind::Kind,
+        kind::LockKind,
         lease::COUNTER_SUFFIX,
         request::Spec,
-        rules::keep_alive::Care,
+        rules::keep_alive::Supervision,
         util::names,
-        wire::{contention_marker::WORD_SUFFIX, failover::marker::MARKER},
+        wire::{contention_marker::CONTENTION_SUFFIX, failover::marker::MARKER_KEY},
     },
     types::{fencing::Fencing, resource::Resource, time::Time, token::Token},
 };
@@ -54,7 +54,7 @@ pub struct LockRequest<'a, L> {
     pub(crate) locker: L,
     /// The resource name, or the encoded list of names for a multi-resource or slot request.
     pub(crate) resource: Resource<'a>,
-    kind: Kind,
+    kind: LockKind,
     is_shared: bool,
     /// The number of semaphore permits or of slots. Zero for other kinds of lock.
     permits: u32,
@@ -80,7 +80,7 @@ impl<'a, L> LockRequest<'a, L> {
         Self {
             locker,
             resource,
-            kind: Kind::Exclusive,
+            kind: LockKind::Exclusive,
             is_shared: false,
             permits: 0,
             ttl: None,
@@ -103,7 +103,7 @@ impl<'a, L> LockRequest<'a, L> {
         resources.dedup();
         let mut names = Vec::new();
         resources.iter().for_each(|resource| names::push(&mut names, &[resource.as_ref()]));
-        Self { kind: Kind::Several, ..Self::new(locker, names.into()) }
+        Self { kind: LockKind::MultiResource, ..Self::new(locker, names.into()) }
     }
 
     /// Creates a request for any one of the locks `name:0` to `name:{slots - 1}`.
@@ -114,12 +114,12 @@ impl<'a, L> LockRequest<'a, L> {
             let slot: &[&[u8]] = &[name.as_ref(), b":", number.as_bytes()];
             names::push(&mut resources, if name.as_ref().is_empty() { &[] } else { slot });
         }
-        Self { kind: Kind::Any, permits: slots, ..Self::new(locker, resources.into()) }
+        Self { kind: LockKind::AnySlot, permits: slots, ..Self::new(locker, resources.into()) }
     }
 
     /// Creates a request for one permit of a semaphore that has `permits` permits.
     pub(crate) fn permit(locker: L, name: Resource<'a>, permits: u32) -> Self {
-        Self { kind: Kind::Permit, permits, ..Self::new(locker, name) }
+        Self { kind: LockKind::Permit, permits, ..Self::new(locker, name) }
     }
 
     /// Requests a shared (read) lock instead of an exclusive one.
@@ -290,31 +290,33 @@ impl<'a, L> LockRequest<'a, L> {
         let retry = self.retry.unwrap_or(config.retry).parse().map_err(InvalidRequest::Retry)?;
         Ok(Spec {
             kind,
-            most: max_holders,
+            max_holders,
             resource: self.resource.as_ref(),
             token: None,
             ttl,
             deadline,
-            rest: self.delay,
+            initial_delay: self.delay,
             retry,
             min_validity: self.min_validity,
             node_timeout: config.node_timeout_for(ttl.duration()),
-            care: steps.map_or(Care::Holder, |steps| Care::Engine { keep_alive: Some(steps) }),
+            supervision: steps.map_or(Supervision::Holder, |steps| Supervision::Engine {
+                keep_alive: Some(steps),
+            }),
             fencing: self.fencing,
         })
     }
 
     /// Returns the lock kind to use when releasing by token. Does not validate the request.
-    pub(crate) fn release_kind(&self) -> Kind {
-        if self.is_shared { Kind::Shared } else { self.kind }
+    pub(crate) fn release_kind(&self) -> LockKind {
+        if self.is_shared { LockKind::Shared } else { self.kind }
     }
 
     fn check_resources(&self, config: &Config) -> Result<(), InvalidRequest> {
         let mut count = 0;
-        if self.kind == Kind::Any && !(1..=SLOTS_MAX).contains(&self.permits) {
+        if self.kind == LockKind::AnySlot && !(1..=SLOTS_MAX).contains(&self.permits) {
             return Err(InvalidRequest::Slots(self.permits));
         }
-        for resource in self.kind.each(self.resource.as_ref()) {
+        for resource in self.kind.split(self.resource.as_ref()) {
             count += 1;
             if resource.is_empty() {
                 return Err(InvalidRequest::EmptyResource);
@@ -324,8 +326,9 @@ impl<'a, L> LockRequest<'a, L> {
             }
             // Only Sentinel and cluster nodes store the failover marker.
             let is_marker =
-                resource.ends_with(MARKER) && config.nodes.iter().any(NodeConfig::fails_over);
-            if is_marker || [COUNTER_SUFFIX, WORD_SUFFIX].iter().any(|end| resource.ends_with(end))
+                resource.ends_with(MARKER_KEY) && config.nodes.iter().any(NodeConfig::fails_over);
+            if is_marker
+                || [COUNTER_SUFFIX, CONTENTION_SUFFIX].iter().any(|end| resource.ends_with(end))
             {
                 return Err(InvalidRequest::ResourceReserved);
             }
@@ -340,13 +343,13 @@ impl<'a, L> LockRequest<'a, L> {
     /// Validates the options against the lock kind. Returns the kind to request from the nodes and
     /// the maximum number of concurrent holders, which is zero for exclusive and multi-resource
     /// locks.
-    fn check_kind(&self) -> Result<(Kind, u32), InvalidRequest> {
+    fn check_kind(&self) -> Result<(LockKind, u32), InvalidRequest> {
         match self.kind {
-            Kind::Permit if !(1..=PERMITS_MAX).contains(&self.permits) => {
+            LockKind::Permit if !(1..=PERMITS_MAX).contains(&self.permits) => {
                 Err(InvalidRequest::Permits(self.permits))
             }
-            Kind::Permit if self.fencing != Fencing::Off => Err(InvalidRequest::FencedPermit),
-            Kind::Exclusive if self.is_shared => Ok((Kind::Shared, READERS_MAX)),
+            LockKind::Permit if self.fencing != Fencing::Off => Err(InvalidRequest::FencedPermit),
+            LockKind::Exclusive if self.is_shared => Ok((LockKind::Shared, READERS_MAX)),
             _ if self.is_shared => Err(InvalidRequest::NotShared),
             kind => Ok((kind, self.permits)),
         }

@@ -13,11 +13,11 @@ use crate::{
     config::{Builder, Config},
     driver::{
         clock,
-        connect::{Connected, Quorum, driver, no_quorum},
+        connect::{ConnectResult, QuorumWait, driver, no_quorum},
     },
     error::ConnectError,
     service::{Completion, Handle, Message, Promise, flush_at_exit},
-    telemetry::Step,
+    telemetry::OperationSpan,
     types::time::Time,
 };
 
@@ -164,18 +164,18 @@ pub(crate) struct Connecting {
     _handle: Arc<Handle>,
     started: Time,
     timeout: Duration,
-    completion: Arc<Completion<Connected>>,
-    step: Step,
+    completion: Arc<Completion<ConnectResult>>,
+    step: OperationSpan,
 }
 
 impl Connecting {
     /// Starts waiting up to `timeout` for a quorum. Once a quorum is connected, the wait continues
     /// for at most `straggler_timeout` so that the remaining nodes can connect too.
     fn begin(handle: &Arc<Handle>, timeout: Duration, straggler_timeout: Duration) -> Self {
-        let (step, (promise, completion)) = (Step::connect(), Promise::new());
+        let (step, (promise, completion)) = (OperationSpan::connect(), Promise::new());
         let started = clock::now();
-        let quorum = Quorum::new(started, started.after(timeout), straggler_timeout);
-        handle.send(Message::Ready { quorum, answer: promise });
+        let quorum = QuorumWait::new(started, started.after(timeout), straggler_timeout);
+        handle.send(Message::AwaitQuorum { quorum, answer: promise });
         Self { _handle: handle.clone(), started, timeout, completion, step }
     }
 
@@ -186,7 +186,7 @@ impl Connecting {
 
     /// Ends the telemetry span and returns the outcome of the wait. A `result` of `None` means that
     /// the locker is closed.
-    fn finish(&mut self, result: Option<Connected>) -> Result<(), ConnectError> {
+    fn finish(&mut self, result: Option<ConnectResult>) -> Result<(), ConnectError> {
         let error = |votes| no_quorum(clock::now().since(self.started), self.timeout, votes);
         let result = result.map_or(Err(ConnectError::Closed), |connected| connected.map_err(error));
         self.step.end(&result);

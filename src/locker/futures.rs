@@ -17,11 +17,11 @@ use super::guard::LockGuard;
 use crate::{
     driver::clock,
     error::{AcquireError, ExtendError, InvalidRequest, ReleaseError},
-    redlock::{request::Spec, rules::keep_alive::Care},
+    redlock::{request::Spec, rules::keep_alive::Supervision},
     service::{
-        Acquired, Acquisition, Asker, Completion, Extended, Handle, Held, Message, Released,
+        Acquired, Acquisition, CallerKind, Completion, Extended, Handle, Held, Message, Released,
     },
-    telemetry::{Step, Trail},
+    telemetry::{LockTelemetry, OperationSpan},
 };
 
 /// A future that acquires a lock and yields its guard.
@@ -52,18 +52,23 @@ impl Acquire {
     pub(super) fn start(
         handle: &Arc<Handle>,
         spec: Result<Spec<'_>, InvalidRequest>,
-        caller: Asker,
+        caller: CallerKind,
     ) -> Self {
         let resource = spec.as_ref().map_or(&[][..], |spec| spec.resource);
-        let (promise, acquisition) = Acquisition::of(resource);
+        let (promise, acquisition) = Acquisition::for_resource(resource);
         match spec {
             Ok(spec) => {
-                let (naming, inherits_span) = (&handle.config().naming, caller != Asker::Apart);
+                let (naming, inherits_span) =
+                    (&handle.config().naming, caller != CallerKind::Detached);
                 let name = spec.kind.first(spec.resource);
-                let trail = Trail::begin(naming, name, clock::now, inherits_span);
-                let spec = Spec { resource: &[], care: with_expiry_tracking(spec.care), ..spec };
+                let trail = LockTelemetry::begin(naming, name, clock::now, inherits_span);
+                let spec = Spec {
+                    resource: &[],
+                    supervision: with_expiry_tracking(spec.supervision),
+                    ..spec
+                };
                 let message = Message::Acquire { spec, answer: promise, trail };
-                handle.ask(message, acquisition.answer(), caller);
+                handle.request(message, acquisition.answer(), caller);
             }
             Err(invalid) => promise.complete(Err(AcquireError::InvalidRequest(invalid))),
         }
@@ -104,10 +109,10 @@ impl Drop for Acquire {
 
 /// Makes the engine track the lock's expiry even without keep-alive, so that the guard's lost
 /// signal fires without the holder having to poll.
-fn with_expiry_tracking(care: Care) -> Care {
+fn with_expiry_tracking(care: Supervision) -> Supervision {
     match care {
-        Care::Holder => Care::Engine { keep_alive: None },
-        care @ Care::Engine { .. } => care,
+        Supervision::Holder => Supervision::Engine { keep_alive: None },
+        care @ Supervision::Engine { .. } => care,
     }
 }
 
@@ -124,11 +129,15 @@ fn with_expiry_tracking(care: Care) -> Care {
 pub struct Extend {
     held: Arc<Held>,
     completion: Arc<Completion<Extended>>,
-    step: Step,
+    step: OperationSpan,
 }
 
 impl Extend {
-    pub(super) fn new(held: Arc<Held>, completion: Arc<Completion<Extended>>, step: Step) -> Self {
+    pub(super) fn new(
+        held: Arc<Held>,
+        completion: Arc<Completion<Extended>>,
+        step: OperationSpan,
+    ) -> Self {
         Self { held, completion, step }
     }
 
@@ -169,11 +178,11 @@ pub struct Release {
     /// Keeps the locker open until the release has a result.
     _handle: Arc<Handle>,
     held: Arc<Held>,
-    step: Step,
+    step: OperationSpan,
 }
 
 impl Release {
-    pub(super) fn new(handle: Arc<Handle>, held: Arc<Held>, step: Step) -> Self {
+    pub(super) fn new(handle: Arc<Handle>, held: Arc<Held>, step: OperationSpan) -> Self {
         Self { _handle: handle, held, step }
     }
 

@@ -10,8 +10,8 @@ use crate::{
     driver::clock,
     error::{Attempt, ExtendError, InvalidRequest, LostReason, ReleaseError},
     lock_request::GuardState,
-    service::{Asker, Granted, Handle, Held, Message, Promise},
-    telemetry::Step,
+    service::{CallerKind, Granted, Handle, Held, Message, Promise},
+    telemetry::OperationSpan,
     types::{fencing::FencingToken, token::Token},
 };
 
@@ -97,7 +97,7 @@ impl LockGuard {
     /// remaining validity.
     #[doc(alias("renew", "refresh"))]
     pub fn extend(&self, ttl: Duration) -> Result<Duration, ExtendError> {
-        self.begin_extension(ttl, false, Asker::Thread).wait()
+        self.begin_extension(ttl, false, CallerKind::Blocking).wait()
     }
 
     /// Starts extending the lock, and returns a future for the new validity.
@@ -108,7 +108,7 @@ impl LockGuard {
     ///
     /// Dropping the future does not cancel the extension, which may still take effect.
     pub fn extend_async(&self, ttl: Duration) -> Extend {
-        self.begin_extension(ttl, false, Asker::Task)
+        self.begin_extension(ttl, false, CallerKind::Task)
     }
 
     /// Returns the time since the last successful extension, or `None` if there has been none.
@@ -204,7 +204,7 @@ impl LockGuard {
     /// Blocks for one round trip to the fastest quorum, at most for the node timeout.
     #[doc(alias = "unlock")]
     pub fn release(self) -> Result<(), ReleaseError> {
-        self.begin_release(Asker::Thread).wait()
+        self.begin_release(CallerKind::Blocking).wait()
     }
 
     /// Starts releasing the lock, and returns a future for the result.
@@ -215,7 +215,7 @@ impl LockGuard {
     ///
     /// The release is sent even if the future is dropped or never polled.
     pub fn release_async(self) -> Release {
-        self.begin_release(Asker::Task)
+        self.begin_release(CallerKind::Task)
     }
 
     /// Detaches the guard without releasing the lock, and returns the lock's token.
@@ -252,7 +252,7 @@ impl LockGuard {
     pub fn into_token(mut self) -> Token {
         self.state.released = true;
         self.held.end(LostReason::Released);
-        self.handle.send(Message::Leave { lease: self.state.lease });
+        self.handle.send(Message::Detach { lease: self.state.lease });
         self.state.token
     }
 
@@ -266,7 +266,7 @@ impl LockGuard {
 
     /// Returns the names of all resources that this guard holds.
     pub fn resources(&self) -> impl Iterator<Item = &[u8]> {
-        self.state.kind.each(self.names())
+        self.state.kind.split(self.names())
     }
 
     /// Returns the random token that identifies this lock on the nodes.
@@ -347,7 +347,7 @@ impl LockGuard {
     /// ```
     pub fn downgrade(&mut self, ttl: Duration) -> Result<Duration, ExtendError> {
         self.state.downgrade()?;
-        self.begin_extension(ttl, true, Asker::Thread).wait()
+        self.begin_extension(ttl, true, CallerKind::Blocking).wait()
     }
 
     /// Starts converting an exclusive lock into a shared lock, and returns a future for the new
@@ -365,7 +365,7 @@ impl LockGuard {
     /// Dropping the future does not cancel the downgrade. Treat the guard as a read lock.
     pub fn downgrade_async(&mut self, ttl: Duration) -> Result<Extend, ExtendError> {
         self.state.downgrade()?;
-        Ok(self.begin_extension(ttl, true, Asker::Task))
+        Ok(self.begin_extension(ttl, true, CallerKind::Task))
     }
 
     /// Releases one resource of a [multi-resource lock](crate::Locker::lock_all) and keeps the
@@ -379,8 +379,8 @@ impl LockGuard {
     /// only remaining resource.
     pub fn release_one(&mut self, resource: impl AsRef<[u8]>) -> Result<(), InvalidRequest> {
         let resource = resource.as_ref();
-        let remaining = self.state.kind.others(self.names(), resource);
-        self.remaining = Some(Held::elsewhere(&remaining.ok_or(InvalidRequest::NotOneOfSeveral)?));
+        let remaining = self.state.kind.remove_resource(self.names(), resource);
+        self.remaining = Some(Held::untracked(&remaining.ok_or(InvalidRequest::NotOneOfSeveral)?));
         let GuardState { lease, token, at_least, .. } = self.state;
         let resource = resource.into();
         self.handle.send(Message::ReleaseOne { lease, resource, token, at_least });
@@ -459,32 +459,27 @@ impl LockGuard {
     }
 
     /// Submits an extension to the event loop. If `downgrade` is set, the lock also becomes shared.
-    fn begin_extension(&self, ttl: Duration, downgrade: bool, caller: Asker) -> Extend {
+    fn begin_extension(&self, ttl: Duration, downgrade: bool, caller: CallerKind) -> Extend {
         let (promise, completion) = Promise::new();
         let config = self.handle.config();
-        let step = Step::extend(&config.naming, self.resource());
+        let step = OperationSpan::extend(&config.naming, self.resource());
         match config.parse_ttl(ttl) {
             Ok(ttl) => {
                 let node_timeout = config.node_timeout_for(ttl.duration());
                 let lease = self.state.lease;
-                let message = Message::Extend {
-                    lease,
-                    ttl,
-                    node_timeout,
-                    shares: downgrade,
-                    answer: promise,
-                };
-                self.handle.ask(message, &completion, caller);
+                let message =
+                    Message::Extend { lease, ttl, node_timeout, downgrade, answer: promise };
+                self.handle.request(message, &completion, caller);
             }
             Err(invalid) => promise.complete(Err(ExtendError::InvalidRequest(invalid))),
         }
         Extend::new(self.held.clone(), completion, step)
     }
 
-    fn begin_release(mut self, caller: Asker) -> Release {
-        let step = Step::release(&self.handle.config().naming, self.resource());
+    fn begin_release(mut self, caller: CallerKind) -> Release {
+        let step = OperationSpan::release(&self.handle.config().naming, self.resource());
         let message = self.mark_released(true);
-        self.handle.ask(message, self.held.released(), caller);
+        self.handle.request(message, self.held.released(), caller);
         Release::new(self.handle.clone(), self.held.clone(), step)
     }
 
@@ -498,7 +493,8 @@ impl LockGuard {
     fn mark_released(&mut self, is_awaited: bool) -> Message {
         self.state.released = true;
         self.held.end(LostReason::Released);
-        let (lease, answer) = (Some(self.state.lease), is_awaited.then(|| Promise::to(&self.held)));
+        let (lease, answer) =
+            (Some(self.state.lease), is_awaited.then(|| Promise::with_target(&self.held)));
         let names = self.remaining.take().unwrap_or_else(|| self.held.clone());
         let GuardState { kind, token, at_least, .. } = self.state;
         Message::Release { lease, kind, names, token, at_least, answer }
@@ -507,8 +503,8 @@ impl LockGuard {
 
 impl Drop for LockGuard {
     fn drop(&mut self) {
-        if !self.state.released && !self.handle.is_foreign() {
-            let _step = Step::release(&self.handle.config().naming, self.resource());
+        if !self.state.released && !self.handle.is_inherited() {
+            let _step = OperationSpan::release(&self.handle.config().naming, self.resource());
             let message = self.mark_released(false);
             self.handle.send(message);
         }

@@ -136,7 +136,7 @@ impl Future for Lost {
 impl Drop for Lost {
     fn drop(&mut self) {
         if let Some(waker) = self.waker {
-            self.held.forget(waker);
+            self.held.remove_waker(waker);
         }
     }
 }

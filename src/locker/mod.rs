@@ -21,7 +21,7 @@ use crate::{
     config::{Builder, Config, Credentials},
     error::{CloseError, ConfigError, ConnectError},
     lock_request::LockRequest,
-    service::{Asker, Flushing, Handle, Message, Promise, WaitFor},
+    service::{CallerKind, Handle, Message, PendingFlush, Promise, WaitFor},
     types::{resource::Resource, stats::Stats},
 };
 
@@ -339,7 +339,7 @@ impl Locker {
         password: impl Into<Vec<u8>>,
     ) -> Result<(), ConfigError> {
         let credentials = Credentials::parse(user.into(), password.into())?;
-        let node = self.handle.config().place_of(node)?;
+        let node = self.handle.config().node_index(node)?;
         self.handle.set_credentials(Some(node), credentials);
         Ok(())
     }
@@ -351,7 +351,7 @@ impl Locker {
     /// Blocks until the event loop handles the request, which typically takes microseconds.
     pub fn stats(&self) -> Option<Stats> {
         let (promise, completion) = Promise::new();
-        self.handle.ask(Message::Stats { answer: promise }, &completion, Asker::Thread);
+        self.handle.request(Message::Stats { answer: promise }, &completion, CallerKind::Blocking);
         completion.wait()
     }
 
@@ -383,7 +383,11 @@ impl Locker {
     pub fn lose<'a>(&self, resource: impl Into<Resource<'a>>) -> bool {
         let (promise, completion) = Promise::new();
         let resource = resource.into().as_ref().into();
-        self.handle.ask(Message::Lose { resource, answer: promise }, &completion, Asker::Thread);
+        self.handle.request(
+            Message::ForceLoss { resource, answer: promise },
+            &completion,
+            CallerKind::Blocking,
+        );
         completion.wait().unwrap_or(false)
     }
 
@@ -393,33 +397,33 @@ impl Locker {
     pub fn panic_in_driver(&self) {
         // This promise is never completed, because the message has no result.
         let (_promise, completion) = Promise::<()>::new();
-        self.handle.ask(Message::Panic, &completion, Asker::Thread);
+        self.handle.request(Message::Panic, &completion, CallerKind::Blocking);
     }
 
     /// Returns the locker's configuration, including any credentials set since it connected.
     pub(crate) fn config(&self) -> Config {
-        self.handle.config_of_now()
+        self.handle.current_config()
     }
 
     /// Starts closing the locker without waiting, so that a caller can close several lockers
     /// concurrently. Pass the result to [`end_close`](Self::end_close).
-    pub(crate) fn begin_close(&self, timeout: Duration) -> Flushing {
+    pub(crate) fn begin_close(&self, timeout: Duration) -> PendingFlush {
         self.handle.begin_flush(true, WaitFor::All, timeout)
     }
 
     /// Blocks until a close started by [`begin_close`](Self::begin_close) finishes or times out.
-    pub(crate) fn end_close(&self, closing: &Flushing) -> Result<(), CloseError> {
+    pub(crate) fn end_close(&self, closing: &PendingFlush) -> Result<(), CloseError> {
         close_result(self.handle.end_flush(closing))
     }
 
     /// Starts a flush without waiting. Pass the result to [`end_flush`](Self::end_flush).
-    pub(crate) fn begin_flush(&self, timeout: Duration) -> Flushing {
+    pub(crate) fn begin_flush(&self, timeout: Duration) -> PendingFlush {
         self.handle.begin_flush(false, WaitFor::All, timeout)
     }
 
     /// Blocks until a flush finishes or times out. Returns the number of unconfirmed releases, or 0
     /// if the locker is closed.
-    pub(crate) fn end_flush(&self, flushing: &Flushing) -> usize {
+    pub(crate) fn end_flush(&self, flushing: &PendingFlush) -> usize {
         self.handle.end_flush(flushing).unwrap_or(0)
     }
 }

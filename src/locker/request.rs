@@ -9,8 +9,8 @@ use crate::{
     driver::clock,
     error::{AcquireError, ReleaseError},
     lock_request::{KeepAlive, LockRequest},
-    service::{Asker, Held, Message, Promise},
-    telemetry::Step,
+    service::{CallerKind, Held, Message, Promise},
+    telemetry::OperationSpan,
     types::{token::Token, ttl::Ttl},
 };
 
@@ -43,7 +43,7 @@ impl LockRequest<'_, Locker> {
     /// for its turn.
     #[doc(alias = "try_lock")]
     pub fn try_acquire(self) -> Result<LockGuard, AcquireError> {
-        self.begin_single_attempt(Asker::Thread).wait()
+        self.begin_single_attempt(CallerKind::Blocking).wait()
     }
 
     /// Acquires the lock, waiting until it is free or the [timeout](Self::timeout) expires.
@@ -71,7 +71,7 @@ impl LockRequest<'_, Locker> {
     ///
     /// Blocks until the lock is acquired or the request fails.
     pub fn acquire(self) -> Result<LockGuard, AcquireError> {
-        self.begin_acquire(Asker::Thread).wait()
+        self.begin_acquire(CallerKind::Blocking).wait()
     }
 
     /// Starts a single attempt to acquire the lock, and returns a future for the result.
@@ -82,7 +82,7 @@ impl LockRequest<'_, Locker> {
     ///
     /// Dropping the future cancels the attempt and releases any keys that it set.
     pub fn try_acquire_async(self) -> Acquire {
-        self.begin_single_attempt(Asker::Task)
+        self.begin_single_attempt(CallerKind::Task)
     }
 
     /// Starts acquiring the lock, and returns a future that waits for it.
@@ -95,21 +95,21 @@ impl LockRequest<'_, Locker> {
     /// Dropping the future cancels the request and releases any keys that it set. The request loses
     /// its place in the queue.
     pub fn acquire_async(self) -> Acquire {
-        self.begin_acquire(Asker::Task)
+        self.begin_acquire(CallerKind::Task)
     }
 
     /// Starts acquiring the lock like [`acquire_async`](Self::acquire_async), but does not make the
     /// lock's tracing span a child of the current thread's span.
     pub(crate) fn acquire_in_own_span(self) -> Acquire {
-        self.begin_acquire(Asker::Apart)
+        self.begin_acquire(CallerKind::Detached)
     }
 
-    fn begin_single_attempt(self, caller: Asker) -> Acquire {
+    fn begin_single_attempt(self, caller: CallerKind) -> Acquire {
         let handle = &self.locker.handle;
         Acquire::start(handle, self.single_attempt_spec(handle.config()), caller)
     }
 
-    fn begin_acquire(self, caller: Asker) -> Acquire {
+    fn begin_acquire(self, caller: CallerKind) -> Acquire {
         let handle = &self.locker.handle;
         Acquire::start(handle, self.waiting_spec(handle.config(), clock::now()), caller)
     }
@@ -144,7 +144,7 @@ impl LockRequest<'_, Locker> {
     /// Blocks for one round trip to the fastest quorum, at most for the node timeout.
     #[doc(alias("from_token", "attach"))]
     pub fn adopt(self, token: &Token) -> Result<LockGuard, AcquireError> {
-        self.begin_adoption(token, Asker::Thread).wait()
+        self.begin_adoption(token, CallerKind::Blocking).wait()
     }
 
     /// Starts taking over the lock with this `token`, and returns a future for its guard.
@@ -156,7 +156,7 @@ impl LockRequest<'_, Locker> {
     /// Dropping the future does not release the lock, which can still be adopted with the same
     /// token. The new TTL may already have been applied.
     pub fn adopt_async(self, token: &Token) -> Acquire {
-        self.begin_adoption(token, Asker::Task)
+        self.begin_adoption(token, CallerKind::Task)
     }
 
     /// Releases the lock with this `token` on every node, even if another process acquired it.
@@ -188,7 +188,7 @@ impl LockRequest<'_, Locker> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn release(self, token: &Token) -> Result<(), ReleaseError> {
-        self.begin_release(token, Asker::Thread).wait()
+        self.begin_release(token, CallerKind::Blocking).wait()
     }
 
     /// Starts releasing the lock with this `token`, and returns a future for the result.
@@ -199,28 +199,28 @@ impl LockRequest<'_, Locker> {
     ///
     /// Dropping the future does not cancel the release.
     pub fn release_async(self, token: &Token) -> Release {
-        self.begin_release(token, Asker::Task)
+        self.begin_release(token, CallerKind::Task)
     }
 
-    fn begin_adoption(&self, token: &Token, caller: Asker) -> Acquire {
+    fn begin_adoption(&self, token: &Token, caller: CallerKind) -> Acquire {
         let handle = &self.locker.handle;
         Acquire::start(handle, self.adoption_spec(handle.config(), token), caller)
     }
 
-    fn begin_release(&self, token: &Token, caller: Asker) -> Release {
-        let held = Held::elsewhere(self.resource.as_ref());
+    fn begin_release(&self, token: &Token, caller: CallerKind) -> Release {
+        let held = Held::untracked(self.resource.as_ref());
         let handle = &self.locker.handle;
         let kind = self.release_kind();
-        let step = Step::release(&handle.config().naming, kind.first(held.resource()));
+        let step = OperationSpan::release(&handle.config().naming, kind.first(held.resource()));
         let message = Message::Release {
             lease: None,
             kind,
             names: held.clone(),
             token: *token,
             at_least: Ttl::NONE,
-            answer: Some(Promise::to(&held)),
+            answer: Some(Promise::with_target(&held)),
         };
-        handle.ask(message, held.released(), caller);
+        handle.request(message, held.released(), caller);
         Release::new(handle.clone(), held, step)
     }
 }

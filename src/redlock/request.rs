@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use super::{
     kind::{
-        Kind,
+        LockKind,
         slots::{self, SlotCursor},
     },
-    rules::keep_alive::Care,
+    rules::keep_alive::Supervision,
     util::ids::LeaseId,
 };
 use crate::{
@@ -23,7 +23,7 @@ use crate::{
 /// The validated parameters of a lock request.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Spec<'a> {
-    pub kind: Kind,
+    pub kind: LockKind,
     /// The resource name, or an [encoded list](LockKind::split) of names, without the key prefix.
     pub resource: &'a [u8],
     /// The token of an existing lock to adopt, or `None` to acquire a new lock.
@@ -32,8 +32,7 @@ pub struct Spec<'a> {
     /// When to stop retrying. `None` allows a single attempt.
     pub deadline: Option<Time>,
     /// The delay before the first attempt of a request that has a deadline.
-    // @rename initial_delay
-    pub rest: Duration,
+    pub initial_delay: Duration,
     /// The backoff between attempts if the nodes send no notifications.
     pub retry: RetryPolicy,
     /// An attempt fails if less validity than this remains when a quorum has replied.
@@ -41,12 +40,10 @@ pub struct Spec<'a> {
     /// How long each attempt waits for a node's reply.
     pub node_timeout: Duration,
     /// Determines if the engine reports the loss of the held lock and keeps it alive.
-    // @rename supervision
-    pub care: Care,
+    pub supervision: Supervision,
     pub fencing: Fencing,
     /// The number of permits, or the limit on readers. Other kinds ignore it.
-    // @rename max_holders
-    pub most: u32,
+    pub max_holders: u32,
 }
 
 impl Spec<'_> {
@@ -54,8 +51,7 @@ impl Spec<'_> {
     ///
     /// This can be later than `deadline`, which limits the wait for other holders: the first attempt
     /// always gets the time that healthy nodes need to reply.
-    // @rename final_deadline
-    pub fn last_call(&self, now: Time) -> Option<Time> {
+    pub fn final_deadline(&self, now: Time) -> Option<Time> {
         let first = now.after(self.node_timeout.min(FIRST_ATTEMPT_MIN));
         self.deadline.map(|deadline| deadline.max(first))
     }
@@ -86,9 +82,9 @@ impl Request {
     /// Resets the request for `spec`, reusing the key buffer.
     pub fn begin(&mut self, prefix: &[u8], spec: Spec<'_>, now: Time) {
         self.spec = Spec { resource: b"", ..spec };
-        spec.kind.put(&mut self.key, prefix, spec.resource, b"");
+        spec.kind.write_keys(&mut self.key, prefix, spec.resource, b"");
         self.slots = SlotCursor::new(spec.kind, spec.resource);
-        (self.requested_at, self.final_deadline) = (now, spec.last_call(now));
+        (self.requested_at, self.final_deadline) = (now, spec.final_deadline(now));
         (self.attempts, self.elapsed) = (0, Duration::ZERO);
         (self.lease, self.is_deferred, self.last_failure) = (None, false, None);
     }
@@ -97,12 +93,12 @@ impl Request {
         &self.spec
     }
 
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> LockKind {
         self.spec.kind
     }
 
     /// Changes the kind of all later attempts.
-    pub fn set_kind(&mut self, kind: Kind) {
+    pub fn set_kind(&mut self, kind: LockKind) {
         self.spec.kind = kind;
     }
 
@@ -116,7 +112,7 @@ impl Request {
     }
 
     /// Returns the kind and key of the lock that the current attempt is for.
-    pub fn target(&self) -> (Kind, &[u8]) {
+    pub fn target(&self) -> (LockKind, &[u8]) {
         slots::select(self.kind(), &self.key, self.slots.current())
     }
 
@@ -182,7 +178,7 @@ impl Request {
 
     /// Returns how long a refusal of the current attempt may reserve the lock: three retry delays.
     pub fn reservation_ttl(&self) -> Duration {
-        let delay = |_| self.spec.retry.longest(self.attempts - 1).min(RESERVATION_RETRY_MAX) * 3;
+        let delay = |_| self.spec.retry.max_delay(self.attempts - 1).min(RESERVATION_RETRY_MAX) * 3;
         self.spec.deadline.map_or(Duration::ZERO, delay)
     }
 

@@ -23,25 +23,20 @@ pub struct Settings {
     pub counter_ttl: Duration,
     /// The number of consecutive local handoffs after which other processes get a chance to take
     /// the lock. Zero disables handoffs.
-    // @rename max_handoffs
-    pub hand_overs: u32,
+    pub max_handoffs: u32,
     pub restart_guard: RestartGuard,
     /// The longest time for which clients may still use a node's old master after a failover.
-    // @rename failover_window
-    pub left_within: Duration,
+    pub failover_window: Duration,
     /// The longest TTL that any client is assumed to use. It sets the restart quarantine.
-    // @rename longest_ttl
-    pub ttl_longest: Ttl,
+    pub longest_ttl: Ttl,
     /// `true` if held locks are restored on nodes that lack them.
     pub repair: bool,
-    // @rename send_window
-    pub room: Room,
+    pub send_window: SendWindow,
 }
 
 /// The number of unanswered bytes per node above which new commands are deferred.
 #[derive(Clone, Copy, Debug)]
-// @rename SendWindow
-pub struct Room {
+pub struct SendWindow {
     /// Bytes allowed per millisecond of node timeout. The default is about twelve commands, which a
     /// server with a tenth of a core handles in that time.
     pub bytes_per_ms: u64,
@@ -52,7 +47,7 @@ pub struct Room {
     pub bytes_max: u64,
 }
 
-impl Default for Room {
+impl Default for SendWindow {
     fn default() -> Self {
         Self { bytes_per_ms: 1280, bytes_min: 1 << 14, bytes_max: 1 << 19 }
     }

@@ -49,15 +49,14 @@ enum Waiter {
 impl<T> Promise<T> {
     pub(crate) fn new() -> (Self, Arc<Completion<T>>) {
         let completion = Arc::<Completion<T>>::default();
-        (Self::to(&completion), completion)
+        (Self::with_target(&completion), completion)
     }
 }
 
 impl<T, C: AsRef<Completion<T>>> Promise<T, C> {
     /// Creates the promise for the completion inside `target`. There must be only one until that
     /// completion is reset.
-    // @rename with_target
-    pub(crate) fn to(target: &Arc<C>) -> Self {
+    pub(crate) fn with_target(target: &Arc<C>) -> Self {
         Self { target: target.clone(), is_completed: false, answer: PhantomData }
     }
 

@@ -18,7 +18,7 @@ use crate::{
     error::{ExtendError, LostReason},
     redlock::{
         engine::{Event, Grant},
-        kind::Kind,
+        kind::LockKind,
         lease::Ownership,
         request::Spec,
         util::{
@@ -26,7 +26,7 @@ use crate::{
             ids::{LeaseId, RequestId},
         },
     },
-    telemetry::Trail,
+    telemetry::LockTelemetry,
     types::{time::Time, ttl::Ttl},
 };
 
@@ -87,7 +87,7 @@ pub(super) struct Core {
 #[derive(Debug)]
 struct PendingAcquire {
     answer: Acquirer,
-    trail: Trail,
+    trail: LockTelemetry,
 }
 
 impl Core {
@@ -158,10 +158,10 @@ impl Core {
         let is_inline = match message {
             Some(Message::Acquire { spec, answer, .. }) => {
                 let is_next = self.messages.is_empty() && inbox.is_empty();
-                is_next && engine.has_line(spec.kind, answer.target.resource())
+                is_next && engine.has_queue(spec.kind, answer.target.resource())
             }
             Some(Message::Release { lease: Some(lease), at_least: Ttl::NONE, .. }) => {
-                engine.has_heir(clock::now(), *lease)
+                engine.can_hand_off(clock::now(), *lease)
             }
             _ => false,
         };
@@ -248,7 +248,7 @@ impl Core {
         let now = clock::now();
         match message {
             // Dropping the message drops its promise, which the caller sees as a closed locker.
-            Message::Acquire { .. } | Message::Extend { .. } | Message::Ready { .. }
+            Message::Acquire { .. } | Message::Extend { .. } | Message::AwaitQuorum { .. }
                 if self.is_closing => {}
             Message::Acquire { spec, answer, trail } => {
                 self.acquire(now, spec, PendingAcquire { answer, trail });
@@ -257,7 +257,7 @@ impl Core {
             Message::Credentials { node, credentials } => {
                 self.driver.set_credentials(node, &credentials);
             }
-            Message::Extend { lease, ttl, node_timeout, shares, answer } => {
+            Message::Extend { lease, ttl, node_timeout, downgrade: shares, answer } => {
                 let engine = self.driver.engine();
                 let allowed = if shares { engine.downgrade(now, lease) } else { Ok(()) };
                 let begun = allowed.and_then(|()| engine.extend(now, lease, ttl, node_timeout));
@@ -278,28 +278,34 @@ impl Core {
                 self.driver.expedite_releases(now, flush.deadline);
                 self.flushes.begin(flush, self.driver.engine());
             }
-            Message::Leave { lease } => {
+            Message::Detach { lease } => {
                 self.end(lease, LostReason::Released);
-                self.driver.engine().leave(now, lease);
+                self.driver.engine().detach(now, lease);
             }
             #[cfg(feature = "testing")]
-            Message::Lose { resource, answer } => {
+            Message::ForceLoss { resource, answer } => {
                 let is_lost = self.driver.engine().lose_all(now, &resource);
                 self.dispatch_events();
                 answer.complete(is_lost);
             }
             #[cfg(feature = "internals")]
             Message::Panic => panic!("asked to"),
-            Message::Ready { quorum, answer } => self.flushes.await_nodes(quorum, answer),
+            Message::AwaitQuorum { quorum, answer } => self.flushes.await_nodes(quorum, answer),
             Message::Release { lease, kind, names, token, at_least, answer } => {
                 let (resource, node_timeout) = (names.resource(), self.release_timeout);
-                let own = Ownership { kind, resource, token, node_timeout, at_least };
+                let own = Ownership { kind, resource, token, node_timeout, min_hold: at_least };
                 self.release(lease, own, answer);
             }
             Message::ReleaseOne { lease, resource, token, at_least } => {
-                let kind = Kind::Exclusive;
+                let kind = LockKind::Exclusive;
                 let node_timeout = self.release_timeout;
-                let own = Ownership { kind, resource: &resource, token, node_timeout, at_least };
+                let own = Ownership {
+                    kind,
+                    resource: &resource,
+                    token,
+                    node_timeout,
+                    min_hold: at_least,
+                };
                 self.driver.engine().release_one(now, lease, own);
             }
             Message::Stats { answer } => answer.complete(self.driver.stats()),
@@ -345,8 +351,8 @@ impl Core {
             }
         }
         let (now, engine) = (clock::now(), self.driver.engine());
-        let lease = lease.unwrap_or_else(|| engine.take_up(now, own));
-        let lease = engine.let_go(now, lease, own, answer.is_some());
+        let lease = lease.unwrap_or_else(|| engine.recover(now, own));
+        let lease = engine.release_owned(now, lease, own, answer.is_some());
         self.awaited_results += usize::from(answer.is_some());
         *self.releasing.at(lease.slot()) = answer;
     }
@@ -368,7 +374,7 @@ impl Core {
                         pending.answer.complete(Err(error));
                     }
                 }
-                Event::Extended { lease, asked_for, result } => {
+                Event::Extended { lease, is_requested: asked_for, result } => {
                     self.extended(lease, asked_for, result);
                 }
                 Event::Lost { lease, reason } => self.end(lease, reason),
@@ -444,7 +450,7 @@ impl Core {
 struct Holder {
     lease: LeaseId,
     held: Arc<Held>,
-    trail: Trail,
+    trail: LockTelemetry,
     /// Callers waiting for extensions, in the order in which the engine completes them.
     extensions: VecDeque<Promise<Extended>>,
 }
@@ -482,7 +488,7 @@ mod tests {
         driver::connect,
         redlock::{
             engine::Engine,
-            rules::keep_alive::{Care, Steps},
+            rules::keep_alive::{KeepAliveParams, Supervision},
         },
         testing::{Server, Servers},
         types::fencing::Fencing,
@@ -495,23 +501,23 @@ mod tests {
     fn acquire(deadline: Option<Time>) -> (Message, Arc<Acquisition>) {
         let config = Builder::new().node("redis://a").parse().unwrap();
         let ttl = config.parse_ttl(TTL).unwrap();
-        let steps = Steps { ttl, every: TTL / 3, at_most: None };
+        let steps = KeepAliveParams { ttl, interval: TTL / 3, max_hold: None };
         let spec = Spec {
-            kind: Kind::Exclusive,
-            most: 0,
+            kind: LockKind::Exclusive,
+            max_holders: 0,
             resource: &[],
             token: None,
             ttl,
             deadline,
-            rest: Duration::ZERO,
+            initial_delay: Duration::ZERO,
             retry: RetryPolicy::default(),
             min_validity: Duration::ZERO,
             node_timeout: TTL,
-            care: Care::Engine { keep_alive: Some(steps) },
+            supervision: Supervision::Engine { keep_alive: Some(steps) },
             fencing: Fencing::Off,
         };
-        let (promise, answer) = Acquisition::of(b"r");
-        let trail = Trail::begin(&config.naming, b"r", clock::now, true);
+        let (promise, answer) = Acquisition::for_resource(b"r");
+        let trail = LockTelemetry::begin(&config.naming, b"r", clock::now, true);
         (Message::Acquire { spec, answer: promise, trail }, answer)
     }
 
@@ -537,7 +543,7 @@ mod tests {
 
     fn run_while(core: &mut Core, condition: impl Fn(&mut Engine) -> bool) {
         while condition(core.driver.engine()) {
-            core.driver.turn(None);
+            core.driver.run_once(None);
             core.dispatch_events();
         }
     }
@@ -635,7 +641,7 @@ mod tests {
             lease,
             ttl,
             node_timeout: TTL,
-            shares: false,
+            downgrade: false,
             answer: promise,
         });
         let recorder = Arc::new(ReasonRecorder(held, OnceLock::new()));
@@ -656,7 +662,7 @@ mod tests {
         core.handle_message(message);
         assert!(answer.answer().abandon().is_pending());
         while core.driver.engine().stats().acquired == 0 {
-            core.driver.turn(None);
+            core.driver.run_once(None);
         }
         before_dispatch(core.driver.engine());
         core.dispatch_events();

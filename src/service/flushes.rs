@@ -8,7 +8,7 @@ use super::{
     message::{Flush, WaitFor},
 };
 use crate::{
-    driver::connect::{Connected, Quorum},
+    driver::connect::{ConnectResult, QuorumWait},
     redlock::{
         engine::Engine,
         util::{ids::LeaseId, nodes::NodeSet},
@@ -20,7 +20,7 @@ use crate::{
 #[derive(Default)]
 pub(super) struct Flushes {
     releases: Vec<ActiveFlush>,
-    nodes: Vec<(Quorum, Promise<Connected>)>,
+    nodes: Vec<(QuorumWait, Promise<ConnectResult>)>,
 }
 
 /// A flush in progress, with the releases that it waits for.
@@ -41,7 +41,7 @@ impl Flushes {
         self.releases.push(ActiveFlush { flush, releases: engine.releases().collect() });
     }
 
-    pub(super) fn await_nodes(&mut self, quorum: Quorum, answer: Promise<Connected>) {
+    pub(super) fn await_nodes(&mut self, quorum: QuorumWait, answer: Promise<ConnectResult>) {
         self.nodes.push((quorum, answer));
     }
 
@@ -76,7 +76,7 @@ impl Flushes {
 impl ActiveFlush {
     /// Completes the flush with the number of releases that some node has not confirmed.
     pub(super) fn end(self, engine: &Engine) {
-        let unconfirmed = self.releases.iter().filter(|id| !engine.owed_by(**id).is_empty());
+        let unconfirmed = self.releases.iter().filter(|id| !engine.pending_nodes(**id).is_empty());
         self.flush.answer.complete(unconfirmed.count());
     }
 
@@ -85,9 +85,9 @@ impl ActiveFlush {
     fn remove_confirmed(&mut self, engine: &Engine) {
         let disconnected = match self.flush.wait_for {
             WaitFor::All => NodeSet::default(),
-            WaitFor::Connected => engine.away(),
+            WaitFor::Connected => engine.disconnected_nodes(),
         };
-        let is_done = |id: &LeaseId| engine.owed_by(*id).without(disconnected).is_empty();
+        let is_done = |id: &LeaseId| engine.pending_nodes(*id).without(disconnected).is_empty();
         while self.releases.last().is_some_and(is_done) {
             self.releases.pop();
         }

@@ -41,23 +41,19 @@ pub(crate) struct Handle {
 
 /// How a caller waits for the result of its message.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-// @rename CallerKind
-pub(crate) enum Asker {
+pub(crate) enum CallerKind {
     /// The calling thread blocks until the result is ready, so it can run the event loop meanwhile.
-    // @rename Blocking
-    Thread,
+    Blocking,
     /// The caller polls a future.
     Task,
     /// The caller polls a future whose tracing span is independent of the calling thread's current
     /// span.
-    // @rename Detached
-    Apart,
+    Detached,
 }
 
 /// A flush that has been started and can be waited for or awaited.
 #[derive(Debug)]
-// @rename PendingFlush
-pub(crate) struct Flushing {
+pub(crate) struct PendingFlush {
     deadline: Time,
     answer: Arc<Completion<usize>>,
 }
@@ -94,8 +90,7 @@ impl Handle {
     }
 
     /// Returns the configuration with any credentials that were set after connecting.
-    // @rename current_config
-    pub(crate) fn config_of_now(&self) -> Config {
+    pub(crate) fn current_config(&self) -> Config {
         let mut config = self.config.clone();
         let changed = self.credentials.lock().unwrap_or_else(PoisonError::into_inner);
         for (node, credentials) in config.nodes.iter_mut().zip(&*changed) {
@@ -118,15 +113,14 @@ impl Handle {
     }
 
     /// Returns `true` if this handle was inherited across `fork`.
-    // @rename is_inherited
-    pub(crate) fn is_foreign(&self) -> bool {
+    pub(crate) fn is_inherited(&self) -> bool {
         std::process::id() != self.process
     }
 
     /// Sends a message without running the event loop. If the locker is closed or was inherited
     /// across `fork`, the message is dropped, which wakes its caller without a result.
     pub(crate) fn send(&self, message: Message) {
-        if !self.is_foreign() {
+        if !self.is_inherited() {
             self.event_loop.send(message);
         }
     }
@@ -135,12 +129,11 @@ impl Handle {
     ///
     /// For a blocking caller this may block until the result is ready. It can also return earlier,
     /// so the caller must still wait on `answer`.
-    // @rename request
-    pub(crate) fn ask<T>(&self, message: Message, answer: &Completion<T>, caller: Asker) {
+    pub(crate) fn request<T>(&self, message: Message, answer: &Completion<T>, caller: CallerKind) {
         match caller {
-            _ if self.is_foreign() => {}
-            Asker::Thread => self.event_loop.send_blocking(message, || answer.is_done()),
-            Asker::Task | Asker::Apart => self.event_loop.send_async(message),
+            _ if self.is_inherited() => {}
+            CallerKind::Blocking => self.event_loop.send_blocking(message, || answer.is_done()),
+            CallerKind::Task | CallerKind::Detached => self.event_loop.send_async(message),
         }
     }
 
@@ -151,16 +144,16 @@ impl Handle {
         close: bool,
         wait_for: WaitFor,
         timeout: Duration,
-    ) -> Flushing {
+    ) -> PendingFlush {
         let (promise, answer) = Promise::new();
         let deadline = clock::now().after(timeout);
         self.send(Message::Flush(Flush { close, wait_for, deadline, answer: promise }));
-        Flushing { deadline, answer }
+        PendingFlush { deadline, answer }
     }
 
     /// Blocks until a flush ends and returns the number of locks with unconfirmed releases, or
     /// `None` if the locker was already closed.
-    pub(crate) fn end_flush(&self, flush: &Flushing) -> Option<usize> {
+    pub(crate) fn end_flush(&self, flush: &PendingFlush) -> Option<usize> {
         let unconfirmed = flush.answer.wait();
         self.join_if_closed();
         unconfirmed
@@ -168,14 +161,14 @@ impl Handle {
 
     /// Blocks until a flush ends, and discards its result. Stops waiting shortly after the flush's
     /// deadline, in case the event loop has stalled.
-    pub(super) fn linger(&self, flush: &Flushing) {
+    pub(super) fn linger(&self, flush: &PendingFlush) {
         let remaining = flush.deadline.since(clock::now());
         flush.answer.wait_for(remaining.saturating_add(RESULT_GRACE));
         self.join_if_closed();
     }
 
     fn join_if_closed(&self) {
-        if self.is_foreign() || !self.event_loop.inbox.is_closed() {
+        if self.is_inherited() || !self.event_loop.inbox.is_closed() {
             return;
         }
         // The locker is closed, so the background thread is about to exit.
@@ -197,7 +190,7 @@ impl Drop for Handle {
 }
 
 /// Resolves to the result of [`Handle::end_flush`], without joining the background thread.
-impl Future for Flushing {
+impl Future for PendingFlush {
     type Output = Option<usize>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<usize>> {

@@ -68,8 +68,7 @@ pub(crate) type WakerId = Id<Option<Waker>>;
 impl Held {
     /// Creates an already expired state that only carries a resource name, for use in a release
     /// message.
-    // @rename untracked
-    pub(crate) fn elsewhere(resource: &[u8]) -> Arc<Self> {
+    pub(crate) fn untracked(resource: &[u8]) -> Arc<Self> {
         Arc::new(Self { resource: resource.into(), ..Self::default() })
     }
 
@@ -112,7 +111,7 @@ impl Held {
     pub(crate) fn extended(&self, result: &Result<Time, ExtendError>) {
         match result {
             Ok(until) => self.set_valid_until(*until),
-            Err(error) => error.loss().into_iter().for_each(|reason| self.end(reason)),
+            Err(error) => error.lost_reason().into_iter().for_each(|reason| self.end(reason)),
         }
         let mut extensions = self.extensions.lock().unwrap_or_else(PoisonError::into_inner);
         match result {
@@ -192,8 +191,7 @@ impl Held {
     }
 
     /// Unregisters the waker of a dropped future.
-    // @rename remove_waker
-    pub(crate) fn forget(&self, waker_id: WakerId) {
+    pub(crate) fn remove_waker(&self, waker_id: WakerId) {
         let mut end = self.lock();
         let waker = end.wakers.get_mut(waker_id).and_then(Option::take);
         end.wakers.free(waker_id);

@@ -13,15 +13,15 @@ use super::{
 };
 use crate::{
     config::Credentials,
-    driver::connect::{Connected, Quorum},
+    driver::connect::{ConnectResult, QuorumWait},
     error::{AcquireError, ExtendError},
     redlock::{
         engine::Grant,
-        kind::Kind,
+        kind::LockKind,
         request::Spec,
         util::ids::{LeaseId, RequestId},
     },
-    telemetry::Trail,
+    telemetry::LockTelemetry,
     types::{stats::Stats, time::Time, token::Token, ttl::Ttl},
 };
 
@@ -36,7 +36,7 @@ pub(crate) enum Message {
         /// that `answer` completes.
         spec: Spec<'static>,
         answer: Acquirer,
-        trail: Trail,
+        trail: LockTelemetry,
     },
     /// Cancels an acquire request if it is still pending.
     Cancel {
@@ -53,21 +53,18 @@ pub(crate) enum Message {
         ttl: Ttl,
         node_timeout: Duration,
         /// `true` to downgrade the exclusive lock to a shared lock with this extension.
-        // @rename downgrade
-        shares: bool,
+        downgrade: bool,
         answer: Promise<Extended>,
     },
     Flush(Flush),
     /// Stops tracking a lock without releasing it, so that another process can take it over.
-    // @rename Detach
-    Leave {
+    Detach {
         lease: LeaseId,
     },
     /// Marks all held locks on a resource as lost, for users' tests. The result is `true` if there
     /// were any.
     #[cfg(feature = "testing")]
-    // @rename ForceLoss
-    Lose {
+    ForceLoss {
         resource: Box<[u8]>,
         answer: Promise<bool>,
     },
@@ -75,10 +72,9 @@ pub(crate) enum Message {
     #[cfg(feature = "internals")]
     Panic,
     /// Waits until a quorum of nodes is connected.
-    // @rename AwaitQuorum
-    Ready {
-        quorum: Quorum,
-        answer: Promise<Connected>,
+    AwaitQuorum {
+        quorum: QuorumWait,
+        answer: Promise<ConnectResult>,
     },
     /// Requests a snapshot of the statistics.
     Stats {
@@ -88,7 +84,7 @@ pub(crate) enum Message {
     Release {
         /// `None` for a lock that another process acquired.
         lease: Option<LeaseId>,
-        kind: Kind,
+        kind: LockKind,
         /// Supplies the resource names, which are needed to delete the keys if the engine has
         /// already dropped the lease as lost.
         names: Arc<Held>,
@@ -118,7 +114,7 @@ impl Message {
     pub(crate) fn decline(undelivered: Granted) -> Self {
         let Granted { grant: Grant { lease, kind, token, adopted, .. }, held: names } = undelivered;
         if adopted {
-            Self::Leave { lease }
+            Self::Detach { lease }
         } else {
             let (lease, at_least) = (Some(lease), Ttl::NONE);
             Self::Release { lease, kind, names, token, at_least, answer: None }
@@ -181,8 +177,7 @@ pub(crate) struct Granted {
 impl Acquisition {
     /// Returns the promise and the shared state for a new request, reusing a pooled allocation if
     /// possible.
-    // @rename for_resource
-    pub(crate) fn of(resource: &[u8]) -> (Acquirer, Arc<Self>) {
+    pub(crate) fn for_resource(resource: &[u8]) -> (Acquirer, Arc<Self>) {
         let init = |pooled: &mut Self| {
             pooled.resource.clear();
             pooled.resource.extend_from_slice(resource);
@@ -192,7 +187,7 @@ impl Acquisition {
         let pooled = POOL.try_with(|pool| pool.borrow_mut().claim(init));
         // The thread-local pool is gone if the thread is exiting.
         let acquisition = pooled.unwrap_or_else(|_| ArcPool::new().claim(init));
-        (Promise::to(&acquisition), acquisition)
+        (Promise::with_target(&acquisition), acquisition)
     }
 
     pub(crate) fn resource(&self) -> &[u8] {

@@ -78,7 +78,7 @@ mod pool;
 pub(crate) use self::{
     completion::{Completion, Promise},
     exit::flush_at_exit,
-    handle::{Asker, Flushing, Handle},
+    handle::{CallerKind, Handle, PendingFlush},
     held::{Held, Released, WakerId},
     message::{Acquired, Acquisition, Extended, Granted, Message, WaitFor},
 };

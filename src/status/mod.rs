@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use self::{node::NodeStatus, watch::Watch};
 use crate::{
     config::{Builder, Config, NodeConfig},
-    driver::inspect::{Answer, inspect, search::search},
+    driver::inspect::{KeyStatus, inspect, search::search},
     error::{ConfigError, NodeError, RESOURCE_LEN_MAX},
     types::key_state::KeyState,
 };
@@ -69,8 +69,8 @@ fn statuses(config: &Config, keys: Vec<Box<[u8]>>) -> Vec<Vec<NodeStatus>> {
     let count = keys.len();
     let replies = inspect(config, keys);
     let status = |key: usize| {
-        let node_status = |(node, replies): (&NodeConfig, &Vec<Answer>)| {
-            let Answer { state, unfit, master } = replies[key].clone();
+        let node_status = |(node, replies): (&NodeConfig, &Vec<KeyStatus>)| {
+            let KeyStatus { state, unfit, master } = replies[key].clone();
             NodeStatus { name: node.name().into(), master, state, unfit, tells: None }
         };
         config.nodes.iter().zip(&replies).map(node_status).collect()

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     config::Builder,
-    driver::inspect::follow::{Seen, Sight, follow},
+    driver::inspect::follow::{Observation, ObservationChannel, follow},
     error::ConfigError,
     types::key_state::KeyState,
 };
@@ -24,7 +24,7 @@ use crate::{
 pub struct Watch {
     nodes: Vec<NodeStatus>,
     /// The channel on which the per-node threads send their updates.
-    updates: Sight,
+    updates: ObservationChannel,
 }
 
 impl Builder {
@@ -72,7 +72,7 @@ impl Builder {
         let key = [&config.key_prefix, parse_resource(resource.as_ref())?].concat();
         let (first, updates) = follow(&config, &key);
         let nodes = config.nodes.iter().zip(first).map(|(node, update)| {
-            let Seen { master, state, unfit, tells, .. } = update;
+            let Observation { master, state, unfit, sends_notifications: tells, .. } = update;
             NodeStatus { name: node.name().into(), master, state, unfit, tells }
         });
         Ok(Watch { nodes: nodes.collect(), updates })
@@ -118,8 +118,15 @@ impl Watch {
     }
 
     /// Stores an update from one node. Returns `true` if it is a change.
-    fn apply(&mut self, update: Seen) -> bool {
-        let Seen { node, master, state, unfit, tells, has_told } = update;
+    fn apply(&mut self, update: Observation) -> bool {
+        let Observation {
+            node,
+            master,
+            state,
+            unfit,
+            sends_notifications: tells,
+            was_notified: has_told,
+        } = update;
         let node = &mut self.nodes[node];
         let is_change = has_state_changed(&node.state, &state, has_told);
         *node = NodeStatus { name: mem::take(&mut node.name), master, state, unfit, tells };

@@ -12,7 +12,7 @@ use metrics::{
 
 use super::labels::ErrorLabel;
 use crate::{
-    callbacks::contained,
+    callbacks::ignore_panic,
     config::Naming,
     error::{AcquireError, Attempt, LostReason},
     types::{stats::NodeStats, time::Time},
@@ -251,7 +251,7 @@ fn record(histogram: &Key, time: Duration) {
 /// Calls the recorder and contains any panic in it. Unlike trace events, the call is not deferred,
 /// because recorders are designed for hot paths.
 fn call_recorder(call: impl FnOnce(&dyn Recorder)) {
-    contained(|| with_recorder(call));
+    ignore_panic(|| with_recorder(call));
 }
 
 static METADATA: Metadata<'static> = Metadata::new("quorlock", Level::INFO, None);

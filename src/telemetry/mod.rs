@@ -29,21 +29,18 @@ use crate::{
 };
 
 /// The span of a connect, extend or release operation. Does nothing without `tracing`.
-// @rename OperationSpan
-pub(crate) type Step = traces::OperationSpan;
+pub(crate) type OperationSpan = traces::OperationSpan;
 
 /// Whether tracing or metrics are compiled in. If not, callers skip collecting data that only
 /// telemetry uses.
-// @rename IS_ENABLED
-pub(crate) const IS_BUILT_IN: bool = cfg!(any(feature = "metrics", feature = "tracing"));
+pub(crate) const IS_ENABLED: bool = cfg!(any(feature = "metrics", feature = "tracing"));
 
 /// The trace and metrics state of one lock, from its request until it ends.
 ///
 /// It is owned by the code that decides the lock's outcome. Dropping it while the request is
 /// pending records that the locker was closed.
 #[derive(Debug)]
-// @rename LockTelemetry
-pub(crate) struct Trail {
+pub(crate) struct LockTelemetry {
     trace: traces::LockTrace,
     metrics: metrics::LockMetrics,
     /// Number of attempts recorded so far. Prevents recording the last attempt twice when it
@@ -51,7 +48,7 @@ pub(crate) struct Trail {
     attempts: u32,
 }
 
-impl Trail {
+impl LockTelemetry {
     /// Starts recording a lock request. Call this on the requesting thread: if `in_current_span` is
     /// `true`, the request's span becomes a child of that thread's current span.
     pub(crate) fn begin(

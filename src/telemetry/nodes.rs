@@ -55,8 +55,7 @@ impl Nodes {
     }
 
     /// Records the round-trip time of one command to the node at index `node`.
-    // @rename record_round_trip
-    pub(crate) fn answered(&self, node: usize, elapsed: Duration) {
+    pub(crate) fn record_round_trip(&self, node: usize, elapsed: Duration) {
         self.0[node].metrics.record_round_trip(elapsed);
     }
 }

@@ -13,7 +13,7 @@ use tracing::{Level, Span, debug, dispatcher, enabled, field, info, info_span, w
 
 use super::labels::ErrorLabel;
 use crate::{
-    callbacks::later,
+    callbacks::call_deferred,
     config::Naming,
     error::{AcquireError, Attempt, LostReason},
     types::stats::NodeStats,
@@ -62,7 +62,7 @@ impl LockTrace {
         self.attempts = attempt.number();
         if enabled!(target: "quorlock", Level::DEBUG) {
             let (span, attempt) = (self.span.clone(), attempt.clone());
-            later(move || with_span_subscriber(&span, || log_attempt(&span, &attempt)));
+            call_deferred(move || with_span_subscriber(&span, || log_attempt(&span, &attempt)));
         }
     }
 
@@ -91,7 +91,7 @@ impl LockTrace {
         }
         let (resource, reason) = (self.resource.take(), reason());
         if reason != LostReason::Released {
-            later(move || {
+            call_deferred(move || {
                 warn!(
                     name: "quorlock.lost",
                     target: "quorlock",
@@ -111,7 +111,7 @@ impl LockTrace {
     fn finish_span(&mut self, record: impl Fn(&Span) + Send + Sync + 'static) {
         let (span, attempts) = (mem::replace(&mut self.span, Span::none()), self.attempts);
         if !span.is_disabled() {
-            later(move || {
+            call_deferred(move || {
                 span.record("quorlock.attempts", attempts);
                 record(&span);
             });
@@ -175,7 +175,7 @@ impl OperationSpan {
 /// Logs that a node is unreachable. Called once per outage.
 pub(super) fn node_down(node: &NodeStats) {
     let (name, error) = (node.name.clone(), node.last_error.clone());
-    later(move || {
+    call_deferred(move || {
         let (address, port) = host_and_port(&name);
         warn!(
             name: "quorlock.node.away",
@@ -195,7 +195,7 @@ pub(super) fn node_down(node: &NodeStats) {
 /// Logs that a node is reachable again after an outage.
 pub(super) fn node_up(node: &NodeStats) {
     let (name, quarantine) = (node.name.clone(), node.stays_away);
-    later(move || {
+    call_deferred(move || {
         let (address, port) = host_and_port(&name);
         info!(
             name: "quorlock.node.back",

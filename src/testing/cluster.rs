@@ -13,7 +13,7 @@ use std::{
 };
 
 use super::model::{
-    command::{Command, Words},
+    command::{Command, RawCommand},
     invalidation,
     server::Server,
     tracking::Tracking,
@@ -21,7 +21,7 @@ use super::model::{
 use crate::{
     driver::{
         clock,
-        in_process::{self, Answers, Hear},
+        in_process::{self, InputHandler, ReplyBuffer},
     },
     types::{time::Time, token::Token},
 };
@@ -161,7 +161,7 @@ impl Node {
         let path = PathBuf::from(format!("/quorlock-testing/{number}"));
         let state = Arc::new(Mutex::new(State::new(number)));
         let shared = state.clone();
-        in_process::put(
+        in_process::register(
             path.clone(),
             Box::new(move |replies| open_connection(shared.clone(), replies)),
         );
@@ -210,17 +210,17 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
 
 /// Opens a connection to a node. Returns the callback that receives the client's bytes, executes
 /// the complete commands in them, and appends the replies to `replies`.
-fn open_connection(state: Arc<Mutex<State>>, replies: Arc<Answers>) -> Hear {
+fn open_connection(state: Arc<Mutex<State>>, replies: Arc<ReplyBuffer>) -> InputHandler {
     let (mut inbox, mut tracking) = (Vec::new(), Tracking::default());
     Box::new(move |bytes| {
         let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
         inbox.extend_from_slice(bytes);
         let mut rest = inbox.as_slice();
-        while let Some(args) = Words::next(&mut rest) {
-            let is_tracked = tracking.remembers();
-            match Command::known(&args) {
+        while let Some(args) = RawCommand::next(&mut rest) {
+            let is_tracked = tracking.tracks_next_command();
+            match Command::try_parse(&args) {
                 None => replies.add(b"-ERR unknown command\r\n"),
-                Some(Command::Track(command)) => replies.add(tracking.take(command)),
+                Some(Command::Track(command)) => replies.add(tracking.apply(command)),
                 Some(command) => {
                     if let Some(key) = command.key().filter(|_| is_tracked) {
                         state.track(key, &replies);
@@ -240,7 +240,7 @@ struct State {
     server: Server,
     outcome: Outcome,
     /// The tracked keys, each with the connection to notify once when it changes.
-    trackers: Vec<(Vec<u8>, Weak<Answers>)>,
+    trackers: Vec<(Vec<u8>, Weak<ReplyBuffer>)>,
 }
 
 impl State {
@@ -263,12 +263,12 @@ impl State {
         self.notify(key, None);
     }
 
-    fn track(&mut self, key: &[u8], connection: &Arc<Answers>) {
+    fn track(&mut self, key: &[u8], connection: &Arc<ReplyBuffer>) {
         self.trackers.push((key.into(), Arc::downgrade(connection)));
     }
 
     /// Executes a command from the connection `sender` and returns the reply.
-    fn execute(&mut self, now: Time, command: &Command, sender: &Arc<Answers>) -> Vec<u8> {
+    fn execute(&mut self, now: Time, command: &Command, sender: &Arc<ReplyBuffer>) -> Vec<u8> {
         let Some(key) = command.key() else {
             return self.server.execute(now, command);
         };
@@ -315,12 +315,12 @@ impl State {
 
     /// Sends an invalidation to each connection that tracks `key`, except `sender`, and stops
     /// tracking the key.
-    fn notify(&mut self, key: &[u8], sender: Option<&Arc<Answers>>) {
+    fn notify(&mut self, key: &[u8], sender: Option<&Arc<ReplyBuffer>>) {
         self.trackers.retain(|(tracked, connection)| {
             let is_other =
                 sender.is_none_or(|sender| !std::ptr::eq(Arc::as_ptr(sender), connection.as_ptr()));
             let listener = connection.upgrade().filter(|_| tracked == key && is_other);
-            listener.iter().for_each(|listener| listener.add_unasked(&invalidation(key)));
+            listener.iter().for_each(|listener| listener.add_push(&invalidation(key)));
             tracked != key
         });
     }

@@ -239,8 +239,7 @@ impl Stats {
     }
 
     /// Counts the end of a lock as a loss, unless its holder released it.
-    // @rename record_loss
-    pub(crate) fn lost(&mut self, reason: LostReason) {
+    pub(crate) fn record_loss(&mut self, reason: LostReason) {
         if reason != LostReason::Released {
             self.lost += 1;
         }
@@ -249,8 +248,7 @@ impl Stats {
 
 impl NodeStats {
     /// Increments the counter for this kind of vote.
-    // @rename record_vote
-    pub(crate) fn count(&mut self, vote: &Vote) {
+    pub(crate) fn record_vote(&mut self, vote: &Vote) {
         let counter = match vote {
             Vote::Failed(_) => &mut self.errors,
             Vote::Granted => &mut self.granted,

@@ -48,8 +48,7 @@ impl Time {
     /// The process was then probably stalled, and its commands may have left only just now, so the
     /// node is not at fault. The new deadline is `now` plus the lateness, which is capped at
     /// `longest`.
-    // @rename grace_deadline
-    pub fn excused(self, now: Self, longest: Duration) -> Option<Self> {
+    pub fn grace_deadline(self, now: Self, longest: Duration) -> Option<Self> {
         let late = now.since(self);
         (late > LATENESS_TOLERANCE).then(|| now.after(late.min(longest)))
     }

@@ -38,8 +38,7 @@ impl Ttl {
     }
 
     /// Returns `time` rounded up to whole milliseconds, without checking the range.
-    // @rename round_up
-    pub fn covering(time: Duration) -> Self {
+    pub fn round_up(time: Duration) -> Self {
         Self { millis: u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX) }
     }
 
@@ -54,8 +53,7 @@ impl Ttl {
     }
 
     /// Returns this TTL limited to `limit`, or `None` if the result is outside the allowed range.
-    // @rename capped_at
-    pub fn cut(self, limit: Duration) -> Option<Self> {
+    pub fn capped_at(self, limit: Duration) -> Option<Self> {
         let capped = Self::whole_millis(limit.min(self.duration()));
         Self::RANGE.contains(&capped.duration()).then_some(capped)
     }
@@ -80,8 +78,7 @@ pub fn valid_until(started: Time, ttl: Ttl, drift: Drift) -> Time {
 
 /// Returns the TTL plus the drift allowance. After this time, a lock has expired on every node,
 /// even on one with a slow clock.
-// @rename max_lifetime
-pub fn surely_over(ttl: Ttl, drift: Drift) -> Duration {
+pub fn max_lifetime(ttl: Ttl, drift: Drift) -> Duration {
     ttl.duration().saturating_add(allowance(ttl, drift))
 }
 
@@ -124,21 +121,21 @@ mod tests {
     #[test]
     fn max_lifetime_is_ttl_plus_drift() {
         let ttl = Ttl::parse(ms(10_000), Drift::default()).unwrap();
-        assert_eq!(surely_over(ttl, Drift::default()), ms(10_102));
+        assert_eq!(max_lifetime(ttl, Drift::default()), ms(10_102));
     }
 
     #[test]
     fn capped_ttl_is_in_range_or_none() {
         let ttl = Ttl::parse(ms(100), Drift::default()).unwrap();
         for (time, cut) in [(200, Some(100)), (50, Some(50)), (10, Some(10)), (9, None)] {
-            assert_eq!(ttl.cut(ms(time)).map(Ttl::millis), cut, "{time}");
+            assert_eq!(ttl.capped_at(ms(time)).map(Ttl::millis), cut, "{time}");
         }
     }
 
     #[test]
     fn round_up_covers_fractions_of_a_millisecond() {
         for (nanos, millis) in [(0, 0), (1, 1), (1_000_000, 1), (1_000_001, 2)] {
-            assert_eq!(Ttl::covering(Duration::from_nanos(nanos)).millis(), millis, "{nanos}");
+            assert_eq!(Ttl::round_up(Duration::from_nanos(nanos)).millis(), millis, "{nanos}");
         }
     }
 

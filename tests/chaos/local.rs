@@ -209,6 +209,6 @@ fn left(server: &Server, proxy: &Proxy) -> usize {
         Some(token)
     });
     tokens
-        .inspect(|token| assert!(!proxy.has_sent_on_a_survivor(token.as_bytes()), "{token}"))
+        .inspect(|token| assert!(!proxy.has_sent_on_open_connection(token.as_bytes()), "{token}"))
         .count()
 }

@@ -4,7 +4,7 @@ use quorlock::{
     AcquireError, ExtendError, LostReason,
     internal::{
         engine::{Grant, Settings},
-        kind::Kind,
+        kind::LockKind,
         lease::Ownership,
         request::Spec,
         token::Token,
@@ -18,7 +18,7 @@ use crate::world::{NODE_TIMEOUT, TTL, World, kept, ms, secs, spec, votes, watche
 fn left() -> (World, Token) {
     let mut world = World::new(3);
     let grant = world.acquired("r");
-    world.engine.leave(world.now, grant.lease);
+    world.engine.detach(world.now, grant.lease);
     world.take_logs();
     (world, grant.token)
 }
@@ -37,7 +37,7 @@ fn adopted(world: &mut World, token: Token) -> Grant {
 fn detached_lock_is_neither_extended_nor_released() {
     let mut world = World::new(3);
     let grant = world.acquired_by(kept("r", None));
-    world.engine.leave(world.now, grant.lease);
+    world.engine.detach(world.now, grant.lease);
     world.take_logs();
     world.live(TTL * 2);
     assert!(world.take_logs().iter().all(Vec::is_empty));
@@ -52,8 +52,8 @@ fn detached_lock_still_reaches_late_nodes() {
     world.acquire(spec("r"));
     (0..2).for_each(|node| world.answer(node));
     let grant = world.granted();
-    world.engine.leave(world.now, grant.lease);
-    assert_eq!(world.engine.owed_by(grant.lease), [world.id(2)].into_iter().collect());
+    world.engine.detach(world.now, grant.lease);
+    assert_eq!(world.engine.pending_nodes(grant.lease), [world.id(2)].into_iter().collect());
     world.settle();
     assert_eq!(world.engine.releasing(), 0);
     assert_eq!(world.holders("r"), vec![Some(grant.token.to_string()); 3]);
@@ -65,16 +65,16 @@ fn flush_waits_for_an_extension_in_flight_after_detach() {
     let mut world = World::new(3);
     let grant = world.acquired_by(kept("r", None));
     world.pass(TTL / 4);
-    world.engine.leave(world.now, grant.lease);
-    assert_eq!(world.engine.owed_by(grant.lease).len(), 3);
+    world.engine.detach(world.now, grant.lease);
+    assert_eq!(world.engine.pending_nodes(grant.lease).len(), 3);
     (0..2).for_each(|node| world.answer(node));
-    assert_eq!(world.engine.owed_by(grant.lease), [world.id(2)].into_iter().collect());
+    assert_eq!(world.engine.pending_nodes(grant.lease), [world.id(2)].into_iter().collect());
     world.answer(2);
     assert_eq!(world.engine.releasing(), 0);
     // The flush waits only until the lock expires.
     let grant = world.acquired("other");
     world.extend(grant.lease, ms(200)).unwrap();
-    world.engine.leave(world.now, grant.lease);
+    world.engine.detach(world.now, grant.lease);
     world.pass(ms(200));
     assert_eq!(world.engine.releasing(), 0);
 }
@@ -85,7 +85,7 @@ fn detached_lock_is_forgotten_when_it_expires() {
     world.acquire(spec("r"));
     (0..2).for_each(|node| world.answer(node));
     let grant = world.granted();
-    world.engine.leave(world.now, grant.lease);
+    world.engine.detach(world.now, grant.lease);
     world.pass(TTL);
     assert_eq!(world.engine.releasing(), 0);
 }
@@ -96,7 +96,7 @@ fn local_waiter_acquires_a_detached_lock_after_it_expires() {
     let grant = world.acquired_by(watched("r"));
     let deadline = Some(world.now.after(secs(3600)));
     world.acquire(Spec { deadline, ..watched("r") });
-    world.engine.leave(world.now, grant.lease);
+    world.engine.detach(world.now, grant.lease);
     world.live(TTL + secs(1));
     world.granted();
 }
@@ -183,14 +183,14 @@ fn adopted_lock_is_released_on_nodes_that_missed_the_adoption() {
 /// Another process knows the token and could release the next holder's lock with it.
 #[test]
 fn adopted_lock_is_not_handed_off_to_a_local_waiter() {
-    let change = |settings: &mut Settings| settings.hand_overs = 7;
+    let change = |settings: &mut Settings| settings.max_handoffs = 7;
     let mut world = World::with_settings(World::greetings(3), change).connected();
     let first = world.acquired_by(watched("r"));
-    world.engine.leave(world.now, first.lease);
+    world.engine.detach(world.now, first.lease);
     let grant = adopted(&mut world, first.token);
     let deadline = Some(world.now.after(secs(3600)));
     world.acquire(Spec { deadline, ..watched("r") });
-    assert!(!world.engine.has_heir(world.now, grant.lease));
+    assert!(!world.engine.can_hand_off(world.now, grant.lease));
     world.engine.release(world.now, grant.lease, false);
     world.carry();
     world.settle();
@@ -202,7 +202,7 @@ fn adopted_lock_is_repaired() {
     let change = |settings: &mut Settings| settings.repair = true;
     let mut world = World::with_settings(World::greetings(3), change).connected();
     let first = world.acquired("r");
-    world.engine.leave(world.now, first.lease);
+    world.engine.detach(world.now, first.lease);
     world.delete(0, "r");
     let grant = adopted(&mut world, first.token);
     for _ in 0..2 {
@@ -216,13 +216,13 @@ fn lock_can_be_released_by_token_without_adopting_it() {
     let (mut world, token) = left();
     let at_least = Ttl::NONE;
     let own = Ownership {
-        kind: Kind::Exclusive,
+        kind: LockKind::Exclusive,
         resource: b"r",
         token,
         node_timeout: NODE_TIMEOUT,
-        at_least,
+        min_hold: at_least,
     };
-    let lease = world.engine.take_up(world.now, own);
+    let lease = world.engine.recover(world.now, own);
     world.release(lease);
     world.settle();
     assert_eq!(world.holders("r"), [None, None, None]);
@@ -232,7 +232,7 @@ fn lock_can_be_released_by_token_without_adopting_it() {
 fn detached_lease_cannot_extend_or_release_the_lock() {
     let mut world = World::new(3);
     let grant = world.acquired("r");
-    world.engine.leave(world.now, grant.lease);
+    world.engine.detach(world.now, grant.lease);
     assert!(matches!(world.extend(grant.lease, TTL), Err(ExtendError::Expired)));
     world.release(grant.lease);
     world.settle();

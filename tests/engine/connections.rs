@@ -4,7 +4,7 @@ use std::{cell::Cell, rc::Rc, time::Duration};
 
 use quorlock::{
     NodeError, Vote,
-    internal::{engine::Event, keep_alive::Care, request::Spec},
+    internal::{engine::Event, keep_alive::Supervision, request::Spec},
 };
 
 use crate::world::{CONNECT_TIMEOUT, World, ms, secs, spec};
@@ -134,8 +134,8 @@ fn reconnection_to_replicas_backs_off_and_finds_a_new_master() {
     }
     let deadline = Some(world.now.after(secs(600)));
     for i in 0..20 {
-        let care = Care::Engine { keep_alive: None };
-        world.acquire(Spec { deadline, care, ..spec(&format!("r{i}")) });
+        let care = Supervision::Engine { keep_alive: None };
+        world.acquire(Spec { deadline, supervision: care, ..spec(&format!("r{i}")) });
     }
     let mut minute = || {
         greetings.set(0);

@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
-use quorlock::{ExtendError, NodeError, Vote, internal::failover::marker::MARK};
+use quorlock::{ExtendError, NodeError, Vote, internal::failover::marker::MARKER_SCRIPT};
 
 use crate::{
     model::bulk,
@@ -18,7 +18,7 @@ fn world(nodes: usize) -> (World, Rc<RefCell<String>>) {
     let marker = Rc::new(RefCell::new(String::from("a 0 first")));
     let told = marker.clone();
     world.nodes[0].instead = Some(Box::new(move |command| {
-        (command.get(1)? == MARK.as_bytes()).then(|| bulk(&told.borrow()))
+        (command.get(1)? == MARKER_SCRIPT.as_bytes()).then(|| bulk(&told.borrow()))
     }));
     (world.connected(), marker)
 }
@@ -27,7 +27,7 @@ fn world(nodes: usize) -> (World, Rc<RefCell<String>>) {
 fn fail_over(world: &mut World, marker: &RefCell<String>) {
     *marker.borrow_mut() = "b 0 again".into();
     let id = world.id(0);
-    world.engine.led_by(id, "10.0.0.7:6379");
+    world.engine.set_master(id, "10.0.0.7:6379");
     world.cut(0);
     world.live(ms(10));
     assert_eq!(world.ready(), world.nodes.len());
@@ -125,7 +125,7 @@ fn marker_error_is_classified_as_transient_or_permanent() {
     ] {
         let (mut world, _) = world(1);
         world.nodes[0].instead = Some(Box::new(move |command| {
-            (command.get(1)? == MARK.as_bytes()).then(|| format!("-{reply}\r\n").into())
+            (command.get(1)? == MARKER_SCRIPT.as_bytes()).then(|| format!("-{reply}\r\n").into())
         }));
         world.cut(0);
         world.live(ms(1));

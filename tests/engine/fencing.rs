@@ -26,7 +26,7 @@ pub(super) fn counting(counts: &[i64]) -> World {
 
 pub(super) fn set_to(counts: &[i64], mut world: World) -> World {
     for (node, count) in world.nodes.iter_mut().zip(counts) {
-        node.count(COUNTER, *count);
+        node.set_counter(COUNTER, *count);
     }
     world
 }
@@ -121,7 +121,7 @@ fn count_above_the_proposal_does_not_confirm_it() {
     world.answer(0);
     world.answer(1);
     world.serve(2);
-    world.nodes[1].count(COUNTER, 7);
+    world.nodes[1].set_counter(COUNTER, 7);
     world.answer(0);
     world.answer(1);
     assert!(world.events.is_empty(), "one of three has confirmed it");

@@ -7,8 +7,8 @@ use quorlock::{
     internal::{
         engine::{Event, Settings},
         ids::LeaseId,
-        keep_alive::Care,
-        kind::Kind,
+        keep_alive::Supervision,
+        kind::LockKind,
         lease::Ownership,
         request::Spec,
         ttl::Ttl,
@@ -18,7 +18,7 @@ use quorlock::{
 use crate::world::{NODE_TIMEOUT, TTL, World, kept, ms, secs, ttl, watched};
 
 fn world() -> World {
-    let change = |settings: &mut Settings| settings.hand_overs = 7;
+    let change = |settings: &mut Settings| settings.max_handoffs = 7;
     World::with_settings(World::greetings(3), change).connected()
 }
 
@@ -72,13 +72,13 @@ fn previous_holder_cannot_affect_the_lock_after_handoff() {
     assert_eq!(world.engine.valid_until(first.lease).as_nanos(), 0);
     assert!(matches!(world.extend(first.lease, TTL), Err(ExtendError::Expired)));
     let own = Ownership {
-        kind: Kind::Exclusive,
+        kind: LockKind::Exclusive,
         resource: b"r",
         token: first.token,
         node_timeout: NODE_TIMEOUT,
-        at_least: Ttl::NONE,
+        min_hold: Ttl::NONE,
     };
-    world.engine.let_go(world.now, first.lease, own, false);
+    world.engine.release_owned(world.now, first.lease, own, false);
     world.release(first.lease);
     world.settle();
     assert!(world.take_logs().iter().all(Vec::is_empty));
@@ -115,8 +115,8 @@ fn lock_that_does_not_fit_the_waiter_is_acquired_again() {
         assert_eq!(next.token == first.token, fits);
         let validity = next.valid_until.since(world.now);
         let ttl = spec.ttl.duration();
-        let least = match spec.care {
-            Care::Engine { keep_alive: Some(_) } => ttl / 2,
+        let least = match spec.supervision {
+            Supervision::Engine { keep_alive: Some(_) } => ttl / 2,
             _ => ttl * 7 / 8,
         };
         assert!((least - ms(100)..ttl).contains(&validity));

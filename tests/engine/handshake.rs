@@ -4,7 +4,7 @@ use std::{cell::RefCell, rc::Rc, time::Duration};
 
 use quorlock::{
     Fencing, NodeError, Vote,
-    internal::{Credentials, Secret, engine::Event, handshake::Greeting, request::Spec},
+    internal::{Credentials, Secret, engine::Event, handshake::HandshakeConfig, request::Spec},
 };
 
 use crate::{
@@ -12,19 +12,19 @@ use crate::{
     world::{Command, World, ms, secs, spec},
 };
 
-fn greeting(user: Option<&str>, password: Option<&str>, db: u32) -> Greeting {
+fn greeting(user: Option<&str>, password: Option<&str>, db: u32) -> HandshakeConfig {
     let secret = |text: &str| Secret::new(text.as_bytes().to_vec());
     let credentials = Credentials { user: user.map(secret), password: password.map(secret) };
     let nobodys_key = Some(b"nobody".as_slice().into());
-    Greeting {
+    HandshakeConfig {
         credentials,
         db,
         client_name: "me".into(),
-        is_secured: false,
+        uses_tls: false,
         tracking: false,
         persistence: false,
-        is_part: false,
-        nobodys_key,
+        is_cluster_member: false,
+        probe_key: nobodys_key,
         marker: None,
     }
 }
@@ -32,7 +32,7 @@ fn greeting(user: Option<&str>, password: Option<&str>, db: u32) -> Greeting {
 /// Runs one node's handshake, with `instead` overriding replies. Returns the commands other than
 /// `SCRIPT`, the connection's state as a vote, and the world.
 fn handshake(
-    greeting: Greeting,
+    greeting: HandshakeConfig,
     mut instead: impl FnMut(&Command) -> Option<Vec<u8>> + 'static,
 ) -> (Vec<String>, Vec<Vote>, World) {
     let said = Rc::new(RefCell::new(Vec::new()));
@@ -233,7 +233,7 @@ fn disconnect_at_hello_falls_back_to_resp2() {
 #[test]
 fn disconnect_at_hello_suggests_tls_only_for_plaintext_connections() {
     for is_secured in [false, true] {
-        let greeting = Greeting { is_secured, ..greeting(None, None, 0) };
+        let greeting = HandshakeConfig { uses_tls: is_secured, ..greeting(None, None, 0) };
         let mut world = World::with_greetings(vec![greeting]);
         world.pass(Duration::ZERO);
         let (node, now) = (world.id(0), world.now);

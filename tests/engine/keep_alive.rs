@@ -142,9 +142,9 @@ fn manual_extension_queues_after_the_one_in_flight() {
     world.settle();
     let results: Vec<_> = world.events.drain(..).collect();
     let [
-        Event::Extended { asked_for: false, result: Ok(_), .. },
-        Event::Extended { asked_for: true, result: Ok(_), .. },
-        Event::Extended { asked_for: true, result: Ok(until), .. },
+        Event::Extended { is_requested: false, result: Ok(_), .. },
+        Event::Extended { is_requested: true, result: Ok(_), .. },
+        Event::Extended { is_requested: true, result: Ok(until), .. },
     ] = &results[..]
     else {
         panic!("{results:?}")

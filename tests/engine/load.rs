@@ -6,7 +6,7 @@ use quorlock::{
     AcquireError, ReleaseError, Vote,
     internal::{
         engine::{Event, Grant},
-        kind::Kind,
+        kind::LockKind,
         lease::Ownership,
         request::Spec,
         ttl::Ttl,
@@ -138,13 +138,13 @@ fn a_lock_that_was_forgotten_can_be_released() {
         let token = grant.token;
         assert_eq!(world.holders(resource), [None, None, Some(token.to_string())]);
         let own = Ownership {
-            kind: Kind::Exclusive,
+            kind: LockKind::Exclusive,
             resource: resource.as_bytes(),
             token,
             node_timeout: NODE_TIMEOUT,
-            at_least: Ttl::NONE,
+            min_hold: Ttl::NONE,
         };
-        world.engine.let_go(world.now, grant.lease, own, *resource == "reported");
+        world.engine.release_owned(world.now, grant.lease, own, *resource == "reported");
         world.carry();
         world.settle();
         assert_eq!(world.holders(resource), [None, None, None]);

@@ -6,7 +6,7 @@ use quorlock::{
     AcquireError,
     internal::{
         engine::{Event, Grant, Settings},
-        kind::Kind,
+        kind::LockKind,
         lease::Ownership,
         request::Spec,
     },
@@ -19,8 +19,14 @@ const AT_LEAST: Duration = Duration::from_secs(30);
 /// Releases the lock with a minimum hold time of `AT_LEAST`, counted from its acquisition.
 fn let_go(world: &mut World, grant: &Grant) {
     let (token, node_timeout, at_least) = (grant.token, NODE_TIMEOUT, ttl(AT_LEAST));
-    let own = Ownership { kind: Kind::Exclusive, resource: b"r", token, node_timeout, at_least };
-    world.engine.let_go(world.now, grant.lease, own, true);
+    let own = Ownership {
+        kind: LockKind::Exclusive,
+        resource: b"r",
+        token,
+        node_timeout,
+        min_hold: at_least,
+    };
+    world.engine.release_owned(world.now, grant.lease, own, true);
     world.carry();
 }
 
@@ -68,7 +74,7 @@ fn late_release_does_not_prolong_the_min_hold() {
 
 #[test]
 fn local_waiter_acquires_only_after_the_min_hold() {
-    let change = |settings: &mut Settings| settings.hand_overs = 7;
+    let change = |settings: &mut Settings| settings.max_handoffs = 7;
     let mut world = World::with_settings(World::greetings(3), change).connected();
     let grant = world.acquired_by(watched("r"));
     for patience in [secs(10), secs(60)] {

@@ -2,14 +2,14 @@
 
 use quorlock::{
     Vote,
-    internal::{engine::Grant, kind::Kind, request::Spec, script::Script},
+    internal::{engine::Grant, kind::LockKind, request::Spec, script::Script},
 };
 
 use crate::world::{TTL, World, ms, spec};
 
 /// Returns a single-attempt request for one of `most` permits.
 fn permit(most: u32) -> Spec<'static> {
-    Spec { kind: Kind::Permit, most, ..spec("s") }
+    Spec { kind: LockKind::Permit, max_holders: most, ..spec("s") }
 }
 
 /// Returns a request that waits for one of `most` permits.

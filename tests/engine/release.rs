@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorlock::{
     AcquireError, ExtendError, Fencing, LostReason, NodeError, ReleaseError, Vote,
-    internal::{engine::Event, kind::Kind, names, request::Spec},
+    internal::{engine::Event, kind::LockKind, names, request::Spec},
 };
 
 use crate::world::{
@@ -173,7 +173,7 @@ fn deferred_release_is_retried_after_a_failed_confirmation_and_a_denial() {
         world.nodes[1].instead = Some(Box::new(|_| Some("-BUSY Redis is busy\r\n".into())));
     };
     let mut world = World::new(3);
-    let several = Spec { kind: Kind::Several, resource: &two, ..spec("r") };
+    let several = Spec { kind: LockKind::MultiResource, resource: &two, ..spec("r") };
     world.acquire(Spec { fencing: Fencing::Confirmed, ..several });
     while world.holders("r")[..2].contains(&None) {
         (0..2).for_each(|node| world.answer(node));
@@ -369,12 +369,12 @@ fn close_releases_locks_and_fails_waiters() {
 #[test]
 fn release_falls_back_to_the_script_if_compare_delete_disappears() {
     let mut greetings = World::greetings(3);
-    greetings.iter_mut().for_each(|greeting| greeting.nobodys_key = Some((*b"nobody").into()));
+    greetings.iter_mut().for_each(|greeting| greeting.probe_key = Some((*b"nobody").into()));
     let mut world = World::with_greetings(greetings);
-    world.nodes.iter_mut().for_each(|node| node.compares = true);
+    world.nodes.iter_mut().for_each(|node| node.has_compare_commands = true);
     let mut world = world.connected();
     for is_there in [true, false] {
-        world.nodes.iter_mut().for_each(|node| node.compares = is_there);
+        world.nodes.iter_mut().for_each(|node| node.has_compare_commands = is_there);
         world.events.clear();
         let grant = world.acquired("r");
         world.take_logs();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorlock::{
     ExtendError, NodeError, ProtocolError, Vote,
     internal::{
-        command::{By, Verb},
+        command::{Invocation, Verb},
         engine::Event,
         request::Spec,
     },
@@ -191,7 +191,7 @@ fn a_lost_script_is_sent_in_full_once() {
     world.settle();
     assert!(matches!(world.events[0], Event::Released { result: Ok(()), .. }));
     let by = |by| command(Verb::Release, by, "r", &grant.token, ttl(TTL));
-    assert_eq!(world.nodes[0].take_log(), [by(By::Digest), by(By::Source)]);
+    assert_eq!(world.nodes[0].take_log(), [by(Invocation::Digest), by(Invocation::Source)]);
     assert_eq!(world.holders("r"), [None, None, None]);
 }
 

@@ -4,7 +4,7 @@ use quorlock::{
     ExtendError, Fencing, LostReason,
     internal::{
         engine::{Event, Grant},
-        kind::Kind,
+        kind::LockKind,
         names,
         request::Spec,
     },
@@ -18,10 +18,10 @@ fn for_each_kind(test: impl Fn(&mut World, Spec<'_>)) {
     let mut two = Vec::new();
     [b"r", b"s"].iter().for_each(|name| names::push(&mut two, &[*name]));
     let plain = kept("r", None);
-    let several = Spec { kind: Kind::Several, resource: &two, ..plain };
-    let shared = Spec { kind: Kind::Shared, most: 100, ..plain };
+    let several = Spec { kind: LockKind::MultiResource, resource: &two, ..plain };
+    let shared = Spec { kind: LockKind::Shared, max_holders: 100, ..plain };
     let fenced = [plain, several, shared].map(|spec| Spec { fencing: Fencing::Confirmed, ..spec });
-    let permit = Spec { kind: Kind::Permit, most: 2, ..plain };
+    let permit = Spec { kind: LockKind::Permit, max_holders: 2, ..plain };
     for spec in [plain, several, shared, permit].into_iter().chain(fenced) {
         println!("{spec:?}");
         test(&mut repairing(3), spec);
@@ -217,7 +217,7 @@ fn forced_release_is_not_repaired() {
 #[test]
 fn early_extension_does_not_prevent_a_local_handoff() {
     let mut world =
-        World::with_settings(World::greetings(3), |settings| settings.hand_overs = 7).connected();
+        World::with_settings(World::greetings(3), |settings| settings.max_handoffs = 7).connected();
     let deadline = Some(world.now.after(TTL));
     let fenced = Spec { fencing: Fencing::Confirmed, deadline, ..kept("r", None) };
     world.acquire(fenced);
@@ -248,7 +248,7 @@ fn longer_extension_prolongs_only_later_quarantines() {
         world.live(ms(1));
     }
     restart(&mut world, 1);
-    let quarantine = |node| world.engine.stays_away(world.now, world.id(node));
+    let quarantine = |node| world.engine.quarantine_remaining(world.now, world.id(node));
     assert_eq!(
         [0, 1].map(|node| quarantine(node).map(|left| left.as_secs() / 60)),
         [None, Some(60)]
@@ -306,7 +306,7 @@ fn grant_rejected_by_a_cluster_router_is_released_when_the_master_returns() {
 #[test]
 fn joining_nodes_do_not_displace_a_permits_admitted_nodes() {
     let mut world = repairing(5);
-    let permit = Spec { kind: Kind::Permit, most: 2, ..spec("r") };
+    let permit = Spec { kind: LockKind::Permit, max_holders: 2, ..spec("r") };
     let grant = world.acquired_by(permit);
     world.nodes[3..].iter_mut().for_each(|node| node.keys.clear());
     // The first extension finds the loss and the second repairs it.

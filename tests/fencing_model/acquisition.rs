@@ -27,10 +27,10 @@ impl Model {
         }
         let mut fence = self.fence(attempt);
         for node in members {
-            fence.counted(node, u64::from(granted(&attempt.lanes[node.index()]).unwrap()));
+            fence.record_grant(node, u64::from(granted(&attempt.lanes[node.index()]).unwrap()));
         }
         if attempt.phase == Phase::Claiming {
-            if let Some((token, standing)) = fence.at_once(members, quorum()) {
+            if let Some((token, standing)) = fence.one_round_token(members, quorum()) {
                 let token = small(token.get());
                 let step = Step::TakeAtOnce { attempt: a, token, read: members };
                 return self.get_through(*state, a, step, token, standing, found);
@@ -125,7 +125,7 @@ impl Model {
         fence.begin(self.fencing, NODES);
         for (id, lane) in ids().zip(&attempt.lanes) {
             if let (true, Some(count)) = (lane.member || lane.earlier, granted(lane)) {
-                fence.counted(id, u64::from(count));
+                fence.record_grant(id, u64::from(count));
             }
         }
         for members in [set(attempt, |lane| lane.earlier), set(attempt, |lane| lane.member)] {
@@ -143,7 +143,7 @@ impl Model {
         let counts = fence.is_confirmed_by(id, u64::from(count), !attempt.reads);
         for (id, lane) in ids().zip(&attempt.lanes) {
             if let (false, Some(count)) = (lane.member, granted(lane)) {
-                fence.counted(id, u64::from(count));
+                fence.record_grant(id, u64::from(count));
             }
         }
         let counts_later = fence.is_confirmed_by(id, u64::from(count), !attempt.reads);

@@ -14,8 +14,8 @@ use quorlock::{
     Drift,
     internal::{
         clock,
-        command::{By, Company, Subject, Verb, encode},
-        kind::Kind,
+        command::{CommandArgs, Invocation, ScriptArgs, Verb, encode},
+        kind::LockKind,
         lease::COUNTER_SUFFIX,
         names,
         script::Script,
@@ -29,7 +29,7 @@ use crate::{
     counters,
     support::{
         model::{
-            command::{Command, Words},
+            command::{Command, RawCommand},
             list::List,
             scripts::Counter,
             server::Server as Model,
@@ -51,7 +51,7 @@ struct Pair {
 /// A lock that a client holds or requests.
 #[derive(Clone)]
 struct Lock {
-    kind: Kind,
+    kind: LockKind,
     key: Vec<u8>,
     token: &'static str,
 }
@@ -137,7 +137,7 @@ impl Pair {
             self.last = Lock::draw(rng);
         }
         let wire = command(&self.last, &self.run_id, rng);
-        let words = Words::next(&mut &*wire).unwrap();
+        let words = RawCommand::next(&mut &*wire).unwrap();
         let (asked, asked_in) = (Command::parse(&words), words[1]);
         let left = self.left(std::str::from_utf8(words[3]).unwrap()).unwrap_or(0);
         self.model.clock = i64::try_from(self.now_ms * 1000).unwrap();
@@ -205,11 +205,19 @@ fn name(source: &[u8]) -> String {
 
 impl Lock {
     fn draw(rng: &mut Random) -> Self {
-        use Kind::{Exclusive, Permit, Several, Shared, Writing};
-        let kind =
-            rng.pick(&[Exclusive, Writing, Several, Several, Several, Shared, Shared, Permit]);
+        use LockKind::{Exclusive, MultiResource, Permit, Shared, WriteIntent};
+        let kind = rng.pick(&[
+            Exclusive,
+            WriteIntent,
+            MultiResource,
+            MultiResource,
+            MultiResource,
+            Shared,
+            Shared,
+            Permit,
+        ]);
         let mut key = Vec::new();
-        if kind == Several {
+        if kind == MultiResource {
             let (first, count) = (rng.below(3) as usize, rng.pick(&[1, 2, 2, 3]));
             let of = KEYS.iter().cycle().skip(first).take(count);
             of.for_each(|name| names::push(&mut key, &[name.as_bytes()]));
@@ -230,13 +238,13 @@ fn command(lock: &Lock, run_id: &str, rng: &mut Random) -> Vec<u8> {
         7 => Verb::Repair,
         _ => Verb::Release,
     };
-    let is_fenced = verb.names_the_run() || verb != Verb::Acquire && rng.coin();
+    let is_fenced = verb.includes_run_id() || verb != Verb::Acquire && rng.coin();
     let (mut wire, mut counter) = (Vec::new(), Vec::new());
-    if kind != Kind::Permit && is_fenced {
-        kind.put(&mut counter, b"", key, COUNTER_SUFFIX);
+    if kind != LockKind::Permit && is_fenced {
+        kind.write_keys(&mut counter, b"", key, COUNTER_SUFFIX);
     }
     let millis = |rng: &mut Random| Duration::from_millis(rng.pick(&[100_000, 200_000, 300_000]));
-    let subject = Subject {
+    let subject = CommandArgs {
         kind,
         key,
         counter: &counter,
@@ -244,18 +252,18 @@ fn command(lock: &Lock, run_id: &str, rng: &mut Random) -> Vec<u8> {
         token: &token.parse().unwrap(),
         label: if token == TOKENS[0] { LABEL.trim() } else { "" },
         ttl: Ttl::parse(millis(rng), Drift::default()).unwrap(),
-        outlives: if rng.permille(200) { millis(rng) } else { Duration::ZERO },
+        keep_for: if rng.permille(200) { millis(rng) } else { Duration::ZERO },
         count: rng.pick(&[1, 2, 8, 1 << 40]),
-        run: rng.pick(&["", run_id]),
-        company: Company {
-            holders: rng.pick(&[1, 1, 8]),
-            most: rng.pick(&[1, 2, 3, 100]),
+        run_id: rng.pick(&["", run_id]),
+        script_args: ScriptArgs {
+            fencing_block_len: rng.pick(&[1, 1, 8]),
+            max_holders: rng.pick(&[1, 2, 3, 100]),
             waited: Duration::from_millis(rng.pick(&[0, 1, 9, 10, 11, 100_000])),
-            wish: if rng.coin() { millis(rng) / 2 } else { Duration::ZERO },
+            reservation_ttl: if rng.coin() { millis(rng) / 2 } else { Duration::ZERO },
             round: rng.below(3) as u32,
         },
     };
-    encode(&mut wire, verb, By::Source, subject);
+    encode(&mut wire, verb, Invocation::Source, subject);
     wire
 }
 
@@ -350,7 +358,7 @@ fn scripts_leave_foreign_values_unchanged() {
             let mut rng = Random(7);
             for _ in 0..200 {
                 let wire = command(&Lock::draw(&mut rng), &pair.run_id, &mut rng);
-                let words = Words::next(&mut &*wire).unwrap();
+                let words = RawCommand::next(&mut &*wire).unwrap();
                 let words: Vec<_> =
                     words.iter().map(|word| String::from_utf8_lossy(word)).collect();
                 let words: Vec<_> = words.iter().map(|word| &**word).collect();

@@ -3,7 +3,7 @@
 use quorlock::internal::{
     nodes::NodeId,
     quorum::Quorum,
-    semaphore::{Entry, Other, Permits},
+    semaphore::{Admission, Listing, Rival},
     time::Time,
 };
 
@@ -12,15 +12,15 @@ use quorlock::internal::{
 pub fn admits(replies: &[Option<u8>], is_prior: bool, most: u32) -> bool {
     let (now, end) = (Time::from_nanos(0), Time::from_nanos(1));
     let (nodes, quorum) = (NodeId::all(replies.len() as u8), Quorum::of(replies.len() as u8));
-    let mut permits = Permits::default();
+    let mut permits = Admission::default();
     nodes.clone().for_each(|node| permits.record_entry(now, node, end));
     if is_prior {
         permits.begin_round(end);
     }
     for (node, named) in nodes.zip(replies).filter_map(|(node, named)| Some((node, (*named)?))) {
-        let other = |c| Other { waited: 0, token: format!("{c:040}").parse().unwrap() };
+        let other = |c| Rival { waited: 0, token: format!("{c:040}").parse().unwrap() };
         let others = (0..8).filter(|c| named & (1 << c) != 0).map(other).collect();
-        permits.record_reply(node, Entry { round: 0, others }, most, quorum);
+        permits.record_reply(node, Listing { round: 0, others }, most, quorum);
     }
     quorum.is_met_by(permits.admitted())
 }

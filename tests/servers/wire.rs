@@ -9,7 +9,7 @@ use std::{
 use quorlock::{
     internal::{
         resp::{
-            decode::{Decoder, Kind, Limits, Reply},
+            decode::{Decoder, Limits, Reply, ReplyKind},
             encode::command,
         },
         script::Script,
@@ -103,20 +103,20 @@ fn shown(reply: Reply<'_>) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let all = || reply.children().map(shown).collect::<Vec<_>>().join(" ");
     match reply.kind() {
-        Kind::Array(_) => format!("[{}]", all()),
-        Kind::BigNumber(digits) => format!("({}", text(digits)),
-        Kind::Boolean(boolean) => format!("#{boolean}"),
-        Kind::Bulk(bytes) => format!("${}", text(bytes)),
-        Kind::BulkError(bytes) => format!("!{}", text(bytes)),
-        Kind::Double(double) => format!(",{double}"),
-        Kind::Error(bytes) => format!("-{}", text(bytes)),
-        Kind::Integer(integer) => format!(":{integer}"),
-        Kind::Map(_) => format!("%{{{}}}", all()),
-        Kind::Null => "_".into(),
-        Kind::Push(_) => format!(">[{}]", all()),
-        Kind::Set(_) => format!("~{{{}}}", all()),
-        Kind::Simple(bytes) => format!("+{}", text(bytes)),
-        Kind::Verbatim(bytes) => format!("={}", text(bytes)),
+        ReplyKind::Array(_) => format!("[{}]", all()),
+        ReplyKind::BigNumber(digits) => format!("({}", text(digits)),
+        ReplyKind::Boolean(boolean) => format!("#{boolean}"),
+        ReplyKind::Bulk(bytes) => format!("${}", text(bytes)),
+        ReplyKind::BulkError(bytes) => format!("!{}", text(bytes)),
+        ReplyKind::Double(double) => format!(",{double}"),
+        ReplyKind::Error(bytes) => format!("-{}", text(bytes)),
+        ReplyKind::Integer(integer) => format!(":{integer}"),
+        ReplyKind::Map(_) => format!("%{{{}}}", all()),
+        ReplyKind::Null => "_".into(),
+        ReplyKind::Push(_) => format!(">[{}]", all()),
+        ReplyKind::Set(_) => format!("~{{{}}}", all()),
+        ReplyKind::Simple(bytes) => format!("+{}", text(bytes)),
+        ReplyKind::Verbatim(bytes) => format!("={}", text(bytes)),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use quorlock::internal::kind::Kind;
+use quorlock::internal::kind::LockKind;
 
 use crate::client::Lock;
 
@@ -85,9 +85,9 @@ impl Tally {
     /// Counts an acquired lock by its kind.
     pub fn count(&mut self, lock: Lock) {
         match lock.kind {
-            Kind::Permit => self.permits += 1,
-            Kind::Several => self.several += 1,
-            Kind::Shared => self.shared += 1,
+            LockKind::Permit => self.permits += 1,
+            LockKind::MultiResource => self.several += 1,
+            LockKind::Shared => self.shared += 1,
             _ => {}
         }
     }

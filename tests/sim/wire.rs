@@ -3,12 +3,12 @@
 //! Unlike `src/testing/model`, this also accepts a `SET` without `NX` or `PX`, so that the oracle
 //! can detect mutants that send one.
 
-use quorlock::internal::{failover::marker::MARK, lease::COUNTER_SUFFIX, script::Script};
+use quorlock::internal::{failover::marker::MARKER_SCRIPT, lease::COUNTER_SUFFIX, script::Script};
 
 use crate::model::{
     self,
     call::Call,
-    command::{Words, beside, number, script},
+    command::{RawCommand, marker_lock_key, number, script},
     tracking::Track,
 };
 
@@ -102,14 +102,16 @@ impl Command {
 /// Parses the first command, and returns it with its length. Returns `None` if it is incomplete.
 pub fn parse(bytes: &[u8]) -> Option<(Command, usize)> {
     let mut rest = bytes;
-    let words = Words::next(&mut rest)?;
+    let words = RawCommand::next(&mut rest)?;
     Some((read(&words), bytes.len() - rest.len()))
 }
 
 fn read(words: &[&[u8]]) -> Command {
     match *words {
-        [b"SET", word, b"1", b"NX", b"PX", _] => Command::LeaveWord { key: key_of(&beside(word)) },
-        [b"DEL", word] => Command::TakeWord { key: key_of(&beside(word)) },
+        [b"SET", word, b"1", b"NX", b"PX", _] => {
+            Command::LeaveWord { key: key_of(&marker_lock_key(word)) }
+        }
+        [b"DEL", word] => Command::TakeWord { key: key_of(&marker_lock_key(word)) },
         [b"DELEX" | b"DELIFEQ", ..] | [b"SET", _, _, b"IFEQ", ..] => Command::Unknown,
         [b"SET", key, token, ref options @ ..] => Command::Set {
             key: key_of(key),
@@ -118,7 +120,7 @@ fn read(words: &[&[u8]]) -> Command {
             px: options.iter().position(|word| *word == b"PX").map(|at| number(options[at + 1])),
         },
         [b"EVAL" | b"EVALSHA", _, b"0"] => Command::Probe,
-        [b"EVAL", script, b"1", _] if script == MARK.as_bytes() => Command::Mark,
+        [b"EVAL", script, b"1", _] if script == MARKER_SCRIPT.as_bytes() => Command::Mark,
         [eval @ (b"EVAL" | b"EVALSHA"), body, ref rest @ ..] => {
             let (script, by_source) = (script(body), eval == b"EVAL");
             let call = if is_plain(script, rest) { None } else { call(words) };
@@ -126,7 +128,9 @@ fn read(words: &[&[u8]]) -> Command {
         }
         [b"GET", key] | [b"GETRANGE", key, ..] => Command::Get { key: key_of(key) },
         [b"PTTL", key] => Command::Pttl { key: key_of(key) },
-        [b"CLIENT", b"CACHING" | b"TRACKING", ..] => Command::Track(Track::known(words).unwrap()),
+        [b"CLIENT", b"CACHING" | b"TRACKING", ..] => {
+            Command::Track(Track::try_parse(words).unwrap())
+        }
         [b"CLIENT", b"GETREDIR"] => Command::Redirection,
         [b"CLIENT", ..] => Command::Introduce,
         [b"HELLO", ..] => Command::Hello,
@@ -150,7 +154,7 @@ fn is_plain(script: Script, words: &[&[u8]]) -> bool {
 
 fn call(words: &[&[u8]]) -> Option<Call> {
     match model::command::Command::parse(words) {
-        model::command::Command::Together(call) => Some(call),
+        model::command::Command::ScriptCall(call) => Some(call),
         _ => None,
     }
 }

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used)] // test code, outside of test functions
 
 use super::{
-    model::command::{Command, Words},
+    model::command::{Command, RawCommand},
     proxy::Proxy,
 };
 
@@ -23,7 +23,7 @@ pub fn asked(proxy: &Proxy, resource: &str) -> Vec<Vec<Asked>> {
 
 fn read(mut bytes: &[u8], resource: &str) -> Vec<Asked> {
     let commands =
-        std::iter::from_fn(|| Words::next(&mut bytes)).map(|words| Command::parse(&words));
+        std::iter::from_fn(|| RawCommand::next(&mut bytes)).map(|words| Command::parse(&words));
     let asked = commands.filter_map(|command| {
         let claim = match &command {
             Command::DeleteIf(claim) => Some(claim),

@@ -11,7 +11,7 @@ use std::{
 
 use quorlock::{
     internal::{
-        hash_slot::{SLOTS, name_in, slot_of},
+        hash_slot::{SLOTS, key_in_slots, slot_of},
         resp::encode::command,
     },
     testing::{Answer, Server, ServerBuilder},
@@ -133,7 +133,7 @@ impl Cluster {
 
     /// Returns the slot of a master's failover marker.
     pub fn marker_slot(&self, master: usize) -> u16 {
-        slot_of(&name_in(&owned(&self.servers[master]), b"quorlock:run").unwrap())
+        slot_of(&key_in_slots(&owned(&self.servers[master]), b"quorlock:run").unwrap())
     }
 
     /// Returns a `redis+cluster://` URL that uses the servers at these indices as seeds.

@@ -21,7 +21,7 @@ use quorlock::{
     testing::Server,
 };
 
-use super::model::command::Words;
+use super::model::command::RawCommand;
 
 pub type Command = Vec<Vec<u8>>;
 
@@ -200,7 +200,7 @@ fn serve(
             Err(error) => return Err(error),
         }
         let mut rest = inbox.as_slice();
-        while let Some(words) = Words::next(&mut rest) {
+        while let Some(words) = RawCommand::next(&mut rest) {
             let act = (decide.lock().unwrap())(&words.to_vecs());
             match act {
                 Act::Close => return Ok(()),

@@ -13,10 +13,10 @@ use criterion::{BenchmarkId, Criterion, Throughput};
 use quorlock::{
     Drift,
     internal::{
-        command::{By, Company, Subject, Verb, encode},
+        command::{CommandArgs, Invocation, ScriptArgs, Verb, encode},
         kind,
         random::TokenSource,
-        resp::decode::{Decoder, Kind, Limits},
+        resp::decode::{Decoder, Limits, ReplyKind},
         ttl::Ttl,
     },
 };
@@ -93,7 +93,7 @@ fn ours(decoder: &mut Decoder, bytes: &[u8]) -> usize {
     decoder.feed(black_box(bytes)).expect("within the limits");
     let mut replies = 0;
     while let Some(reply) = decoder.decode().expect("well-formed") {
-        black_box(matches!(reply.kind(), Kind::Simple(b"OK")));
+        black_box(matches!(reply.kind(), ReplyKind::Simple(b"OK")));
         replies += 1;
     }
     replies
@@ -136,20 +136,20 @@ fn commands(criterion: &mut Criterion) {
     let mut build = || {
         out.clear();
         let key = black_box(b"orders/42");
-        let subject = Subject {
-            kind: kind::Kind::Exclusive,
+        let subject = CommandArgs {
+            kind: kind::LockKind::Exclusive,
             key,
             counter: b"",
             counter_ttl: ttl.duration(),
             token: &token,
             label: "",
             ttl,
-            outlives: Duration::ZERO,
+            keep_for: Duration::ZERO,
             count: 0,
-            run: "",
-            company: Company::default(),
+            run_id: "",
+            script_args: ScriptArgs::default(),
         };
-        encode(&mut out, Verb::Acquire, By::Digest, subject);
+        encode(&mut out, Verb::Acquire, Invocation::Digest, subject);
         black_box(out.len())
     };
     let theirs = || {

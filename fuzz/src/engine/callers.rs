@@ -5,8 +5,8 @@ use std::time::Duration;
 use quorlock::{
     Fencing, RetryPolicy,
     internal::{
-        keep_alive::{Care, Steps},
-        kind::Kind,
+        keep_alive::{KeepAliveParams, Supervision},
+        kind::LockKind,
         lease::Ownership,
         request::Spec,
         ttl::Ttl,
@@ -27,20 +27,25 @@ impl World {
         let validity = ttl.validity(self.drift);
         let every = validity / 3;
         let at_most = Some(ms(if flags & 2 == 0 { 300 } else { short }));
-        let steps = (flags & 4 != 0).then_some(Steps { ttl, every, at_most });
+        let steps =
+            (flags & 4 != 0).then_some(KeepAliveParams { ttl, interval: every, max_hold: at_most });
         let watched = flags & 8 != 0;
         let spec = Spec {
-            kind: Kind::Exclusive,
-            most: 0,
+            kind: LockKind::Exclusive,
+            max_holders: 0,
             resource: &resource,
             token: None,
             ttl,
             deadline: (flags & 16 != 0).then(|| self.now.after(ms(short))),
-            rest: Duration::ZERO,
+            initial_delay: Duration::ZERO,
             retry: RetryPolicy::jittered(ms(1), ms(if flags & 32 == 0 { 20 } else { 200 })),
             min_validity: if flags & 32 == 0 { Duration::ZERO } else { validity / 2 },
             node_timeout: ms(5 + short % 46),
-            care: if watched { Care::Engine { keep_alive: steps } } else { Care::Holder },
+            supervision: if watched {
+                Supervision::Engine { keep_alive: steps }
+            } else {
+                Supervision::Holder
+            },
             fencing: match flags >> 6 {
                 0 => Fencing::Off,
                 2 => Fencing::OneRoundTrip,
@@ -48,7 +53,7 @@ impl World {
             },
         };
         let Spec { min_validity, fencing, node_timeout, .. } = spec;
-        let deadline = spec.last_call(self.now);
+        let deadline = spec.final_deadline(self.now);
         let id = self.clients[c].engine.acquire(self.now, spec);
         let settled_by =
             self.deadline_in(node_timeout * if fencing == Fencing::Off { 1 } else { 2 });
@@ -117,13 +122,13 @@ impl World {
             let TrackedLock { ref resource, token, .. } = *lock;
             let node_timeout = EXTENSION_TIMEOUT;
             let own = Ownership {
-                kind: Kind::Exclusive,
+                kind: LockKind::Exclusive,
                 resource,
                 token,
                 node_timeout,
-                at_least: Ttl::NONE,
+                min_hold: Ttl::NONE,
             };
-            lock.id = engine.let_go(self.now, lock.id, own, reported);
+            lock.id = engine.release_owned(self.now, lock.id, own, reported);
             self.process_output(c, Cause::Caller);
         }
     }

@@ -12,7 +12,8 @@ use quorlock::{
 };
 
 use super::{
-    super::model::command::Key, CONNECT_TIMEOUT, Cause, Client, Link, Node, TrackedLock, World,
+    super::model::command::KeyAndToken, CONNECT_TIMEOUT, Cause, Client, Link, Node, TrackedLock,
+    World,
 };
 
 impl World {
@@ -83,7 +84,7 @@ impl World {
             }
             Event::Attempted { .. } => unreachable!("attempt events are not enabled"),
             Event::NotAcquired { request, error } => self.clients[c].not_acquired(request, &error),
-            Event::Extended { lease, asked_for, result } => {
+            Event::Extended { lease, is_requested: asked_for, result } => {
                 if self.clients[c].extended(now, lease, asked_for, result) {
                     holds = Some(lease);
                 }
@@ -190,7 +191,7 @@ impl Client {
         let tracked = tracked.expect("a request");
         assert!(!std::mem::replace(&mut tracked.finished, true), "a request ends twice");
         let Grant { lease, token, valid_until, fencing_token, attempt, .. } = grant;
-        let mut keys = [&b""[..], b"lock:"].into_iter().map(|prefix| Key {
+        let mut keys = [&b""[..], b"lock:"].into_iter().map(|prefix| KeyAndToken {
             key: [prefix, &tracked.key].concat(),
             token: token.as_str().into(),
         });

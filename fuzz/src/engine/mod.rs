@@ -33,11 +33,11 @@ use quorlock::{
     Drift, Fencing, RestartGuard,
     internal::{
         Credentials, Secret,
-        engine::{Engine, Room, Settings},
-        handshake::Greeting,
+        engine::{Engine, SendWindow, Settings},
+        handshake::HandshakeConfig,
         ids::{LeaseId, RequestId},
         nodes::NodeId,
-        restart::LEFT_WITHIN,
+        restart::STALE_MASTER_WINDOW,
         time::Time,
         token::Token,
         ttl::Ttl,
@@ -48,7 +48,7 @@ use super::{
     bytes::Bytes,
     fencing::FencingHistory,
     ledger::{DriftAllowance, Ledger, NODES_MAX},
-    model::{command::Key, server::Server},
+    model::{command::KeyAndToken, server::Server},
     wire::Wire,
 };
 
@@ -122,7 +122,7 @@ struct TrackedLock {
     id: LeaseId,
     resource: Vec<u8>,
     token: Token,
-    key: Key,
+    key: KeyAndToken,
     watched: bool,
     lost: bool,
     /// Whether the lock was released. `report_by` is the deadline for the resulting event, if one
@@ -288,26 +288,26 @@ fn settings(count: usize, flags: u8, drift: Drift) -> Settings {
         drift,
         recheck: ms(500),
         counter_ttl: Duration::from_secs(60),
-        hand_overs: 0,
+        max_handoffs: 0,
         restart_guard: RestartGuard::default(),
-        left_within: LEFT_WITHIN,
-        ttl_longest: Ttl::NONE,
-        room: Room::default(),
+        failover_window: STALE_MASTER_WINDOW,
+        longest_ttl: Ttl::NONE,
+        send_window: SendWindow::default(),
         repair: flags & 128 != 0,
     }
 }
 
-fn handshakes(count: usize, flags: u8) -> impl Iterator<Item = Greeting> {
+fn handshakes(count: usize, flags: u8) -> impl Iterator<Item = HandshakeConfig> {
     let password = (flags & 8 != 0).then(|| Secret::new(b"hunter2".to_vec()));
-    (0..count).map(move |_| Greeting {
+    (0..count).map(move |_| HandshakeConfig {
         credentials: Credentials { user: None, password: password.clone() },
         db: u32::from(flags >> 4 & 1),
         client_name: "quorlock".into(),
-        is_secured: false,
+        uses_tls: false,
         tracking: flags & 32 == 0,
         persistence: false,
-        is_part: false,
-        nobodys_key: None,
+        is_cluster_member: false,
+        probe_key: None,
         marker: None,
     })
 }

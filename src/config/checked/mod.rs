@@ -20,10 +20,10 @@ use super::{
     tls::Tls,
 };
 use crate::{
-    error::{ConfigError, InvalidRequest, NODES_MAX, clipped},
+    error::{ConfigError, InvalidRequest, NODES_MAX, truncated},
     types::{
         drift::Drift,
-        ttl::{Ttl, exceeds_drift, surely_over},
+        ttl::{Ttl, exceeds_drift, max_lifetime},
     },
 };
 
@@ -77,7 +77,7 @@ impl Config {
         if hold > max {
             return Err(InvalidRequest::AtLeast(hold));
         }
-        Ok(Ttl::covering(hold))
+        Ok(Ttl::round_up(hold))
     }
 
     /// Returns the reply timeout for a lock with this TTL, which is the longest timeout of any
@@ -100,27 +100,24 @@ impl Config {
     }
 
     /// Returns the index of the node with this name, or an error that lists the known names.
-    // @rename node_index
-    pub(crate) fn place_of(&self, name: &str) -> Result<usize, ConfigError> {
+    pub(crate) fn node_index(&self, name: &str) -> Result<usize, ConfigError> {
         let names: Vec<_> = self.nodes.iter().map(NodeConfig::name).collect();
         names.iter().position(|known| *known == name).ok_or_else(|| {
-            let reason = format!("there is no {}, but {}", clipped(name), names.join(", "));
+            let reason = format!("there is no {}, but {}", truncated(name), names.join(", "));
             ConfigError::setting("node", reason)
         })
     }
 
     /// Returns the connection name to use on `node`.
-    // @rename client_name_of
-    pub(crate) fn client_name_at<'a>(&'a self, node: &'a NodeConfig) -> &'a str {
+    pub(crate) fn client_name_of<'a>(&'a self, node: &'a NodeConfig) -> &'a str {
         node.client_name.as_deref().unwrap_or(&self.client_name)
     }
 
     /// Returns the time after which any client's lock is assumed to have expired: `ttl_max` (or
     /// `ttl` if that is not set) plus the drift allowance.
-    // @rename max_lock_lifetime
-    pub(crate) fn longest(&self) -> Duration {
+    pub(crate) fn max_lock_lifetime(&self) -> Duration {
         let ttl = self.ttl_max.or_else(|| self.parse_ttl(self.ttl).ok());
-        surely_over(ttl.unwrap_or(Ttl::NONE), self.drift)
+        max_lifetime(ttl.unwrap_or(Ttl::NONE), self.drift)
     }
 
     /// Returns the reply timeout for releasing a lock that has already ended. It is based on the
@@ -287,7 +284,7 @@ fn parse_counter_ttl(
     drift: Drift,
 ) -> Result<Duration, ConfigError> {
     COUNTER_TTL.parse("counter_ttl", counter_ttl)?;
-    match Ttl::parse(longest, drift).map(|longest| surely_over(longest, drift)) {
+    match Ttl::parse(longest, drift).map(|longest| max_lifetime(longest, drift)) {
         Ok(quarantine) if counter_ttl < quarantine => {
             let reason =
                 format!("{counter_ttl:?} is less than a restarted node stays away, {quarantine:?}");

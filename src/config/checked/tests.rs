@@ -82,7 +82,7 @@ fn node_settings_override_the_builder() {
     let per_node = config
         .nodes
         .iter()
-        .map(|node| (config.client_name_at(node), config.connect_timeout_of(node)));
+        .map(|node| (config.client_name_of(node), config.connect_timeout_of(node)));
     assert_eq!(per_node.collect::<Vec<_>>(), [("quorlock", ms(1000)), ("me", ms(3000))]);
     assert_eq!(config.connect_timeout(), ms(3000));
     // The longest timeout of any node applies.

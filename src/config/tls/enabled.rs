@@ -48,8 +48,7 @@ pub struct Tls {
     /// Name expected in the server certificate, or `None` for the host in the URL.
     pub(crate) server_name: Option<String>,
     /// Whether TLS 1.2 is disabled.
-    // @rename only_tls13
-    pub(crate) is_modern: bool,
+    pub(crate) only_tls13: bool,
     /// A complete rustls configuration from the user. After validation, it excludes all other
     /// settings except `server_name`.
     pub(crate) config: Option<Arc<ClientConfig>>,
@@ -121,7 +120,7 @@ impl Tls {
 
     /// Requires TLS 1.3. By default, TLS 1.2 is also allowed.
     pub fn only_tls13(mut self) -> Self {
-        self.is_modern = true;
+        self.only_tls13 = true;
         self
     }
 }
@@ -209,12 +208,12 @@ impl Tls {
             cert,
             key,
             server_name: self.server_name.or(common.server_name),
-            is_modern: common.is_modern,
+            only_tls13: common.only_tls13,
             config: common.config,
         };
         let reason = if tls.cert.is_some() != tls.key.is_some() {
             "a certificate (cert) and its key (key) are given together"
-        } else if tls.config.is_some() && (tls.ca.is_some() || tls.cert.is_some() || tls.is_modern)
+        } else if tls.config.is_some() && (tls.ca.is_some() || tls.cert.is_some() || tls.only_tls13)
         {
             "a ready configuration has its own ca, cert, key and versions: there can be no others"
         } else {

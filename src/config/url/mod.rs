@@ -201,8 +201,7 @@ fn parse_unix(rest: &str) -> Result<NodeConfig, Reason> {
 impl Address {
     /// Parses an address reported by a server or sentinel, which writes IPv6 hosts without
     /// brackets. Returns `None` if the host or port is invalid.
-    // @rename from_reported
-    pub(crate) fn told(host: &str, port: u16) -> Option<Self> {
+    pub(crate) fn from_reported(host: &str, port: u16) -> Option<Self> {
         let host = match host.parse::<IpAddr>() {
             Ok(ip) => Host::Ip(ip.to_canonical()),
             Err(_) => parse_host(host).ok()?,

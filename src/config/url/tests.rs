@@ -132,7 +132,7 @@ fn cluster_urls() {
         let node: NodeConfig = url.parse().expect(url);
         assert_eq!((node.name(), &*node.to_string()), (name, written), "{url}");
         assert!(node.fails_over() && node.master().is_none());
-        let resolved = node.led_by(Address::told("a", 6379).unwrap());
+        let resolved = node.with_master(Address::from_reported("a", 6379).unwrap());
         assert_eq!((resolved.name(), resolved.master().as_deref()), (name, Some("a:6379")));
     }
     assert_rejected(&[

@@ -26,7 +26,7 @@ use crate::{
         connection::{Input, Untracked},
         wire::{
             cluster::map::LIMITS,
-            handshake::{Greeting, Handshake, Progress},
+            handshake::{Handshake, HandshakeConfig, Progress},
             resp::decode::Reply,
         },
     },
@@ -34,8 +34,14 @@ use crate::{
 };
 
 /// Returns the handshake settings for read-only access to `node`, with its current credentials.
-pub(super) fn basic_handshake(node: &NodeConfig, config: &Config) -> Result<Greeting, NodeError> {
-    Ok(Greeting { credentials: credentials(node)?, ..Greeting::to(node, config) })
+pub(super) fn basic_handshake(
+    node: &NodeConfig,
+    config: &Config,
+) -> Result<HandshakeConfig, NodeError> {
+    Ok(HandshakeConfig {
+        credentials: credentials(node)?,
+        ..HandshakeConfig::for_node(node, config)
+    })
 }
 
 /// A blocking connection to one server. No read or write waits beyond the current deadline.
@@ -73,7 +79,7 @@ impl BlockingConnection {
     /// Connects to `node` and completes a handshake with the given settings.
     pub(super) fn open(
         node: &NodeConfig,
-        handshake: Greeting,
+        handshake: HandshakeConfig,
         deadline: Instant,
     ) -> Result<Self, NodeError> {
         let mut connection = Self::new(Handshake::new(handshake));

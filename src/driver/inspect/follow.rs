@@ -19,13 +19,13 @@ use super::{
 use crate::{
     config::Config,
     driver::{
-        connect::{greeting, nobodys_key},
-        files::{credentials, unread},
-        sentinels::led,
+        connect::{handshake_config, probe_key},
+        files::{credentials, read_timeout_error},
+        sentinels::resolve_master,
     },
     error::NodeError,
     redlock::wire::{
-        cluster::endpoint::Redirection, handshake::Greeting, key_query, notification,
+        cluster::endpoint::Redirection, handshake::HandshakeConfig, key_query, notification,
         resp::encode::command, server_error::ServerError,
     },
     types::key_state::KeyState,
@@ -33,8 +33,7 @@ use crate::{
 
 /// The result of reading the watched key once on one node.
 #[derive(Debug)]
-// @rename Observation
-pub(crate) struct Seen {
+pub(crate) struct Observation {
     /// The node's index in the configuration.
     pub(crate) node: usize,
     /// The address of the master that was queried, for a sentinel or cluster node.
@@ -44,23 +43,20 @@ pub(crate) struct Seen {
     pub(crate) unfit: Option<NodeError>,
     /// Whether the node sends invalidations for the key. If not, it is polled. `None` if the node
     /// did not reply.
-    // @rename sends_notifications
-    pub(crate) tells: Option<bool>,
+    pub(crate) sends_notifications: Option<bool>,
     /// Whether an invalidation triggered this read.
-    // @rename was_notified
-    pub(crate) has_told: bool,
+    pub(crate) was_notified: bool,
 }
 
 /// The channel that carries observations. It includes a sender, so that receiving times out instead
 /// of failing if no watcher thread is running.
-// @rename ObservationChannel
-pub(crate) type Sight = (Sender<Seen>, Receiver<Seen>);
+pub(crate) type ObservationChannel = (Sender<Observation>, Receiver<Observation>);
 
 /// Starts watching `key`. Returns an initial observation for each node and the channel for later
 /// ones.
 ///
 /// Blocks until every node has reported, or for slightly longer than the connect timeout.
-pub(crate) fn follow(config: &Config, key: &[u8]) -> (Vec<Seen>, Sight) {
+pub(crate) fn follow(config: &Config, key: &[u8]) -> (Vec<Observation>, ObservationChannel) {
     let deadline = Instant::now() + config.connect_timeout() + GRACE;
     let (sender, receiver) = channel();
     for node in 0..config.nodes.len() {
@@ -68,7 +64,7 @@ pub(crate) fn follow(config: &Config, key: &[u8]) -> (Vec<Seen>, Sight) {
         let follower = Follower { config, node, key, sender: sender.clone() };
         let thread = thread::Builder::new().name("quorlock-watch".into());
         if let Err(error) = thread.spawn(move || follower.run()) {
-            let _ = sender.send(Seen::unknown(node, error.into()));
+            let _ = sender.send(Observation::unknown(node, error.into()));
         }
     }
     let mut first: Vec<_> = config.nodes.iter().map(|_| None).collect();
@@ -78,15 +74,23 @@ pub(crate) fn follow(config: &Config, key: &[u8]) -> (Vec<Seen>, Sight) {
         first[node] = Some(observation);
     }
     let first = first.into_iter().enumerate();
-    let first = first
-        .map(|(node, observation)| observation.unwrap_or_else(|| Seen::unknown(node, unread())));
+    let first = first.map(|(node, observation)| {
+        observation.unwrap_or_else(|| Observation::unknown(node, read_timeout_error()))
+    });
     (first.collect(), (sender, receiver))
 }
 
-impl Seen {
+impl Observation {
     fn unknown(node: usize, error: NodeError) -> Self {
         let state = KeyState::Unknown(error);
-        Self { node, master: None, state, unfit: None, tells: None, has_told: false }
+        Self {
+            node,
+            master: None,
+            state,
+            unfit: None,
+            sends_notifications: None,
+            was_notified: false,
+        }
     }
 }
 
@@ -95,7 +99,7 @@ struct Follower {
     config: Config,
     node: usize,
     key: Box<[u8]>,
-    sender: Sender<Seen>,
+    sender: Sender<Observation>,
 }
 
 impl Follower {
@@ -103,13 +107,13 @@ impl Follower {
     fn run(self) {
         let mut was_moved = false;
         while let Err(error) = self.follow() {
-            let is_moved = ServerError::told(&error) == Some(ServerError::Moved);
+            let is_moved = ServerError::from_node_error(&error) == Some(ServerError::Moved);
             // After a first redirection, look up the key's new owner without reporting an error.
             if !std::mem::replace(&mut was_moved, is_moved) && is_moved {
                 thread::sleep(READ_INTERVAL_MIN);
                 continue;
             }
-            if self.sender.send(Seen::unknown(self.node, error)).is_err() {
+            if self.sender.send(Observation::unknown(self.node, error)).is_err() {
                 return;
             }
             thread::sleep(POLL_INTERVAL);
@@ -121,18 +125,18 @@ impl Follower {
         let Self { config, key, .. } = self;
         let node = &config.nodes[self.node];
         let timeout = config.connect_timeout_of(node);
-        let (node, deadline) = (&*led(node, timeout)?, Instant::now() + timeout);
+        let (node, deadline) = (&*resolve_master(node, timeout)?, Instant::now() + timeout);
         let masters = masters(config, node, deadline)?;
         let master = masters.iter().find(|master| master.owns(key)).ok_or_else(unowned)?;
         let node = &*master.node;
         let credentials = credentials(node)?;
-        let handshake = greeting(node, config, nobodys_key(config)?);
+        let handshake = handshake_config(node, config, probe_key(config)?);
         // A watcher casts no votes, so it does not update the failover marker.
-        let handshake = Greeting { credentials, marker: None, ..handshake };
+        let handshake = HandshakeConfig { credentials, marker: None, ..handshake };
         let mut connection =
             BlockingConnection::open(node, master.adapt_handshake(handshake), deadline)?;
-        let tells =
-            connection.handshake().capabilities().tells && enable_tracking(&mut connection)?;
+        let tells = connection.handshake().capabilities().supports_tracking
+            && enable_tracking(&mut connection)?;
         let mut has_told = false;
         loop {
             let read_at = Instant::now();
@@ -149,7 +153,14 @@ impl Follower {
             let delay = if tells { self.recheck_delay(&state) } else { POLL_INTERVAL };
             let (master, unfit) = (node.master(), connection.handshake().unusable_reason());
             let (index, tells) = (self.node, Some(tells));
-            let observation = Seen { node: index, master, state, unfit, tells, has_told };
+            let observation = Observation {
+                node: index,
+                master,
+                state,
+                unfit,
+                sends_notifications: tells,
+                was_notified: has_told,
+            };
             if self.sender.send(observation).is_err() {
                 return Ok(());
             }
@@ -175,7 +186,7 @@ impl Follower {
 /// Turns on tracking of all reads on this connection. Returns `false` if the server refuses.
 fn enable_tracking(connection: &mut BlockingConnection) -> Result<bool, NodeError> {
     connection.send(|out| command(out, notification::TRACK_READS))?;
-    Ok(connection.reply(notification::tells)??)
+    Ok(connection.reply(notification::parse_tracking)??)
 }
 
 /// Reads the state of `key`. The inner error is a cluster redirection.
@@ -183,7 +194,7 @@ fn read_key(
     connection: &mut BlockingConnection,
     key: &[u8],
 ) -> Result<Result<KeyState, NodeError>, NodeError> {
-    connection.send(|out| key_query::ask(out, key))?;
+    connection.send(|out| key_query::encode(out, key))?;
     state(connection)
 }
 

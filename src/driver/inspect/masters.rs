@@ -13,17 +13,17 @@ use std::{
 use super::blocking::{BlockingConnection, basic_handshake, time_left};
 use crate::{
     config::{Address, Config, NodeConfig},
-    driver::{clusters::endpoint, connect::nobodys_key},
+    driver::{clusters::endpoint, connect::probe_key},
     error::{NodeError, ProtocolError},
     redlock::{
-        util::hash_slot::{is_in, name_in, slot_of, without},
+        util::hash_slot::{is_in, key_in_slots, slot_of, without},
         wire::{
             cluster::{
                 endpoint::{Endpoint, Redirection},
-                map::{QUESTION, Shard, shards},
+                map::{SLOTS_COMMAND, Shard, parse_shards},
                 probe::MIGRATING_SLOTS_MAX,
             },
-            handshake::Greeting,
+            handshake::HandshakeConfig,
             key_query,
             resp::encode::command,
             server_error::ServerError,
@@ -55,14 +55,16 @@ impl Master<'_> {
         let node = &self.node;
         let mut slots = self.slots.clone().unwrap_or_default();
         let deadline = Instant::now() + config.connect_timeout_of(node);
-        let handshake = basic_handshake(node, config)?.within(&[]);
+        let handshake = basic_handshake(node, config)?.for_slots(&[]);
         let mut connection = BlockingConnection::open(node, handshake, deadline)?;
-        let name = nobodys_key(config)?;
+        let name = probe_key(config)?;
         for _ in 0..MIGRATING_SLOTS_MAX {
-            let Some(key) = name_in(&slots, &name) else { break };
+            let Some(key) = key_in_slots(&slots, &name) else { break };
             connection.send(|out| command(out, &[b"GET", &key]))?;
-            let error = connection.reply(key_query::value)?.err();
-            if error.and_then(|error| ServerError::told(&error)) != Some(ServerError::Moved) {
+            let error = connection.reply(key_query::parse_value)?.err();
+            if error.and_then(|error| ServerError::from_node_error(&error))
+                != Some(ServerError::Moved)
+            {
                 return Ok(Self { node: node.clone(), slots: Some(slots) });
             }
             slots = without(&slots, slot_of(&key));
@@ -71,9 +73,9 @@ impl Master<'_> {
     }
 
     /// Adapts a node's handshake settings to this server, by moving their keys into its slots.
-    pub(super) fn adapt_handshake(&self, handshake: Greeting) -> Greeting {
+    pub(super) fn adapt_handshake(&self, handshake: HandshakeConfig) -> HandshakeConfig {
         match &self.slots {
-            Some(slots) => handshake.within(slots),
+            Some(slots) => handshake.for_slots(slots),
             None => handshake,
         }
     }
@@ -93,7 +95,7 @@ pub(super) fn masters<'a>(
     for (seed, others) in seeds.iter().zip((0..seeds.len()).rev()) {
         // Split the remaining time between the untried seeds and the later queries to the masters.
         let share = time_left(deadline) / u32::try_from(others + 2).unwrap_or(u32::MAX);
-        match map(config, &node.led_by(seed.clone()), Instant::now() + share) {
+        match map(config, &node.with_master(seed.clone()), Instant::now() + share) {
             Ok(shards) => return shards.into_iter().map(|shard| master(node, shard)).collect(),
             Err(error) => first = first.or(Some(error)),
         }
@@ -108,26 +110,26 @@ pub(super) fn seeds_as_masters(node: &NodeConfig) -> Vec<Master<'_>> {
         return Vec::new();
     };
     let master = |seed: &Address| Master {
-        node: Cow::Owned(node.led_by(seed.clone())),
+        node: Cow::Owned(node.with_master(seed.clone())),
         slots: Some(Vec::new()),
     };
     seeds.iter().map(master).collect()
 }
 
 fn master(node: &NodeConfig, Shard { master, slots }: Shard) -> Result<Master<'_>, NodeError> {
-    let address = Address::told(&master.host, master.port);
+    let address = Address::from_reported(&master.host, master.port);
     let address = address.ok_or(ProtocolError::UnexpectedReply)?;
-    Ok(Master { node: Cow::Owned(node.led_by(address)), slots: Some(slots) })
+    Ok(Master { node: Cow::Owned(node.with_master(address)), slots: Some(slots) })
 }
 
 /// Fetches the slot map from one server of a cluster.
 fn map(config: &Config, server: &NodeConfig, deadline: Instant) -> Result<Vec<Shard>, NodeError> {
-    let handshake = basic_handshake(server, config)?.within(&[]);
+    let handshake = basic_handshake(server, config)?.for_slots(&[]);
     let mut connection = BlockingConnection::open(server, handshake, deadline)?;
     connection.expect_slot_map();
-    connection.send(|out| command(out, QUESTION))?;
+    connection.send(|out| command(out, SLOTS_COMMAND))?;
     let by = endpoint(server.address()).ok_or(NodeError::Connecting)?;
-    let shards = connection.reply(|reply| shards(reply, &by))??;
+    let shards = connection.reply(|reply| parse_shards(reply, &by))??;
     match shards.is_empty() {
         true => Err(NodeError::Server("CLUSTERDOWN no master has any slot".into())),
         false => Ok(shards),
@@ -178,9 +180,10 @@ pub(super) fn follow_redirect(
     };
     let known: Vec<_> = masters.iter().filter_map(|it| endpoint(it.node.address())).collect();
     to.resolve(&by, known.iter())?;
-    let address = Address::told(&to.host, to.port).ok_or(ProtocolError::UnexpectedReply)?;
-    let node = master.node.led_by(address);
-    let handshake = basic_handshake(&node, config)?.within(&[]);
+    let address =
+        Address::from_reported(&to.host, to.port).ok_or(ProtocolError::UnexpectedReply)?;
+    let node = master.node.with_master(address);
+    let handshake = basic_handshake(&node, config)?.for_slots(&[]);
     let mut connection = BlockingConnection::open(&node, handshake, deadline)?;
     connection.send(|out| {
         for name in [&b"GET"[..], b"PTTL"] {
@@ -189,9 +192,9 @@ pub(super) fn follow_redirect(
         }
     })?;
     connection.reply(|_| ())?;
-    let value = connection.reply(key_query::value)??;
+    let value = connection.reply(key_query::parse_value)??;
     connection.reply(|_| ())?;
-    Ok(key_query::state(value, connection.reply(key_query::pttl)??))
+    Ok(key_query::state(value, connection.reply(key_query::parse_pttl)??))
 }
 
 /// Parses a cluster master's error as a redirection, and returns it with the master's endpoint.
@@ -203,5 +206,5 @@ pub(super) fn parse_redirect(
         return None;
     };
     let by = endpoint(master.node.address()).filter(|_| master.is_in_cluster())?;
-    Redirection::read(text.as_bytes(), &by).map(|redirection| (by, redirection))
+    Redirection::parse(text.as_bytes(), &by).map(|redirection| (by, redirection))
 }

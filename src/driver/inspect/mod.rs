@@ -20,18 +20,17 @@ use self::{
     blocking::{BlockingConnection, basic_handshake, time_left},
     masters::{Master, follow_redirect, masters, on_each_master, unowned},
 };
-use super::{connect::nobodys_key, files::unread, sentinels::led};
+use super::{connect::probe_key, files::read_timeout_error, sentinels::resolve_master};
 use crate::{
     config::{Config, NodeConfig},
     error::NodeError,
-    redlock::wire::{handshake::Greeting, key_query, server_error::ServerError},
+    redlock::wire::{handshake::HandshakeConfig, key_query, server_error::ServerError},
     types::key_state::KeyState,
 };
 
 /// The state of one key on one node.
 #[derive(Clone, Debug)]
-// @rename KeyStatus
-pub(crate) struct Answer {
+pub(crate) struct KeyStatus {
     /// The content of the key, or the error that prevented reading it.
     pub(crate) state: KeyState,
     /// The reason why the node cannot vote although it replied, if any.
@@ -43,10 +42,10 @@ pub(crate) struct Answer {
 /// Reads `keys` on all nodes concurrently, allowing each node its connect timeout in total.
 ///
 /// The result is indexed by node and then by key.
-pub(crate) fn inspect(config: &Config, keys: Vec<Box<[u8]>>) -> Vec<Vec<Answer>> {
+pub(crate) fn inspect(config: &Config, keys: Vec<Box<[u8]>>) -> Vec<Vec<KeyStatus>> {
     let (started, count) = (Instant::now(), keys.len());
     // If no random key can be generated, the permission probes are skipped.
-    let probe_key = nobodys_key(config).ok();
+    let probe_key = probe_key(config).ok();
     let answers = on_each_node(config, config.connect_timeout() + GRACE, move |config, node| {
         let deadline = started + config.connect_timeout_of(node);
         let masters = masters(config, node, deadline)?;
@@ -54,7 +53,7 @@ pub(crate) fn inspect(config: &Config, keys: Vec<Box<[u8]>>) -> Vec<Vec<Answer>>
             let own: Vec<&[u8]> =
                 keys.iter().map(|key| &**key).filter(|key| master.owns(key)).collect();
             let read = || read_keys(config, (master, &masters), &own, probe_key.clone(), deadline);
-            let failed = |error| vec![Answer::unknown(error, master.node.master()); own.len()];
+            let failed = |error| vec![KeyStatus::unknown(error, master.node.master()); own.len()];
             if own.is_empty() { Vec::new() } else { read().unwrap_or_else(failed) }
         };
         let mut answers: Vec<_> =
@@ -63,15 +62,15 @@ pub(crate) fn inspect(config: &Config, keys: Vec<Box<[u8]>>) -> Vec<Vec<Answer>>
             let owner = masters.iter().position(|master| master.owns(key));
             owner
                 .and_then(|owner| answers[owner].next())
-                .unwrap_or_else(|| Answer::unknown(unowned(), None))
+                .unwrap_or_else(|| KeyStatus::unknown(unowned(), None))
         };
         Ok(keys.iter().map(|key| next(key)).collect())
     });
-    let failed = |error| vec![Answer::unknown(error, None); count];
+    let failed = |error| vec![KeyStatus::unknown(error, None); count];
     answers.into_iter().map(|answers| answers.unwrap_or_else(failed)).collect()
 }
 
-impl Answer {
+impl KeyStatus {
     fn unknown(error: NodeError, master: Option<Box<str>>) -> Self {
         Self { state: KeyState::Unknown(error), unfit: None, master }
     }
@@ -84,21 +83,21 @@ fn read_keys(
     keys: &[&[u8]],
     probe_key: Option<Box<[u8]>>,
     deadline: Instant,
-) -> Result<Vec<Answer>, NodeError> {
+) -> Result<Vec<KeyStatus>, NodeError> {
     let node = &*master.node;
-    let handshake = Greeting { nobodys_key: probe_key, ..basic_handshake(node, config)? };
+    let handshake = HandshakeConfig { probe_key, ..basic_handshake(node, config)? };
     let mut connection =
         BlockingConnection::open(node, master.adapt_handshake(handshake), deadline)?;
     let states = states(&mut connection, keys)?;
     let answer = |(state, key): (Result<_, _>, &&[u8])| {
         let follow = |error| follow_redirect(config, (master, masters), key, error, deadline);
         match state.or_else(follow) {
-            Ok(state) => Answer {
+            Ok(state) => KeyStatus {
                 state,
                 unfit: connection.handshake().unusable_reason(),
                 master: node.master(),
             },
-            Err(error) => Answer::unknown(error, node.master()),
+            Err(error) => KeyStatus::unknown(error, node.master()),
         }
     };
     Ok(states.into_iter().zip(keys).map(answer).collect())
@@ -115,7 +114,7 @@ fn on_each_node<T: Send + 'static>(
     query: impl Fn(&Config, &NodeConfig) -> Result<T, NodeError> + Send + Sync + 'static,
 ) -> Vec<Result<T, NodeError>> {
     let deadline = Instant::now() + timeout;
-    let mut results: Vec<_> = config.nodes.iter().map(|_| Err(unread())).collect();
+    let mut results: Vec<_> = config.nodes.iter().map(|_| Err(read_timeout_error())).collect();
     let (answers, receiver) = channel();
     let shared = Arc::new((config.clone(), query));
     let mut started = Vec::new();
@@ -129,7 +128,7 @@ fn on_each_node<T: Send + 'static>(
         let run = move || {
             let (config, query) = &*shared;
             let node = &config.nodes[index];
-            let node = led(node, config.connect_timeout_of(node));
+            let node = resolve_master(node, config.connect_timeout_of(node));
             let answer = node.and_then(|node| query(config, &node));
             drop(running);
             // Sending fails only if the caller has stopped waiting.
@@ -176,7 +175,7 @@ fn states(
 ) -> Result<Vec<Result<KeyState, NodeError>>, NodeError> {
     let mut states = Vec::new();
     for keys in keys.chunks(KEYS_PER_BATCH) {
-        connection.send(|out| keys.iter().for_each(|key| key_query::ask(out, key)))?;
+        connection.send(|out| keys.iter().for_each(|key| key_query::encode(out, key)))?;
         for _ in keys {
             states.push(state(connection)?);
         }
@@ -188,12 +187,14 @@ fn states(
 fn state(connection: &mut BlockingConnection) -> Result<Result<KeyState, NodeError>, NodeError> {
     fn split<T>(reply: Result<T, NodeError>) -> Result<Result<T, NodeError>, NodeError> {
         match reply {
-            Err(error) if ServerError::told(&error) != Some(ServerError::Moved) => Err(error),
+            Err(error) if ServerError::from_node_error(&error) != Some(ServerError::Moved) => {
+                Err(error)
+            }
             reply => Ok(reply),
         }
     }
-    let value = split(connection.reply(key_query::value)?)?;
-    let pttl = split(connection.reply(key_query::pttl)?)?;
+    let value = split(connection.reply(key_query::parse_value)?)?;
+    let pttl = split(connection.reply(key_query::parse_pttl)?)?;
     Ok(value.and_then(|value| Ok(key_query::state(value, pttl?))))
 }
 

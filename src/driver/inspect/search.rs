@@ -87,14 +87,14 @@ fn search_page(
     prefix: &[u8],
     (found, partial_error): &mut Found,
 ) -> Result<Option<Box<[u8]>>, NodeError> {
-    connection.send(|out| key_search::ask_names(out, cursor, prefix))?;
-    let Page { names, next } = connection.reply(key_search::page)??;
-    connection.send(|out| names.iter().for_each(|name| key_search::ask_start(out, name)))?;
+    connection.send(|out| key_search::encode_scan(out, cursor, prefix))?;
+    let Page { names, next } = connection.reply(key_search::parse_page)??;
+    connection.send(|out| names.iter().for_each(|name| key_search::encode_peek(out, name)))?;
     for name in names {
         match connection.reply(key_search::is_lock)? {
             Ok(true) => drop(found.insert(name)),
             Ok(false) => {}
-            Err(error) if ServerError::told(&error) == Some(ServerError::Moved) => {
+            Err(error) if ServerError::from_node_error(&error) == Some(ServerError::Moved) => {
                 *partial_error = Some(incomplete("keys were moved while it was searched".into()));
             }
             Err(error) => return Err(error),

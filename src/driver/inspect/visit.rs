@@ -18,16 +18,16 @@ use crate::{
     config::{Address, Config, Host, NodeConfig},
     driver::{
         clock,
-        connect::{greeting, nobodys_key},
+        connect::{handshake_config, probe_key},
         files::credentials,
         resolve::resolve_within,
     },
     error::NodeError,
     redlock::{
-        rules::restart::{LEFT_WITHIN, Restarts},
+        rules::restart::{Restarts, STALE_MASTER_WINDOW},
         wire::{
             acl::Permission,
-            handshake::{Greeting, Handshake, Identity},
+            handshake::{Handshake, HandshakeConfig, Identity},
             node_query,
             server_error::ServerError,
         },
@@ -89,11 +89,11 @@ fn reports(
 fn examine(config: &Config, master: &Master<'_>, report: &mut NodeReport) -> Result<(), NodeError> {
     let node = &*master.node;
     let unread = |error: NodeError| NodeError::Auth(error.to_string().into());
-    let settings = greeting(node, config, nobodys_key(config)?);
+    let settings = handshake_config(node, config, probe_key(config)?);
     let credentials = credentials(node).map_err(unread)?;
-    let settings = master.adapt_handshake(Greeting { credentials, ..settings });
-    let key = settings.nobodys_key.clone();
-    let follows_redirects = settings.is_part;
+    let settings = master.adapt_handshake(HandshakeConfig { credentials, ..settings });
+    let key = settings.probe_key.clone();
+    let follows_redirects = settings.is_cluster_member;
     let mut handshake = Handshake::new(settings);
     handshake.set_tenure(node.tenure);
     let mut connection = BlockingConnection::new(handshake);
@@ -109,7 +109,8 @@ fn examine(config: &Config, master: &Master<'_>, report: &mut NodeReport) -> Res
     identify(report, &connection.handshake().capabilities().identity, config);
     connected?;
     report.reached = Reached::Server;
-    report.tells = config.tracking.then_some(connection.handshake().capabilities().tells);
+    report.tells =
+        config.tracking.then_some(connection.handshake().capabilities().supports_tracking);
     // Without a probe key in the master's slots there is nothing to lock.
     key.map_or(Ok(()), |key| {
         lock(&mut connection, &key, &config.key_prefix, follows_redirects, report)
@@ -136,14 +137,14 @@ fn query_server(
     report.reached = Reached::Channel;
     let mut commands = BytesMut::new();
     let logs_in = connection.handshake().encode_login(&mut commands);
-    node_query::ask(&mut commands);
+    node_query::encode(&mut commands);
     connection.send(|out| out.extend_from_slice(&commands))?;
     if logs_in {
         connection.reply(|_| ())?;
     }
-    connection.reply(|reply| node_query::info(reply, report))?;
+    connection.reply(|reply| node_query::record_info(reply, report))?;
     report.reached = Reached::Server;
-    connection.reply(|reply| node_query::appendfsync(reply, report))?;
+    connection.reply(|reply| node_query::record_appendfsync(reply, report))?;
     measure(connection, report);
     Ok(())
 }
@@ -156,9 +157,10 @@ fn identify(report: &mut NodeReport, identity: &Identity, config: &Config) {
     report.run_ids.dedup();
     let now = clock::now();
     let mut restarts = Restarts::new(config.restart_guard, now);
-    restarts.connected(now, identity);
-    let left_within = if restarts.fails_over() { LEFT_WITHIN } else { Duration::ZERO };
-    report.stays_away = restarts.stays_away(now, config.longest() + left_within);
+    restarts.record_handshake(now, identity);
+    let left_within = if restarts.fails_over() { STALE_MASTER_WINDOW } else { Duration::ZERO };
+    report.stays_away =
+        restarts.quarantine_remaining(now, config.max_lock_lifetime() + left_within);
 }
 
 /// Takes a test lock on `key` and probes the other permissions that locks need.
@@ -169,8 +171,8 @@ fn lock(
     follows_redirects: bool,
     report: &mut NodeReport,
 ) -> Result<(), NodeError> {
-    connection.send(|out| node_query::lock(out, key))?;
-    let locked = connection.reply(node_query::tried)?;
+    connection.send(|out| node_query::encode_test_lock(out, key))?;
+    let locked = connection.reply(node_query::parse_probe)?;
     // If the write succeeded, a later key denial means that read access is missing.
     let lacks = if locked.is_ok() { "%R~" } else { "~" };
     let keys = format!("{lacks}{}*", prefix.escape_ascii());
@@ -178,14 +180,16 @@ fn lock(
     let permissions = connection
         .send(|out| node_query::probe_permissions(out, key, prefix, report, follows_redirects))?;
     for permission in permissions {
-        let Ok(tried) = connection.reply(node_query::tried) else {
+        let Ok(tried) = connection.reply(node_query::parse_probe) else {
             break; // A proxy may not know the command, and plain locks work without it.
         };
         node_query::record_probe(report, permission, (prefix, &keys), &tried);
     }
     match locked {
         // The ACL may deny the test key and still allow the keys of real locks.
-        Err(error) if ServerError::told(&error) == Some(ServerError::KeyDenied) => Ok(()),
+        Err(error) if ServerError::from_node_error(&error) == Some(ServerError::KeyDenied) => {
+            Ok(())
+        }
         locked => locked,
     }
 }
@@ -195,8 +199,8 @@ fn lock(
 fn measure(connection: &mut BlockingConnection, report: &mut NodeReport) {
     let mut trip = || {
         let (sent_at, started) = (SystemTime::now(), Instant::now());
-        connection.send(node_query::ask_time)?;
-        let time = connection.reply(node_query::time)?;
+        connection.send(node_query::encode_time)?;
+        let time = connection.reply(node_query::parse_time)?;
         Ok::<_, NodeError>((started.elapsed(), sent_at, time))
     };
     let mut trips: Vec<_> = (0..ROUND_TRIPS).map_while(|_| trip().ok()).collect();

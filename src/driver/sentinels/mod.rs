@@ -24,9 +24,9 @@ use crate::{
     config::{Address, NodeConfig},
     error::{NodeError, ProtocolError},
     redlock::{
-        rules::{master::Words, restart::LEFT_WITHIN},
+        rules::{master::MasterReports, restart::STALE_MASTER_WINDOW},
         util::nodes::NodeId,
-        wire::failover::sentinel::{Details, Place as HostPort, Sentinel, Word},
+        wire::failover::sentinel::{Details, HostPort, Sentinel, SentinelMessage},
     },
     types::time::Time,
 };
@@ -58,14 +58,16 @@ pub(super) fn start_monitor(
 
 /// Returns the configuration of `node` with its current master's address, blocking for at most
 /// `timeout` to query the sentinels. A node without sentinels is returned unchanged.
-// @rename resolve_master
-pub(super) fn led(node: &NodeConfig, timeout: Duration) -> Result<Cow<'_, NodeConfig>, NodeError> {
+pub(super) fn resolve_master(
+    node: &NodeConfig,
+    timeout: Duration,
+) -> Result<Cow<'_, NodeConfig>, NodeError> {
     let until = clock::now().after(timeout);
     let Some(master_state) = start_monitor(node, timeout)? else {
         return Ok(Cow::Borrowed(node));
     };
     let master = master_state.wait(until)?;
-    let mut node = node.led_by(master.address);
+    let mut node = node.with_master(master.address);
     node.tenure = master.tenure;
     Ok(Cow::Owned(node))
 }
@@ -90,7 +92,7 @@ struct SentinelMonitor {
     service: Box<str>,
     network: Network,
     peers: Vec<Peer>,
-    reports: Words<Address>,
+    reports: MasterReports<Address>,
     /// Time that each sentinel has to accept a connection and reply.
     timeout: Duration,
     /// Time of the next round of queries.
@@ -143,7 +145,7 @@ impl SentinelMonitor {
             service: service.into(),
             network: Network::new(ids.clone().zip(links), timeout)?,
             peers: sentinels.iter().zip(ids).map(peer).collect(),
-            reports: Words::of(sentinels.len()),
+            reports: MasterReports::new(sentinels.len()),
             timeout,
             next_at: clock::now(),
         })
@@ -209,7 +211,7 @@ impl SentinelMonitor {
             IoEvent::Connected(node) => {
                 let peer = &mut self.peers[node.index()];
                 peer.is_connected = true;
-                peer.sentinel.greet();
+                peer.sentinel.start_handshake();
                 peer.query(now);
             }
             IoEvent::Input(node, len) => {
@@ -225,20 +227,20 @@ impl SentinelMonitor {
     fn handle_input(&mut self, now: Time, node: NodeId, len: usize) -> Result<(), NodeError> {
         let peer = &mut self.peers[node.index()];
         peer.sentinel.feed(self.network.input(len))?;
-        while let Some(message) = peer.sentinel.hear()? {
+        while let Some(message) = peer.sentinel.next_message()? {
             match message {
-                Word::Master { master, asked_at } => {
+                SentinelMessage::Master { master, requested_at: asked_at } => {
                     let address = |(host, port): HostPort| {
-                        Address::told(&host, port).ok_or(ProtocolError::UnexpectedReply)
+                        Address::from_reported(&host, port).ok_or(ProtocolError::UnexpectedReply)
                     };
                     let details = peer.sentinel.details();
                     let tenure = master.as_ref().map_or(Duration::ZERO, |it| details.tenure_of(it));
                     peer.details = master.is_some().then(|| details.clone());
                     let master = master.map(address).transpose()?;
-                    self.reports.heard(node.index(), master, asked_at, tenure);
+                    self.reports.record(node.index(), master, asked_at, tenure);
                     (peer.deadline, peer.error) = (None, None);
                 }
-                Word::Switched => self.next_at = now,
+                SentinelMessage::Switched => self.next_at = now,
             }
         }
         Ok(())
@@ -257,9 +259,13 @@ impl SentinelMonitor {
     /// or an error if there is no such majority. Returns `None` while outstanding replies could
     /// still decide.
     fn verdict(&self, now: Time) -> Option<Result<(&Address, Time, Duration), NodeError>> {
-        let master = self.reports.master(LEFT_WITHIN).filter(|(_, until)| now < *until);
+        let master = self.reports.master(STALE_MASTER_WINDOW).filter(|(_, until)| now < *until);
         if let Some((master, until)) = master {
-            return Some(Ok((master, until, self.reports.tenure(master, now, LEFT_WITHIN))));
+            return Some(Ok((
+                master,
+                until,
+                self.reports.tenure(master, now, STALE_MASTER_WINDOW),
+            )));
         }
         let open = self.peers.iter().filter(|peer| peer.deadline.is_some()).count();
         let replied = self.peers.iter().filter(|peer| peer.has_replied()).count();
@@ -287,7 +293,7 @@ impl Peer {
     /// Requests the details first, so that they are current when the master's address arrives.
     fn query(&mut self, now: Time) {
         self.sentinel.request_details();
-        self.sentinel.ask(now);
+        self.sentinel.request_master(now);
     }
 
     fn has_replied(&self) -> bool {

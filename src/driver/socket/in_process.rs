@@ -17,15 +17,13 @@ use mio::{Interest, Registry, Token, event::Source, net};
 
 /// A callback that accepts a connection to an in-process node. It receives the buffer for replies
 /// and returns the handler for the client's bytes.
-pub(crate) type Connect = Box<dyn FnMut(Arc<Answers>) -> Hear + Send>;
+pub(crate) type Connect = Box<dyn FnMut(Arc<ReplyBuffer>) -> InputHandler + Send>;
 
 /// A callback that receives the bytes a client writes to an in-process node.
-// @rename InputHandler
-pub(crate) type Hear = Box<dyn FnMut(&[u8]) + Send>;
+pub(crate) type InputHandler = Box<dyn FnMut(&[u8]) + Send>;
 
 /// Registers an in-process node under `path`.
-// @rename register
-pub(crate) fn put(path: PathBuf, connect: Connect) {
+pub(crate) fn register(path: PathBuf, connect: Connect) {
     lock(&NODES).insert(path, connect);
 }
 
@@ -38,13 +36,12 @@ static NODES: Mutex<BTreeMap<PathBuf, Connect>> = Mutex::new(BTreeMap::new());
 
 /// The bytes that an in-process node has sent on one connection and the client has not read yet.
 #[derive(Debug)]
-// @rename ReplyBuffer
-pub(crate) struct Answers {
+pub(crate) struct ReplyBuffer {
     bytes: Mutex<Vec<u8>>,
     wakeup: net::UnixStream,
 }
 
-impl Answers {
+impl ReplyBuffer {
     /// Appends the reply to a command that the client is currently writing. The client checks for
     /// it without being woken.
     pub(crate) fn add(&self, bytes: &[u8]) {
@@ -52,8 +49,7 @@ impl Answers {
     }
 
     /// Appends a push message and wakes the client's event loop.
-    // @rename add_push
-    pub(crate) fn add_unasked(&self, bytes: &[u8]) {
+    pub(crate) fn add_push(&self, bytes: &[u8]) {
         self.add(bytes);
         // This fails only if wakeups are already pending or the client has disconnected.
         let _ = (&self.wakeup).write(&[0]);
@@ -72,7 +68,7 @@ impl Answers {
 /// socket if there is none.
 pub(super) struct UnixStream {
     stream: net::UnixStream,
-    in_process: Option<(Arc<Answers>, Hear)>,
+    in_process: Option<(Arc<ReplyBuffer>, InputHandler)>,
 }
 
 impl UnixStream {
@@ -82,7 +78,7 @@ impl UnixStream {
             return Ok(Self { stream: net::UnixStream::connect(path)?, in_process: None });
         };
         let (stream, wakeup) = net::UnixStream::pair()?;
-        let replies = Arc::new(Answers { bytes: Mutex::default(), wakeup });
+        let replies = Arc::new(ReplyBuffer { bytes: Mutex::default(), wakeup });
         let handler = connect(replies.clone());
         Ok(Self { stream, in_process: Some((replies, handler)) })
     }

@@ -138,7 +138,7 @@ fn load(tls: &Tls) -> Result<Arc<ClientConfig>, String> {
 
 fn build(tls: &Tls) -> Result<ClientConfig, String> {
     let provider = provider().ok_or(NO_PROVIDER)?;
-    let versions = if tls.is_modern { &[&TLS13] } else { ALL_VERSIONS };
+    let versions = if tls.only_tls13 { &[&TLS13] } else { ALL_VERSIONS };
     let builder = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(versions)
         .map_err(|error| error.to_string())?;

@@ -3,7 +3,7 @@
 use std::{io, time::Duration};
 
 use super::{
-    Cluster, Event, Stage, Wish, id_of,
+    Cluster, Event, IoAction, Stage, id_of,
     ids::ServerId,
     server::{Purpose, Server},
 };
@@ -13,8 +13,8 @@ use crate::{
         connection::State,
         wire::{
             cluster::endpoint::Endpoint,
-            compare_commands::Comparing,
-            handshake::{Greeting, Handshake},
+            compare_commands::CompareDeleteSupport,
+            handshake::{Handshake, HandshakeConfig},
         },
     },
     types::time::Time,
@@ -72,8 +72,11 @@ impl Cluster {
         let existing = known.or_else(|| self.servers().position(is_free));
         let index = existing.unwrap_or(self.servers.len());
         if known.is_none() {
-            let config =
-                Greeting { nobodys_key: None, marker: None, ..self.settings.greeting.clone() };
+            let config = HandshakeConfig {
+                probe_key: None,
+                marker: None,
+                ..self.settings.handshake.clone()
+            };
             let server = Server::new(endpoint.clone(), Handshake::new(config));
             match self.servers.get_mut(index) {
                 Some(unused) => {
@@ -95,7 +98,7 @@ impl Cluster {
         let server = &mut self.servers[id.index()];
         if server.is_disconnected() {
             server.connection.start_connecting(now);
-            self.actions.push_back(Wish::Open(id, server.endpoint.clone()));
+            self.actions.push_back(IoAction::Open(id, server.endpoint.clone()));
             self.is_timer_stale = true;
         }
     }
@@ -124,7 +127,7 @@ impl Cluster {
         self.is_timer_stale = true;
         let server = &mut self.servers[id.index()];
         let is_in_doubt = server.failed(now, error);
-        self.actions.push_back(Wish::Close(id));
+        self.actions.push_back(IoAction::Close(id));
         match self.stage {
             Stage::Closed => {}
             Stage::Discovering { .. } => self.try_next_seed(now),
@@ -153,8 +156,7 @@ impl Cluster {
 
     /// Returns a timeout error that names the servers still connecting, or `None` if there are
     /// none.
-    // @rename timeout_reason
-    pub fn silence(&self) -> Option<NodeError> {
+    pub fn timeout_reason(&self) -> Option<NodeError> {
         let silent = self.servers.iter().filter(|server| server.connecting_since().is_some());
         let names: Vec<_> = silent.map(|server| server.endpoint.to_string()).collect();
         let text = format!("no answer in time from {}", names.join(", "));
@@ -218,10 +220,10 @@ impl Cluster {
         for server in masters().filter(|server| server.is_ready()) {
             let other = server.connection.capabilities();
             capabilities.identity.evicts |= other.identity.evicts;
-            capabilities.tells &= other.tells;
+            capabilities.supports_tracking &= other.supports_tracking;
             capabilities.denied.merge(&other.denied);
-            if capabilities.comparing != other.comparing {
-                capabilities.comparing = Comparing::default();
+            if capabilities.compare_delete_support != other.compare_delete_support {
+                capabilities.compare_delete_support = CompareDeleteSupport::default();
             }
         }
         self.stage = Stage::Open;
@@ -295,7 +297,7 @@ impl Cluster {
                 && !server.has_master_handshake
                 && server.is_idle()
             {
-                server.start_handshake(now, &self.settings.greeting);
+                server.start_handshake(now, &self.settings.handshake);
                 self.is_timer_stale = true;
             }
             self.send_probe(now, id);

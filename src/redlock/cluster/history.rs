@@ -100,7 +100,7 @@ impl History {
                 let has_changed = known.is_some() || self.is_replacement;
                 let is_renamed = known.as_ref().is_some_and(|(run, _)| marker.is_renamed_from(run));
                 self.restarts += u64::from(has_changed && !is_renamed);
-                self.failover = (marker.is_heir || has_changed).then_some(since);
+                self.failover = (marker.is_successor || has_changed).then_some(since);
             }
         }
         self.run = Some((marker.run, since));

@@ -4,7 +4,7 @@
 use std::{ops::RangeInclusive, time::Duration};
 
 use super::{
-    Cluster, Stage, Wish,
+    Cluster, IoAction, Stage,
     commands::Status,
     id_of,
     ids::{ServerId, Witness},
@@ -148,7 +148,7 @@ impl Cluster {
             return;
         }
         server.slots = slots.into();
-        server.probe.set_slots(slots, self.settings.greeting.marker.as_deref());
+        server.probe.set_slots(slots, self.settings.handshake.marker.as_deref());
         if slots.is_empty() {
             (server.has_master_handshake, server.witnessed_at) = (false, None);
             server.history.forget_record();
@@ -175,7 +175,7 @@ impl Cluster {
             let is_unused = !server.is_master() && !self.commands.involves(id_of(index));
             if is_unused && !server.is_disconnected() && can_close {
                 server.reset(now);
-                self.actions.push_back(Wish::Close(id_of(index)));
+                self.actions.push_back(IoAction::Close(id_of(index)));
             }
         }
     }

@@ -43,10 +43,10 @@ use crate::{
     error::{NodeError, ProtocolError},
     redlock::{
         connection::{Input, State},
-        rules::quarantine::Forgotten,
+        rules::quarantine::QuarantinePolicy,
         wire::{
-            cluster::{map::shards, probe::Step},
-            handshake::{Greeting, Progress, Traits},
+            cluster::{map::parse_shards, probe::Step},
+            handshake::{HandshakeConfig, NodeCapabilities, Progress},
         },
     },
     types::time::Time,
@@ -58,13 +58,11 @@ pub struct Settings {
     /// The servers from which the first slot map is requested.
     pub seeds: Vec<Endpoint>,
     /// The handshake settings for every server. Their keys get a hash tag for each master's slots.
-    // @rename handshake
-    pub greeting: Greeting,
+    pub handshake: HandshakeConfig,
     pub restart_guard: RestartGuard,
     pub connect_timeout: Duration,
     /// How long a command may wait for a connection, or its reply for a verdict.
-    // @rename node_timeout
-    pub patience: Duration,
+    pub node_timeout: Duration,
 }
 
 /// The router for one node that is a Redis Cluster.
@@ -92,12 +90,12 @@ pub struct Cluster {
     /// The session's latest `CLIENT TRACKING` command, which is replayed on new connections.
     tracking: Vec<u8>,
     /// The parameters for the length of a quarantine, as passed to the last `write`.
-    quarantine_policy: Forgotten,
+    quarantine_policy: QuarantinePolicy,
     /// Number of restarts observed on servers whose entries have since been reused.
     restarts: u64,
     /// The latest failover that this client has read from any marker.
     latest_failover: Option<Moment>,
-    actions: VecDeque<Wish>,
+    actions: VecDeque<IoAction>,
     event: Option<Event>,
     /// Replies and push messages that the session has yet to read.
     replies: BytesMut,
@@ -123,8 +121,7 @@ enum Stage {
 
 /// An I/O operation that the router needs the driver to perform.
 #[derive(Clone, Debug, Eq, PartialEq)]
-// @rename IoAction
-pub enum Wish {
+pub enum IoAction {
     /// Close the connection to this server, if there is one.
     Close(ServerId),
     /// Connect to this server at the given endpoint.
@@ -136,7 +133,7 @@ pub enum Wish {
 pub enum Event {
     /// The cluster accepts commands. The capabilities are those common to the connected masters,
     /// and the identity is that of the owner of slot 0 if it is connected.
-    Ready(Box<Traits>),
+    Ready(Box<NodeCapabilities>),
     /// All connections were closed because of this error.
     Ended(NodeError),
 }
@@ -157,7 +154,7 @@ impl Cluster {
             commands: Commands::default(),
             prefix: None,
             tracking: Vec::new(),
-            quarantine_policy: Forgotten::default(),
+            quarantine_policy: QuarantinePolicy::default(),
             restarts: 0,
             latest_failover: None,
             actions: VecDeque::new(),
@@ -170,7 +167,7 @@ impl Cluster {
 
     /// Sets the credentials for all later handshakes with the cluster's servers.
     pub fn set_credentials(&mut self, credentials: &Credentials) {
-        self.settings.greeting.credentials = credentials.clone();
+        self.settings.handshake.credentials = credentials.clone();
         for server in &mut self.servers {
             server.connection.handshake_mut().set_credentials(credentials.clone());
         }
@@ -194,7 +191,7 @@ impl Cluster {
         for index in 0..self.servers.len() {
             if !self.servers[index].is_disconnected() {
                 self.servers[index].reset(now);
-                self.actions.push_back(Wish::Close(id_of(index)));
+                self.actions.push_back(IoAction::Close(id_of(index)));
             }
         }
         self.stage = Stage::Closed;
@@ -210,7 +207,7 @@ impl Cluster {
     /// router is not open or a server has a backlog.
     ///
     /// `quarantine_policy` determines how long a server that may have lost locks is quarantined.
-    pub fn write(&mut self, now: Time, bytes: &[u8], quarantine_policy: Forgotten) -> usize {
+    pub fn write(&mut self, now: Time, bytes: &[u8], quarantine_policy: QuarantinePolicy) -> usize {
         if self.stage != Stage::Open || self.is_full() {
             return 0;
         }
@@ -224,20 +221,17 @@ impl Cluster {
     }
 
     /// Returns the replies for the session since the last [`clear_replies`](Self::clear_replies).
-    // @rename replies
-    pub fn answers(&self) -> &[u8] {
+    pub fn replies(&self) -> &[u8] {
         &self.replies
     }
 
     /// Discards the buffered replies after the session has read them.
-    // @rename clear_replies
-    pub fn heard(&mut self) {
+    pub fn clear_replies(&mut self) {
         self.replies.clear();
     }
 
     /// Returns `true` if there are replies or an event for the session.
-    // @rename has_output
-    pub fn has_told(&self) -> bool {
+    pub fn has_output(&self) -> bool {
         !self.replies.is_empty() || self.event.is_some()
     }
 
@@ -257,8 +251,7 @@ impl Cluster {
     }
 
     /// Takes the next I/O action. The driver must perform the actions in order.
-    // @rename poll_action
-    pub fn poll_wish(&mut self) -> Option<Wish> {
+    pub fn poll_action(&mut self) -> Option<IoAction> {
         self.actions.pop_front()
     }
 
@@ -290,7 +283,7 @@ impl Cluster {
     pub fn handle_connected(&mut self, server: ServerId) {
         let server = &mut self.servers[server.index()];
         if let State::Connecting { since } = server.connection.state() {
-            server.start_handshake(since, &self.settings.greeting);
+            server.start_handshake(since, &self.settings.handshake);
         }
     }
 
@@ -350,7 +343,7 @@ impl Cluster {
                     }
                 }
                 Purpose::Map(requested_at) => {
-                    let shards = shards(reply, &server.endpoint);
+                    let shards = parse_shards(reply, &server.endpoint);
                     server.complete_oldest(now);
                     self.apply_map(now, Witness { by: id, requested_at }, shards)?;
                 }

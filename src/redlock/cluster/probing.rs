@@ -106,7 +106,7 @@ impl Cluster {
         server.probe.last = None;
         if findings.was_redirected {
             server.probe.migrating.extend(slot);
-            server.probe.choose_keys(&server.slots, self.settings.greeting.marker.as_deref());
+            server.probe.choose_keys(&server.slots, self.settings.handshake.marker.as_deref());
             return Ok(());
         }
         server.probe.stores_record |= findings.record.is_none();

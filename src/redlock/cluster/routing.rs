@@ -22,8 +22,8 @@ use crate::{
                 endpoint::{Endpoint, Redirection},
                 router_error,
             },
-            resp::decode::{Kind, Reply},
-            server_error::unwrapped,
+            resp::decode::{Reply, ReplyKind},
+            server_error::strip_script_wrapper,
         },
     },
     types::time::Time,
@@ -41,14 +41,20 @@ pub(super) enum Answer {
 impl Answer {
     /// Classifies a reply from the server `by`. An error gets the server's endpoint appended.
     pub(super) fn read(reply: Reply<'_>, by: &Endpoint) -> Self {
-        let (Kind::Error(text) | Kind::BulkError(text)) = reply.kind() else {
+        let (ReplyKind::Error(text) | ReplyKind::BulkError(text)) = reply.kind() else {
             return Self::Reply(SmallVec::from_slice(reply.raw()));
         };
-        if let Some(redirection) = Redirection::read(text, by) {
+        if let Some(redirection) = Redirection::parse(text, by) {
             return Self::Redirected(redirection);
         }
         let by = format!(" [{by}]\r\n");
-        Self::Reply([b"-", unwrapped(text), by.as_bytes()].into_iter().flatten().copied().collect())
+        Self::Reply(
+            [b"-", strip_script_wrapper(text), by.as_bytes()]
+                .into_iter()
+                .flatten()
+                .copied()
+                .collect(),
+        )
     }
 }
 
@@ -161,7 +167,7 @@ impl Cluster {
         id: ServerId,
         effect: Effect,
     ) -> Result<(), (Option<Time>, NodeError)> {
-        let node_timeout = self.settings.patience;
+        let node_timeout = self.settings.node_timeout;
         let Server { ref connection, disconnected_at, has_master_handshake, is_stalled, .. } =
             self.servers[id.index()];
         match connection.state() {
@@ -210,7 +216,7 @@ impl Cluster {
     /// Answers a command with an error that marks it as not executed, so that it is safe to retry.
     pub(super) fn not_sent(&mut self, now: Time, number: CommandNumber, reason: &NodeError) {
         let mut reply = BytesMut::new();
-        router_error::not_sent(&mut reply, reason);
+        router_error::encode_not_sent(&mut reply, reason);
         self.settle(now, number, &reply);
     }
 }
@@ -263,7 +269,7 @@ impl Cluster {
     /// not count.
     pub(super) fn reject(&mut self, now: Time, number: CommandNumber, reason: &NodeError) {
         let mut reply = BytesMut::new();
-        router_error::done(&mut reply, reason);
+        router_error::encode_sent(&mut reply, reason);
         self.settle(now, number, &reply);
     }
 

@@ -13,14 +13,14 @@ use crate::{
     error::NodeError,
     redlock::{
         connection::{Connection, Pending, State},
-        util::hash_slot::name_in,
+        util::hash_slot::key_in_slots,
         wire::{
             cluster::{
                 endpoint::Endpoint,
-                map::{LIMITS, QUESTION},
+                map::{LIMITS, SLOTS_COMMAND},
                 probe::Step,
             },
-            handshake::{Greeting, Handshake},
+            handshake::{Handshake, HandshakeConfig},
             resp::encode::command,
         },
     },
@@ -211,9 +211,9 @@ impl Server {
     }
 
     /// Starts the handshake, which on a master tests the user's permissions on a key.
-    pub(super) fn start_handshake(&mut self, since: Time, config: &Greeting) {
+    pub(super) fn start_handshake(&mut self, since: Time, config: &HandshakeConfig) {
         self.has_master_handshake = self.is_master();
-        let key = config.nobodys_key.as_ref().and_then(|key| name_in(&self.slots, key));
+        let key = config.probe_key.as_ref().and_then(|key| key_in_slots(&self.slots, key));
         self.connection.handshake_mut().set_keys(key, None);
         self.probe.set_slots(&self.slots, config.marker.as_deref());
         self.connection.start_handshake(since);
@@ -231,7 +231,7 @@ impl Server {
 
     /// Queues a request for the slot map.
     pub(super) fn request_map(&mut self, now: Time) {
-        self.send(now, Purpose::Map(now), QUESTION);
+        self.send(now, Purpose::Map(now), SLOTS_COMMAND);
     }
 
     fn expect(&mut self, now: Time, purpose: Purpose, encode: impl FnOnce(&mut BytesMut)) {

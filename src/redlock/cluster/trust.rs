@@ -25,8 +25,8 @@ use crate::{
     config::RestartGuard,
     error::NodeError,
     redlock::rules::{
-        quarantine::Forgotten,
-        restart::{LEFT_WITHIN, Restarts},
+        quarantine::QuarantinePolicy,
+        restart::{Restarts, STALE_MASTER_WINDOW},
     },
     types::time::Time,
 };
@@ -60,7 +60,7 @@ impl Cluster {
             if server.is_disconnected() {
                 return Verdict::Rejected(self.unavailable_error(id));
             }
-            if server.witnessed_at.is_none_or(|at| answered_at.since(at) >= LEFT_WITHIN) {
+            if server.witnessed_at.is_none_or(|at| answered_at.since(at) >= STALE_MASTER_WINDOW) {
                 return Verdict::Pending(id, Missing::Witness);
             }
             match &server.probe.last {
@@ -146,15 +146,18 @@ impl Cluster {
     }
 
     /// Returns the longest remaining quarantine of any master or slot.
-    // @rename quarantine_remaining
-    pub fn stays_away(&self, now: Time, quarantine_policy: Forgotten) -> Option<Duration> {
+    pub fn quarantine_remaining(
+        &self,
+        now: Time,
+        quarantine_policy: QuarantinePolicy,
+    ) -> Option<Duration> {
         let masters = self.servers.iter().filter(|server| server.is_master());
         let failovers = masters.flat_map(|server| {
             let history = &server.history;
             let assumed = history.assumed_failover.filter(|_| history.has_marker);
             [history.failover, assumed, history.latest_inherited().filter(|_| history.has_marker)]
         });
-        quarantine_policy.stays_away(now, &self.restart_state(failovers.max()?, now)?)
+        quarantine_policy.quarantine_remaining(now, &self.restart_state(failovers.max()?, now)?)
     }
 
     /// Returns the latest confirmed failover of the route's servers or of its slot.
@@ -169,9 +172,9 @@ impl Cluster {
     fn quarantine(&self, failover: Option<Moment>, effect: Effect, at: Time) -> Option<NodeError> {
         let restarts = self.restart_state(failover, at)?;
         if effect == Effect::Keeps {
-            return self.quarantine_policy.doubted(at, &restarts);
+            return self.quarantine_policy.failover_error(at, &restarts);
         }
-        let stays_away = self.quarantine_policy.stays_away(at, &restarts)?;
+        let stays_away = self.quarantine_policy.quarantine_remaining(at, &restarts)?;
         Some(NodeError::Restarted { stays_away })
     }
 

@@ -21,8 +21,8 @@ use self::{backoff::Backoff, outbox::Outbox};
 use crate::{
     error::NodeError,
     redlock::wire::{
-        handshake::{Handshake, Progress, Traits},
-        resp::decode::{Decoder, Kind, Limits, Reply},
+        handshake::{Handshake, NodeCapabilities, Progress},
+        resp::decode::{Decoder, Limits, Reply, ReplyKind},
     },
     types::time::Time,
 };
@@ -155,7 +155,7 @@ impl<E: Pending> Connection<E> {
     }
 
     /// Returns what the handshake has learned about the server.
-    pub(crate) fn capabilities(&self) -> &Traits {
+    pub(crate) fn capabilities(&self) -> &NodeCapabilities {
         self.handshake.capabilities()
     }
 
@@ -219,7 +219,7 @@ impl<E: Pending> Connection<E> {
         let Some(reply) = self.decoder.decode()? else {
             return Ok(None);
         };
-        if matches!(reply.kind(), Kind::Push(_)) {
+        if matches!(reply.kind(), ReplyKind::Push(_)) {
             return Ok(Some(Input::Push(reply)));
         }
         if !matches!(self.state, State::Handshaking { .. }) {

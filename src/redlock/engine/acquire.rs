@@ -4,7 +4,7 @@ use super::{Engine, Event, Grant};
 use crate::{
     error::{AcquireError, Attempt, Vote},
     redlock::{
-        kind::{Kind, Verb},
+        kind::{LockKind, Verb},
         quorum::Verdict,
         request::Spec,
         util::{
@@ -44,12 +44,11 @@ impl Engine {
     }
 
     /// Returns `true` if a new exclusive request for `resource` would queue after a local waiter.
-    // @rename has_queue
-    pub fn has_line(&mut self, kind: Kind, resource: &[u8]) -> bool {
+    pub fn has_queue(&mut self, kind: LockKind, resource: &[u8]) -> bool {
         if self.waiters.is_empty() || !kind.is_exclusive() {
             return false;
         }
-        kind.put(&mut self.scratch, &self.settings.key_prefix, resource, b"");
+        kind.write_keys(&mut self.scratch, &self.settings.key_prefix, resource, b"");
         self.waiters.head(&self.scratch).is_some()
     }
 
@@ -120,7 +119,7 @@ impl Engine {
         };
         let mut attempt = lease.end_claim(now, verdict, request.attempts(), &self.settings);
         for (node, vote) in self.stats.nodes.iter_mut().zip(&attempt.votes) {
-            node.count(vote);
+            node.record_vote(vote);
         }
         let validity = lease.valid_until().since(now);
         let is_in_time = request.final_deadline().is_none_or(|deadline| now <= deadline);
@@ -209,7 +208,7 @@ impl Engine {
     /// Takes a request out of its queue and frees it. `granted` is the lease it got, if any.
     fn end_request(&mut self, now: Time, id: RequestId, granted: Option<LeaseId>) {
         self.waiting().request_ended(now, id, granted);
-        self.request_timers.forget(id.slot());
+        self.request_timers.reset(id.slot());
         self.requests.get_mut(id).and_then(|request| request.replace_failure(None));
         self.requests.free(id);
     }

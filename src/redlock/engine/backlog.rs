@@ -6,7 +6,7 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use super::{Engine, Room};
+use super::{Engine, SendWindow};
 use crate::{
     redlock::{
         lease::{DeferredSend, Phase},
@@ -47,11 +47,11 @@ impl Engine {
     /// A hung node causes no delay if the others form a quorum. If a caller waits (`is_awaited`), it
     /// delays the command by no more than `node_timeout`.
     pub(super) fn is_congested(&self, now: Time, node_timeout: Duration, is_awaited: bool) -> bool {
-        let Room { bytes_per_ms, bytes_min, bytes_max } = self.settings.room;
+        let SendWindow { bytes_per_ms, bytes_min, bytes_max } = self.settings.send_window;
         let millis = u64::try_from(node_timeout.as_millis()).unwrap_or(u64::MAX);
         let window = millis.saturating_mul(bytes_per_ms).clamp(bytes_min, bytes_max);
         let (mut free, mut full) = (0, 0);
-        for session in self.sessions.iter().filter(|session| !session.is_down()) {
+        for session in self.sessions.iter().filter(|session| !session.is_disconnected()) {
             let is_hung = || is_awaited && session.is_silent(now, node_timeout);
             *if session.is_full(window) && !is_hung() { &mut full } else { &mut free } += 1;
         }

@@ -7,11 +7,11 @@ use crate::{
     config::Credentials,
     error::{NodeError, Vote},
     redlock::{
-        connection::session::{Asked, Output},
+        connection::session::{Output, Purpose},
         quorum::{Tally, Verdict},
-        rules::quarantine::Forgotten,
+        rules::quarantine::QuarantinePolicy,
         util::nodes::{NodeId, NodeSet},
-        wire::handshake::{Identity, Traits},
+        wire::handshake::{Identity, NodeCapabilities},
     },
     types::time::Time,
 };
@@ -33,9 +33,8 @@ impl Engine {
     }
 
     /// Records the address of a Sentinel node's new master, which errors and statistics then name.
-    // @rename set_master
-    pub fn led_by(&mut self, node: NodeId, master: &str) {
-        self.session(node).meet_another();
+    pub fn set_master(&mut self, node: NodeId, master: &str) {
+        self.session(node).forget_server();
         let stats = &mut self.stats.nodes[node.index()];
         stats.master = Some(master.into());
         let mut names = self.settings.names.to_vec();
@@ -50,7 +49,7 @@ impl Engine {
 
     /// Reports progress in connecting: the host name was resolved, or the node's files were read.
     pub fn handle_resolved(&mut self, now: Time, node: NodeId) {
-        self.session(node).progressed(now);
+        self.session(node).record_connect_progress(now);
     }
 
     /// Reports that the transport to `node` is open, which starts the handshake.
@@ -59,9 +58,13 @@ impl Engine {
     }
 
     /// Reports that the router of a cluster node has completed the handshakes with its servers.
-    // @rename handle_cluster_ready
-    pub fn handle_greeted(&mut self, now: Time, node: NodeId, capabilities: Traits) {
-        self.session(node).greeted(now, capabilities);
+    pub fn handle_cluster_ready(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        capabilities: NodeCapabilities,
+    ) {
+        self.session(node).cluster_connected(now, capabilities);
         if let Err(error) = self.node_ready(now, node) {
             self.disconnect(now, node, error);
         }
@@ -84,8 +87,8 @@ impl Engine {
     pub fn handle_disconnected(&mut self, now: Time, node: NodeId, error: NodeError) {
         self.output.connects.remove(node);
         self.output.changes.insert(node);
-        let error = self.session(node).explain(error);
-        let (min, max) = self.session(node).backoff(now, &error);
+        let error = self.session(node).diagnose(error);
+        let (min, max) = self.session(node).backoff_range(now, &error);
         let retry_at = now.after(self.random.delay(min, max));
         let was_ready = self.session(node).is_ready();
         let (unanswered, written) = self.session(node).fail(error.clone(), retry_at);
@@ -96,7 +99,7 @@ impl Engine {
             self.waiting().node_disconnected(now, node, may_return);
         }
         for expected in &unanswered {
-            if let Asked::Command(command) = expected.asked {
+            if let Purpose::Command(command) = expected.purpose {
                 self.command_lost(now, node, command, expected.was_sent(written), &error);
             }
         }
@@ -108,12 +111,12 @@ impl Engine {
 
     /// Replaces the timeout error of a silent node with a cause that only the driver knows.
     pub fn explain_silence(&mut self, node: NodeId, cause: NodeError) {
-        self.session(node).explain_silence(cause);
+        self.session(node).set_timeout_reason(cause);
     }
 
     /// Takes the round-trip time of `node`, if one was measured since the last call.
     pub fn round_trip(&mut self, node: NodeId) -> Option<Duration> {
-        self.session(node).round_trip()
+        self.session(node).take_round_trip()
     }
 
     /// Returns the state of the connections as one vote per node, and the verdict on those votes.
@@ -123,8 +126,8 @@ impl Engine {
     pub fn connections(&self) -> (Verdict, Vec<Vote>) {
         let votes = self.sessions.iter().map(|session| match session.last_error() {
             _ if session.is_ready() => Vote::Granted,
-            error if session.is_down() => Vote::Failed(error.clone()),
-            _ => session.ended_by().cloned().map_or(Vote::Pending, Vote::Failed),
+            error if session.is_disconnected() => Vote::Failed(error.clone()),
+            _ => session.disconnect_reason().cloned().map_or(Vote::Pending, Vote::Failed),
         });
         let votes: Vec<_> = votes.collect();
         let count = |is: fn(&Vote) -> bool| {
@@ -136,20 +139,17 @@ impl Engine {
     }
 
     /// Returns the nodes that are neither connected nor connecting.
-    // @rename disconnected_nodes
-    pub fn away(&self) -> NodeSet {
-        self.nodes().filter(|node| self.sessions[node.index()].is_down()).collect()
+    pub fn disconnected_nodes(&self) -> NodeSet {
+        self.nodes().filter(|node| self.sessions[node.index()].is_disconnected()).collect()
     }
 
     /// Returns the time until a restarted node may grant new locks, or `None` if it may now.
-    // @rename quarantine_remaining
-    pub fn stays_away(&self, now: Time, node: NodeId) -> Option<Duration> {
+    pub fn quarantine_remaining(&self, now: Time, node: NodeId) -> Option<Duration> {
         self.quarantines.remaining(now, node)
     }
 
     /// Returns the current quarantine rule, which cluster routers apply to their own servers.
-    // @rename quarantine_rule
-    pub fn forgotten(&self) -> Forgotten {
+    pub fn quarantine_rule(&self) -> QuarantinePolicy {
         self.quarantines.rule()
     }
 
@@ -174,24 +174,24 @@ impl Engine {
 
     /// Returns `true` if any node is connecting or in its handshake.
     pub fn is_connecting(&self) -> bool {
-        self.sessions.iter().any(|session| !session.is_ready() && !session.is_down())
+        self.sessions.iter().any(|session| !session.is_ready() && !session.is_disconnected())
     }
 
     /// Handles the timer of a session: resends a release, closes a silent connection or reconnects.
     pub(super) fn session_timeout(&mut self, now: Time, node: NodeId) {
-        self.session(node).excuse(now);
+        self.session(node).extend_missed_deadline(now);
         if !self.session(node).is_due(now) {
             return;
         }
-        if self.session(node).is_to_ask_again(now) {
+        if self.session(node).is_responsive(now) {
             return self.retry_parked(now, node);
         }
-        if !self.session(node).is_down() {
+        if !self.session(node).is_disconnected() {
             self.disconnect(now, node, NodeError::Timeout);
         }
         // A connection that has worked is reopened without backoff.
         if self.session(node).is_due(now) {
-            self.session(node).connecting(now);
+            self.session(node).start_connecting(now);
             self.output.connects.insert(node);
         }
     }
@@ -211,7 +211,7 @@ impl Engine {
             }
             match self.session(node).next(now)? {
                 None => return Ok(()),
-                Some(Output::Answer { command, by, ballot }) => {
+                Some(Output::Reply { command, by, ballot }) => {
                     self.handle_reply(now, node, command, by, ballot)?;
                 }
                 Some(Output::Ready) => self.node_ready(now, node)?,

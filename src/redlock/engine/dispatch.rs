@@ -7,10 +7,10 @@ use crate::{
     error::{NodeError, ProtocolError, Vote},
     redlock::{
         connection::session::{Command, Delivery, Session},
-        kind::{Kind, Verb, script::Script},
+        kind::{LockKind, Verb, script::Script},
         lease::{COUNTER_SUFFIX, Lease},
         util::{
-            hash_slot::beside,
+            hash_slot::sibling_key,
             ids::LeaseId,
             names,
             nodes::{NodeId, NodeSet},
@@ -18,7 +18,7 @@ use crate::{
         wire::{
             acl::Permission,
             ballot::Ballot,
-            command::{By, Subject, encode},
+            command::{CommandArgs, Invocation, encode},
             server_error::ServerError,
         },
     },
@@ -38,12 +38,15 @@ impl Engine {
             (lease.command(id, verb), lease.overdue(now, self.settings.connect_timeout));
         // The run ID and the name of the counter can differ between nodes.
         let is_per_node =
-            verb.names_the_run() || verb == Verb::Repair && !lease.counter_key().is_empty();
+            verb.includes_run_id() || verb == Verb::Repair && !lease.counter_key().is_empty();
         let (knows_value, mut encoded) = (lease.knows_value(now), None);
         for node in targets {
             let session = &mut self.sessions[node.index()];
-            let by =
-                if knows_value { session.comparing().way(command.kind, verb) } else { By::Digest };
+            let by = if knows_value {
+                session.compare_delete_support().method_for(command.kind, verb)
+            } else {
+                Invocation::Digest
+            };
             if encoded.replace(by) != Some(by) || is_per_node {
                 let args = lease.command_args(now, command, &self.settings, session.run());
                 encode_for(&mut self.scratch, session, verb, by, args);
@@ -86,8 +89,8 @@ impl Engine {
             return false;
         };
         let session = &mut self.sessions[node.index()];
-        let native = session.comparing().way(command.kind, command.verb);
-        let by = if lease.knows_value(now) { native } else { By::Digest };
+        let native = session.compare_delete_support().method_for(command.kind, command.verb);
+        let by = if lease.knows_value(now) { native } else { Invocation::Digest };
         let args = lease.command_args(now, command, &self.settings, session.run());
         encode_for(&mut self.scratch, session, command.verb, by, args);
         let overdue = lease.overdue(now, self.settings.connect_timeout);
@@ -111,9 +114,9 @@ impl Engine {
         };
         let session = &mut self.sessions[node.index()];
         let args = lease.command_args(now, command, &self.settings, session.run());
-        encode_for(&mut self.scratch, session, command.verb, By::Source, args);
+        encode_for(&mut self.scratch, session, command.verb, Invocation::Source, args);
         let overdue = lease.overdue(now, self.settings.connect_timeout);
-        match session.send(&self.scratch, command, By::Source, overdue) {
+        match session.send(&self.scratch, command, Invocation::Source, overdue) {
             Ok(()) => lease.command_sent(node, command.verb),
             Err(error) => self.record_vote(now, node, command, Vote::NotSent(error)),
         }
@@ -152,13 +155,13 @@ impl Engine {
         now: Time,
         node: NodeId,
         command: Command,
-        by: By,
+        by: Invocation,
         ballot: Ballot,
     ) -> Result<(), ProtocolError> {
         let command = self.current(command);
         self.check_echo(command, &ballot)?;
         let is_grant =
-            matches!(ballot, Ballot::Granted | Ballot::Counted { .. } | Ballot::Entered { .. });
+            matches!(ballot, Ballot::Granted | Ballot::Counted { .. } | Ballot::Listed { .. });
         let doubt = is_grant.then(|| self.doubt(now, node, command)).flatten();
         let (id, round, drift) = (command.lease, command.round, self.settings.drift);
         let vote = match doubt.map_or(ballot, Ballot::Failed) {
@@ -180,7 +183,7 @@ impl Engine {
                     lease.record_count(node, command.verb, round, count)
                 })
             }
-            Ballot::Entered { entry, .. } => {
+            Ballot::Listed { entry, .. } => {
                 if let Some(lease) = self.leases.get_mut(id) {
                     lease.record_listed(now, node, round, drift);
                     // A quarantined node may have forgotten other holders.
@@ -190,14 +193,14 @@ impl Engine {
                 }
                 Vote::Granted
             }
-            Ballot::NoScript if by == By::Source => {
+            Ballot::NoScript if by == Invocation::Source => {
                 Vote::Failed(NodeError::Server("NOSCRIPT, though the script was sent".into()))
             }
             Ballot::NoScript => {
                 self.send_source(now, node, command);
                 return Ok(());
             }
-            Ballot::RefusedTo { what, .. } => {
+            Ballot::RefusedByScript { detail: what, .. } => {
                 self.leases
                     .get_mut(id)
                     .into_iter()
@@ -234,10 +237,10 @@ impl Engine {
     /// Checks that the round and token that a script echoed are those of `command`.
     fn check_echo(&self, command: Command, ballot: &Ballot) -> Result<(), ProtocolError> {
         let is_foreign = match ballot {
-            Ballot::Entered { entry, .. } if entry.round != command.round => true,
+            Ballot::Listed { entry, .. } if entry.round != command.round => true,
             Ballot::Counted { id, .. }
-            | Ballot::Entered { id, .. }
-            | Ballot::RefusedTo { id, .. } => self
+            | Ballot::Listed { id, .. }
+            | Ballot::RefusedByScript { id, .. } => self
                 .leases
                 .get(command.lease)
                 .is_some_and(|it| !it.token().as_bytes().starts_with(id)),
@@ -274,8 +277,8 @@ impl Engine {
         }
         let (error, is_transient) = match &vote {
             Vote::Failed(error) => {
-                let error = ServerError::told(error);
-                (error, error.is_some_and(ServerError::puts_off))
+                let error = ServerError::from_node_error(error);
+                (error, error.is_some_and(ServerError::defers_release))
             }
             Vote::NotSent(error) => (None, !error.is_permanent()),
             _ => (None, false),
@@ -292,7 +295,7 @@ impl Engine {
         if is_release && is_transient && lease.may_be_on(node) {
             lease.release_delayed(node, vote);
             self.requeue_release(now, node, command);
-            return self.session(node).put_off(now);
+            return self.session(node).schedule_retry(now);
         }
         let is_forbidden = is_release && error == Some(ServerError::KeyDenied);
         if is_forbidden && lease.retry_release_later(now, node, self.settings.drift) {
@@ -302,7 +305,7 @@ impl Engine {
             self.record_vote(now, node, command, vote);
         }
         // Any reply but a transient error shows that the node works again.
-        if !is_transient && self.session(node).takes_parked() {
+        if !is_transient && self.session(node).can_send_parked() {
             self.send_parked(now, node);
         }
     }
@@ -322,28 +325,33 @@ impl Engine {
     fn explain(&self, node: NodeId, command: Command, error: NodeError) -> NodeError {
         let (session, prefix) = (&self.sessions[node.index()], &self.settings.key_prefix);
         let script = Script::of(command.kind, command.verb);
-        let detail = match (ServerError::told(&error), script, self.leases.get(command.lease)) {
-            (Some(ServerError::Apart), _, Some(lease)) => {
-                return NodeError::Config(format!("{error}: {}", list_keys(session, lease)).into());
-            }
-            (Some(ServerError::Cluster | ServerError::Moved), ..)
-                if !session.identity().has_slots =>
-            {
-                return NodeError::Config(format!("{error}: {CLUSTER_HINT}").into());
-            }
-            (Some(ServerError::KeyDenied), _, Some(lease)) => {
-                let keys = list_keys(session, lease);
-                match counter_in_slot(session, lease.kind(), lease.key(), lease.counter_key()) {
-                    Some(counter) if !lease.kind().first(&counter).starts_with(prefix) => {
-                        let rule = Permission::CounterKeys.rule_for(prefix);
-                        format!("{keys} (the counter needs {rule})")
-                    }
-                    _ => keys,
+        let detail =
+            match (ServerError::from_node_error(&error), script, self.leases.get(command.lease)) {
+                (Some(ServerError::CrossSlot), _, Some(lease)) => {
+                    return NodeError::Config(
+                        format!("{error}: {}", list_keys(session, lease)).into(),
+                    );
                 }
-            }
-            (Some(ServerError::Denied), Some(script), _) => format!("it takes {}", script.rights()),
-            _ => return error,
-        };
+                (Some(ServerError::ClusterUnavailable | ServerError::Moved), ..)
+                    if !session.identity().is_cluster_mode =>
+                {
+                    return NodeError::Config(format!("{error}: {CLUSTER_HINT}").into());
+                }
+                (Some(ServerError::KeyDenied), _, Some(lease)) => {
+                    let keys = list_keys(session, lease);
+                    match counter_in_slot(session, lease.kind(), lease.key(), lease.counter_key()) {
+                        Some(counter) if !lease.kind().first(&counter).starts_with(prefix) => {
+                            let rule = Permission::CounterKeys.rule_for(prefix);
+                            format!("{keys} (the counter needs {rule})")
+                        }
+                        _ => keys,
+                    }
+                }
+                (Some(ServerError::Denied), Some(script), _) => {
+                    format!("it takes {}", script.acl_rules())
+                }
+                _ => return error,
+            };
         NodeError::Auth(format!("{error}: {detail}").into())
     }
 }
@@ -352,17 +360,28 @@ impl Engine {
 const CLUSTER_HINT: &str = "one of a cluster, which is to be named as a whole by redis+cluster://";
 
 /// Replaces the contents of `out` with a command, using the counter names of `session`'s server.
-fn encode_for(out: &mut Vec<u8>, session: &Session, verb: Verb, by: By, args: Subject<'_>) {
+fn encode_for(
+    out: &mut Vec<u8>,
+    session: &Session,
+    verb: Verb,
+    by: Invocation,
+    args: CommandArgs<'_>,
+) {
     let in_slot = counter_in_slot(session, args.kind, args.key, args.counter);
     out.clear();
-    encode(out, verb, by, Subject { counter: in_slot.as_deref().unwrap_or(args.counter), ..args });
+    encode(
+        out,
+        verb,
+        by,
+        CommandArgs { counter: in_slot.as_deref().unwrap_or(args.counter), ..args },
+    );
 }
 
 /// Records whether a session has sent, parked or rejected a command.
 fn record_delivery(lease: &mut Lease, node: NodeId, command: Command, delivery: Delivery) {
     match delivery {
         Delivery::Sent => lease.command_sent(node, command.verb),
-        Delivery::Owed(error) => lease.release_delayed(node, Vote::NotSent(error)),
+        Delivery::Deferred(error) => lease.release_delayed(node, Vote::NotSent(error)),
         Delivery::Parked => {}
         Delivery::Refused(error) => lease.record_vote(node, command, Vote::NotSent(error), None),
     }
@@ -373,19 +392,19 @@ fn record_delivery(lease: &mut Lease, node: NodeId, command: Command, delivery: 
 /// Returns `None` if `counter` can be used as it is, or if no such name exists.
 fn counter_in_slot(
     session: &Session,
-    kind: Kind,
+    kind: LockKind,
     key: &[u8],
     counter: &[u8],
 ) -> Option<SmallVec<[u8; 128]>> {
-    if counter.is_empty() || !session.identity().has_slots {
+    if counter.is_empty() || !session.identity().is_cluster_mode {
         return None;
     }
     if !kind.has_many_keys() {
-        return beside(key, COUNTER_SUFFIX);
+        return sibling_key(key, COUNTER_SUFFIX);
     }
     let mut counters = Vec::new();
-    for key in kind.each(key) {
-        names::push(&mut counters, &[&beside(key, COUNTER_SUFFIX)?]);
+    for key in kind.split(key) {
+        names::push(&mut counters, &[&sibling_key(key, COUNTER_SUFFIX)?]);
     }
     Some(counters.into())
 }
@@ -393,7 +412,7 @@ fn counter_in_slot(
 /// Formats the keys and counter keys of a lock on `session`'s server for an error message.
 fn list_keys(session: &Session, lease: &Lease) -> String {
     let in_slot = counter_in_slot(session, lease.kind(), lease.key(), lease.counter_key());
-    let counters = lease.kind().each(in_slot.as_deref().unwrap_or_else(|| lease.counter_key()));
+    let counters = lease.kind().split(in_slot.as_deref().unwrap_or_else(|| lease.counter_key()));
     let keys = lease.keys().chain(counters).map(|key| format!("\"{}\"", key.escape_ascii()));
     keys.collect::<Vec<_>>().join(", ")
 }

@@ -3,7 +3,7 @@
 use crate::{
     error::{AcquireError, Attempt, ExtendError, LostReason, ReleaseError},
     redlock::{
-        kind::{Kind, slots},
+        kind::{LockKind, slots},
         util::ids::{LeaseId, RequestId},
     },
     types::{fencing::FencingToken, time::Time, token::Token},
@@ -27,8 +27,7 @@ pub enum Event {
     Extended {
         lease: LeaseId,
         /// `true` if the holder requested the extension, `false` if keep-alive started it.
-        // @rename is_requested
-        asked_for: bool,
+        is_requested: bool,
         result: Result<Time, ExtendError>,
     },
     NotAcquired {
@@ -57,7 +56,7 @@ pub enum Event {
 #[derive(Debug)]
 pub struct Grant {
     pub lease: LeaseId,
-    pub kind: Kind,
+    pub kind: LockKind,
     /// The index of the granted slot, if the request was for any of several slots.
     pub slot: Option<usize>,
     pub token: Token,

@@ -116,14 +116,14 @@ impl Engine {
         let Some(lease) = self.leases.get_mut(id) else {
             return;
         };
-        let (result, asked_for) =
+        let (result, is_requested) =
             lease.end_extension(now, until, verdict, self.quorum, &self.settings);
-        let loss = result.as_ref().err().and_then(ExtendError::loss);
+        let loss = result.as_ref().err().and_then(ExtendError::lost_reason);
         match result {
             Ok(_) => self.stats.extended += 1,
             Err(_) => self.stats.not_extended += 1,
         }
-        self.emit(Event::Extended { lease: id, asked_for, result });
+        self.emit(Event::Extended { lease: id, is_requested, result });
         match loss {
             Some(reason) => self.lose(now, id, reason),
             None => self.next_extension(now, id),
@@ -162,7 +162,7 @@ impl Engine {
         self.backlog.remove_lease(id);
         self.stats.holds.add(now.since(lease.held_since()));
         if lease.is_supervised() {
-            self.stats.lost(reason);
+            self.stats.record_loss(reason);
             self.emit(Event::Lost { lease: id, reason });
             self.wake_successor(now, id);
         }
@@ -170,7 +170,7 @@ impl Engine {
         for _ in 0..failed_extensions {
             let is_closed = reason == LostReason::Closed;
             let result = Err(if is_closed { ExtendError::Closed } else { ExtendError::Expired });
-            self.emit(Event::Extended { lease: id, asked_for: true, result });
+            self.emit(Event::Extended { lease: id, is_requested: true, result });
         }
     }
 }

@@ -32,7 +32,7 @@ use std::collections::VecDeque;
 
 pub use self::event::{Event, Grant};
 use self::{backlog::Backlog, quarantine::Quarantines};
-pub use super::settings::{Room, Settings};
+pub use super::settings::{SendWindow, Settings};
 use crate::{
     error::{AcquireError, LostReason},
     redlock::{
@@ -48,7 +48,7 @@ use crate::{
             timers::Timers,
         },
         wait::{Waiters, Waiting},
-        wire::handshake::Greeting,
+        wire::handshake::HandshakeConfig,
     },
     types::{stats::Stats, time::Time},
 };
@@ -94,7 +94,7 @@ impl Engine {
     /// Creates an engine, given one handshake configuration for each of `settings.names`.
     pub fn new(
         settings: Settings,
-        handshakes: impl IntoIterator<Item = Greeting>,
+        handshakes: impl IntoIterator<Item = HandshakeConfig>,
         seed: [u8; 32],
         now: Time,
     ) -> Self {
@@ -124,8 +124,7 @@ impl Engine {
     }
 
     /// Reports every failed attempt from now on, as [`Event::Attempted`].
-    // @rename report_attempts
-    pub fn tell_attempts(&mut self) {
+    pub fn report_attempts(&mut self) {
         self.output.includes_attempts = true;
     }
 
@@ -205,13 +204,13 @@ impl Engine {
         let mut stats = self.stats.clone();
         for ((id, session), node) in self.nodes().zip(&self.sessions).zip(&mut stats.nodes) {
             node.ready = session.is_ready();
-            node.tells = session.is_telling();
-            node.identified = session.identity().is_told();
+            node.tells = session.sends_notifications();
+            node.identified = session.identity().can_detect_restart();
             node.evicts = session.identity().evicts;
             node.restarts = self.quarantines.restarts_seen(id);
             node.missing_rights = session.denied_permissions().map(|it| it.rule().into()).collect();
             node.login_error = session.login_error().cloned();
-            node.last_error = session.ended_by().cloned();
+            node.last_error = session.disconnect_reason().cloned();
         }
         stats
     }
@@ -245,7 +244,7 @@ impl Engine {
 
     /// Returns `true` if a reply from any node is outstanding.
     pub fn is_awaiting(&self) -> bool {
-        self.sessions.iter().any(Session::is_awaiting)
+        self.sessions.iter().any(Session::has_pending_replies)
     }
 
     fn session(&mut self, node: NodeId) -> &mut Session {

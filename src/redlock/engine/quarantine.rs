@@ -7,7 +7,7 @@ use crate::{
     redlock::{
         kind::Verb,
         rules::{
-            quarantine::{Forgotten, Prolonged},
+            quarantine::{ExtendedTtls, QuarantinePolicy},
             restart::Restarts,
         },
         settings::Settings,
@@ -20,40 +20,40 @@ use crate::{
 /// The restart history of every node, and the lock lifetimes that a quarantine must outlast.
 #[derive(Debug)]
 pub(super) struct Quarantines {
-    rule: Forgotten,
+    rule: QuarantinePolicy,
     nodes: Vec<Restarts>,
 }
 
 impl Quarantines {
     pub(super) fn new(settings: &Settings, now: Time) -> Self {
-        let rule = Forgotten {
-            longest: settings.ttl_longest,
-            prolonged: Prolonged::default(),
+        let rule = QuarantinePolicy {
+            longest_ttl: settings.longest_ttl,
+            extended_ttls: ExtendedTtls::default(),
             drift: settings.drift,
-            left_within: settings.left_within,
+            stale_master_window: settings.failover_window,
             has_other_nodes: settings.names.len() > 1,
         };
         let restarts = |_| Restarts::new(settings.restart_guard, now);
         Self { rule, nodes: settings.names.iter().map(restarts).collect() }
     }
 
-    pub(super) fn rule(&self) -> Forgotten {
+    pub(super) fn rule(&self) -> QuarantinePolicy {
         self.rule
     }
 
     /// Records the TTL of an acquire. Other clients probably used it too, before any recent restart.
     pub(super) fn record_acquire(&mut self, ttl: Ttl) {
-        self.rule.longest = self.rule.longest.max(ttl);
+        self.rule.longest_ttl = self.rule.longest_ttl.max(ttl);
     }
 
     /// Records the TTL of an extension or minimum hold, which only a later restart can have lost.
     pub(super) fn record_extension(&mut self, now: Time, ttl: Ttl) {
-        self.rule.prolonged.record(now, ttl);
+        self.rule.extended_ttls.record(now, ttl);
     }
 
     /// Records that `node` was alive at `now`.
     pub(super) fn record_input(&mut self, now: Time, node: NodeId) {
-        self.nodes[node.index()].heard(now);
+        self.nodes[node.index()].record_reply(now);
     }
 
     /// Records a completed handshake. Returns `true` if the server has restarted since the last one.
@@ -63,16 +63,16 @@ impl Quarantines {
         node: NodeId,
         identity: &Identity,
     ) -> bool {
-        self.nodes[node.index()].connected(now, identity)
+        self.nodes[node.index()].record_handshake(now, identity)
     }
 
     pub(super) fn restarts_seen(&self, node: NodeId) -> u64 {
-        self.nodes[node.index()].seen()
+        self.nodes[node.index()].restart_count()
     }
 
     /// Returns the time until `node` may grant new locks again, or `None` if it may now.
     pub(super) fn remaining(&self, now: Time, node: NodeId) -> Option<Duration> {
-        self.rule.stays_away(now, &self.nodes[node.index()])
+        self.rule.quarantine_remaining(now, &self.nodes[node.index()])
     }
 
     /// Returns the error to report in place of a vote, if `node` is quarantined.
@@ -84,6 +84,6 @@ impl Quarantines {
     /// failed over: the old master may have given the lock to another client.
     pub(super) fn doubt(&self, now: Time, node: NodeId, verb: Verb) -> Option<NodeError> {
         let keeps_lock = matches!(verb, Verb::Confirm | Verb::Extend);
-        keeps_lock.then(|| self.rule.doubted(now, &self.nodes[node.index()]))?
+        keeps_lock.then(|| self.rule.failover_error(now, &self.nodes[node.index()]))?
     }
 }

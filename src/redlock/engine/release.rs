@@ -30,28 +30,26 @@ impl Engine {
     /// Releases a guard's lock, even if the engine has freed its lease because it was lost.
     ///
     /// Returns the lease that [`Event::Released`] will name.
-    // @rename release_owned
-    pub fn let_go(
+    pub fn release_owned(
         &mut self,
         now: Time,
         id: LeaseId,
         owner: Ownership<'_>,
         reported: bool,
     ) -> LeaseId {
-        self.quarantines.record_extension(now, owner.at_least);
+        self.quarantines.record_extension(now, owner.min_hold);
         if let Some(lease) = self.leases.get_mut(id) {
-            lease.keep_at_least(now, (lease.held_since(), lease.valid_until()), owner.at_least);
+            lease.keep_at_least(now, (lease.held_since(), lease.valid_until()), owner.min_hold);
         }
         // A lease that was handed off has a new ID, and its keys belong to the next holder.
         let is_known = self.leases.latest(id).is_some();
-        let id = if is_known { id } else { self.take_up(now, owner) };
+        let id = if is_known { id } else { self.recover(now, owner) };
         self.release(now, id, reported);
         id
     }
 
     /// Creates a lease for a lock that the engine does not know, so that it can be released.
-    // @rename recover
-    pub fn take_up(&mut self, now: Time, owner: Ownership<'_>) -> LeaseId {
+    pub fn recover(&mut self, now: Time, owner: Ownership<'_>) -> LeaseId {
         let (id, lease) = self.leases.claim();
         lease.recover(now, owner, &self.settings);
         id
@@ -59,9 +57,9 @@ impl Engine {
 
     /// Releases the one resource named in `owner` from a multi-resource lock, which stays held.
     pub fn release_one(&mut self, now: Time, id: LeaseId, owner: Ownership<'_>) {
-        self.quarantines.record_extension(now, owner.at_least);
+        self.quarantines.record_extension(now, owner.min_hold);
         // A lease of its own keeps the release pending on nodes that do not reply.
-        let part = self.take_up(now, owner);
+        let part = self.recover(now, owner);
         let key = self.leases.get(part).map(|part| part.key().to_vec()).unwrap_or_default();
         let mut waiter = None;
         if let Some(lease) = self.leases.get_mut(id) {
@@ -69,7 +67,7 @@ impl Engine {
             lease.remove_key(&key);
             let tenure = (lease.held_since(), lease.valid_until());
             if let Some(part) = self.leases.get_mut(part) {
-                part.keep_at_least(now, tenure, owner.at_least);
+                part.keep_at_least(now, tenure, owner.min_hold);
             }
         }
         self.release(now, part, false);
@@ -80,8 +78,7 @@ impl Engine {
     /// Stops extending a lock without releasing it, so that another process can adopt it.
     ///
     /// Its acquire is still sent to nodes that are slow to connect.
-    // @rename detach
-    pub fn leave(&mut self, now: Time, id: LeaseId) {
+    pub fn detach(&mut self, now: Time, id: LeaseId) {
         let Some(lease) = self.leases.get_mut(id).filter(|lease| lease.phase().is_held()) else {
             return;
         };
@@ -96,15 +93,14 @@ impl Engine {
     /// Disposes of a grant whose caller has gone. An adopted lock stays with its previous holder.
     pub fn decline(&mut self, now: Time, grant: &Grant) {
         if grant.adopted {
-            self.leave(now, grant.lease);
+            self.detach(now, grant.lease);
         } else {
             self.release(now, grant.lease, false);
         }
     }
 
     /// Returns `true` if releasing the lock now would hand it to a local waiter.
-    // @rename can_hand_off
-    pub fn has_heir(&self, now: Time, id: LeaseId) -> bool {
+    pub fn can_hand_off(&self, now: Time, id: LeaseId) -> bool {
         self.handoff_target(now, id).is_some()
     }
 
@@ -119,16 +115,14 @@ impl Engine {
     }
 
     /// Returns the nodes whose replies a released or detached lease is waiting for.
-    // @rename pending_nodes
-    pub fn owed_by(&self, id: LeaseId) -> NodeSet {
+    pub fn pending_nodes(&self, id: LeaseId) -> NodeSet {
         self.leases.get(id).map(Lease::pending_nodes).unwrap_or_default()
     }
 
     /// Returns `true` if a release is pending on a node that is connected or connecting.
-    // @rename has_pending_release
-    pub fn is_owed(&self) -> bool {
-        let disconnected = self.away();
-        self.releases().any(|id| !self.owed_by(id).without(disconnected).is_empty())
+    pub fn has_pending_release(&self) -> bool {
+        let disconnected = self.disconnected_nodes();
+        self.releases().any(|id| !self.pending_nodes(id).without(disconnected).is_empty())
     }
 
     /// Gives up a lease, and sends its release to every node that the acquire may have reached.

@@ -81,7 +81,7 @@ impl Engine {
         let is_done = is_unobserved(lease) && lease.pending_nodes().is_empty();
         if is_done || lease.phase() == Phase::Lost {
             self.releasing -= usize::from(is_done);
-            self.lease_timers.forget(id.slot());
+            self.lease_timers.reset(id.slot());
             self.leases.free(id);
         } else if let Some(due) = lease.due(self.quorum) {
             self.lease_timers.set(id.slot(), due);

@@ -15,31 +15,27 @@ mod verb;
 
 use self::script::Script;
 pub use self::{
-    state::{Company, Conflicts, KindState},
+    state::{Conflicts, KindState, ScriptArgs},
     verb::Verb,
 };
 use crate::redlock::util::names;
 
 /// The kind of lock that a request or lease is for.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
-// @rename LockKind
-pub enum Kind {
+pub enum LockKind {
     /// A standard Redlock lock: one key whose value is the holder's token.
     #[default]
     Exclusive,
     /// An exclusive lock whose waiter has found readers, and asks the nodes to admit no new ones.
-    // @rename WriteIntent
-    Writing,
+    WriteIntent,
     /// An exclusive lock on several resources, which each node grants together or not at all.
-    // @rename MultiResource
-    Several,
+    MultiResource,
     /// A read lock. The key holds a list of the readers.
     Shared,
     /// A semaphore permit. The key holds a list of the permit holders.
     Permit,
     /// A request for any one of several exclusive locks. The lock it acquires is `Exclusive`.
-    // @rename AnySlot
-    Any,
+    AnySlot,
 }
 
 /// The scripts and fixed properties of one lock kind.
@@ -61,15 +57,15 @@ struct Profile {
     has_admission_rule: bool,
 }
 
-impl Kind {
+impl LockKind {
     fn profile(self) -> &'static Profile {
         match self {
             Self::Exclusive => &exclusive::PROFILE,
-            Self::Writing => &rwlock::WRITER_PROFILE,
-            Self::Several => &multi::PROFILE,
+            Self::WriteIntent => &rwlock::WRITER_PROFILE,
+            Self::MultiResource => &multi::PROFILE,
             Self::Shared => &rwlock::READER_PROFILE,
             Self::Permit => &semaphore::PROFILE,
-            Self::Any => &slots::PROFILE,
+            Self::AnySlot => &slots::PROFILE,
         }
     }
 
@@ -99,8 +95,7 @@ impl Kind {
     }
 
     /// Replaces the contents of `into` with `name`, adding `prefix` and `suffix` to each resource.
-    // @rename write_keys
-    pub fn put(self, into: &mut Vec<u8>, prefix: &[u8], name: &[u8], suffix: &[u8]) {
+    pub fn write_keys(self, into: &mut Vec<u8>, prefix: &[u8], name: &[u8], suffix: &[u8]) {
         into.clear();
         if self.has_many_keys() {
             names::each(name).for_each(|name| names::push(into, &[prefix, name, suffix]));
@@ -110,8 +105,7 @@ impl Kind {
     }
 
     /// Iterates over the resource names or keys that are encoded in `name`.
-    // @rename split
-    pub fn each(self, name: &[u8]) -> impl Iterator<Item = &[u8]> + Clone {
+    pub fn split(self, name: &[u8]) -> impl Iterator<Item = &[u8]> + Clone {
         let (one, many) = match self.has_many_keys() {
             true => (None, name),
             false => (Some(name).filter(|name| !name.is_empty()), &[][..]),
@@ -121,13 +115,13 @@ impl Kind {
 
     /// Returns the first resource in `name`. It identifies a multi-resource lock in telemetry.
     pub fn first(self, name: &[u8]) -> &[u8] {
-        self.each(name).next().unwrap_or_default()
+        self.split(name).next().unwrap_or_default()
     }
 }
 
 impl Script {
     /// Returns the script that performs `verb` on a lock of `kind`, or `None` for a plain `SET`.
-    pub fn of(kind: Kind, verb: Verb) -> Option<Self> {
+    pub fn of(kind: LockKind, verb: Verb) -> Option<Self> {
         let profile = kind.profile();
         match verb {
             Verb::Acquire => profile.acquire,

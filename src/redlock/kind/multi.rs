@@ -4,7 +4,7 @@
 //! excludes locks on the single resources. A node grants or extends all of the keys or none. Any
 //! quorum of grants admits the holder.
 
-use super::{Kind, Profile, Script, exclusive};
+use super::{LockKind, Profile, Script, exclusive};
 use crate::redlock::util::names;
 
 pub(super) const PROFILE: Profile = Profile {
@@ -15,14 +15,13 @@ pub(super) const PROFILE: Profile = Profile {
     ..exclusive::PROFILE
 };
 
-impl Kind {
+impl LockKind {
     /// Returns the list `name` without `resource`.
     ///
     /// Returns `None` if `resource` is not in the list or is its only entry.
-    // @rename remove_resource
-    pub fn others(self, name: &[u8], resource: &[u8]) -> Option<Vec<u8>> {
-        let index = self.each(name).position(|other| other == resource)?;
-        (self.each(name).count() > 1).then(|| self.remove_at(name, index))
+    pub fn remove_resource(self, name: &[u8], resource: &[u8]) -> Option<Vec<u8>> {
+        let index = self.split(name).position(|other| other == resource)?;
+        (self.split(name).count() > 1).then(|| self.remove_at(name, index))
     }
 
     /// Returns the list `name` without its entry at `index`. A single name is returned unchanged.

@@ -9,10 +9,10 @@
 //! short reservation in the list, which blocks new readers so that the writer cannot starve.
 //! Reservations do not block other writers, or two writers could wait for each other.
 
-use super::{Kind, Profile, Script, exclusive};
+use super::{LockKind, Profile, Script, exclusive};
 
 /// The kind of a read lock, and so of an exclusive lock after a downgrade.
-pub const READER: Kind = Kind::Shared;
+pub const READER: LockKind = LockKind::Shared;
 
 pub(super) const READER_PROFILE: Profile = Profile {
     acquire: Some(Script::AcquireShared),
@@ -35,10 +35,9 @@ pub(super) const WRITER_PROFILE: Profile = Profile {
     ..exclusive::PROFILE
 };
 
-impl Kind {
+impl LockKind {
     /// Returns `true` if a holder of this kind is a reader or can be downgraded to one.
-    // @rename can_downgrade
-    pub fn can_be_shared(self) -> bool {
+    pub fn can_downgrade(self) -> bool {
         self.is_plain() || self == READER
     }
 }

@@ -60,8 +60,7 @@ impl Script {
     }
 
     /// Returns `true` if a fenced lock passes its counter keys to this script.
-    // @rename takes_counter_keys
-    pub fn knows_counters(self) -> bool {
+    pub fn takes_counter_keys(self) -> bool {
         matches!(
             self,
             Self::Acquire
@@ -145,8 +144,7 @@ impl Script {
     }
 
     /// Lists the commands that the script calls, in `ACL SETUSER` syntax such as `+get +set`.
-    // @rename acl_rules
-    pub fn rights(self) -> String {
+    pub fn acl_rules(self) -> String {
         let mut rights: Vec<_> = self.source().split("call('").skip(1).collect();
         rights.iter_mut().for_each(|call| *call = call.split('\'').next().unwrap_or_default());
         rights.sort_unstable();

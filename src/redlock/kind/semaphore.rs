@@ -59,17 +59,15 @@ pub(super) fn max_rounds(adopts: bool) -> u32 {
 
 /// A node's reply that it lists this client, with the other clients on that list.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-// @rename Listing
-pub struct Entry {
+pub struct Listing {
     /// The lease round that the reply answers.
     pub round: u32,
-    pub others: SmallVec<[Other; 4]>,
+    pub others: SmallVec<[Rival; 4]>,
 }
 
 /// Another client that holds or wants a permit.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-// @rename Rival
-pub struct Other {
+pub struct Rival {
     /// The milliseconds since that client requested its permit.
     pub waited: u64,
     pub token: Token,
@@ -77,18 +75,17 @@ pub struct Other {
 
 /// One client's admission state for a semaphore.
 #[derive(Clone, Debug, Default)]
-// @rename Admission
-pub struct Permits {
+pub struct Admission {
     /// The nodes known to have our entry, each with the earliest time at which it can expire.
     entries: Vec<(NodeId, Time)>,
     /// The nodes that have had our entry since before the current round.
     prior: NodeSet,
     /// The replies to the current round.
-    answers: Vec<(NodeId, Entry)>,
+    answers: Vec<(NodeId, Listing)>,
     admitted: NodeSet,
 }
 
-impl Permits {
+impl Admission {
     /// Resets the state for a new attempt.
     pub fn begin(&mut self) {
         self.entries.clear();
@@ -125,7 +122,7 @@ impl Permits {
 
     /// Records a reply to the current round, for a semaphore of `limit` permits. Replaces the
     /// admitted set if the replies so far admit a node outside it.
-    pub fn record_reply(&mut self, node: NodeId, entry: Entry, limit: u32, quorum: Quorum) {
+    pub fn record_reply(&mut self, node: NodeId, entry: Listing, limit: u32, quorum: Quorum) {
         self.answers.push((node, entry));
         if self.answers.iter().all(|(node, _)| self.admitted.contains(*node)) {
             return;
@@ -146,7 +143,7 @@ impl Permits {
     /// Returns `true` if `limit` of the clients named in this round have waited longer than we have.
     pub fn yields(&self, limit: u32, waited: u64, token: &Token) -> bool {
         let ours = (waited, token.as_bytes());
-        let is_before = |other: &&Other| (other.waited, other.token.as_bytes()) > ours;
+        let is_before = |other: &&Rival| (other.waited, other.token.as_bytes()) > ours;
         let others = self.answers.iter().flat_map(|(_, entry)| &entry.others);
         !are_fewer_than(limit, others.filter(is_before))
     }
@@ -172,7 +169,7 @@ impl Permits {
 }
 
 /// Returns `true` if `others` has fewer than `limit` distinct tokens.
-fn are_fewer_than<'a>(limit: u32, others: impl Iterator<Item = &'a Other>) -> bool {
+fn are_fewer_than<'a>(limit: u32, others: impl Iterator<Item = &'a Rival>) -> bool {
     let mut tokens: SmallVec<[&[u8]; 16]> = others.map(|other| other.token.as_bytes()).collect();
     tokens.sort_unstable();
     tokens.dedup();
@@ -190,11 +187,11 @@ mod tests {
     const END: Time = Time::from_nanos(100);
 
     /// Feeds the replies of one round on three nodes, and returns the admitted nodes.
-    fn round(permits: &mut Permits, limit: u32, named: &[&[u8]]) -> Vec<usize> {
+    fn round(permits: &mut Admission, limit: u32, named: &[&[u8]]) -> Vec<usize> {
         permits.begin_round(END);
         for (node, named) in NodeId::all(3).zip(named) {
-            let others = named.iter().map(|name| Other { waited: 5, token: token(*name) });
-            let entry = Entry { round: 0, others: others.collect() };
+            let others = named.iter().map(|name| Rival { waited: 5, token: token(*name) });
+            let entry = Listing { round: 0, others: others.collect() };
             permits.record_entry(Time::from_nanos(0), node, END);
             permits.record_reply(node, entry, limit, Quorum::of(3));
         }
@@ -210,7 +207,7 @@ mod tests {
             (&[&[], &[1]], &[]),
             (&[&[1], &[1], &[1]], &[]),
         ] {
-            assert_eq!(round(&mut Permits::default(), 3, named), admitted, "{named:?}");
+            assert_eq!(round(&mut Admission::default(), 3, named), admitted, "{named:?}");
         }
     }
 
@@ -224,7 +221,7 @@ mod tests {
             (3, &[&[1], &[1], &[2]], &[0, 1, 2]),
             (1, &[&[1], &[1], &[]], &[]),
         ] {
-            let mut permits = Permits::default();
+            let mut permits = Admission::default();
             round(&mut permits, limit, &[&[9], &[9], &[9]]);
             assert_eq!(round(&mut permits, limit, named), admitted, "{limit} {named:?}");
         }
@@ -232,7 +229,7 @@ mod tests {
 
     #[test]
     fn late_entry_needs_a_round_that_began_after_it() {
-        let mut permits = Permits::default();
+        let mut permits = Admission::default();
         round(&mut permits, 2, &[&[], &[]]);
         assert_eq!(round(&mut permits, 2, &[&[1], &[1], &[1]]), [0, 1]);
         assert_eq!(round(&mut permits, 2, &[&[1], &[1], &[1]]), [0, 1, 2]);
@@ -240,14 +237,14 @@ mod tests {
 
     #[test]
     fn new_admission_replaces_the_old_one() {
-        let mut permits = Permits::default();
+        let mut permits = Admission::default();
         round(&mut permits, 2, &[&[], &[], &[1]]);
         assert_eq!(round(&mut permits, 2, &[&[2, 3], &[1], &[1]]), [1, 2]);
     }
 
     #[test]
     fn entry_that_may_have_expired_is_no_longer_admitted() {
-        let mut permits = Permits::default();
+        let mut permits = Admission::default();
         round(&mut permits, 2, &[&[], &[], &[]]);
         permits.record_entry(END, NodeId::all(3).next().unwrap(), Time::from_nanos(200));
         assert_eq!(round(&mut permits, 2, &[]), [1, 2]);
@@ -255,7 +252,7 @@ mod tests {
 
     #[test]
     fn longest_waiter_does_not_yield() {
-        let mut permits = Permits::default();
+        let mut permits = Admission::default();
         round(&mut permits, 1, &[&[3], &[3]]);
         assert!(permits.yields(1, 4, &token(9)));
         assert!(!permits.yields(1, 6, &token(1)));

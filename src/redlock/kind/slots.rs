@@ -3,7 +3,7 @@
 //! Each attempt targets one slot and is an ordinary exclusive acquire, so a slot can have a fencing
 //! token, unlike a semaphore permit. Only a release by token uses all of the keys at once.
 
-use super::{Kind, Profile, Script, exclusive};
+use super::{LockKind, Profile, Script, exclusive};
 
 pub(super) const PROFILE: Profile = Profile {
     release: Script::ReleaseAny,
@@ -24,8 +24,8 @@ pub struct SlotCursor {
 
 impl SlotCursor {
     /// Creates the cursor for a request of `kind` on `name`.
-    pub fn new(kind: Kind, name: &[u8]) -> Self {
-        let count = if kind == Kind::Any { kind.each(name).count() } else { 0 };
+    pub fn new(kind: LockKind, name: &[u8]) -> Self {
+        let count = if kind == LockKind::AnySlot { kind.split(name).count() } else { 0 };
         Self { count: count.try_into().unwrap_or(u16::MAX), current: 0, tried: 0 }
     }
 
@@ -60,9 +60,11 @@ impl SlotCursor {
 /// Returns the kind and name of the one lock that `slot` selects from a request's `name`.
 ///
 /// Without a slot, the request's own kind and name are returned.
-pub fn select(kind: Kind, name: &[u8], slot: Option<usize>) -> (Kind, &[u8]) {
+pub fn select(kind: LockKind, name: &[u8], slot: Option<usize>) -> (LockKind, &[u8]) {
     match slot {
-        Some(slot) => (Kind::Exclusive, Kind::Any.each(name).nth(slot).unwrap_or(name)),
+        Some(slot) => {
+            (LockKind::Exclusive, LockKind::AnySlot.split(name).nth(slot).unwrap_or(name))
+        }
         None => (kind, name),
     }
 }

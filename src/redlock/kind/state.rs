@@ -5,8 +5,8 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 use super::{
-    Kind, rwlock,
-    semaphore::{self, Entry, Permits},
+    LockKind, rwlock,
+    semaphore::{self, Admission, Listing},
 };
 use crate::{
     redlock::{
@@ -22,31 +22,27 @@ use crate::{
 /// the rule do nothing.
 #[derive(Debug, Default)]
 pub struct KindState {
-    kind: Kind,
+    kind: LockKind,
     max_holders: u32,
     requested_at: Time,
     reservation_ttl: Duration,
     conflicts: Conflicts,
-    permits: Permits,
+    permits: Admission,
 }
 
 /// The arguments that only some scripts take.
 #[derive(Clone, Copy, Debug, Default)]
-// @rename ScriptArgs
-pub struct Company {
+pub struct ScriptArgs {
     /// The number of permits, or the limit on readers.
-    // @rename max_holders
-    pub most: u32,
+    pub max_holders: u32,
     /// How long the client has been waiting. The longest waiter gets the next permit.
     pub waited: Duration,
     /// How long the nodes reserve the lock for a refused writer or semaphore waiter.
-    // @rename reservation_ttl
-    pub wish: Duration,
+    pub reservation_ttl: Duration,
     /// The lease's round number, which semaphore replies echo.
     pub round: u32,
     /// The number of fencing tokens to reserve. Zero is treated as one.
-    // @rename fencing_block_len
-    pub holders: u32,
+    pub fencing_block_len: u32,
 }
 
 /// The detail codes that nodes sent when they refused an attempt.
@@ -77,14 +73,20 @@ impl Conflicts {
 
 impl KindState {
     /// Resets the state for a new attempt, reusing its buffers.
-    pub fn begin(&mut self, kind: Kind, max_holders: u32, since: Time, reservation_ttl: Duration) {
+    pub fn begin(
+        &mut self,
+        kind: LockKind,
+        max_holders: u32,
+        since: Time,
+        reservation_ttl: Duration,
+    ) {
         (self.kind, self.max_holders) = (kind, max_holders);
         (self.requested_at, self.reservation_ttl) = (since, reservation_ttl);
         self.conflicts.0.clear();
-        self.permits().into_iter().for_each(Permits::begin);
+        self.permits().into_iter().for_each(Admission::begin);
     }
 
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> LockKind {
         self.kind
     }
 
@@ -94,14 +96,14 @@ impl KindState {
     }
 
     /// Returns the script arguments for a command that is sent at `now`.
-    pub fn script_args(&self, now: Time, round: u32, fencing_block_len: u32) -> Company {
+    pub fn script_args(&self, now: Time, round: u32, fencing_block_len: u32) -> ScriptArgs {
         let (most, wish) = (self.max_holders, self.reservation_ttl);
-        Company {
-            most,
+        ScriptArgs {
+            max_holders: most,
             waited: now.since(self.requested_at),
-            wish,
+            reservation_ttl: wish,
             round,
-            holders: fencing_block_len,
+            fencing_block_len,
         }
     }
 
@@ -125,19 +127,19 @@ impl KindState {
     }
 
     /// Returns the admission state, if the kind has an admission rule.
-    pub fn permits(&mut self) -> Option<&mut Permits> {
+    pub fn permits(&mut self) -> Option<&mut Admission> {
         self.kind.has_admission_rule().then_some(&mut self.permits)
     }
 
     /// Raises the holder limit to fit `entry`, for an adopted lock whose limit may be unknown.
     ///
     /// This is safe because no node lists more entries than there are permits.
-    pub fn infer_max_holders(&mut self, entry: &Entry) {
+    pub fn infer_max_holders(&mut self, entry: &Listing) {
         self.max_holders = self.max_holders.max(u32::try_from(entry.others.len() + 1).unwrap_or(0));
     }
 
     /// Passes the other holders that `node` listed in the current round to the admission rule.
-    pub fn record_holders(&mut self, node: NodeId, entry: Entry, quorum: Quorum) {
+    pub fn record_holders(&mut self, node: NodeId, entry: Listing, quorum: Quorum) {
         self.permits.record_reply(node, entry, self.max_holders, quorum);
     }
 

@@ -35,8 +35,7 @@ impl Verb {
     }
 
     /// Returns `true` if the command includes the server's run ID, so it is encoded per node.
-    // @rename includes_run_id
-    pub fn names_the_run(self) -> bool {
+    pub fn includes_run_id(self) -> bool {
         matches!(self, Self::AcquireFenced | Self::Confirm)
     }
 }

@@ -10,8 +10,8 @@ use crate::{
         quorum::{Quorum, Verdict},
         request::Request,
         rules::{
-            fence::{Block, Fence},
-            keep_alive::Care,
+            fence::{Fence, TokenBlock},
+            keep_alive::Supervision,
         },
         settings::Settings,
         util::{
@@ -42,7 +42,7 @@ pub(super) struct FencingState {
     /// The number of tokens that the acquire reserves: one per holder in a series of handoffs.
     block_len: u32,
     /// The reserved tokens that later holders will get.
-    block: Block,
+    block: TokenBlock,
     /// How long a confirmation round waits for its nodes if it could be repeated with others.
     patience: Duration,
 }
@@ -52,14 +52,14 @@ impl FencingState {
     pub(super) fn begin(&mut self, request: &Request, settings: &Settings) {
         self.fence.begin(request.spec().fencing, settings.names.len());
         self.counter_key.clear();
-        (self.token, self.block_len, self.block) = (None, 1, Block::default());
+        (self.token, self.block_len, self.block) = (None, 1, TokenBlock::default());
         if self.is_on() {
             let (kind, key) = request.target();
-            kind.put(&mut self.counter_key, b"", key, COUNTER_SUFFIX);
+            kind.write_keys(&mut self.counter_key, b"", key, COUNTER_SUFFIX);
             // An unsupervised lock belongs to a `LocalLocker`, which has no second waiter.
-            let is_supervised = matches!(request.spec().care, Care::Engine { .. });
+            let is_supervised = matches!(request.spec().supervision, Supervision::Engine { .. });
             if is_supervised && request.kind().reserves_tokens() {
-                self.block_len = settings.hand_overs.saturating_add(1).min(Block::LEN_MAX);
+                self.block_len = settings.max_handoffs.saturating_add(1).min(TokenBlock::LEN_MAX);
             }
         }
     }
@@ -134,7 +134,7 @@ impl Lease {
         let is_exclusive = self.kind().is_exclusive();
         let fence = &mut self.fencing.fence;
         if verb.is_claim() {
-            fence.counted(node, count);
+            fence.record_grant(node, count);
         } else if round == self.round && !fence.is_confirmed_by(node, count, is_exclusive) {
             // An earlier round may have proposed a lower count, so only the current one can refuse.
             return Vote::Refused;
@@ -221,12 +221,12 @@ impl Lease {
                 let witnesses = self.change.granted();
                 fence.confirmed(witnesses, quorum).map(|token| (token, witnesses))
             }
-            _ => fence.at_once(self.claim.granted(), quorum),
+            _ => fence.one_round_token(self.claim.granted(), quorum),
         };
         let Some((last, witnesses)) = taken else {
             return false;
         };
-        *block = Block::up_to(last, *block_len);
+        *block = TokenBlock::up_to(last, *block_len);
         *token = block.take();
         for node in self.nodes.ids().filter(|node| !witnesses.contains(*node)) {
             self.nodes[node].demote();

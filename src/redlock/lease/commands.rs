@@ -7,14 +7,14 @@ use crate::{
     error::{NodeError, Vote},
     redlock::{
         connection::session::Command,
-        kind::{Verb, script::Script, semaphore::Entry},
+        kind::{Verb, script::Script, semaphore::Listing},
         quorum::Quorum,
         settings::Settings,
         util::{
             ids::LeaseId,
             nodes::{NodeId, NodeSet},
         },
-        wire::command::Subject,
+        wire::command::CommandArgs,
     },
     types::{drift::Drift, time::Time, ttl::valid_until},
 };
@@ -32,8 +32,8 @@ impl Lease {
         command: Command,
         settings: &'a Settings,
         run_id: &'a str,
-    ) -> Subject<'a> {
-        Subject {
+    ) -> CommandArgs<'a> {
+        CommandArgs {
             kind: command.kind,
             key: &self.key,
             counter: self.counter_key(),
@@ -41,10 +41,10 @@ impl Lease {
             token: self.token(),
             label: &settings.label,
             ttl: self.ttl,
-            outlives: self.keep_for(now),
+            keep_for: self.keep_for(now),
             count: self.fencing.count(),
-            run: run_id,
-            company: self.kind.script_args(now, command.round, self.fencing.block_len()),
+            run_id,
+            script_args: self.kind.script_args(now, command.round, self.fencing.block_len()),
         }
     }
 
@@ -186,7 +186,7 @@ impl Lease {
     }
 
     /// Passes the other holders that `node` listed to the admission rule.
-    pub fn record_holders(&mut self, node: NodeId, entry: Entry, quorum: Quorum) {
+    pub fn record_holders(&mut self, node: NodeId, entry: Listing, quorum: Quorum) {
         if self.is_adopted() {
             self.kind.infer_max_holders(&entry);
         }

@@ -8,7 +8,7 @@ use crate::{
     redlock::{
         kind::Verb,
         quorum::{Quorum, Verdict},
-        rules::keep_alive::{Schedule, Steps},
+        rules::keep_alive::{KeepAliveParams, Schedule},
         settings::Settings,
         util::nodes::{NodeId, NodeSet},
     },
@@ -41,7 +41,7 @@ impl Extensions {
     }
 
     /// Starts or removes the keep-alive schedule of a holder that gets the lock at `now`.
-    pub(super) fn set_schedule(&mut self, now: Time, steps: Option<Steps>) {
+    pub(super) fn set_schedule(&mut self, now: Time, steps: Option<KeepAliveParams>) {
         self.schedule = steps.map(|steps| Schedule::new(steps, now));
     }
 
@@ -124,7 +124,7 @@ impl Lease {
         let requested = extensions.queue.pop_front().map(|(ttl, _)| ttl);
         let Some(ttl) = requested.or_else(|| extensions.schedule?.ttl(now).filter(is_longer))
         else {
-            extensions.schedule_mut()?.end();
+            extensions.schedule_mut()?.stop();
             return None;
         };
         // A shorter TTL can take effect on nodes whose replies are lost, so it applies at once.
@@ -217,7 +217,7 @@ impl Lease {
         *has_failed = result.is_err();
         if let Some(schedule) = schedule {
             if *is_requested && result.is_ok() {
-                schedule.follow(self.ttl, settings.drift);
+                schedule.set_ttl(self.ttl, settings.drift);
             }
             match (&result, shorter) {
                 (Ok(_), None) => schedule.extended(self.change.started()),

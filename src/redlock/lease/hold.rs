@@ -6,10 +6,10 @@ use super::{Lease, Origin, Owner, Phase, nodes::NodeState};
 use crate::{
     error::{Attempt, NodeError, ReleaseError, Vote},
     redlock::{
-        kind::Kind,
+        kind::LockKind,
         quorum::Verdict,
         request::Spec,
-        rules::{handoff_streak::Series, keep_alive::Care},
+        rules::{handoff_streak::HandoffStreak, keep_alive::Supervision},
         settings::Settings,
         util::nodes::{NodeId, NodeSet},
     },
@@ -17,20 +17,19 @@ use crate::{
         drift::Drift,
         time::Time,
         token::Token,
-        ttl::{Ttl, surely_over},
+        ttl::{Ttl, max_lifetime},
     },
 };
 
 /// The data that a guard keeps so that it can release its lock after the engine has freed the lease.
 #[derive(Clone, Copy, Debug)]
 pub struct Ownership<'a> {
-    pub kind: Kind,
+    pub kind: LockKind,
     pub resource: &'a [u8],
     pub token: Token,
     pub node_timeout: Duration,
     /// How long the lock keeps other clients out even if it is released, counted from its acquire.
-    // @rename min_hold
-    pub at_least: Ttl,
+    pub min_hold: Ttl,
 }
 
 /// The state that belongs to the current holder of a lease.
@@ -42,7 +41,7 @@ pub(super) struct Hold {
     keep_until: Time,
     /// `true` if the engine has yet to report the loss of the lock.
     is_supervised: bool,
-    streak: Series,
+    streak: HandoffStreak,
     /// How long the nodes took to grant the lock.
     round_trip: Duration,
     /// When to resend the releases that an ACL has rejected.
@@ -61,10 +60,15 @@ impl Hold {
 
 impl Lease {
     /// Starts a holder's tenure at `now`, with the supervision that it requested.
-    pub(super) fn begin_hold(&mut self, now: Time, supervision: Care, streak: Series) {
+    pub(super) fn begin_hold(
+        &mut self,
+        now: Time,
+        supervision: Supervision,
+        streak: HandoffStreak,
+    ) {
         let (is_supervised, keep_alive) = match supervision {
-            Care::Engine { keep_alive } => (true, keep_alive),
-            Care::Holder => (false, None),
+            Supervision::Engine { keep_alive } => (true, keep_alive),
+            Supervision::Holder => (false, None),
         };
         let (since, keep_until, round_trip) = (now, now, self.hold.round_trip);
         self.hold =
@@ -77,10 +81,10 @@ impl Lease {
     pub fn recover(&mut self, now: Time, owner: Ownership<'_>, settings: &Settings) {
         *self = Self::default();
         self.kind.begin(owner.kind, 0, Time::default(), Duration::ZERO);
-        owner.kind.put(&mut self.key, &settings.key_prefix, owner.resource, b"");
+        owner.kind.write_keys(&mut self.key, &settings.key_prefix, owner.resource, b"");
         self.owner = Owner { token: owner.token, origin: Origin::Recovered };
         self.node_timeout = owner.node_timeout;
-        self.hold.streak = Series::NONE.begin(now);
+        self.hold.streak = HandoffStreak::NONE.begin(now);
         self.nodes.begin(settings.names.len());
         self.nodes.iter_mut().for_each(|state| state.set_reached(true));
         self.claim.begin(settings.names.len(), now, now);
@@ -101,14 +105,14 @@ impl Lease {
         self.hold.round_trip
     }
 
-    pub fn streak(&self) -> Series {
+    pub fn streak(&self) -> HandoffStreak {
         self.hold.streak
     }
 
     /// Returns `true` if the lock may have another local holder before other processes get a turn.
     pub fn continues_streak(&self, now: Time, settings: &Settings) -> bool {
-        let limit = if settings.hand_overs == 0 { REACQUIRES_MAX } else { settings.hand_overs };
-        self.hold.streak.goes_on(now, self.ttl, limit)
+        let limit = if settings.max_handoffs == 0 { REACQUIRES_MAX } else { settings.max_handoffs };
+        self.hold.streak.may_continue(now, self.ttl, limit)
     }
 
     /// Returns the rest of the minimum hold time, for which a release leaves the keys in place.
@@ -147,17 +151,17 @@ impl Lease {
     pub fn can_hand_off(&self, now: Time, spec: &Spec<'_>, settings: &Settings) -> bool {
         // Another process that knows an adopted token could release the next holder's lock.
         let is_free = !self.is_adopted() && self.keep_for(now).is_zero();
-        let is_settled = match (self.phase, spec.care) {
+        let is_settled = match (self.phase, spec.supervision) {
             (Phase::Held, _) => self.deferred.is_none(),
             // A keep-alive extension in flight passes to a holder that would have sent the same.
-            (Phase::Extending { .. }, Care::Engine { keep_alive: Some(steps) }) => {
+            (Phase::Extending { .. }, Supervision::Engine { keep_alive: Some(steps) }) => {
                 self.extensions.awaited(self.phase) == 0 && self.ttl == steps.ttl
             }
             _ => false,
         };
         let whole = spec.ttl.validity(settings.drift);
-        let least = match spec.care {
-            Care::Engine { keep_alive: Some(_) } => whole / 2,
+        let least = match spec.supervision {
+            Supervision::Engine { keep_alive: Some(_) } => whole / 2,
             _ => whole - whole / 8,
         };
         is_free
@@ -166,7 +170,7 @@ impl Lease {
             && spec.kind.is_exclusive()
             && self.fencing.can_serve(spec.fencing)
             && (spec.min_validity.max(least)..=whole).contains(&self.valid_until.since(now))
-            && settings.hand_overs > 0
+            && settings.max_handoffs > 0
             && self.continues_streak(now, settings)
     }
 
@@ -176,7 +180,7 @@ impl Lease {
     pub fn hand_off(&mut self, now: Time, spec: &Spec<'_>, settings: &Settings) -> Attempt {
         self.fencing.advance();
         self.node_timeout = spec.node_timeout;
-        self.begin_hold(now, spec.care, self.hold.streak.next());
+        self.begin_hold(now, spec.supervision, self.hold.streak.next());
         if let Some(schedule) = self.extensions.schedule_mut() {
             // Schedule as if an extension had produced the remaining validity.
             schedule.extended(self.valid_until.before(spec.ttl.validity(settings.drift)));
@@ -276,7 +280,7 @@ impl Lease {
         let started = self.change.started();
         let retry_at = now.after(now.since(started).clamp(RELEASE_RETRY_MIN, RELEASE_RETRY_MAX));
         let retries =
-            self.nodes[node].holds() && retry_at < started.after(surely_over(self.ttl, drift));
+            self.nodes[node].holds() && retry_at < started.after(max_lifetime(self.ttl, drift));
         if retries {
             self.nodes[node].release_forbidden();
             self.hold.release_retry_at = Some(retry_at);

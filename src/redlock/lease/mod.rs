@@ -30,10 +30,10 @@ use self::{
 };
 use crate::{
     redlock::{
-        kind::{Conflicts, Kind, KindState},
+        kind::{Conflicts, KindState, LockKind},
         quorum::{Quorum, Verdict},
         request::Request,
-        rules::handoff_streak::Series,
+        rules::handoff_streak::HandoffStreak,
         settings::Settings,
         util::ids::RequestId,
     },
@@ -154,12 +154,12 @@ impl Lease {
         now: Time,
         (id, request): (RequestId, &Request),
         token: Token,
-        streak: Series,
+        streak: HandoffStreak,
         settings: &Settings,
     ) {
         let (spec, (kind, key), nodes) = (request.spec(), request.target(), settings.names.len());
         self.phase = Phase::Claiming { request: id };
-        self.kind.begin(kind, spec.most, request.requested_at(), request.reservation_ttl());
+        self.kind.begin(kind, spec.max_holders, request.requested_at(), request.reservation_ttl());
         self.key.clear();
         self.key.extend_from_slice(key);
         self.owner = match spec.token {
@@ -175,14 +175,14 @@ impl Lease {
         self.fencing.begin(request, settings);
         self.extensions.begin();
         self.repairs.reset_backoff();
-        self.begin_hold(now, spec.care, streak.begin(now));
+        self.begin_hold(now, spec.supervision, streak.begin(now));
     }
 
     pub fn phase(&self) -> Phase {
         self.phase
     }
 
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> LockKind {
         self.kind.kind()
     }
 
@@ -193,7 +193,7 @@ impl Lease {
 
     /// Iterates over the lock's keys.
     pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
-        self.kind().each(&self.key)
+        self.kind().split(&self.key)
     }
 
     pub fn token(&self) -> &Token {

@@ -47,8 +47,10 @@ impl Round {
     /// Moves a deadline that passed while the driver was not running, by at most `longest` and not
     /// beyond `last`. Returns `true` if it moved, which happens at most once.
     pub(super) fn excuse(&mut self, now: Time, longest: Duration, last: Option<Time>) -> bool {
-        let until =
-            self.deadline.excused(now, longest).map(|until| last.unwrap_or(until).min(until));
+        let until = self
+            .deadline
+            .grace_deadline(now, longest)
+            .map(|until| last.unwrap_or(until).min(until));
         let Some(until) = until.filter(|until| *until > now && !self.excused) else {
             return false;
         };

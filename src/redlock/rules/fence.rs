@@ -67,8 +67,7 @@ impl Fence {
     }
 
     /// Records that `node` granted the lock with its counter at `count`, which is at least 1.
-    // @rename record_grant
-    pub fn counted(&mut self, node: NodeId, count: u64) {
+    pub fn record_grant(&mut self, node: NodeId, count: u64) {
         if let Some(slot) = self.counts.get_mut(node.index()) {
             *slot = count;
         }
@@ -78,8 +77,11 @@ impl Fence {
     ///
     /// This requires [`Fencing::OneRoundTrip`], and a quorum within `granted` that agrees on the
     /// highest counter value. `granted` contains the nodes whose grants are valid.
-    // @rename one_round_token
-    pub fn at_once(&self, granted: NodeSet, quorum: Quorum) -> Option<(FencingToken, NodeSet)> {
+    pub fn one_round_token(
+        &self,
+        granted: NodeSet,
+        quorum: Quorum,
+    ) -> Option<(FencingToken, NodeSet)> {
         if self.mode != Fencing::OneRoundTrip {
             return None;
         }
@@ -142,13 +144,12 @@ impl Fence {
 /// increases the node's counter by the length of the range, so no earlier or later attempt can take
 /// any of the other tokens.
 #[derive(Clone, Copy, Debug, Default)]
-// @rename TokenBlock
-pub struct Block {
+pub struct TokenBlock {
     next: u64,
     last: u64,
 }
 
-impl Block {
+impl TokenBlock {
     /// The maximum number of tokens that one attempt reserves.
     ///
     /// A node that lost its counter resumes from its clock in microseconds, so a counter must grow
@@ -189,7 +190,7 @@ mod tests {
         let nodes: Vec<_> = NodeId::all(3).collect();
         let mut granted = NodeSet::default();
         for (node, count) in nodes.iter().zip(counts).filter(|(_, count)| *count > 0) {
-            fence.counted(*node, count);
+            fence.record_grant(*node, count);
             granted.insert(*node);
         }
         (fence, nodes, granted)
@@ -207,7 +208,7 @@ mod tests {
             ([7, 0, 0], None),
         ] {
             let (fence, _, granted) = fence(Fencing::OneRoundTrip, counts);
-            let taken = fence.at_once(granted, quorum).map(|(token, _)| token.get());
+            let taken = fence.one_round_token(granted, quorum).map(|(token, _)| token.get());
             assert_eq!(taken, token, "{counts:?}");
         }
     }
@@ -221,13 +222,13 @@ mod tests {
     #[test]
     fn no_token_without_counter_values() {
         let (fence, nodes, _) = fence(Fencing::OneRoundTrip, [0, 0, 0]);
-        assert_eq!(fence.at_once(nodes.into_iter().collect(), Quorum::of(3)), None);
+        assert_eq!(fence.one_round_token(nodes.into_iter().collect(), Quorum::of(3)), None);
     }
 
     #[test]
     fn confirmed_mode_always_needs_a_second_round() {
         let (fence, _, granted) = fence(Fencing::Confirmed, [7, 7, 7]);
-        assert_eq!(fence.at_once(granted, Quorum::of(3)), None);
+        assert_eq!(fence.one_round_token(granted, Quorum::of(3)), None);
         assert!(fence.is_on() && !Fence::default().is_on());
     }
 
@@ -247,7 +248,7 @@ mod tests {
 
     #[test]
     fn block_ends_with_the_agreed_token() {
-        let mut block = Block::up_to(FencingToken::new(9), 3);
+        let mut block = TokenBlock::up_to(FencingToken::new(9), 3);
         let taken: Vec<_> = std::iter::from_fn(|| block.take()).map(FencingToken::get).collect();
         assert_eq!((taken, block.last()), (vec![7, 8, 9], 9));
     }
@@ -256,7 +257,7 @@ mod tests {
     fn retry_never_lowers_the_proposal() {
         let (mut fence, nodes, granted) = fence(Fencing::Confirmed, [4, 7, 0]);
         fence.propose(granted);
-        fence.counted(nodes[2], 3);
+        fence.record_grant(nodes[2], 3);
         fence.propose([nodes[0], nodes[2]].into_iter().collect());
         assert_eq!(fence.proposed(), 7, "node 0 may already be at 7");
     }

@@ -11,8 +11,7 @@ use crate::types::{time::Time, ttl::Ttl};
 
 /// The recent history of a lock that passes from holder to holder within this process.
 #[derive(Clone, Copy, Debug, Default)]
-// @rename HandoffStreak
-pub struct Series {
+pub struct HandoffStreak {
     /// Start of the attempt that acquired the lock from the nodes and began this streak.
     began: Time,
     /// Number of handoffs in this streak.
@@ -21,7 +20,7 @@ pub struct Series {
     unused_yields: u32,
 }
 
-impl Series {
+impl HandoffStreak {
     /// An empty history, with no handoffs and no yields.
     pub const NONE: Self = Self { began: Time::from_nanos(0), handoffs: 0, unused_yields: 0 };
 
@@ -36,8 +35,7 @@ impl Series {
     /// A streak allows `limit` handoffs. The limit doubles with each yield that no other process
     /// used, but the extra handoffs must occur within `EXTENDED_STREAK_MAX` of the streak's
     /// start. Every streak ends after one `ttl`.
-    // @rename may_continue
-    pub fn goes_on(self, now: Time, ttl: Ttl, limit: u32) -> bool {
+    pub fn may_continue(self, now: Time, ttl: Ttl, limit: u32) -> bool {
         let length = now.since(self.began);
         let extended_limit = limit.saturating_mul(1 << self.unused_yields.min(u32::BITS - 1));
         let is_within_limit =
@@ -58,8 +56,7 @@ impl Series {
 
     /// Returns the state after yielding the lock, assuming that no other process takes it. If one
     /// does, the caller must start again from [`NONE`](Self::NONE).
-    // @rename after_yield
-    pub fn leave(self) -> Self {
+    pub fn after_yield(self) -> Self {
         Self { unused_yields: self.unused_yields.saturating_add(1), ..Self::NONE }
     }
 }
@@ -76,13 +73,13 @@ mod tests {
     use crate::types::drift::Drift;
 
     /// Returns the number of consecutive holders in a streak if each keeps the lock for `each`.
-    fn holders(streak: Series, each: Duration) -> usize {
+    fn holders(streak: HandoffStreak, each: Duration) -> usize {
         let ttl = Ttl::parse(Duration::from_secs(10), Drift::default()).unwrap();
         let mut now = Time::from_nanos(7);
         let first = streak.begin(now);
-        let next = |streak: &Series| {
+        let next = |streak: &HandoffStreak| {
             now = now.after(each);
-            streak.goes_on(now, ttl, 7).then(|| streak.next())
+            streak.may_continue(now, ttl, 7).then(|| streak.next())
         };
         std::iter::successors(Some(first), next).count()
     }
@@ -90,13 +87,18 @@ mod tests {
     #[test]
     fn streak_ends_after_the_handoff_limit_or_one_ttl() {
         for (millis, count) in [(0, 8), (1_000, 8), (3_000, 4), (11_000, 1)] {
-            assert_eq!(holders(Series::NONE, Duration::from_millis(millis)), count, "{millis} ms");
+            assert_eq!(
+                holders(HandoffStreak::NONE, Duration::from_millis(millis)),
+                count,
+                "{millis} ms"
+            );
         }
     }
 
     #[test]
     fn streak_grows_after_unused_yields() {
-        let after_yields = |times| (0..times).fold(Series::NONE, |streak, _| streak.leave());
+        let after_yields =
+            |times| (0..times).fold(HandoffStreak::NONE, |streak, _| streak.after_yield());
         for (times, millis, count) in
             [(1, 0, 15), (2, 0, 29), (40, 1, 50), (40, 10, 8), (40, 3_000, 4)]
         {

@@ -6,37 +6,33 @@ use crate::types::{drift::Drift, time::Time, ttl::Ttl};
 
 /// The party that monitors a held lock.
 #[derive(Clone, Copy, Debug, Default)]
-// @rename Supervision
-pub enum Care {
+pub enum Supervision {
     /// The holder checks the lock's validity against its own clock. The engine does not monitor it.
     #[default]
     Holder,
     /// The engine reports when the lock is lost, and extends it automatically if `keep_alive` is
     /// set.
-    Engine { keep_alive: Option<Steps> },
+    Engine { keep_alive: Option<KeepAliveParams> },
 }
 
 /// The validated form of a caller's `KeepAlive` settings.
 #[derive(Clone, Copy, Debug)]
-// @rename KeepAliveParams
-pub struct Steps {
+pub struct KeepAliveParams {
     /// The TTL that each automatic extension sets, until the holder extends with a different one.
     pub ttl: Ttl,
     /// Time from the start of one extension to the start of the next.
-    // @rename interval
-    pub every: Duration,
+    pub interval: Duration,
     /// Upper limit on the total time for which the lock is held.
-    // @rename max_hold
-    pub at_most: Option<Duration>,
+    pub max_hold: Option<Duration>,
 }
 
 /// The timing of the automatic extensions of one lock.
 #[derive(Clone, Copy, Debug)]
 pub struct Schedule {
     /// The parameters with which the lock was acquired.
-    initial: Steps,
+    initial: KeepAliveParams,
     /// The TTL that the holder requested most recently, and the interval scaled to it.
-    current: Steps,
+    current: KeepAliveParams,
     /// End of the maximum hold time. No automatic extension reaches beyond it.
     end: Option<Time>,
     /// Time of the next extension, or `None` if there will be no more.
@@ -48,9 +44,9 @@ pub struct Schedule {
 
 impl Schedule {
     /// Creates the schedule for a lock whose successful attempt started at `at`.
-    pub fn new(params: Steps, at: Time) -> Self {
-        let end = params.at_most.map(|hold| at.after(hold));
-        let next = Some(at.after(params.every));
+    pub fn new(params: KeepAliveParams, at: Time) -> Self {
+        let end = params.max_hold.map(|hold| at.after(hold));
+        let next = Some(at.after(params.interval));
         Self { initial: params, current: params, end, next, is_early: false }
     }
 
@@ -64,7 +60,7 @@ impl Schedule {
     /// The timeout is generous so that slow nodes do not fail the extension. No caller is waiting
     /// for it, and a retry would only queue after it on the same connections.
     pub fn node_timeout(&self) -> Duration {
-        self.current.every / 2
+        self.current.interval / 2
     }
 
     /// Returns the TTL for an extension at `now`, shortened so that it ends within the maximum hold
@@ -72,7 +68,7 @@ impl Schedule {
     pub fn ttl(&self, now: Time) -> Option<Ttl> {
         match self.end {
             None => Some(self.current.ttl),
-            Some(end) => self.current.ttl.cut(end.since(now)),
+            Some(end) => self.current.ttl.capped_at(end.since(now)),
         }
     }
 
@@ -95,34 +91,32 @@ impl Schedule {
     }
 
     /// Cancels all further extensions.
-    // @rename stop
-    pub fn end(&mut self) {
+    pub fn stop(&mut self) {
         self.next = None;
     }
 
     /// Adopts the TTL of a manual extension. The interval is scaled so that it remains the same
     /// fraction of the validity.
-    // @rename set_ttl
-    pub fn follow(&mut self, ttl: Ttl, drift: Drift) {
-        let Steps { ttl: initial, every, .. } = self.initial;
+    pub fn set_ttl(&mut self, ttl: Ttl, drift: Drift) {
+        let KeepAliveParams { ttl: initial, interval: every, .. } = self.initial;
         let [interval, validity, initial_validity] =
             [every, ttl.validity(drift), initial.validity(drift)].map(|time| time.as_nanos());
         let nanos = interval * validity / initial_validity.max(1);
         self.current.ttl = ttl;
-        self.current.every = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
+        self.current.interval = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
     }
 
     /// Schedules the next extension after the one that started at `at` has succeeded. If that one
     /// reached the maximum hold time, it was the last.
     pub fn extended(&mut self, at: Time) {
         let more = self.end.is_none_or(|end| at.after(self.current.ttl.duration()) < end);
-        self.next = more.then(|| at.after(self.current.every));
+        self.next = more.then(|| at.after(self.current.interval));
     }
 
     /// Schedules a retry after a failed extension, soon enough that several retries fit into the
     /// remaining validity, `left`.
     pub fn failed(&mut self, now: Time, left: Duration) {
-        let delay = (self.current.every / RETRIES).min(left / 2).max(RETRY_DELAY_MIN);
+        let delay = (self.current.interval / RETRIES).min(left / 2).max(RETRY_DELAY_MIN);
         self.next = Some(now.after(delay));
     }
 }
@@ -181,7 +175,7 @@ mod tests {
 
     fn schedule(at_most: Option<Duration>) -> Schedule {
         let ttl = Ttl::parse(secs(9), Drift::default()).unwrap();
-        Schedule::new(Steps { ttl, every: secs(3), at_most }, at(0))
+        Schedule::new(KeepAliveParams { ttl, interval: secs(3), max_hold: at_most }, at(0))
     }
 
     #[test]
@@ -202,7 +196,7 @@ mod tests {
         let mut schedule = schedule(None);
         for ttl in [60, 1, 9] {
             let ttl = Ttl::parse(secs(ttl), drift).unwrap();
-            schedule.follow(ttl, drift);
+            schedule.set_ttl(ttl, drift);
             schedule.extended(at(3));
             assert_eq!(schedule.next(), Some(at(3).after(ttl.duration() / 3)));
             assert_eq!(schedule.ttl(at(6)), Some(ttl));
@@ -223,7 +217,7 @@ mod tests {
         }
         assert_eq!(millis(schedule.ttl(at(20))), None);
         schedule.failed(at(12), secs(8));
-        schedule.end();
+        schedule.stop();
         assert_eq!(schedule.next(), None);
     }
 }

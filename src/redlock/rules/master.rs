@@ -20,8 +20,7 @@ use crate::types::time::Time;
 /// The latest report from each sentinel about the master's address. An entry is `None` until that
 /// sentinel has replied.
 #[derive(Debug)]
-// @rename MasterReports
-pub struct Words<Address>(Vec<Option<Report<Address>>>);
+pub struct MasterReports<Address>(Vec<Option<Report<Address>>>);
 
 /// One sentinel's reply to a query for the master's address.
 #[derive(Debug)]
@@ -34,17 +33,15 @@ struct Report<Address> {
     tenure: Duration,
 }
 
-impl<Address: PartialEq> Words<Address> {
+impl<Address: PartialEq> MasterReports<Address> {
     /// Creates an empty set of reports for the given number of sentinels.
-    // @rename new
-    pub fn of(sentinels: usize) -> Self {
+    pub fn new(sentinels: usize) -> Self {
         Self((0..sentinels).map(|_| None).collect())
     }
 
     /// Records that `sentinel` named `master` at some time after `requested_at`, replacing its
     /// previous report.
-    // @rename record
-    pub fn heard(
+    pub fn record(
         &mut self,
         sentinel: usize,
         master: Option<Address>,
@@ -104,10 +101,10 @@ mod tests {
     /// Returns the agreed master and its expiry, given the name and request time in each sentinel's
     /// report.
     fn named<'a>(reports: &[Option<(&'a str, u64)>]) -> Option<(&'a str, Time)> {
-        let mut state = Words::of(reports.len());
+        let mut state = MasterReports::new(reports.len());
         for (sentinel, report) in reports.iter().enumerate() {
             if let Some((name, requested_at)) = report {
-                state.heard(sentinel, Some(*name), at(*requested_at), secs(0));
+                state.record(sentinel, Some(*name), at(*requested_at), secs(0));
             }
         }
         let found = state.master(secs(5));
@@ -129,22 +126,22 @@ mod tests {
 
     #[test]
     fn tenure_needs_recent_reports_from_a_majority() {
-        let mut reports = Words::of(3);
-        reports.heard(0, Some("a"), at(1), secs(90));
-        reports.heard(1, Some("b"), at(3), secs(80));
+        let mut reports = MasterReports::new(3);
+        reports.record(0, Some("a"), at(1), secs(90));
+        reports.record(1, Some("b"), at(3), secs(80));
         assert_eq!(reports.tenure(&"a", at(3), secs(5)), secs(0));
-        reports.heard(2, Some("a"), at(3), secs(20));
+        reports.record(2, Some("a"), at(3), secs(20));
         assert_eq!(reports.tenure(&"a", at(3), secs(5)), secs(20));
         assert_eq!(reports.tenure(&"a", at(6), secs(5)), secs(0));
     }
 
     #[test]
     fn service_is_unknown_if_a_majority_does_not_know_it() {
-        let mut reports = Words::of(3);
-        reports.heard(0, None, at(1), secs(0));
-        reports.heard(1, Some("a"), at(1), secs(0));
+        let mut reports = MasterReports::new(3);
+        reports.record(0, None, at(1), secs(0));
+        reports.record(1, Some("a"), at(1), secs(0));
         assert!(!reports.is_unknown());
-        reports.heard(1, None, at(2), secs(0));
+        reports.record(1, None, at(2), secs(0));
         assert!(reports.is_unknown() && reports.master(secs(5)).is_none());
     }
 }

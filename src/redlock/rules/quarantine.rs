@@ -2,53 +2,48 @@
 
 use std::time::Duration;
 
-use super::restart::{LEFT_WITHIN, Restarts};
+use super::restart::{Restarts, STALE_MASTER_WINDOW};
 use crate::{
     error::NodeError,
     types::{
         drift::Drift,
         time::Time,
-        ttl::{Ttl, surely_over},
+        ttl::{Ttl, max_lifetime},
     },
 };
 
 /// The parameters that bound how long a client can rely on a lock that a node has lost.
 #[derive(Clone, Copy, Debug)]
-// @rename QuarantinePolicy
-pub struct Forgotten {
+pub struct QuarantinePolicy {
     /// The longest TTL that any client is currently known to use.
-    // @rename longest_ttl
-    pub longest: Ttl,
+    pub longest_ttl: Ttl,
     /// The longest TTLs that this client has set on locks that it already held.
-    // @rename extended_ttls
-    pub prolonged: Prolonged,
+    pub extended_ttls: ExtendedTtls,
     pub drift: Drift,
     /// The longest time for which clients may keep using a master after a failover has replaced it.
-    // @rename stale_master_window
-    pub left_within: Duration,
+    pub stale_master_window: Duration,
     /// Whether more than one node is configured.
     pub has_other_nodes: bool,
 }
 
-impl Default for Forgotten {
+impl Default for QuarantinePolicy {
     /// Returns the policy to use until the actual TTLs and settings are known.
     fn default() -> Self {
         let (longest, drift) = (Ttl::NONE, Drift::default());
         Self {
-            longest,
-            prolonged: Prolonged::default(),
+            longest_ttl: longest,
+            extended_ttls: ExtendedTtls::default(),
             drift,
-            left_within: LEFT_WITHIN,
+            stale_master_window: STALE_MASTER_WINDOW,
             has_other_nodes: true,
         }
     }
 }
 
-impl Forgotten {
+impl QuarantinePolicy {
     /// Returns how much longer the node must not be sent new acquires, or `None` if it is not
     /// quarantined.
-    // @rename quarantine_remaining
-    pub fn stays_away(&self, now: Time, restarts: &Restarts) -> Option<Duration> {
+    pub fn quarantine_remaining(&self, now: Time, restarts: &Restarts) -> Option<Duration> {
         self.remaining(now, restarts, true)
     }
 
@@ -62,8 +57,7 @@ impl Forgotten {
     ///
     /// If there is no other node, this client's lock had already ended when the old master granted
     /// it again. The vote is then rejected only while clients may still use the old master.
-    // @rename failover_error
-    pub fn doubted(&self, now: Time, restarts: &Restarts) -> Option<NodeError> {
+    pub fn failover_error(&self, now: Time, restarts: &Restarts) -> Option<NodeError> {
         if !restarts.fails_over() {
             return None;
         }
@@ -74,19 +68,20 @@ impl Forgotten {
     /// Returns the time until no client can use the previous master or, if `includes_ttl` is set,
     /// until every lock that the previous server granted has expired as well.
     fn remaining(&self, now: Time, restarts: &Restarts, includes_ttl: bool) -> Option<Duration> {
-        if !restarts.is_held_back() {
+        if !restarts.is_subject_to_quarantine() {
             return None;
         }
         // After a failover, the old master can grant locks until the last client has switched.
         // Their TTL starts only then.
-        let window = if restarts.fails_over() { self.left_within } else { Duration::ZERO };
+        let window = if restarts.fails_over() { self.stale_master_window } else { Duration::ZERO };
         let may_be_lost = |(since, _): &&(Time, Ttl)| {
-            restarts.stays_away(now, now.since(*since) + window + TICK).is_some()
+            restarts.quarantine_remaining(now, now.since(*since) + window + TICK).is_some()
         };
-        let extended = self.prolonged.0.iter().filter(may_be_lost).map(|(_, ttl)| *ttl);
-        let longest = if includes_ttl { extended.fold(self.longest, Ttl::max) } else { Ttl::NONE };
-        let longest = Ttl::covering(longest.duration() + window);
-        restarts.stays_away(now, surely_over(longest, self.drift))
+        let extended = self.extended_ttls.0.iter().filter(may_be_lost).map(|(_, ttl)| *ttl);
+        let longest =
+            if includes_ttl { extended.fold(self.longest_ttl, Ttl::max) } else { Ttl::NONE };
+        let longest = Ttl::round_up(longest.duration() + window);
+        restarts.quarantine_remaining(now, max_lifetime(longest, self.drift))
     }
 }
 
@@ -99,10 +94,9 @@ const TICK: Duration = Duration::from_nanos(1);
 /// A TTL lengthens the quarantine only for restarts after that time, because an earlier restart
 /// cannot have lost a key with that TTL.
 #[derive(Clone, Copy, Debug)]
-// @rename ExtendedTtls
-pub struct Prolonged([(Time, Ttl); 4]);
+pub struct ExtendedTtls([(Time, Ttl); 4]);
 
-impl Prolonged {
+impl ExtendedTtls {
     /// Records that the TTL of a held lock is set to `ttl` at `now`.
     pub fn record(&mut self, now: Time, ttl: Ttl) {
         let [first, second, third, longest] = self.0;
@@ -114,7 +108,7 @@ impl Prolonged {
     }
 }
 
-impl Default for Prolonged {
+impl Default for ExtendedTtls {
     fn default() -> Self {
         Self([(Time::from_nanos(0), Ttl::NONE); 4])
     }

@@ -69,14 +69,12 @@ impl Restarts {
     }
 
     /// Returns the number of restarts and failovers observed on this node.
-    // @rename restart_count
-    pub fn seen(&self) -> u64 {
+    pub fn restart_count(&self) -> u64 {
         self.count
     }
 
     /// Records that the node replied at `now`.
-    // @rename record_reply
-    pub fn heard(&mut self, now: Time) {
+    pub fn record_reply(&mut self, now: Time) {
         self.last_reply_at = now;
     }
 
@@ -85,12 +83,11 @@ impl Restarts {
     /// Returns `true` only if the server has certainly restarted or been replaced. A server that
     /// may have restarted is still subject to quarantine, but the result is `false`, because it may
     /// be the old process and may still run commands from the previous connection.
-    // @rename record_handshake
-    pub fn connected(&mut self, now: Time, identity: &Identity) -> bool {
+    pub fn record_handshake(&mut self, now: Time, identity: &Identity) -> bool {
         if let Some(marker) = &identity.marker {
             return self.record_marker(now, marker);
         }
-        if !identity.is_told() {
+        if !identity.can_detect_restart() {
             // Restarts of this server cannot be detected, so it is trusted.
             return false;
         }
@@ -107,7 +104,7 @@ impl Restarts {
             if self.run_id.is_none() {
                 self.run_id.clone_from(&identity.run_id);
             }
-            self.heard(now);
+            self.record_reply(now);
             return false;
         }
         self.is_identified = true;
@@ -128,20 +125,20 @@ impl Restarts {
         self.age = needs_quarantine.then_some((age, now));
         let has_both_run_ids = self.run_id.is_some() && identity.run_id.is_some();
         self.run_id.clone_from(&identity.run_id);
-        self.heard(now);
+        self.record_reply(now);
         changed && (has_both_run_ids || uptime + UPTIME_PRECISION < silence)
     }
 
     /// Records the failover marker from a handshake. Returns `true` if the master has restarted or
     /// been replaced.
     fn record_marker(&mut self, now: Time, marker: &Marker) -> bool {
-        self.heard(now);
+        self.record_reply(now);
         self.is_identified = true;
         let had_marker = std::mem::replace(&mut self.fails_over, true);
         let known = self.run_id.replace(marker.run.clone());
         let is_same = |known: &str| match had_marker {
             true => *known == *marker.run,
-            false => marker.is_of(known),
+            false => marker.belongs_to(known),
         };
         let changed = known.as_deref().is_some_and(|known| !is_same(known));
         if had_marker && known.is_some() && !changed {
@@ -152,7 +149,7 @@ impl Restarts {
         self.count += u64::from(restarted);
         let needs_quarantine = match self.guard {
             RestartGuard::Off => false,
-            RestartGuard::AfterChange => marker.is_heir || changed,
+            RestartGuard::AfterChange => marker.is_successor || changed,
             // An append-only file cannot restore writes that were never replicated.
             RestartGuard::Always | RestartGuard::TrustPersisted => true,
         };
@@ -162,15 +159,13 @@ impl Restarts {
 
     /// Returns `true` if the current server is subject to quarantine, even if that has already
     /// ended.
-    // @rename is_subject_to_quarantine
-    pub fn is_held_back(&self) -> bool {
+    pub fn is_subject_to_quarantine(&self) -> bool {
         self.age.is_some()
     }
 
     /// Returns the remaining quarantine, given that a lost lock can live for up to `longest`.
     /// Returns `None` if the node is not quarantined.
-    // @rename quarantine_remaining
-    pub fn stays_away(&self, now: Time, longest: Duration) -> Option<Duration> {
+    pub fn quarantine_remaining(&self, now: Time, longest: Duration) -> Option<Duration> {
         let (age, then) = self.age?;
         let left = longest.checked_sub(age)?.checked_sub(now.since(then))?;
         (!left.is_zero()).then_some(left)
@@ -181,8 +176,7 @@ impl Restarts {
 /// have named another one.
 ///
 /// During this time the old master can still grant locks that the new master does not know about.
-// @rename STALE_MASTER_WINDOW
-pub const LEFT_WITHIN: Duration = Duration::from_secs(5);
+pub const STALE_MASTER_WINDOW: Duration = Duration::from_secs(5);
 
 /// Amount subtracted from a reported uptime, which is the difference of two whole-second timestamps
 /// and can be up to one second too high.
@@ -211,31 +205,31 @@ mod tests {
     #[test]
     fn new_node_is_quarantined_only_if_configured() {
         let mut node = tracker(RestartGuard::AfterChange);
-        node.connected(at(0), &identity("a", 0));
-        assert_eq!((node.seen(), node.stays_away(at(0), secs(10))), (0, None));
+        node.record_handshake(at(0), &identity("a", 0));
+        assert_eq!((node.restart_count(), node.quarantine_remaining(at(0), secs(10))), (0, None));
         let mut node = tracker(RestartGuard::Always);
-        node.connected(at(0), &identity("a", 0));
-        assert_eq!(node.stays_away(at(0), secs(10)), Some(secs(10)));
-        assert_eq!(node.stays_away(at(9), secs(10)), Some(secs(1)));
-        assert_eq!(node.stays_away(at(10), secs(10)), None);
+        node.record_handshake(at(0), &identity("a", 0));
+        assert_eq!(node.quarantine_remaining(at(0), secs(10)), Some(secs(10)));
+        assert_eq!(node.quarantine_remaining(at(9), secs(10)), Some(secs(1)));
+        assert_eq!(node.quarantine_remaining(at(10), secs(10)), None);
     }
 
     #[test]
     fn restarted_node_is_quarantined_until_old_locks_expire() {
         let mut node = tracker(RestartGuard::AfterChange);
-        node.connected(at(0), &identity("a", 1000));
-        node.heard(at(50));
-        node.connected(at(60), &identity("b", 4));
-        assert_eq!(node.seen(), 1);
+        node.record_handshake(at(0), &identity("a", 1000));
+        node.record_reply(at(50));
+        node.record_handshake(at(60), &identity("b", 4));
+        assert_eq!(node.restart_count(), 1);
         // A reported uptime of four seconds guarantees only three.
-        assert_eq!(node.stays_away(at(60), secs(10)), Some(secs(7)));
-        assert_eq!(node.stays_away(at(67), secs(10)), None);
+        assert_eq!(node.quarantine_remaining(at(60), secs(10)), Some(secs(7)));
+        assert_eq!(node.quarantine_remaining(at(67), secs(10)), None);
         // Reconnecting to the same process does not change its age.
-        node.connected(at(61), &identity("b", 900));
-        assert_eq!(node.seen(), 1);
-        assert_eq!(node.stays_away(at(61), secs(10)), Some(secs(6)));
+        node.record_handshake(at(61), &identity("b", 900));
+        assert_eq!(node.restart_count(), 1);
+        assert_eq!(node.quarantine_remaining(at(61), secs(10)), Some(secs(6)));
         // If the longest TTL grows, the quarantine grows with it.
-        assert_eq!(node.stays_away(at(67), secs(20)), Some(secs(10)));
+        assert_eq!(node.quarantine_remaining(at(67), secs(20)), Some(secs(10)));
     }
 
     /// Uptimes are whole seconds, so a restart can be possible but not certain. The node is then
@@ -246,54 +240,63 @@ mod tests {
         let unnamed = |uptime| Identity { run_id: None, ..identity("", uptime) };
         let millis = |millis| Time::from_nanos(0).after(Duration::from_millis(millis));
         let mut node = tracker(RestartGuard::AfterChange);
-        node.connected(millis(1000), &unnamed(1));
-        assert!(!node.connected(millis(2100), &unnamed(2)));
-        assert!(node.stays_away(millis(2100), secs(10)).is_some());
-        assert!(!node.connected(millis(6100), &unnamed(3)), "may have started by the latest reply");
-        assert!(node.connected(millis(12_000), &unnamed(3)), "started after the latest reply");
+        node.record_handshake(millis(1000), &unnamed(1));
+        assert!(!node.record_handshake(millis(2100), &unnamed(2)));
+        assert!(node.quarantine_remaining(millis(2100), secs(10)).is_some());
+        assert!(
+            !node.record_handshake(millis(6100), &unnamed(3)),
+            "may have started by the latest reply"
+        );
+        assert!(
+            node.record_handshake(millis(12_000), &unnamed(3)),
+            "started after the latest reply"
+        );
         // A run ID proves no restart if the previous handshake reported none.
         let mut node = tracker(RestartGuard::AfterChange);
-        node.connected(millis(1000), &unnamed(1));
-        assert!(!node.connected(millis(2100), &identity("b", 2)));
+        node.record_handshake(millis(1000), &unnamed(1));
+        assert!(!node.record_handshake(millis(2100), &identity("b", 2)));
     }
 
     #[test]
     fn impossible_uptime_counts_as_zero() {
         let mut node = tracker(RestartGuard::AfterChange);
-        node.connected(at(0), &identity("a", 1000));
-        node.heard(at(50));
+        node.record_handshake(at(0), &identity("a", 1000));
+        node.record_reply(at(50));
         // The previous process replied ten seconds ago, so an uptime of 30 seconds is impossible.
-        node.connected(at(60), &identity("b", 30));
-        assert_eq!(node.stays_away(at(60), secs(10)), Some(secs(10)));
+        node.record_handshake(at(60), &identity("b", 30));
+        assert_eq!(node.quarantine_remaining(at(60), secs(10)), Some(secs(10)));
         // This process may have started right after the previous reply, so its uptime is plausible.
-        node.connected(at(70), &identity("c", 11));
-        assert_eq!(node.stays_away(at(70), secs(15)), Some(secs(5)));
+        node.record_handshake(at(70), &identity("c", 11));
+        assert_eq!(node.quarantine_remaining(at(70), secs(15)), Some(secs(5)));
     }
 
     #[test]
     fn restart_is_detected_by_uptime_without_a_run_id() {
         let with_uptime = |uptime| Identity { uptime_secs: Some(uptime), ..Identity::default() };
         let mut node = tracker(RestartGuard::AfterChange);
-        assert!(!node.connected(at(0), &with_uptime(1000)));
-        node.heard(at(50));
-        assert!(!node.connected(at(60), &with_uptime(1060)));
-        node.heard(at(70));
+        assert!(!node.record_handshake(at(0), &with_uptime(1000)));
+        node.record_reply(at(50));
+        assert!(!node.record_handshake(at(60), &with_uptime(1060)));
+        node.record_reply(at(70));
         // This process was already running at the latest reply, so it is the same one.
-        assert!(!node.connected(at(80), &with_uptime(11)));
-        assert!(node.connected(at(90), &with_uptime(5)));
-        assert_eq!((node.seen(), node.stays_away(at(90), secs(10))), (1, Some(secs(6))));
-        assert_eq!(node.stays_away(at(96), secs(10)), None);
+        assert!(!node.record_handshake(at(80), &with_uptime(11)));
+        assert!(node.record_handshake(at(90), &with_uptime(5)));
+        assert_eq!(
+            (node.restart_count(), node.quarantine_remaining(at(90), secs(10))),
+            (1, Some(secs(6)))
+        );
+        assert_eq!(node.quarantine_remaining(at(96), secs(10)), None);
     }
 
     #[test]
     fn server_without_identity_is_not_quarantined() {
         let mut node = tracker(RestartGuard::Always);
-        node.connected(at(0), &Identity::default());
-        assert_eq!(node.stays_away(at(0), secs(10)), None);
+        node.record_handshake(at(0), &Identity::default());
+        assert_eq!(node.quarantine_remaining(at(0), secs(10)), None);
     }
 
     fn marker(run: &str, age: u64, is_heir: bool) -> Identity {
-        let marker = Marker { run: run.into(), age: secs(age), is_heir };
+        let marker = Marker { run: run.into(), age: secs(age), is_successor: is_heir };
         // A promoted replica has a long uptime.
         Identity { marker: Some(marker), ..identity("a", 1000) }
     }
@@ -301,16 +304,19 @@ mod tests {
     #[test]
     fn promoted_server_takes_its_age_from_the_marker() {
         let mut node = tracker(RestartGuard::AfterChange);
-        assert!(!node.connected(at(0), &marker("a", 500, false)));
-        assert_eq!(node.stays_away(at(0), secs(10)), None);
-        assert!(node.connected(at(10), &marker("b", 3, true)));
-        assert_eq!((node.seen(), node.stays_away(at(10), secs(10))), (1, Some(secs(7))));
+        assert!(!node.record_handshake(at(0), &marker("a", 500, false)));
+        assert_eq!(node.quarantine_remaining(at(0), secs(10)), None);
+        assert!(node.record_handshake(at(10), &marker("b", 3, true)));
+        assert_eq!(
+            (node.restart_count(), node.quarantine_remaining(at(10), secs(10))),
+            (1, Some(secs(7)))
+        );
         // Reconnecting to the same run changes nothing. A failback to the first server starts a new
         // quarantine.
-        assert!(!node.connected(at(12), &marker("b", 5, true)));
-        assert_eq!(node.stays_away(at(12), secs(10)), Some(secs(5)));
-        assert!(node.connected(at(20), &marker("a2", 0, true)));
-        assert_eq!(node.stays_away(at(20), secs(10)), Some(secs(10)));
+        assert!(!node.record_handshake(at(12), &marker("b", 5, true)));
+        assert_eq!(node.quarantine_remaining(at(12), secs(10)), Some(secs(5)));
+        assert!(node.record_handshake(at(20), &marker("a2", 0, true)));
+        assert_eq!(node.quarantine_remaining(at(20), secs(10)), Some(secs(10)));
     }
 
     #[test]
@@ -318,10 +324,13 @@ mod tests {
         let (process, run) = ("a".repeat(40), "a".repeat(20) + &"b".repeat(20));
         for (is_heir, quarantine) in [(false, None), (true, Some(secs(7)))] {
             let mut node = tracker(RestartGuard::AfterChange);
-            node.connected(at(0), &identity(&process, 1000));
-            assert!(!node.connected(at(1), &marker(&run, 3, is_heir)));
-            assert_eq!((node.seen(), node.stays_away(at(1), secs(10))), (0, quarantine));
-            assert!(node.connected(at(2), &marker(&"c".repeat(40), 0, is_heir)));
+            node.record_handshake(at(0), &identity(&process, 1000));
+            assert!(!node.record_handshake(at(1), &marker(&run, 3, is_heir)));
+            assert_eq!(
+                (node.restart_count(), node.quarantine_remaining(at(1), secs(10))),
+                (0, quarantine)
+            );
+            assert!(node.record_handshake(at(2), &marker(&"c".repeat(40), 0, is_heir)));
         }
     }
 
@@ -329,8 +338,8 @@ mod tests {
     fn new_client_learns_of_a_failover_from_the_marker() {
         let quarantine = |guard, is_heir| {
             let mut node = tracker(guard);
-            node.connected(at(0), &marker("b", 4, is_heir));
-            node.stays_away(at(0), secs(10)).map(|left| left.as_secs())
+            node.record_handshake(at(0), &marker("b", 4, is_heir));
+            node.quarantine_remaining(at(0), secs(10)).map(|left| left.as_secs())
         };
         assert_eq!([false, true].map(|it| quarantine(RestartGuard::Off, it)), [None; 2]);
         assert_eq!(
@@ -345,17 +354,17 @@ mod tests {
     #[test]
     fn disabled_guard_counts_restarts_without_quarantine() {
         let mut node = tracker(RestartGuard::Off);
-        node.connected(at(0), &identity("a", 0));
-        node.connected(at(1), &identity("b", 0));
-        assert_eq!((node.seen(), node.stays_away(at(1), secs(10))), (1, None));
+        node.record_handshake(at(0), &identity("a", 0));
+        node.record_handshake(at(1), &identity("b", 0));
+        assert_eq!((node.restart_count(), node.quarantine_remaining(at(1), secs(10))), (1, None));
     }
 
     #[test]
     fn trust_persisted_exempts_nodes_with_an_append_only_file() {
         let mut node = tracker(RestartGuard::TrustPersisted);
-        node.connected(at(0), &Identity { persisted: true, ..identity("a", 0) });
-        assert_eq!(node.stays_away(at(0), secs(10)), None);
-        node.connected(at(1), &identity("b", 0));
-        assert_eq!(node.stays_away(at(1), secs(10)), Some(secs(10)));
+        node.record_handshake(at(0), &Identity { persisted: true, ..identity("a", 0) });
+        assert_eq!(node.quarantine_remaining(at(0), secs(10)), None);
+        node.record_handshake(at(1), &identity("b", 0));
+        assert_eq!(node.quarantine_remaining(at(1), secs(10)), Some(secs(10)));
     }
 }

@@ -19,8 +19,7 @@ pub fn slot_of(key: &[u8]) -> u16 {
 ///
 /// A key without a hash tag is wrapped in braces. Returns `None` if such a key contains `}`,
 /// because that brace would end the new tag too early.
-// @rename sibling_key
-pub fn beside(key: &[u8], suffix: &[u8]) -> Option<SmallVec<[u8; 128]>> {
+pub fn sibling_key(key: &[u8], suffix: &[u8]) -> Option<SmallVec<[u8; 128]>> {
     let is_plain = !key.contains(&b'}');
     let (open, close): (&[u8], &[u8]) = match tag(key) {
         Some(_) => (b"", b""),
@@ -35,15 +34,13 @@ pub fn beside(key: &[u8], suffix: &[u8]) -> Option<SmallVec<[u8; 128]>> {
 /// `N` is the lowest number that works, so all clients choose the same key, and the choice rarely
 /// changes when a master gains or loses a few slots. A `name` that already contains `{` is returned
 /// unchanged if it hashes to one of `slots`.
-// @rename key_in_slots
-pub fn name_in(slots: &[RangeInclusive<u16>], name: &[u8]) -> Option<Box<[u8]>> {
+pub fn key_in_slots(slots: &[RangeInclusive<u16>], name: &[u8]) -> Option<Box<[u8]>> {
     find_key(0, slots, name)
 }
 
 /// Returns a key like [`key_in_slots`] does, but tries other numbers, so that the key most likely
 /// hashes to a different slot.
-// @rename alternate_key_in_slots
-pub fn alternate_name_in(slots: &[RangeInclusive<u16>], name: &[u8]) -> Option<Box<[u8]>> {
+pub fn alternate_key_in_slots(slots: &[RangeInclusive<u16>], name: &[u8]) -> Option<Box<[u8]>> {
     find_key(TRIES_MAX, slots, name)
 }
 
@@ -140,13 +137,13 @@ mod tests {
     #[test]
     fn key_is_found_for_any_slot() {
         for slot in [0, 5000, 16383] {
-            let key = name_in(&[slot..=slot], b"locks/nobody").unwrap();
+            let key = key_in_slots(&[slot..=slot], b"locks/nobody").unwrap();
             assert!(key.starts_with(b"locks/nobody{") && slot_of(&key) == slot);
         }
-        assert_eq!(name_in(&[0..=16383], b"a").as_deref(), Some(&b"a{0}"[..]));
+        assert_eq!(key_in_slots(&[0..=16383], b"a").as_deref(), Some(&b"a{0}"[..]));
         let slot = slot_of(b"{locks}");
-        assert_eq!(name_in(&[slot..=slot], b"{locks}/").as_deref(), Some(&b"{locks}/"[..]));
-        assert!(name_in(&[0..=slot - 1, slot + 1..=16383], b"{locks}/").is_none());
+        assert_eq!(key_in_slots(&[slot..=slot], b"{locks}/").as_deref(), Some(&b"{locks}/"[..]));
+        assert!(key_in_slots(&[0..=slot - 1, slot + 1..=16383], b"{locks}/").is_none());
     }
 
     #[test]
@@ -158,7 +155,7 @@ mod tests {
             ("a}b", None),
             ("{}a", None),
         ] {
-            let sibling = beside(key.as_bytes(), b":c");
+            let sibling = sibling_key(key.as_bytes(), b":c");
             assert_eq!(sibling.as_deref(), expected.map(str::as_bytes), "{key}");
             assert!(sibling.is_none_or(|sibling| slot_of(&sibling) == slot_of(key.as_bytes())));
         }

@@ -58,8 +58,7 @@ impl Timers {
 
     /// Cancels the deadline of `slot` and forgets when it last fired, so that the slot can be
     /// reused.
-    // @rename reset
-    pub fn forget(&mut self, slot: u32) {
+    pub fn reset(&mut self, slot: u32) {
         self.clear(slot);
         *self.slots.at(slot) = Slot::default();
     }
@@ -145,7 +144,7 @@ mod tests {
         }
         assert_eq!(timers.pop_due(at(7)), None);
         assert_eq!(timers.next(), Some(at(8)));
-        timers.forget(0);
+        timers.reset(0);
         timers.set(0, at(6));
         assert_eq!(timers.next(), Some(at(6)), "a reset slot has no lower bound");
     }
@@ -166,7 +165,7 @@ mod tests {
                         model.insert(slot, first.get(&slot).map_or(time, |first| time.max(*first)));
                     }
                     4 => {
-                        timers.forget(slot);
+                        timers.reset(slot);
                         model.remove(&slot);
                         first.remove(&slot);
                     }

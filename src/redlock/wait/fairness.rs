@@ -11,9 +11,9 @@ use std::time::Duration;
 use super::{Step, Waiting, recent::hash_key};
 use crate::{
     redlock::{
-        kind::Kind,
+        kind::LockKind,
         lease::Phase,
-        rules::handoff_streak::Series,
+        rules::handoff_streak::HandoffStreak,
         util::{
             ids::{LeaseId, RequestId},
             nodes::NodeSet,
@@ -51,14 +51,14 @@ impl Waiting<'_> {
             let (hash, overdue) =
                 (hash_key(lease.key()), lease.overdue(now, self.settings.connect_timeout));
             for session in &mut *self.sessions {
-                lease.keys().for_each(|key| session.take_word(key, hash, overdue));
+                lease.keys().for_each(|key| session.take_contention_marker(key, hash, overdue));
             }
         }
         for head in heads {
             if is_kept || !matches!(lease.phase(), Phase::Releasing { .. }) {
                 // The key outlives the lease, and this connection is not notified of its new TTL.
                 self.retry_now(now, head);
-            } else if self.is(head, Kind::Any) {
+            } else if self.is(head, LockKind::AnySlot) {
                 // Other waiters learn of the release from its replies.
                 self.holder_departed(now, head);
             }
@@ -66,7 +66,8 @@ impl Waiting<'_> {
         if is_kept {
             return None;
         }
-        let streak = if continues_streak { lease.streak().next() } else { lease.streak().leave() };
+        let streak =
+            if continues_streak { lease.streak().next() } else { lease.streak().after_yield() };
         let Some(request) = self.waiters.head(lease.key()) else {
             let release = self.waiters.recent.entry(hash_key(lease.key()));
             (release.at, release.streak, release.round_trip) = (now, streak, lease.round_trip());
@@ -75,7 +76,7 @@ impl Waiting<'_> {
         self.requests.get(request).filter(|request| !request.is_deferred())?;
         let is_contended = !continues_streak
             && std::mem::take(&mut self.waiters.recent.entry(hash_key(lease.key())).is_contended);
-        self.waiter(request).streak = if is_contended { Series::NONE } else { streak };
+        self.waiter(request).streak = if is_contended { HandoffStreak::NONE } else { streak };
         Some(Successor { request, continues_streak, round_trip: lease.round_trip() })
     }
 
@@ -88,11 +89,11 @@ impl Waiting<'_> {
         }
         // Notifications from any quorum reveal whether another process takes its turn.
         let tracking =
-            self.nodes().filter(|node| self.sessions[node.index()].is_telling()).collect();
+            self.nodes().filter(|node| self.sessions[node.index()].sends_notifications()).collect();
         if self.quorum.is_met_by(tracking) {
             self.query_ttl(now, id, tracking);
         } else {
-            self.waiter(id).streak = Series::NONE;
+            self.waiter(id).streak = HandoffStreak::NONE;
         }
         // What the waiter learns from now on is about another holder.
         self.waiter(id).availability.reset();
@@ -122,7 +123,7 @@ impl Waiting<'_> {
         // The other kinds get their turn by a reservation, or can hold the lock together.
         let request = self.requests.get(id);
         let Some(request) =
-            request.filter(|it| matches!(it.kind(), Kind::Exclusive | Kind::Several))
+            request.filter(|it| matches!(it.kind(), LockKind::Exclusive | LockKind::MultiResource))
         else {
             return;
         };
@@ -130,7 +131,7 @@ impl Waiting<'_> {
         let waiter = self.waiters.by_request.at(id.slot());
         for node in nodes.filter(|_| waiter.misses > 0) {
             for key in waiter.contended_keys(request, node) {
-                self.sessions[node.index()].leave_word(key, id, overdue);
+                self.sessions[node.index()].set_contention_marker(key, id, overdue);
             }
         }
     }

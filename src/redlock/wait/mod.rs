@@ -23,11 +23,11 @@ use self::{
     waiter::{Action, Waiter},
 };
 use super::{
-    connection::session::{Question, Session},
-    kind::Kind,
+    connection::session::{Session, TtlQuery},
+    kind::LockKind,
     lease::Lease,
     request::{RESERVATION_RETRY_MAX, Request},
-    rules::{handoff_streak::Series, keep_alive::Care},
+    rules::{handoff_streak::HandoffStreak, keep_alive::Supervision},
     settings::Settings,
     util::{
         by_slot::BySlot,
@@ -109,7 +109,7 @@ impl Waiting<'_> {
         let Waiters { queues, by_request, .. } = &mut *self.waiters;
         // A `LocalLocker` has one caller, so its request queues only after a refusal. A request that
         // can share the lock queues only if others already wait.
-        let joins = matches!(request.spec().care, Care::Engine { .. })
+        let joins = matches!(request.spec().supervision, Supervision::Engine { .. })
             && (request.kind().is_exclusive() || queues.get(request.key()).is_some());
         let is_head = joins.then(|| queues.join(request.kind(), request.key(), id)).flatten();
         by_request.at(id.slot()).begin(is_head.is_some());
@@ -117,7 +117,7 @@ impl Waiting<'_> {
             self.timers.set(id.slot(), deadline);
             return Step::Wait;
         }
-        let delay = request.spec().rest.max(self.fairness_delay(now, id));
+        let delay = request.spec().initial_delay.max(self.fairness_delay(now, id));
         if delay.is_zero() {
             return Step::Attempt;
         }
@@ -144,14 +144,14 @@ impl Waiting<'_> {
     }
 
     /// Handles the start of an attempt, and returns the handoff streak that its lock continues.
-    pub(super) fn attempt_started(&mut self, id: RequestId) -> Series {
+    pub(super) fn attempt_started(&mut self, id: RequestId) -> HandoffStreak {
         if self.requests.get(id).is_none_or(|request| request.spec().deadline.is_none()) {
-            return Series::NONE;
+            return HandoffStreak::NONE;
         }
         let waiter = self.waiters.by_request.at(id.slot());
         waiter.holder_departed = false;
         self.stats.told += u64::from(waiter.free_at.is_some());
-        std::mem::replace(&mut waiter.streak, Series::NONE)
+        std::mem::replace(&mut waiter.streak, HandoffStreak::NONE)
     }
 
     /// Handles a failed attempt before its `lease` is released.
@@ -198,7 +198,8 @@ impl Waiting<'_> {
         }
         let is_first_pass = request.attempts() <= request.slots().pass_len();
         if waiter.is_queued {
-            let contended = if kind == Kind::Any { self.nodes().collect() } else { contended };
+            let contended =
+                if kind == LockKind::AnySlot { self.nodes().collect() } else { contended };
             let taken = self.record_votes(now, id, contended, attempt);
             self.query_ttl(now, id, taken);
             self.set_contention_marker(now, id, taken);
@@ -260,7 +261,7 @@ impl Waiting<'_> {
     fn backoff(&mut self, id: RequestId) -> Duration {
         self.requests.get(id).map_or(Duration::ZERO, |request| {
             let retry = &request.spec().retry;
-            self.random.delay(retry.min, retry.longest(request.attempts()))
+            self.random.delay(retry.min, retry.max_delay(request.attempts()))
         })
     }
 
@@ -318,10 +319,10 @@ impl Waiting<'_> {
         let waiter = self.waiters.by_request.at(id.slot());
         waiter.recheck = (waiter.recheck * 2).clamp(recheck, recheck * RECHECK_GROWTH);
         waiter.recheck_at = now.after(self.random.delay(waiter.recheck * 7 / 8, waiter.recheck));
-        let question = Question { request: id, attempt: request.attempts() };
+        let query = TtlQuery { request: id, attempt: request.attempts() };
         for node in nodes {
             for key in waiter.contended_keys(request, node) {
-                self.sessions[node.index()].ask_remaining(key, question, overdue);
+                self.sessions[node.index()].query_ttl(key, query, overdue);
             }
         }
     }

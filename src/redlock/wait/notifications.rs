@@ -8,15 +8,15 @@ use super::{Waiting, availability::Availability};
 use crate::{
     error::Vote,
     redlock::{
-        connection::session::{Command, Output, Question},
-        kind::{Kind, Verb},
+        connection::session::{Command, Output, TtlQuery},
+        kind::{LockKind, Verb},
         lease::Lease,
-        rules::handoff_streak::Series,
+        rules::handoff_streak::HandoffStreak,
         util::{
             ids::RequestId,
             nodes::{NodeId, NodeSet},
         },
-        wire::notification::Remaining,
+        wire::notification::RemainingTtl,
     },
     types::time::Time,
 };
@@ -29,12 +29,12 @@ impl Waiting<'_> {
     pub(in crate::redlock) fn message_received(&mut self, now: Time, node: NodeId, output: Output) {
         match output {
             Output::Invalidated(key) => self.invalidated(now, node, key.as_deref()),
-            Output::Remaining { question, remaining } => {
-                self.ttl_received(now, node, question, remaining)
+            Output::Ttl { query, remaining } => self.ttl_received(now, node, query, remaining),
+            Output::BlockedByReaders(Some(id)) => self.readers_found(now, id),
+            Output::ContentionMarkerTaken(Some(hash)) => {
+                self.waiters.recent.entry(hash).is_contended = true
             }
-            Output::Readers(Some(id)) => self.readers_found(now, id),
-            Output::Word(Some(hash)) => self.waiters.recent.entry(hash).is_contended = true,
-            Output::WordKept(Some(id)) if self.requests.get(id).is_some() => {
+            Output::ContentionMarkerSet(Some(id)) if self.requests.get(id).is_some() => {
                 self.waiter(id).owns_marker = true;
             }
             // The node no longer tracks new keys, and may have dropped the existing ones.
@@ -92,64 +92,65 @@ impl Waiting<'_> {
         };
         let update = match (command.kind, command.verb, vote) {
             // This may have been a downgrade, which lets waiting readers in.
-            (Kind::Shared, Verb::Extend, Vote::Granted) => {
+            (LockKind::Shared, Verb::Extend, Vote::Granted) => {
                 let reader =
-                    self.waiters.head(lease.key()).filter(|head| self.is(*head, Kind::Shared));
+                    self.waiters.head(lease.key()).filter(|head| self.is(*head, LockKind::Shared));
                 return reader.into_iter().for_each(|head| self.holder_departed(now, head));
             }
             // A multi-resource release that found one key missing has still deleted the others.
-            (_, Verb::Release, Vote::Granted) | (Kind::Several, Verb::Release, Vote::Refused) => {
-                Availability::deleted
-            }
+            (_, Verb::Release, Vote::Granted)
+            | (LockKind::MultiResource, Verb::Release, Vote::Refused) => Availability::deleted,
             (_, Verb::Acquire | Verb::AcquireFenced, Vote::Failed(_)) => Availability::failed,
             _ => return,
         };
         for head in self.heads_for(lease) {
             // A key with a minimum hold time still exists. `lock_ended` informs slot requests.
-            if lease.keep_for(now).is_zero() && !self.is(head, Kind::Any) {
+            if lease.keep_for(now).is_zero() && !self.is(head, LockKind::AnySlot) {
                 update(&mut self.waiter(head).availability, node);
                 self.replan(now, head);
             }
         }
     }
 
-    fn ttl_received(&mut self, now: Time, node: NodeId, question: Question, remaining: Remaining) {
-        let Some(request) = self.requests.get(question.request) else {
+    fn ttl_received(&mut self, now: Time, node: NodeId, query: TtlQuery, remaining: RemainingTtl) {
+        let Some(request) = self.requests.get(query.request) else {
             return;
         };
-        let availability = &mut self.waiters.by_request.at(question.request.slot()).availability;
+        let availability = &mut self.waiters.by_request.at(query.request.slot()).availability;
         let session = &mut self.sessions[node.index()];
-        if remaining == Remaining::Gone && availability.missed_notification(now, node) {
-            session.kept_quiet();
+        if remaining == RemainingTtl::Gone && availability.missed_notification(now, node) {
+            session.record_missed_notification();
         }
-        if request.attempts() != question.attempt {
+        if request.attempts() != query.attempt {
             return;
         }
-        let is_tracked = session.is_telling();
+        let is_tracked = session.sends_notifications();
         match remaining {
             // Each node may have some free slot without any slot being free on a quorum, so only a
             // change is informative.
-            _ if request.kind() == Kind::Any => {
+            _ if request.kind() == LockKind::AnySlot => {
                 return availability.expires(now, node, None, is_tracked);
             }
-            Remaining::Ends(ttl) => {
+            RemainingTtl::ExpiresIn(ttl) => {
                 availability.expires(now, node, Some(now.after(ttl + EXPIRY_SLACK)), is_tracked);
             }
-            Remaining::Endless => availability.expires(now, node, None, is_tracked),
-            Remaining::Gone => availability.freed(node),
-            Remaining::Unknown => availability.taken(node),
+            RemainingTtl::NoExpiry => availability.expires(now, node, None, is_tracked),
+            RemainingTtl::Gone => availability.freed(node),
+            RemainingTtl::Unknown => availability.taken(node),
         }
-        self.replan(now, question.request);
+        self.replan(now, query.request);
     }
 
     /// Asks `nodes` if the key is a reader list, once an exclusive request has been refused twice
     /// or after a notification. Overlapping readers could otherwise starve it.
     pub(super) fn probe_for_readers(&mut self, now: Time, id: RequestId, nodes: NodeSet) {
         let has_missed = self.waiter(id).misses > 0;
-        let request = self.requests.get(id).filter(|request| request.kind() == Kind::Exclusive);
+        let request = self.requests.get(id).filter(|request| request.kind() == LockKind::Exclusive);
         if let Some(request) = request.filter(|request| has_missed || request.attempts() > 1) {
             let overdue = self.overdue(now, request);
-            nodes.for_each(|node| self.sessions[node.index()].ask_who(request.key(), id, overdue));
+            nodes.for_each(|node| {
+                self.sessions[node.index()].probe_for_readers(request.key(), id, overdue)
+            });
         }
     }
 
@@ -159,11 +160,12 @@ impl Waiting<'_> {
         let checks = self
             .sessions
             .iter_mut()
-            .map(|it| it.check_permissions(now, Kind::Writing, Verb::Acquire));
+            .map(|it| it.check_permissions(now, LockKind::WriteIntent, Verb::Acquire));
         let forbidden = checks.filter_map(Result::err).filter(|error| error.is_permanent()).count();
-        let request = self.requests.get_mut(id).filter(|request| request.kind() == Kind::Exclusive);
+        let request =
+            self.requests.get_mut(id).filter(|request| request.kind() == LockKind::Exclusive);
         if let Some(request) = request.filter(|_| forbidden <= self.quorum.spare()) {
-            request.set_kind(Kind::Writing);
+            request.set_kind(LockKind::WriteIntent);
             self.retry_now(now, id);
         }
     }
@@ -178,7 +180,7 @@ impl Waiting<'_> {
                 continue;
             }
             // If the lock was left to other processes, one of them has taken it.
-            waiter.streak = Series::NONE;
+            waiter.streak = HandoffStreak::NONE;
             if key.is_none() {
                 waiter.availability.freed(node);
             } else if let Some(ttl) = waiter.availability.changed(now, node) {
@@ -202,7 +204,7 @@ impl Waiting<'_> {
     }
 
     /// Returns `true` if request `id` is for a lock of `kind`.
-    pub(super) fn is(&self, id: RequestId, kind: Kind) -> bool {
+    pub(super) fn is(&self, id: RequestId, kind: LockKind) -> bool {
         self.requests.get(id).is_some_and(|request| request.kind() == kind)
     }
 
@@ -218,7 +220,7 @@ impl Waiting<'_> {
         };
         let includes_key = |head: &RequestId| {
             let request = self.requests.get(*head);
-            request.is_some_and(|request| request.kind().each(request.key()).any(|it| it == key))
+            request.is_some_and(|request| request.kind().split(request.key()).any(|it| it == key))
         };
         let multi_key = self.waiters.queues.multi_key_heads().filter(includes_key);
         self.waiters.head(key).into_iter().chain(multi_key).collect()

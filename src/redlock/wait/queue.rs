@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::redlock::{
-    kind::Kind,
+    kind::LockKind,
     util::{by_slot::BySlot, ids::RequestId},
 };
 
@@ -25,7 +25,7 @@ pub(super) struct Queues {
 /// The two ends of one wait queue.
 #[derive(Debug)]
 pub(super) struct Queue {
-    kind: Kind,
+    kind: LockKind,
     head: RequestId,
     last: RequestId,
 }
@@ -40,7 +40,7 @@ impl Queues {
     /// Appends a request to the queue for `key`, and returns whether it is the head.
     ///
     /// Returns `None` without queueing it if that queue [is for](Queue::is_for) another kind.
-    pub(super) fn join(&mut self, kind: Kind, key: &[u8], id: RequestId) -> Option<bool> {
+    pub(super) fn join(&mut self, kind: LockKind, key: &[u8], id: RequestId) -> Option<bool> {
         let Some(queue) = self.by_key.get_mut(key) else {
             self.multi_key_count += usize::from(kind.has_many_keys());
             let mut buffer = self.buffers.pop().unwrap_or_default();
@@ -116,10 +116,10 @@ impl Queue {
     /// Returns `true` if the queue's key means the same to a request of `kind`.
     ///
     /// The same bytes can be one key, a list of keys that are all needed, or a list of slots.
-    pub(super) fn is_for(&self, kind: Kind) -> bool {
+    pub(super) fn is_for(&self, kind: LockKind) -> bool {
         let encoding = |kind| match kind {
-            Kind::Several => 1,
-            Kind::Any => 2,
+            LockKind::MultiResource => 1,
+            LockKind::AnySlot => 2,
             _ => 0,
         };
         encoding(self.kind) == encoding(kind)
@@ -143,8 +143,10 @@ mod tests {
         let mut slab = Slab::<(), RequestTag>::new();
         let ids: Vec<_> = (0..1000).map(|_| slab.claim().0).collect();
         let mut queues = Queues::default();
-        let heads =
-            ids.iter().filter(|id| queues.join(Kind::Exclusive, b"k", **id) == Some(true)).count();
+        let heads = ids
+            .iter()
+            .filter(|id| queues.join(LockKind::Exclusive, b"k", **id) == Some(true))
+            .count();
         assert_eq!(heads, 1);
         COMPARISONS.set(0);
         let (first, rest) = ids.split_first().unwrap();
@@ -158,13 +160,13 @@ mod tests {
         let mut slab = Slab::<(), RequestTag>::new();
         let ids: Vec<_> = (0..3).map(|_| slab.claim().0).collect();
         let mut queues = Queues::default();
-        assert_eq!(queues.join(Kind::Exclusive, b"k", ids[0]), Some(true));
-        assert_eq!(queues.join(Kind::Exclusive, b"k", ids[1]), Some(false));
-        assert_eq!(queues.join(Kind::Exclusive, b"k", ids[2]), Some(false));
+        assert_eq!(queues.join(LockKind::Exclusive, b"k", ids[0]), Some(true));
+        assert_eq!(queues.join(LockKind::Exclusive, b"k", ids[1]), Some(false));
+        assert_eq!(queues.join(LockKind::Exclusive, b"k", ids[2]), Some(false));
         assert_eq!(queues.leave(b"k", ids[1]), None, "not the head");
         assert_eq!(queues.leave(b"k", ids[0]), Some(ids[2]));
         assert_eq!(queues.leave(b"k", ids[2]), None);
         assert!(queues.get(b"k").is_none());
-        assert_eq!(queues.join(Kind::Exclusive, b"k", ids[1]), Some(true));
+        assert_eq!(queues.join(LockKind::Exclusive, b"k", ids[1]), Some(true));
     }
 }

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use crate::{redlock::rules::handoff_streak::Series, types::time::Time};
+use crate::{redlock::rules::handoff_streak::HandoffStreak, types::time::Time};
 
 /// A fixed-size cache of recent releases, indexed by key hash.
 ///
@@ -21,7 +21,7 @@ pub(super) struct RecentReleases([RecentRelease; CAPACITY]);
 pub(super) struct RecentRelease {
     key_hash: u64,
     pub(super) at: Time,
-    pub(super) streak: Series,
+    pub(super) streak: HandoffStreak,
     /// How long the nodes took to grant the lock.
     pub(super) round_trip: Duration,
     /// `true` if a node has reported a contention marker since other processes last had a turn.

@@ -5,9 +5,9 @@ use std::time::Duration;
 use super::availability::Availability;
 use crate::{
     redlock::{
-        kind::{Conflicts, Kind},
+        kind::{Conflicts, LockKind},
         request::Request,
-        rules::handoff_streak::Series,
+        rules::handoff_streak::HandoffStreak,
         util::nodes::NodeId,
     },
     types::time::Time,
@@ -40,7 +40,7 @@ pub(super) struct Waiter {
     /// `true` if this waiter was the first to set the contention marker on some node.
     pub(super) owns_marker: bool,
     /// The handoff streak that the lock continues if the next attempt succeeds.
-    pub(super) streak: Series,
+    pub(super) streak: HandoffStreak,
 }
 
 /// The action that an idle waiter takes when its timer fires.
@@ -60,28 +60,28 @@ impl Waiter {
         (self.is_queued, self.is_listening) = (is_queued, false);
         (self.holder_departed, self.owns_marker) = (false, false);
         (self.recheck, self.free_at, self.misses, self.streak) =
-            (Duration::ZERO, None, 0, Series::NONE);
+            (Duration::ZERO, None, 0, HandoffStreak::NONE);
     }
 
     /// Returns `true` if several holders block the request, so that one of them can make room
     /// without the key being deleted.
-    pub(super) fn is_blocked_by_group(&self, kind: Kind) -> bool {
-        matches!(kind, Kind::Any | Kind::Permit)
-            || kind == Kind::Shared && !self.conflicts.is_empty()
+    pub(super) fn is_blocked_by_group(&self, kind: LockKind) -> bool {
+        matches!(kind, LockKind::AnySlot | LockKind::Permit)
+            || kind == LockKind::Shared && !self.conflicts.is_empty()
     }
 
     /// Returns `true` if notifications are not enough for this waiter.
     ///
     /// A reservation must be renewed by attempts, and expires without a notification. Servers also
     /// do not notify a connection of its own changes, such as another local permit's release.
-    pub(super) fn must_poll(&self, kind: Kind) -> bool {
-        kind == Kind::Permit || kind != Kind::Several && !self.conflicts.is_empty()
+    pub(super) fn must_poll(&self, kind: LockKind) -> bool {
+        kind == LockKind::Permit || kind != LockKind::MultiResource && !self.conflicts.is_empty()
     }
 
     /// Returns `true` if the nodes reserve the lock for this waiter: it is a writer blocked by
     /// readers, or the longest waiter for a permit.
-    pub(super) fn has_reservation(&self, kind: Kind) -> bool {
-        matches!(kind, Kind::Writing | Kind::Permit) && !self.conflicts.is_empty()
+    pub(super) fn has_reservation(&self, kind: LockKind) -> bool {
+        matches!(kind, LockKind::WriteIntent | LockKind::Permit) && !self.conflicts.is_empty()
     }
 
     /// Returns the keys to watch on `node`: the one it refused, or all of them for a slot request.
@@ -90,8 +90,8 @@ impl Waiter {
         request: &'a Request,
         node: NodeId,
     ) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        let count = if request.kind() == Kind::Any { usize::MAX } else { 1 };
-        request.kind().each(request.key()).skip(self.conflicts.key_index(node)).take(count)
+        let count = if request.kind() == LockKind::AnySlot { usize::MAX } else { 1 };
+        request.kind().split(request.key()).skip(self.conflicts.key_index(node)).take(count)
     }
 
     /// Returns the longest random delay between a notification and the attempt that follows it.
@@ -101,7 +101,7 @@ impl Waiter {
     /// newcomers do not always win. It stays short for a waiter whose turn is next.
     pub(super) fn max_jitter(&self, request: &Request) -> Duration {
         let round_trip = request.elapsed().clamp(JITTER_MIN, JITTER_MAX);
-        let has_permit_reserved = request.kind() == Kind::Permit && !self.conflicts.is_empty();
+        let has_permit_reserved = request.kind() == LockKind::Permit && !self.conflicts.is_empty();
         match self.misses % JITTER_CYCLE {
             0 => Duration::ZERO,
             _ if self.owns_marker || has_permit_reserved => round_trip,

@@ -7,13 +7,13 @@ use smallvec::SmallVec;
 
 use self::Permission as P;
 use super::{
-    resp::decode::{Kind as ReplyKind, Reply},
+    resp::decode::{Reply, ReplyKind},
     server_error::ServerError,
 };
 use crate::{
     error::{NodeError, ProtocolError},
     redlock::kind::{
-        Kind, Verb,
+        LockKind, Verb,
         script::{PROBE, probe_digest},
     },
 };
@@ -381,7 +381,7 @@ impl Denied {
 
     /// Returns an error if `verb` would create a lock that the user lacks the permissions to extend
     /// or release.
-    pub fn refusal(&self, kind: Kind, verb: Verb) -> Option<NodeError> {
+    pub fn refusal(&self, kind: LockKind, verb: Verb) -> Option<NodeError> {
         if self.0.is_empty() || !(verb.is_claim() || verb == Verb::Repair) {
             return None;
         }
@@ -408,7 +408,7 @@ pub fn rules(permissions: impl IntoIterator<Item = Permission>) -> String {
 pub fn denies(permission: Permission, reply: Reply<'_>) -> Result<Option<bool>, ProtocolError> {
     match (permission, reply.kind()) {
         (_, ReplyKind::Error(text) | ReplyKind::BulkError(text)) => {
-            Ok(match ServerError::of(text) {
+            Ok(match ServerError::classify(text) {
                 ServerError::Denied => Some(true),
                 ServerError::KeyDenied => Some(false),
                 _ => text.starts_with(b"ERR").then_some(false),
@@ -422,11 +422,11 @@ pub fn denies(permission: Permission, reply: Reply<'_>) -> Result<Option<bool>, 
 }
 
 /// Returns the features that a lock needs in addition to [`LOCKS`] and [`SCRIPTS`].
-fn features_of(kind: Kind, is_fenced: bool) -> impl Iterator<Item = &'static Feature> {
+fn features_of(kind: LockKind, is_fenced: bool) -> impl Iterator<Item = &'static Feature> {
     let of_kind = match kind {
-        Kind::Exclusive | Kind::Any => None,
-        Kind::Several => Some(&MULTI_RESOURCE),
-        Kind::Shared | Kind::Permit | Kind::Writing => Some(&HOLDER_LISTS),
+        LockKind::Exclusive | LockKind::AnySlot => None,
+        LockKind::MultiResource => Some(&MULTI_RESOURCE),
+        LockKind::Shared | LockKind::Permit | LockKind::WriteIntent => Some(&HOLDER_LISTS),
     };
     of_kind.into_iter().chain(is_fenced.then_some(&FENCING))
 }
@@ -437,7 +437,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::redlock::{kind::script::Script, wire::failover::marker::MARK};
+    use crate::redlock::{kind::script::Script, wire::failover::marker::MARKER_SCRIPT};
 
     const SECURITY: &str = include_str!("../../../SECURITY.md");
 
@@ -485,17 +485,23 @@ mod tests {
 
     #[test]
     fn scripts_call_only_commands_that_their_lock_kind_requires() {
-        let kinds =
-            [Kind::Exclusive, Kind::Writing, Kind::Several, Kind::Shared, Kind::Permit, Kind::Any];
+        let kinds = [
+            LockKind::Exclusive,
+            LockKind::WriteIntent,
+            LockKind::MultiResource,
+            LockKind::Shared,
+            LockKind::Permit,
+            LockKind::AnySlot,
+        ];
         for (kind, verb) in kinds.into_iter().flat_map(|kind| Verb::ALL.map(|verb| (kind, verb))) {
             let Some(script) = Script::of(kind, verb) else { continue };
-            let required = rules_of(features_of(kind, script.knows_counters()).chain([&LOCKS]));
+            let required = rules_of(features_of(kind, script.takes_counter_keys()).chain([&LOCKS]));
             let unlisted = &calls(script.source(), "redis.call") - &required;
             assert!(unlisted.is_empty(), "{script:?} calls {unlisted:?} for {kind:?}");
             // A script handles the failure of a protected call, so that permission may be optional.
             let unlisted = &calls(script.source(), "redis.pcall") - &rules_of(FEATURES);
             assert!(unlisted.is_empty(), "{script:?} calls {unlisted:?}");
         }
-        assert!(calls(MARK, "redis.call").is_subset(&rules_of([&LOCKS, &FAILOVER])));
+        assert!(calls(MARKER_SCRIPT, "redis.call").is_subset(&rules_of([&LOCKS, &FAILOVER])));
     }
 }

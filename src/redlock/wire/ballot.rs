@@ -1,17 +1,17 @@
 //! Parses the replies to lock commands.
 
 use super::{
-    cluster::router_error::{self, Instead},
-    command::By,
-    resp::decode::{Kind, Reply},
-    server_error::{ServerError, unwrapped},
+    cluster::router_error::{self, RouterError},
+    command::Invocation,
+    resp::decode::{Reply, ReplyKind},
+    server_error::{ServerError, strip_script_wrapper},
 };
 use crate::{
     error::{NodeError, ProtocolError},
     redlock::kind::{
-        Kind as Lock, Verb,
+        LockKind as Lock, Verb,
         script::Script,
-        semaphore::{Entry, Other},
+        semaphore::{Listing, Rival},
     },
     types::fencing::FencingToken,
 };
@@ -31,22 +31,19 @@ pub enum Ballot {
         id: [u8; ID_LEN],
     },
     /// The node lists this client among the holders and candidates of a semaphore.
-    // @rename Listed
-    Entered {
+    Listed {
         id: [u8; ID_LEN],
-        entry: Box<Entry>,
+        entry: Box<Listing>,
     },
     /// The command must be sent again with `EVAL`: the server has no cached script for it, or does
     /// not accept this form of the command.
     NoScript,
     Refused,
     /// A script refused to grant or confirm the lock.
-    // @rename RefusedByScript
-    RefusedTo {
+    RefusedByScript {
         id: [u8; ID_LEN],
         /// The detail code (see [`Conflicts`](crate::redlock::kind::Conflicts)), or 0 for none.
-        // @rename detail
-        what: u16,
+        detail: u16,
     },
     /// A cluster router reports that the command reached no server.
     Unsent(NodeError),
@@ -59,20 +56,27 @@ pub const ID_LEN: usize = 8;
 ///
 /// Each verb has replies of a distinct shape. A reply meant for another command is therefore an
 /// error, which closes the connection.
-pub fn ballot(kind: Lock, verb: Verb, by: By, reply: Reply<'_>) -> Result<Ballot, ProtocolError> {
+pub fn ballot(
+    kind: Lock,
+    verb: Verb,
+    by: Invocation,
+    reply: Reply<'_>,
+) -> Result<Ballot, ProtocolError> {
     let script = Script::of(kind, verb);
     let ballot = match (verb, reply.kind()) {
-        (_, Kind::Error(text) | Kind::BulkError(text)) => Some(parse_error(script, by, text)),
-        (Verb::Acquire, Kind::Simple(b"OK")) if script.is_none() => Some(Ballot::Granted),
-        (Verb::Acquire, Kind::Null) if script.is_none() => Some(Ballot::Refused),
-        (_, Kind::Integer(_)) if script == Some(Script::ExtendPermit) => None,
-        (Verb::Adopt | Verb::Extend, Kind::Integer(2)) => Some(Ballot::Granted),
-        (Verb::Adopt | Verb::Extend, Kind::Integer(-2 | -3)) => Some(Ballot::Refused),
-        (Verb::Release, Kind::Integer(1)) => Some(Ballot::Granted),
-        (Verb::Release, Kind::Integer(0 | -1)) => Some(Ballot::Refused),
-        (Verb::Repair, Kind::Integer(4)) => Some(Ballot::Granted),
-        (Verb::Repair, Kind::Integer(-4)) => Some(Ballot::Refused),
-        (_, Kind::Bulk(text)) if script.is_some() => parse_words(kind, verb, text),
+        (_, ReplyKind::Error(text) | ReplyKind::BulkError(text)) => {
+            Some(parse_error(script, by, text))
+        }
+        (Verb::Acquire, ReplyKind::Simple(b"OK")) if script.is_none() => Some(Ballot::Granted),
+        (Verb::Acquire, ReplyKind::Null) if script.is_none() => Some(Ballot::Refused),
+        (_, ReplyKind::Integer(_)) if script == Some(Script::ExtendPermit) => None,
+        (Verb::Adopt | Verb::Extend, ReplyKind::Integer(2)) => Some(Ballot::Granted),
+        (Verb::Adopt | Verb::Extend, ReplyKind::Integer(-2 | -3)) => Some(Ballot::Refused),
+        (Verb::Release, ReplyKind::Integer(1)) => Some(Ballot::Granted),
+        (Verb::Release, ReplyKind::Integer(0 | -1)) => Some(Ballot::Refused),
+        (Verb::Repair, ReplyKind::Integer(4)) => Some(Ballot::Granted),
+        (Verb::Repair, ReplyKind::Integer(-4)) => Some(Ballot::Refused),
+        (_, ReplyKind::Bulk(text)) if script.is_some() => parse_words(kind, verb, text),
         _ => None,
     };
     ballot.ok_or(ProtocolError::UnexpectedReply)
@@ -132,25 +136,25 @@ impl<'a> Words<'a> {
     /// Parses `ID [DETAIL]`. The scripts of an exclusive lock send no detail code.
     fn refused(&mut self, kind: Lock) -> Option<Ballot> {
         let id = self.id()?;
-        let what = match kind {
+        let detail = match kind {
             Lock::Exclusive => 0,
             _ => self.next().map_or(Some(0), |word| digits(word)?.try_into().ok())?,
         };
-        Some(Ballot::RefusedTo { id, what })
+        Some(Ballot::RefusedByScript { id, detail })
     }
 
     /// Parses `ROUND ID [WAITED:TOKEN]...`.
     fn entered(&mut self) -> Option<Ballot> {
         let (round, id) = (self.number()?.try_into().ok()?, self.id()?);
         let others = self.0.by_ref().map(other).collect::<Option<_>>()?;
-        Some(Ballot::Entered { id, entry: Box::new(Entry { round, others }) })
+        Some(Ballot::Listed { id, entry: Box::new(Listing { round, others }) })
     }
 }
 
 /// Parses `WAITED:TOKEN`.
-fn other(word: &str) -> Option<Other> {
+fn other(word: &str) -> Option<Rival> {
     let (waited, token) = word.split_once(':')?;
-    Some(Other { waited: digits(waited)?, token: token.parse().ok()? })
+    Some(Rival { waited: digits(waited)?, token: token.parse().ok()? })
 }
 
 /// Parses a decimal number that has no sign.
@@ -158,22 +162,24 @@ fn digits(digits: &str) -> Option<u64> {
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
 }
 
-fn parse_error(script: Option<Script>, by: By, text: &[u8]) -> Ballot {
-    match router_error::heard(text) {
-        Some(Instead::Done(why)) => return Ballot::Failed(why),
-        Some(Instead::NotSent(why)) => return Ballot::Unsent(why),
+fn parse_error(script: Option<Script>, by: Invocation, text: &[u8]) -> Ballot {
+    match router_error::parse(text) {
+        Some(RouterError::Sent(why)) => return Ballot::Failed(why),
+        Some(RouterError::NotSent(why)) => return Ballot::Unsent(why),
         None => {}
     }
-    let text = unwrapped(text);
-    match ServerError::of(text) {
-        ServerError::NoDigest | ServerError::NoScript if script.is_some() => Ballot::NoScript,
+    let text = strip_script_wrapper(text);
+    match ServerError::classify(text) {
+        ServerError::EvalshaRejected | ServerError::NoScript if script.is_some() => {
+            Ballot::NoScript
+        }
         // The server or the ACL may have changed since the probe, so fall back to the script.
-        error if by.is_special() && (error == ServerError::Denied || !error.puts_off()) => {
+        error if by.is_native() && (error == ServerError::Denied || !error.defers_release()) => {
             Ballot::NoScript
         }
         // The counter key holds a foreign value, which only an operator can resolve.
         ServerError::NotALock if matches!(script, Some(Script::Acquire | Script::Confirm)) => {
-            Ballot::Failed(ServerError::Counter.to_node_error(text))
+            Ballot::Failed(ServerError::BadCounter.to_node_error(text))
         }
         error => Ballot::Failed(error.to_node_error(text)),
     }
@@ -185,7 +191,7 @@ mod tests {
     use crate::redlock::wire::resp::decode::{Decoder, Limits};
 
     const LOCKS: [Lock; 5] =
-        [Lock::Exclusive, Lock::Writing, Lock::Several, Lock::Shared, Lock::Permit];
+        [Lock::Exclusive, Lock::WriteIntent, Lock::MultiResource, Lock::Shared, Lock::Permit];
 
     #[test]
     fn each_verb_accepts_only_its_own_replies() {
@@ -241,7 +247,7 @@ mod tests {
             ("taken", None),
             ("", None),
         ] {
-            let summary = summary(Lock::Several, Verb::AcquireFenced, &bulk(text));
+            let summary = summary(Lock::MultiResource, Verb::AcquireFenced, &bulk(text));
             assert_eq!(summary.as_deref().ok(), expected, "{text}");
         }
         let summary = summary(Lock::Shared, Verb::Acquire, &bulk("set 0 abcdefgh"));
@@ -251,7 +257,7 @@ mod tests {
     #[test]
     fn permit_reply_lists_the_other_clients() {
         let token = "0123456789abcdef0123456789abcdef01234567";
-        let other = |waited| Other { waited, token: token.parse().unwrap() };
+        let other = |waited| Rival { waited, token: token.parse().unwrap() };
         for (text, expected) in [
             ("in 2 abcdefgh".into(), Some((2, vec![]))),
             (format!("in 0 abcdefgh 5:{token} 0:{token}"), Some((0, vec![other(5), other(0)]))),
@@ -262,7 +268,7 @@ mod tests {
         ] {
             for verb in [Verb::Acquire, Verb::Confirm] {
                 let entry = match read(Lock::Permit, verb, &bulk(&text)) {
-                    Ok(Ballot::Entered { entry, .. }) => Some(entry),
+                    Ok(Ballot::Listed { entry, .. }) => Some(entry),
                     Err(_) => None,
                     Ok(ballot) => panic!("{text}: {ballot:?}"),
                 };
@@ -297,15 +303,17 @@ mod tests {
     fn read(kind: Lock, verb: Verb, reply: &str) -> Result<Ballot, ProtocolError> {
         let mut decoder = Decoder::new(Limits::default());
         decoder.feed(format!("{reply}\r\n").as_bytes()).unwrap();
-        ballot(kind, verb, By::Digest, decoder.decode().unwrap().unwrap())
+        ballot(kind, verb, Invocation::Digest, decoder.decode().unwrap().unwrap())
     }
 
     /// Parses a reply and summarizes the result.
     fn summary(kind: Lock, verb: Verb, reply: &str) -> Result<String, ProtocolError> {
         Ok(match read(kind, verb, reply)? {
             Ballot::Counted { count, id } => format!("{count} for {}", id.escape_ascii()),
-            Ballot::RefusedTo { id, what: 0 } => format!("no for {}", id.escape_ascii()),
-            Ballot::RefusedTo { id, what } => format!("{what} is, not for {}", id.escape_ascii()),
+            Ballot::RefusedByScript { id, detail: 0 } => format!("no for {}", id.escape_ascii()),
+            Ballot::RefusedByScript { id, detail } => {
+                format!("{detail} is, not for {}", id.escape_ascii())
+            }
             other => format!("{other:?}"),
         })
     }

@@ -5,18 +5,17 @@ use std::time::Duration;
 use bytes::BufMut;
 use smallvec::SmallVec;
 
-use super::resp::encode::{Decimal, command, command_of};
-pub use crate::redlock::kind::{Company, Verb};
+use super::resp::encode::{Decimal, command, command_from_parts};
+pub use crate::redlock::kind::{ScriptArgs, Verb};
 use crate::{
-    redlock::kind::{Kind, script::Script},
+    redlock::kind::{LockKind, script::Script},
     types::{token::Token, ttl::Ttl},
 };
 
 /// The keys and arguments of a lock command. Each verb uses only some of them.
 #[derive(Clone, Copy, Debug)]
-// @rename CommandArgs
-pub struct Subject<'a> {
-    pub kind: Kind,
+pub struct CommandArgs<'a> {
+    pub kind: LockKind,
     /// The lock's key, or its [encoded list](LockKind::split) of keys.
     pub key: &'a [u8],
     /// The fencing counter's key, encoded like `key`. Empty for an unfenced lock.
@@ -28,21 +27,17 @@ pub struct Subject<'a> {
     pub label: &'a str,
     pub ttl: Ttl,
     /// How long a release keeps the key instead of deleting it. Zero deletes it at once.
-    // @rename keep_for
-    pub outlives: Duration,
+    pub keep_for: Duration,
     /// The counter value to confirm or restore. Zero for an unfenced lock.
     pub count: u64,
     /// The server's run ID, or empty if it is uncertain, in which case the script looks it up.
-    // @rename run_id
-    pub run: &'a str,
-    // @rename script_args
-    pub company: Company,
+    pub run_id: &'a str,
+    pub script_args: ScriptArgs,
 }
 
 /// The form in which a lock command is sent.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-// @rename Invocation
-pub enum By {
+pub enum Invocation {
     /// `EVALSHA`, or a plain `SET` if the operation has no script.
     Digest,
     /// `EVAL` with the script's source.
@@ -53,49 +48,49 @@ pub enum By {
     DelIfEq,
 }
 
-impl By {
+impl Invocation {
     /// Returns `true` for a native compare-and-delete command, which only some servers have.
-    // @rename is_native
-    pub fn is_special(self) -> bool {
+    pub fn is_native(self) -> bool {
         !matches!(self, Self::Digest | Self::Source)
     }
 }
 
 /// Appends the command that performs `verb` to `out`.
-pub fn encode(out: &mut impl BufMut, verb: Verb, by: By, args: Subject<'_>) {
-    let Subject { kind, key, counter, count, outlives, company, .. } = args;
-    let (token, run) = (args.token.as_bytes(), args.run.as_bytes());
+pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandArgs<'_>) {
+    let CommandArgs { kind, key, counter, count, keep_for: outlives, script_args: company, .. } =
+        args;
+    let (token, run) = (args.token.as_bytes(), args.run_id.as_bytes());
     let labelled = (!args.label.is_empty()).then(|| labelled(args));
     let value = labelled.as_deref().unwrap_or(token);
     let ttl = || number(args.ttl.millis());
     let Some(script) = Script::of(kind, verb) else {
         return command(out, &[b"SET", key, value, b"NX", b"PX", ttl().as_bytes()]);
     };
-    let counter = if script.knows_counters() { counter } else { &[] };
-    let keys = kind.each(key).chain(kind.each(counter));
+    let counter = if script.takes_counter_keys() { counter } else { &[] };
+    let keys = kind.split(key).chain(kind.split(counter));
     let count_of_keys = number(keys.clone().count());
     let mut words: SmallVec<[&[u8]; WORDS]> = match by {
-        By::DelEx => return command(out, &[b"DELEX", key, b"IFEQ", value]),
-        By::DelIfEq => return command(out, &[b"DELIFEQ", key, value]),
-        By::Digest => SmallVec::from_slice(&[b"EVALSHA", &script.digest()[..]]),
-        By::Source => SmallVec::from_slice(&[b"EVAL", script.source().as_bytes()]),
+        Invocation::DelEx => return command(out, &[b"DELEX", key, b"IFEQ", value]),
+        Invocation::DelIfEq => return command(out, &[b"DELIFEQ", key, value]),
+        Invocation::Digest => SmallVec::from_slice(&[b"EVALSHA", &script.digest()[..]]),
+        Invocation::Source => SmallVec::from_slice(&[b"EVAL", script.source().as_bytes()]),
     };
     words.push(count_of_keys.as_bytes());
     words.extend(keys);
-    let mut run_with = |arguments: &[&[u8]]| command_of(out, &words, arguments);
+    let mut run_with = |arguments: &[&[u8]]| command_from_parts(out, &words, arguments);
     let counter_ttl = || millis(args.counter_ttl);
     match script {
         Script::Acquire if counter.is_empty() => run_with(&[value, ttl().as_bytes()]),
-        Script::Acquire if company.holders > 1 => {
-            let numbers = [ttl(), counter_ttl(), number(company.holders)];
+        Script::Acquire if company.fencing_block_len > 1 => {
+            let numbers = [ttl(), counter_ttl(), number(company.fencing_block_len)];
             let [ttl, counter_ttl, holders] = numbers.each_ref().map(Decimal::as_bytes);
             run_with(&[value, ttl, counter_ttl, holders, run]);
         }
         Script::Acquire => run_with(&[value, ttl().as_bytes(), counter_ttl().as_bytes(), run]),
         Script::AcquireShared | Script::AcquireWriting => {
             let rule = match script {
-                Script::AcquireShared => number(company.most),
-                _ => millis(company.wish),
+                Script::AcquireShared => number(company.max_holders),
+                _ => millis(company.reservation_ttl),
             };
             let numbers = [ttl(), rule, counter_ttl()];
             let [ttl, rule, counter_ttl] = numbers.each_ref().map(Decimal::as_bytes);
@@ -103,7 +98,8 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: By, args: Subject<'_>) {
             run_with(&[value, ttl, rule, counter_ttl, run][..count]);
         }
         Script::Permit => {
-            let Company { most, waited, wish, round, .. } = company;
+            let ScriptArgs { max_holders: most, waited, reservation_ttl: wish, round, .. } =
+                company;
             let numbers = [ttl(), number(most), millis(waited), number(round), millis(wish)];
             let [ttl, most, waited, round, wish] = numbers.each_ref().map(Decimal::as_bytes);
             run_with(&[value, ttl, most, waited, round, wish]);
@@ -118,11 +114,15 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: By, args: Subject<'_>) {
             run_with(&[token, ttl().as_bytes(), number(company.round).as_bytes()]);
         }
         Script::RepairListed if kind.has_admission_rule() => {
-            run_with(&[value, ttl().as_bytes(), number(company.most).as_bytes()]);
+            run_with(&[value, ttl().as_bytes(), number(company.max_holders).as_bytes()]);
         }
         Script::RepairListed => run_with(&[value, ttl().as_bytes()]),
-        Script::ReleaseListed if !(outlives.is_zero() && company.wish.is_zero()) => {
-            run_with(&[token, millis(outlives).as_bytes(), millis(company.wish).as_bytes()]);
+        Script::ReleaseListed if !(outlives.is_zero() && company.reservation_ttl.is_zero()) => {
+            run_with(&[
+                token,
+                millis(outlives).as_bytes(),
+                millis(company.reservation_ttl).as_bytes(),
+            ]);
         }
         Script::ReleaseAny | Script::ReleaseListed => run_with(&[token]),
         Script::Release | Script::ReleaseAll if outlives.is_zero() => run_with(&[token]),
@@ -142,7 +142,7 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: By, args: Subject<'_>) {
 /// Returns the key's value for a lock with a label: the token, a space and the label.
 ///
 /// Scripts compare only the token, so a client with another label can extend and release the lock.
-fn labelled(args: Subject<'_>) -> SmallVec<[u8; VALUE_LEN_MAX]> {
+fn labelled(args: CommandArgs<'_>) -> SmallVec<[u8; VALUE_LEN_MAX]> {
     let mut value = SmallVec::from_slice(args.token.as_bytes());
     value.push(b' ');
     value.extend_from_slice(args.label.as_bytes());
@@ -151,7 +151,7 @@ fn labelled(args: Subject<'_>) -> SmallVec<[u8; VALUE_LEN_MAX]> {
 
 /// Formats a duration as milliseconds, rounded up.
 fn millis(time: Duration) -> Decimal {
-    Decimal::new(Ttl::covering(time).millis())
+    Decimal::new(Ttl::round_up(time).millis())
 }
 
 fn number(number: impl TryInto<u64>) -> Decimal {
@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn encodes_every_kind_and_verb() {
-        use Kind::{Exclusive, Permit, Several, Shared, Writing};
+        use LockKind::{Exclusive, MultiResource, Permit, Shared, WriteIntent};
         for (kind, verb, counter, outlives_ms, script, arguments) in [
             (Exclusive, Verb::AcquireFenced, "c", 0, Script::Acquire, "2 k c TOKEN 3000 60000 run"),
             (Exclusive, Verb::Confirm, "c", 0, Script::Confirm, "2 k c TOKEN 7 run"),
@@ -181,18 +181,18 @@ mod tests {
             (Exclusive, Verb::Release, "c", 2, Script::Release, "1 k TOKEN 2"),
             (Exclusive, Verb::Repair, "", 0, Script::Repair, "1 k TOKEN 3000"),
             (Exclusive, Verb::Repair, "c", 0, Script::Repair, "2 k c TOKEN 3000 7 60000"),
-            (Several, Verb::Acquire, "", 0, Script::Acquire, "2 k1 k2 TOKEN 3000"),
+            (MultiResource, Verb::Acquire, "", 0, Script::Acquire, "2 k1 k2 TOKEN 3000"),
             (
-                Several,
+                MultiResource,
                 Verb::AcquireFenced,
                 "c",
                 0,
                 Script::Acquire,
                 "4 k1 k2 c1 c2 TOKEN 3000 60000 run",
             ),
-            (Several, Verb::Confirm, "c", 0, Script::Confirm, "4 k1 k2 c1 c2 TOKEN 7 run"),
-            (Several, Verb::Extend, "c", 0, Script::ExtendAll, "2 k1 k2 TOKEN 3000"),
-            (Several, Verb::Release, "c", 0, Script::ReleaseAll, "2 k1 k2 TOKEN"),
+            (MultiResource, Verb::Confirm, "c", 0, Script::Confirm, "4 k1 k2 c1 c2 TOKEN 7 run"),
+            (MultiResource, Verb::Extend, "c", 0, Script::ExtendAll, "2 k1 k2 TOKEN 3000"),
+            (MultiResource, Verb::Release, "c", 0, Script::ReleaseAll, "2 k1 k2 TOKEN"),
             (Shared, Verb::Acquire, "", 0, Script::AcquireShared, "1 k TOKEN 3000 100"),
             (
                 Shared,
@@ -205,17 +205,17 @@ mod tests {
             (Shared, Verb::Confirm, "c", 0, Script::ConfirmShared, "2 k c TOKEN 7 run"),
             (Shared, Verb::Extend, "c", 0, Script::ExtendListed, "1 k TOKEN 3000"),
             (Shared, Verb::Release, "c", 2, Script::ReleaseListed, "1 k TOKEN 2 400"),
-            (Writing, Verb::Acquire, "", 0, Script::AcquireWriting, "1 k TOKEN 3000 400"),
+            (WriteIntent, Verb::Acquire, "", 0, Script::AcquireWriting, "1 k TOKEN 3000 400"),
             (
-                Writing,
+                WriteIntent,
                 Verb::AcquireFenced,
                 "c",
                 0,
                 Script::AcquireWriting,
                 "2 k c TOKEN 3000 400 60000 run",
             ),
-            (Writing, Verb::Extend, "", 0, Script::Extend, "1 k TOKEN 3000"),
-            (Writing, Verb::Release, "", 0, Script::ReleaseListed, "1 k TOKEN 0 400"),
+            (WriteIntent, Verb::Extend, "", 0, Script::Extend, "1 k TOKEN 3000"),
+            (WriteIntent, Verb::Release, "", 0, Script::ReleaseListed, "1 k TOKEN 0 400"),
             (Permit, Verb::Acquire, "", 0, Script::Permit, "1 k TOKEN 3000 100 5 2 400"),
             (Permit, Verb::Confirm, "", 0, Script::ExtendPermit, "1 k TOKEN 3000 2"),
             (Permit, Verb::Extend, "", 0, Script::ExtendPermit, "1 k TOKEN 3000 2"),
@@ -225,11 +225,12 @@ mod tests {
         ] {
             let (key, counter) = (named(kind, "k"), named(kind, counter));
             let outlives = Duration::from_millis(outlives_ms);
-            let args = Subject { kind, key: &key, counter: &counter, outlives, ..args("") };
+            let args =
+                CommandArgs { kind, key: &key, counter: &counter, keep_for: outlives, ..args("") };
             let arguments = arguments.replace("TOKEN", &"0".repeat(Token::LEN));
             for (by, eval, body) in [
-                (By::Digest, "EVALSHA", &script.digest()[..]),
-                (By::Source, "EVAL", script.source().as_bytes()),
+                (Invocation::Digest, "EVALSHA", &script.digest()[..]),
+                (Invocation::Source, "EVAL", script.source().as_bytes()),
             ] {
                 let mut words = vec![eval.as_bytes(), body];
                 words.extend(arguments.split(' ').map(str::as_bytes));
@@ -239,13 +240,13 @@ mod tests {
         let digits = "0".repeat(Token::LEN);
         for (label, value) in [("", digits.clone()), ("me@here:1", digits + " me@here:1")] {
             let set = [b"SET", &b"k"[..], value.as_bytes(), b"NX", b"PX", b"3000"];
-            assert_encoded(Verb::Acquire, By::Digest, args(label), &set);
+            assert_encoded(Verb::Acquire, Invocation::Digest, args(label), &set);
         }
     }
 
     /// Returns `name`, or a list of two names for a multi-resource lock.
-    fn named(kind: Kind, name: &str) -> Vec<u8> {
-        if kind != Kind::Several || name.is_empty() {
+    fn named(kind: LockKind, name: &str) -> Vec<u8> {
+        if kind != LockKind::MultiResource || name.is_empty() {
             return name.into();
         }
         let mut several = Vec::new();
@@ -255,29 +256,29 @@ mod tests {
         several
     }
 
-    fn args(label: &str) -> Subject<'_> {
-        Subject {
-            kind: Kind::Exclusive,
+    fn args(label: &str) -> CommandArgs<'_> {
+        CommandArgs {
+            kind: LockKind::Exclusive,
             key: b"k",
             counter: b"",
             counter_ttl: Duration::from_secs(60),
             token: &Token::NONE,
             label,
             ttl: Ttl::parse(Duration::from_secs(3), Drift::default()).unwrap(),
-            outlives: Duration::ZERO,
+            keep_for: Duration::ZERO,
             count: 7,
-            run: "run",
-            company: Company {
-                most: 100,
+            run_id: "run",
+            script_args: ScriptArgs {
+                max_holders: 100,
                 waited: Duration::from_millis(5),
-                wish: Duration::from_millis(400),
+                reservation_ttl: Duration::from_millis(400),
                 round: 2,
-                holders: 1,
+                fencing_block_len: 1,
             },
         }
     }
 
-    fn assert_encoded(verb: Verb, by: By, args: Subject<'_>, words: &[&[u8]]) {
+    fn assert_encoded(verb: Verb, by: Invocation, args: CommandArgs<'_>, words: &[&[u8]]) {
         let (mut out, mut expected) = (Vec::new(), Vec::new());
         encode(&mut out, verb, by, args);
         command(&mut expected, words);

@@ -8,29 +8,28 @@
 //! refused when the server's memory is full. Redis 8.8.0 also loses keys while it is in use: in a
 //! test, three or four of 4000 keys vanished without being deleted while the number of keys shrank.
 
-use super::command::By;
-use crate::redlock::kind::{Kind, Verb};
+use super::command::Invocation;
+use crate::redlock::kind::{LockKind, Verb};
 
 /// A server's support for releasing a lock without a script.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-// @rename CompareDeleteSupport
-pub struct Comparing {
+pub struct CompareDeleteSupport {
     /// The compare-and-delete command that the server has, if any: `DELIFEQ` (Valkey 9) or `DELEX`
     /// (Redis 8.4).
-    // @rename delete_command
-    pub deletes: Option<By>,
+    pub delete_command: Option<Invocation>,
 }
 
-impl Comparing {
+impl CompareDeleteSupport {
     /// Returns the fastest way to run `verb` for a lock of this `kind` on the server.
     ///
     /// Only the release of an exclusive lock can use a native command, because those commands
     /// handle neither holder lists nor multiple keys.
-    // @rename method_for
-    pub fn way(self, kind: Kind, verb: Verb) -> By {
+    pub fn method_for(self, kind: LockKind, verb: Verb) -> Invocation {
         match (kind, verb) {
-            (Kind::Exclusive, Verb::Release) => self.deletes.unwrap_or(By::Digest),
-            _ => By::Digest,
+            (LockKind::Exclusive, Verb::Release) => {
+                self.delete_command.unwrap_or(Invocation::Digest)
+            }
+            _ => Invocation::Digest,
         }
     }
 }

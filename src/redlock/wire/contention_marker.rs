@@ -10,53 +10,48 @@ use bytes::BufMut;
 use smallvec::SmallVec;
 
 use super::resp::{
-    decode::{Kind, Reply},
+    decode::{Reply, ReplyKind},
     encode::{Decimal, command},
 };
 use crate::error::ProtocolError;
 
 /// Suffix that turns a lock's key into the key of its contention marker. Resource names must not
 /// end in it.
-// @rename CONTENTION_SUFFIX
-pub const WORD_SUFFIX: &[u8] = b":somebody-waits";
+pub const CONTENTION_SUFFIX: &[u8] = b":somebody-waits";
 
 /// Appends the command that sets the contention marker for the lock `key`.
-// @rename encode_set
-pub fn leave(out: &mut impl BufMut, key: &[u8]) {
+pub fn encode_set(out: &mut impl BufMut, key: &[u8]) {
     let millis = Decimal::new(u64::try_from(MARKER_TTL.as_millis()).unwrap_or(u64::MAX));
     command(out, &[b"SET", &marker_key(key), b"1", b"NX", b"PX", millis.as_bytes()]);
 }
 
 /// Parses the reply to [`encode_set`]. Returns `true` if the command created the marker, and
 /// `false` if the marker already existed or the server returned an error.
-// @rename parse_set
-pub fn left(reply: Reply<'_>) -> Result<bool, ProtocolError> {
+pub fn parse_set(reply: Reply<'_>) -> Result<bool, ProtocolError> {
     match reply.kind() {
-        Kind::Simple(b"OK") => Ok(true),
-        Kind::Null | Kind::Error(_) | Kind::BulkError(_) => Ok(false),
+        ReplyKind::Simple(b"OK") => Ok(true),
+        ReplyKind::Null | ReplyKind::Error(_) | ReplyKind::BulkError(_) => Ok(false),
         _ => Err(ProtocolError::UnexpectedReply),
     }
 }
 
 /// Appends the command that checks for and deletes the contention marker for the lock `key`.
-// @rename encode_take
-pub fn take(out: &mut impl BufMut, key: &[u8]) {
+pub fn encode_take(out: &mut impl BufMut, key: &[u8]) {
     command(out, &[b"DEL", &marker_key(key)]);
 }
 
 /// Parses the reply to [`encode_take`]. Returns `true` if a contention marker existed.
-// @rename parse_take
-pub fn taken(reply: Reply<'_>) -> Result<bool, ProtocolError> {
+pub fn parse_take(reply: Reply<'_>) -> Result<bool, ProtocolError> {
     match reply.kind() {
-        Kind::Integer(count @ (0 | 1)) => Ok(count == 1),
-        Kind::Error(_) | Kind::BulkError(_) => Ok(false),
+        ReplyKind::Integer(count @ (0 | 1)) => Ok(count == 1),
+        ReplyKind::Error(_) | ReplyKind::BulkError(_) => Ok(false),
         _ => Err(ProtocolError::UnexpectedReply),
     }
 }
 
 fn marker_key(key: &[u8]) -> SmallVec<[u8; 128]> {
     let mut marker = SmallVec::from_slice(key);
-    marker.extend_from_slice(WORD_SUFFIX);
+    marker.extend_from_slice(CONTENTION_SUFFIX);
     marker
 }
 

@@ -12,37 +12,30 @@ use crate::error::NodeError;
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum ServerError {
     /// The command's keys are in different hash slots of a cluster.
-    // @rename CrossSlot
-    Apart,
+    CrossSlot,
     /// The server's cluster is temporarily unable to serve the slot, as during a migration or a
     /// failover.
-    // @rename ClusterUnavailable
-    Cluster,
+    ClusterUnavailable,
     /// The key of the fencing counter holds a value that cannot be incremented.
-    // @rename BadCounter
-    Counter,
+    BadCounter,
     /// The user may not run the command, or a script may not call it.
     Denied,
     /// The server has reached its limit on client connections.
-    // @rename TooManyClients
-    Full,
+    TooManyClients,
     /// The user may not access this key, but may have access to others.
     KeyDenied,
     /// The server is temporarily unable to run the command. It is running a slow script, loading
     /// its data, short of replicas, or out of disk space or memory.
-    // @rename Unavailable
-    Later,
+    Unavailable,
     /// Another server of the cluster is responsible for the key.
     Moved,
     /// The server rejects `EVALSHA`, but may accept `EVAL`.
-    // @rename EvalshaRejected
-    NoDigest,
+    EvalshaRejected,
     /// The script is not in the server's cache, for example after a restart or `SCRIPT FLUSH`.
     NoScript,
     /// The server rejects `EVAL`. A new handshake loads the scripts for `EVALSHA`, if that is
     /// allowed.
-    // @rename EvalRejected
-    NoSource,
+    EvalRejected,
     /// The key has a Redis type that no lock uses (`WRONGTYPE`).
     NotALock,
     /// The connection is not authenticated, or no longer is.
@@ -59,27 +52,25 @@ pub enum ServerError {
 
 impl ServerError {
     /// Classifies the text of an error reply, either raw or as stored in a [`NodeError`].
-    // @rename classify
-    pub fn of(text: &[u8]) -> Self {
+    pub fn classify(text: &[u8]) -> Self {
         let known = lookup_code(text).map(|(_, error)| error);
         let phrase = text.strip_prefix(b"ERR ").unwrap_or(text);
         let is_match = |(start, _): &&(&str, Self)| phrase.starts_with(start.as_bytes());
         let known = known.or_else(|| PHRASES.iter().find(is_match).map(|(_, error)| *error));
         match known {
             Some(Self::Denied) if is_about_keys(text) => Self::KeyDenied,
-            Some(Self::Denied) | None if refuses(text, "EVALSHA") => Self::NoDigest,
-            Some(Self::Denied) | None if refuses(text, "EVAL") => Self::NoSource,
+            Some(Self::Denied) | None if rejects_command(text, "EVALSHA") => Self::EvalshaRejected,
+            Some(Self::Denied) | None if rejects_command(text, "EVAL") => Self::EvalRejected,
             known => known.unwrap_or(Self::Unknown),
         }
     }
 
     /// Classifies the message in `error`. Returns `None` for variants that never carry a server's
     /// error text.
-    // @rename from_node_error
-    pub fn told(error: &NodeError) -> Option<Self> {
+    pub fn from_node_error(error: &NodeError) -> Option<Self> {
         match error {
             NodeError::Auth(text) | NodeError::Config(text) | NodeError::Server(text) => {
-                Some(Self::of(text.as_bytes()))
+                Some(Self::classify(text.as_bytes()))
             }
             _ => None,
         }
@@ -89,24 +80,23 @@ impl ServerError {
     /// determines whether the error is permanent, and thus whether a waiter keeps retrying.
     pub fn to_node_error(self, text: &[u8]) -> NodeError {
         match self {
-            _ if text.starts_with(b"NOPERM") => NodeError::Auth(words(text)),
-            Self::Denied | Self::KeyDenied => NodeError::Auth(words(text)),
-            Self::Apart | Self::Counter => NodeError::Config(words(text)),
-            _ => NodeError::Server(words(text)),
+            _ if text.starts_with(b"NOPERM") => NodeError::Auth(sanitize(text)),
+            Self::Denied | Self::KeyDenied => NodeError::Auth(sanitize(text)),
+            Self::CrossSlot | Self::BadCounter => NodeError::Config(sanitize(text)),
+            _ => NodeError::Server(sanitize(text)),
         }
     }
 
     /// Returns `true` if a release that failed with this error stays pending, to be retried until
     /// the node or its replacement runs it.
-    // @rename defers_release
-    pub fn puts_off(self) -> bool {
+    pub fn defers_release(self) -> bool {
         matches!(
             self,
-            Self::Cluster
+            Self::ClusterUnavailable
                 | Self::Denied
-                | Self::Later
+                | Self::Unavailable
                 | Self::Moved
-                | Self::NoSource
+                | Self::EvalRejected
                 | Self::NotLoggedIn
                 | Self::Replica
         )
@@ -117,19 +107,24 @@ impl ServerError {
     ///
     /// Reconnecting may help, because it resolves the hostname again and repeats the handshake.
     pub fn is_stale(self) -> bool {
-        matches!(self, Self::Moved | Self::NoSource | Self::NotLoggedIn | Self::Replica)
+        matches!(self, Self::Moved | Self::EvalRejected | Self::NotLoggedIn | Self::Replica)
     }
 
     /// Returns `true` if the error may clear up by the next try without any intervention.
-    // @rename is_transient
-    pub fn passes(self) -> bool {
-        matches!(self, Self::Cluster | Self::Full | Self::Later | Self::Moved | Self::Replica)
+    pub fn is_transient(self) -> bool {
+        matches!(
+            self,
+            Self::ClusterUnavailable
+                | Self::TooManyClients
+                | Self::Unavailable
+                | Self::Moved
+                | Self::Replica
+        )
     }
 }
 
 /// Returns the code at the start of an error reply, such as `NOPERM`, if it is a known one.
-// @rename error_code
-pub fn first_word(text: &[u8]) -> Option<&'static str> {
+pub fn error_code(text: &[u8]) -> Option<&'static str> {
     lookup_code(text).map(|(code, _)| code)
 }
 
@@ -141,23 +136,23 @@ fn lookup_code(text: &[u8]) -> Option<(&'static str, ServerError)> {
 /// The errors that are recognised by the code with which they start.
 const CODES: [(&str, ServerError); 20] = [
     ("ASK", ServerError::Moved),
-    ("BUSY", ServerError::Later),
-    ("CLUSTERDOWN", ServerError::Cluster),
-    ("CROSSSLOT", ServerError::Apart),
+    ("BUSY", ServerError::Unavailable),
+    ("CLUSTERDOWN", ServerError::ClusterUnavailable),
+    ("CROSSSLOT", ServerError::CrossSlot),
     ("DENIED", ServerError::Protected),
-    ("FENCING", ServerError::Counter), // Returned by quorlock's scripts.
-    ("LOADING", ServerError::Later),
+    ("FENCING", ServerError::BadCounter), // Returned by quorlock's scripts.
+    ("LOADING", ServerError::Unavailable),
     ("MASTERDOWN", ServerError::Replica),
-    ("MISCONF", ServerError::Later),
+    ("MISCONF", ServerError::Unavailable),
     ("MOVED", ServerError::Moved),
     ("NOAUTH", ServerError::NotLoggedIn),
     ("NOPERM", ServerError::Denied),
-    ("NOREPLICAS", ServerError::Later),
+    ("NOREPLICAS", ServerError::Unavailable),
     ("NOSCRIPT", ServerError::NoScript),
-    ("OOM", ServerError::Later),
+    ("OOM", ServerError::Unavailable),
     ("READONLY", ServerError::Replica),
     ("REDIRECT", ServerError::Replica),
-    ("TRYAGAIN", ServerError::Cluster),
+    ("TRYAGAIN", ServerError::ClusterUnavailable),
     ("WRONGPASS", ServerError::WrongPassword),
     ("WRONGTYPE", ServerError::NotALock),
 ];
@@ -176,15 +171,14 @@ const PHRASES: [(&str, ServerError); 8] = [
     // A script runs on a replica that serves no stale data. Redis 7 uses `MASTERDOWN` only outside
     // scripts.
     ("Can not execute the command on a stale replica", ServerError::Replica),
-    ("max number of clients", ServerError::Full),
+    ("max number of clients", ServerError::TooManyClients),
 ];
 
 /// Returns `true` if the error `text` rejects `command` itself, because the command is renamed,
 /// unknown to a proxy, or denied to the user.
 ///
 /// All such errors quote the command's name, in upper or lower case.
-// @rename rejects_command
-pub fn refuses(text: &[u8], command: &str) -> bool {
+pub fn rejects_command(text: &[u8], command: &str) -> bool {
     let command = command.as_bytes();
     let quoted = |window: &[u8]| {
         let (open, rest) = window.split_at(1);
@@ -213,8 +207,7 @@ fn is_about_keys(text: &[u8]) -> bool {
 /// Up to version 6, Redis adds a prefix: `ERR Error running script (call to f_…): @user_script:4:
 /// WRONGTYPE …` or `… @user_script:6: @user_script: 6: -MISCONF
 /// …`. Later versions append the location: `WRONGTYPE … script: 71c8…, on @user_script:5.`
-// @rename strip_script_wrapper
-pub fn unwrapped(text: &[u8]) -> &[u8] {
+pub fn strip_script_wrapper(text: &[u8]) -> &[u8] {
     const START: &[u8] = b"ERR Error running script ";
     const LOCATION: &[u8] = b"@user_script:";
     const END: &[u8] = b" script: ";
@@ -235,8 +228,7 @@ pub fn unwrapped(text: &[u8]) -> &[u8] {
 }
 
 /// Makes server text safe to store and print, by truncating it to 200 bytes and escaping it.
-// @rename sanitize
-pub fn words(text: &[u8]) -> Arc<str> {
+pub fn sanitize(text: &[u8]) -> Arc<str> {
     const LEN_MAX: usize = 200;
     let cut = &text[..text.len().min(LEN_MAX)];
     let ellipsis = if cut.len() < text.len() { "…" } else { "" };
@@ -259,7 +251,7 @@ mod tests {
     /// connection is replaced.
     const KNOWN: [(ServerError, [bool; 3], &[&str]); 19] = [
         (
-            ServerError::Later,
+            ServerError::Unavailable,
             [false, true, false],
             &[
                 "BUSY Redis is busy running a script.",
@@ -317,7 +309,7 @@ mod tests {
             ],
         ),
         (
-            ServerError::NoDigest,
+            ServerError::EvalshaRejected,
             [false, false, false],
             &[
                 "ERR unknown command `EVALSHA`, with args beginning with: `41c9`, ",
@@ -326,22 +318,22 @@ mod tests {
             ],
         ),
         (
-            ServerError::NoDigest,
+            ServerError::EvalshaRejected,
             [true, false, false],
             &["NOPERM this user has no permissions to run the 'evalsha' command"],
         ),
         (
-            ServerError::NoSource,
+            ServerError::EvalRejected,
             [false, true, true],
             &["ERR unknown command 'EVAL', with args beginning with: '-- Deletes' "],
         ),
         (
-            ServerError::NoSource,
+            ServerError::EvalRejected,
             [true, true, true],
             &["NOPERM User u has no permissions to run the 'eval' command"],
         ),
         (
-            ServerError::Cluster,
+            ServerError::ClusterUnavailable,
             [false, true, false],
             &[
                 "CLUSTERDOWN Hash slot not served",
@@ -354,12 +346,12 @@ mod tests {
             &["MOVED 3999 127.0.0.1:6381", "ASK 3999 127.0.0.1:6381"],
         ),
         (
-            ServerError::Apart,
+            ServerError::CrossSlot,
             [true, false, false],
             &["CROSSSLOT Keys in request don't hash to the same slot"],
         ),
         (
-            ServerError::Counter,
+            ServerError::BadCounter,
             [true, false, false],
             &["FENCING the counter of this lock is no number that can go up"],
         ),
@@ -369,7 +361,11 @@ mod tests {
             &["NOSCRIPT No matching script. Please use EVAL."],
         ),
         (ServerError::NotALock, [false, false, false], &["WRONGTYPE Operation against a key"]),
-        (ServerError::Full, [false, false, false], &["ERR max number of clients reached"]),
+        (
+            ServerError::TooManyClients,
+            [false, false, false],
+            &["ERR max number of clients reached"],
+        ),
         (
             ServerError::Protected,
             [false, false, false],
@@ -391,26 +387,26 @@ mod tests {
     fn every_known_error_has_its_consequences() {
         for (known, expected, texts) in KNOWN {
             for text in texts {
-                let text = unwrapped(text.as_bytes());
+                let text = strip_script_wrapper(text.as_bytes());
                 let error = known.to_node_error(text);
-                let effects = [error.is_permanent(), known.puts_off(), known.is_stale()];
+                let effects = [error.is_permanent(), known.defers_release(), known.is_stale()];
                 let shown = text.escape_ascii();
-                assert_eq!((ServerError::of(text), effects), (known, expected), "{shown}");
+                assert_eq!((ServerError::classify(text), effects), (known, expected), "{shown}");
                 assert_eq!(
-                    ServerError::told(&error),
+                    ServerError::from_node_error(&error),
                     Some(known),
                     "classified from the stored error: {shown}"
                 );
             }
         }
         let transient: Vec<_> =
-            KNOWN.iter().map(|known| known.0).filter(|it| it.passes()).collect();
+            KNOWN.iter().map(|known| known.0).filter(|it| it.is_transient()).collect();
         let expected = [
-            ServerError::Later,
+            ServerError::Unavailable,
             ServerError::Replica,
-            ServerError::Cluster,
+            ServerError::ClusterUnavailable,
             ServerError::Moved,
-            ServerError::Full,
+            ServerError::TooManyClients,
         ];
         assert_eq!(transient, expected);
     }
@@ -426,9 +422,9 @@ mod tests {
 
     #[test]
     fn codes_match_whole_words_and_text_is_sanitized() {
-        assert_eq!(&*words(b"ERR 'a' \"b\"\r"), r#"ERR 'a' "b"\r"#);
-        assert_eq!([&b"BUSY x"[..], b"BUSYKEY x"].map(first_word), [Some("BUSY"), None]);
-        assert_eq!([200, 201].map(|len| words(&vec![b'x'; len]).ends_with('…')), [false, true]);
+        assert_eq!(&*sanitize(b"ERR 'a' \"b\"\r"), r#"ERR 'a' "b"\r"#);
+        assert_eq!([&b"BUSY x"[..], b"BUSYKEY x"].map(error_code), [Some("BUSY"), None]);
+        assert_eq!([200, 201].map(|len| sanitize(&vec![b'x'; len]).ends_with('…')), [false, true]);
     }
 
     #[test]
@@ -441,16 +437,16 @@ mod tests {
             ("@user_script: 6: -", ""),
         ] {
             let text = format!("{start}{rest}");
-            assert_eq!(unwrapped(text.as_bytes()), expected.as_bytes(), "{text}");
+            assert_eq!(strip_script_wrapper(text.as_bytes()), expected.as_bytes(), "{text}");
         }
         for location in ["71c8, on @user_script:5.", "on @user_script:5."] {
             let text = format!("READONLY No script: 1 script: {location}");
-            assert_eq!(unwrapped(text.as_bytes()), b"READONLY No script: 1", "{text}");
+            assert_eq!(strip_script_wrapper(text.as_bytes()), b"READONLY No script: 1", "{text}");
         }
         for text in
             ["", "MISCONF @user_script: 6: -x", "ERR Error running script (x): @user_script:6"]
         {
-            assert_eq!(unwrapped(text.as_bytes()), text.as_bytes());
+            assert_eq!(strip_script_wrapper(text.as_bytes()), text.as_bytes());
         }
     }
 }

@@ -96,10 +96,10 @@ fn no_vote(node: &NodeReport, config: &Config) -> Option<Finding> {
 /// Classifies a node's error and returns the finding kind with its remedy. Returns `None` if the
 /// cause is a missing permission that `missing_permissions` already reports.
 fn classify_error(node: &NodeReport, error: &NodeError) -> Option<(Kind, &'static str)> {
-    let server_error = ServerError::told(error);
+    let server_error = ServerError::from_node_error(error);
     let is_cluster_error = matches!(
         server_error,
-        Some(ServerError::Apart | ServerError::Cluster | ServerError::Moved)
+        Some(ServerError::CrossSlot | ServerError::ClusterUnavailable | ServerError::Moved)
     );
     // A refused connection means that the node went down after the first connection.
     let is_silent = match error {
@@ -275,7 +275,7 @@ fn persistence(node: &NodeReport, config: &Config) -> Option<Finding> {
 /// all nodes did, it is probably a new deployment, and nodes that are not quarantined get only a
 /// remark.
 fn recent_restarts(nodes: &[NodeReport], config: &Config) -> Vec<Finding> {
-    let longest = config.longest();
+    let longest = config.max_lock_lifetime();
     let restarted_recently = |node: &&NodeReport| restarted_recently(node, config);
     let all_restarted = nodes.iter().all(|node| node.uptime.is_none() || restarted_recently(&node));
     let found = nodes.iter().filter(restarted_recently).map(|node| {
@@ -302,7 +302,7 @@ fn recent_restarts(nodes: &[NodeReport], config: &Config) -> Vec<Finding> {
 
 /// Returns `true` if the node is quarantined, or started recently without an append-only file.
 fn restarted_recently(node: &NodeReport, config: &Config) -> bool {
-    let is_new = node.uptime.is_some_and(|uptime| uptime < config.longest());
+    let is_new = node.uptime.is_some_and(|uptime| uptime < config.max_lock_lifetime());
     node.stays_away.is_some() || is_new && node.append_only == Some(false)
 }
 
@@ -390,9 +390,10 @@ fn even_node_count(nodes: usize) -> Option<Finding> {
 /// be reported as an unknown host or as a cluster that is not configured as one.
 fn discovery_failure(node: &NodeReport, config: &Config) -> Option<(Kind, &'static str)> {
     let configured = config.nodes.iter().find(|configured| configured.name() == &*node.name)?;
-    let server_error = node.error.as_ref().and_then(ServerError::told);
+    let server_error = node.error.as_ref().and_then(ServerError::from_node_error);
     if configured.is_cluster() {
-        let is_unhealthy = matches!(server_error, Some(ServerError::Cluster | ServerError::Moved));
+        let is_unhealthy =
+            matches!(server_error, Some(ServerError::ClusterUnavailable | ServerError::Moved));
         return is_unhealthy.then_some((
             Kind::Cluster,
             "See that each slot has a master that the others reach: CLUSTER INFO, CLUSTER NODES.",

@@ -190,7 +190,7 @@ mod tests {
     use crate::{
         config::Builder,
         driver::connect,
-        service::{Asker, Completion, Handle, Promise},
+        service::{CallerKind, Completion, Handle, Promise},
         testing::Servers,
         types::stats::Stats,
     };
@@ -238,9 +238,9 @@ mod tests {
                 None => thread::sleep(Duration::from_millis(1)),
             }
         };
-        for caller in [Asker::Task, Asker::Thread] {
+        for caller in [CallerKind::Task, CallerKind::Blocking] {
             let (message, answer) = stats();
-            handle.ask(message, &answer, caller);
+            handle.request(message, &answer, caller);
             assert!(answer.wait_for(LONG).is_some());
         }
     }

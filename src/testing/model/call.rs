@@ -364,7 +364,7 @@ impl Call {
             highest = highest.max(before);
         }
         let count = highest + if self.counters.is_empty() { 0 } else { step };
-        self.counters.iter().for_each(|counter| server.count(counter, count));
+        self.counters.iter().for_each(|counter| server.set_counter(counter, count));
         grant(server, count)
     }
 
@@ -384,7 +384,7 @@ impl Call {
         }
         for name in &self.counters {
             let count = server.counters.get(name).map_or(0, |counter| counter.number());
-            server.count(name, count.max(proposed));
+            server.set_counter(name, count.max(proposed));
         }
         bulk(&format!("count {highest} {}", &self.token[..8]))
     }

@@ -4,7 +4,7 @@ use std::ops::Deref;
 
 use super::{call::Call, tracking::Track};
 use crate::{
-    redlock::{kind::script::Script, wire::contention_marker::WORD_SUFFIX},
+    redlock::{kind::script::Script, wire::contention_marker::CONTENTION_SUFFIX},
     types::token::Token,
 };
 
@@ -14,33 +14,31 @@ use crate::{
 pub enum Command {
     Auth,
     /// `DELEX` or `DELIFEQ`, which release a lock without a script on servers that support them.
-    DeleteIf(Key),
+    DeleteIf(KeyAndToken),
     /// The script `confirm.lua`, which proposes `count` as the fencing token.
     Confirm {
-        claim: Key,
+        claim: KeyAndToken,
         counter: Vec<u8>,
         count: u64,
         by_source: bool,
     },
     Extend {
-        claim: Key,
+        claim: KeyAndToken,
         ttl_ms: u64,
         by_source: bool,
     },
     Hello,
     Info,
     /// `CLIENT SETNAME` or `CLIENT SETINFO`.
-    // @rename SetClientInfo
-    Introduce,
+    SetClientInfo,
     /// `SCRIPT LOAD`.
     Load,
     /// `CLIENT GETREDIR`, which checks that the connection is not shared through a proxy.
-    // @rename GetRedir
-    Redirection,
+    GetRedir,
     /// The script `release.lua`. If `stay_ms` is set, the key gets that TTL instead of being
     /// deleted.
     Release {
-        claim: Key,
+        claim: KeyAndToken,
         stay_ms: Option<u64>,
         by_source: bool,
     },
@@ -51,7 +49,7 @@ pub enum Command {
     /// The script `repair.lua`. For a fenced lock, `fence` is the counter's key and its minimum
     /// value.
     Repair {
-        claim: Key,
+        claim: KeyAndToken,
         ttl_ms: u64,
         fence: Option<(Vec<u8>, u64)>,
         by_source: bool,
@@ -59,8 +57,7 @@ pub enum Command {
     /// A script call that only tests whether scripts can run.
     Probe,
     /// A harmless command that only tests an ACL permission.
-    // @rename PermissionProbe
-    ProbeWriting,
+    PermissionProbe,
     /// `GET` or `GETRANGE`.
     Read {
         key: Vec<u8>,
@@ -69,12 +66,12 @@ pub enum Command {
     },
     Select,
     Set {
-        claim: Key,
+        claim: KeyAndToken,
         ttl_ms: u64,
     },
     /// The script `acquire.lua` for one resource with a fencing counter.
     SetFenced {
-        claim: Key,
+        claim: KeyAndToken,
         counter: Vec<u8>,
         ttl_ms: u64,
         /// Number of consecutive fencing tokens to reserve.
@@ -82,25 +79,21 @@ pub enum Command {
         by_source: bool,
     },
     /// A script for a shared, semaphore or multi-resource lock.
-    // @rename ScriptCall
-    Together(Call),
+    ScriptCall(Call),
     Track(Track),
     /// Sets the contention marker of the lock `key`, to signal that a waiter keeps losing it.
-    // @rename SetContentionMarker
-    LeaveWord {
+    SetContentionMarker {
         key: Vec<u8>,
     },
     /// Deletes the contention marker of the lock `key`. The reply shows whether it was set.
-    // @rename TakeContentionMarker
-    TakeWord {
+    TakeContentionMarker {
         key: Vec<u8>,
     },
 }
 
 /// A lock's key and the token that a command writes to it or expects in it.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
-// @rename KeyAndToken
-pub struct Key {
+pub struct KeyAndToken {
     pub key: Vec<u8>,
     pub token: Vec<u8>,
 }
@@ -110,39 +103,40 @@ impl Command {
     #[cfg(feature = "internals")]
     pub fn parse(args: &[&[u8]]) -> Self {
         let unknown = || panic!("an unknown command: {}", args.concat().escape_ascii());
-        Self::known(args).unwrap_or_else(unknown)
+        Self::try_parse(args).unwrap_or_else(unknown)
     }
 
     /// Parses a command, or returns `None` if lockers never send it.
-    // @rename try_parse
-    pub fn known(args: &[&[u8]]) -> Option<Self> {
+    pub fn try_parse(args: &[&[u8]]) -> Option<Self> {
         Some(match *args {
             [b"AUTH", _] | [b"AUTH", _, _] => Self::Auth,
             [b"HELLO", b"3", ..] => Self::Hello,
             [b"SELECT", _] => Self::Select,
-            [b"CLIENT", b"SETNAME", _] | [b"CLIENT", b"SETINFO", _, _] => Self::Introduce,
-            [b"CLIENT", b"GETREDIR"] => Self::Redirection,
-            [b"CLIENT", b"TRACKING" | b"CACHING", ..] => Self::Track(Track::known(args)?),
+            [b"CLIENT", b"SETNAME", _] | [b"CLIENT", b"SETINFO", _, _] => Self::SetClientInfo,
+            [b"CLIENT", b"GETREDIR"] => Self::GetRedir,
+            [b"CLIENT", b"TRACKING" | b"CACHING", ..] => Self::Track(Track::try_parse(args)?),
             [b"INFO", b"server" | b"memory" | b"replication"] => Self::Info,
             [b"SCRIPT", b"LOAD", _] => Self::Load,
-            [b"SET", marker, b"1", b"NX", b"PX", _] => Self::LeaveWord { key: beside(marker) },
-            [b"DEL", marker] if marker.ends_with(WORD_SUFFIX) => {
-                Self::TakeWord { key: beside(marker) }
+            [b"SET", marker, b"1", b"NX", b"PX", _] => {
+                Self::SetContentionMarker { key: marker_lock_key(marker) }
+            }
+            [b"DEL", marker] if marker.ends_with(CONTENTION_SUFFIX) => {
+                Self::TakeContentionMarker { key: marker_lock_key(marker) }
             }
             [b"DELEX", key, b"IFEQ", value] | [b"DELIFEQ", key, value] => {
-                Self::DeleteIf(Key::new(key, value))
+                Self::DeleteIf(KeyAndToken::new(key, value))
             }
             [b"GET", key] => Self::Read { key: key.into(), len: usize::MAX },
             [b"GETRANGE", key, b"0", last] => Self::Read {
                 key: key.into(),
                 len: usize::try_from(number(last) + 1).expect("the number should be small"),
             },
-            [b"PEXPIRE", _, b"1"] | [b"DEL", _] => Self::ProbeWriting,
+            [b"PEXPIRE", _, b"1"] | [b"DEL", _] => Self::PermissionProbe,
             // Permission probes, whose values the client ignores.
-            [b"EXISTS" | b"HGET" | b"HMGET" | b"HSET" | b"TIME", ..] => Self::ProbeWriting,
+            [b"EXISTS" | b"HGET" | b"HMGET" | b"HSET" | b"TIME", ..] => Self::PermissionProbe,
             [b"PTTL", key] => Self::Remaining { key: key.into() },
             [b"SET", key, token, b"NX", b"PX", millis] => {
-                Self::Set { claim: Key::new(key, token), ttl_ms: number(millis) }
+                Self::Set { claim: KeyAndToken::new(key, token), ttl_ms: number(millis) }
             }
             // A probe script takes no arguments and at most one key.
             [b"EVAL" | b"EVALSHA", _, b"0"] | [b"EVAL" | b"EVALSHA", _, b"1", _] => Self::Probe,
@@ -178,7 +172,7 @@ impl Command {
         let (token, rest) = (&rest[0][..Token::LEN], &rest[1..]);
         // The last argument of a fenced acquire or confirmation is the server's run ID.
         let numbers = &rest[..rest.len() - usize::from(is_fenced && script != Script::Repair)];
-        Self::Together(Call {
+        Self::ScriptCall(Call {
             script,
             keys: owned(keys),
             counters: owned(counters),
@@ -191,9 +185,9 @@ impl Command {
     /// Parses a script call for an exclusive lock on one resource.
     fn parse_single_lock_script(script: Script, by_source: bool, args: &[&[u8]]) -> Self {
         let (counter, claim, rest) = match *args {
-            [b"1", key, token, ref rest @ ..] => (None, Key::new(key, token), rest),
+            [b"1", key, token, ref rest @ ..] => (None, KeyAndToken::new(key, token), rest),
             [b"2", key, counter, token, ref rest @ ..] => {
-                (Some(counter.to_vec()), Key::new(key, token), rest)
+                (Some(counter.to_vec()), KeyAndToken::new(key, token), rest)
             }
             _ => panic!("a single-resource script should have one or two keys"),
         };
@@ -226,7 +220,7 @@ impl Command {
     }
 
     /// Returns the key and token of a `SET` or script call for an exclusive lock on one resource.
-    pub fn claim(&self) -> Option<&Key> {
+    pub fn claim(&self) -> Option<&KeyAndToken> {
         match self {
             Self::Confirm { claim, .. }
             | Self::Extend { claim, .. }
@@ -243,7 +237,7 @@ impl Command {
         match self {
             Self::Read { key, .. } | Self::Remaining { key } => Some(key),
             Self::DeleteIf(claim) => Some(&claim.key),
-            Self::Together(call) => call.keys.first().map(|key| &**key),
+            Self::ScriptCall(call) => call.keys.first().map(|key| &**key),
             _ => self.claim().map(|claim| &*claim.key),
         }
     }
@@ -265,7 +259,7 @@ impl Command {
     }
 }
 
-impl Key {
+impl KeyAndToken {
     /// Extracts the token from `value`. Like the scripts, this ignores a label after the token.
     fn new(key: &[u8], value: &[u8]) -> Self {
         let token = value.split(|byte| *byte == b' ').next().unwrap_or_default();
@@ -280,13 +274,12 @@ impl Key {
 
 /// The name and arguments of one command, borrowed from the input.
 #[derive(Clone, Copy, Debug)]
-// @rename CommandArgs
-pub struct Words<'a> {
+pub struct RawCommand<'a> {
     args: [&'a [u8]; ARGS_MAX],
     count: usize,
 }
 
-impl<'a> Words<'a> {
+impl<'a> RawCommand<'a> {
     /// Parses one command, an array of bulk strings, and advances `bytes` past it. Returns `None`
     /// and consumes nothing if the command is incomplete.
     #[inline(always)] // Avoids copying the array out; the simulator calls this for every command.
@@ -313,7 +306,7 @@ impl<'a> Words<'a> {
     }
 }
 
-impl<'a> Deref for Words<'a> {
+impl<'a> Deref for RawCommand<'a> {
     type Target = [&'a [u8]];
 
     fn deref(&self) -> &Self::Target {
@@ -331,9 +324,8 @@ fn length(bytes: &mut &[u8], sign: u8) -> Option<usize> {
 }
 
 /// Returns the key of the lock to which a contention marker belongs.
-// @rename marker_lock_key
-pub fn beside(marker: &[u8]) -> Vec<u8> {
-    marker.strip_suffix(WORD_SUFFIX).expect("the key should be a contention marker").into()
+pub fn marker_lock_key(marker: &[u8]) -> Vec<u8> {
+    marker.strip_suffix(CONTENTION_SUFFIX).expect("the key should be a contention marker").into()
 }
 
 /// Identifies a script by its source or SHA-1 digest, and panics if it is unknown.

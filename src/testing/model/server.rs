@@ -7,7 +7,7 @@ use std::{
 
 use super::{
     HELLO, bulk,
-    command::{Command, Key},
+    command::{Command, KeyAndToken},
     list::List,
     scripts::{Answer, Count, Counter, Slot},
 };
@@ -25,13 +25,11 @@ pub struct Server {
     /// The fencing counters by key.
     pub counters: HashMap<Vec<u8>, Counter>,
     /// The lock keys whose contention marker is set.
-    // @rename contention_markers
-    pub wanted: HashSet<Vec<u8>>,
+    pub contention_markers: HashSet<Vec<u8>>,
     /// The server's clock, from which a new fencing counter starts.
     pub clock: i64,
     /// Whether the server supports `DELEX` and `DELIFEQ`.
-    // @rename has_compare_commands
-    pub compares: bool,
+    pub has_compare_commands: bool,
 }
 
 impl Server {
@@ -43,9 +41,9 @@ impl Server {
             run_id: run_id.to_string(),
             keys,
             counters,
-            wanted,
+            contention_markers: wanted,
             clock: 0,
-            compares: false,
+            has_compare_commands: false,
         }
     }
 
@@ -56,8 +54,7 @@ impl Server {
     }
 
     /// Sets a fencing counter and marks it as written by the current server process.
-    // @rename set_counter
-    pub fn count(&mut self, counter: &[u8], count: i64) {
+    pub fn set_counter(&mut self, counter: &[u8], count: i64) {
         let count = Counter::Hash { count: Count::Number(count), run: Some(RUN) };
         self.counters.insert(counter.to_vec(), count);
     }
@@ -67,14 +64,16 @@ impl Server {
     pub fn wipe(&mut self, clock: i64) {
         self.keys.clear();
         self.counters.clear();
-        self.wanted.clear();
+        self.contention_markers.clear();
         self.clock = clock;
     }
 
     /// Executes `command` and returns the encoded reply.
     pub fn execute(&mut self, now: Time, command: &Command) -> Vec<u8> {
         match command {
-            Command::DeleteIf(_) if !self.compares => b"-ERR unknown command\r\n".into(),
+            Command::DeleteIf(_) if !self.has_compare_commands => {
+                b"-ERR unknown command\r\n".into()
+            }
             Command::DeleteIf(claim) => {
                 let is_owner =
                     self.live(now, &claim.key).is_some_and(|(token, _)| *token == claim.token);
@@ -88,7 +87,7 @@ impl Server {
             }
             Command::Load => bulk("ab"),
             Command::Probe => b":1\r\n".into(),
-            Command::ProbeWriting => b":0\r\n".into(),
+            Command::PermissionProbe => b":0\r\n".into(),
             Command::Read { key, len } => match self.live(now, key) {
                 Some((value, _)) => {
                     let start = &value[..value.len().min(*len)];
@@ -96,7 +95,7 @@ impl Server {
                 }
                 None => b"_\r\n".into(),
             },
-            Command::Redirection => b":-1\r\n".into(),
+            Command::GetRedir => b":-1\r\n".into(),
             Command::Remaining { key } => {
                 let left = self.live(now, key).map(|(_, until)| until.since(now).as_millis());
                 left.map_or_else(|| ":-2\r\n".into(), |left| format!(":{left}\r\n")).into()
@@ -108,17 +107,17 @@ impl Server {
                 self.put(now, claim, *ttl_ms);
                 b"+OK\r\n".into()
             }
-            Command::LeaveWord { key } => {
-                if self.wanted.insert(key.clone()) {
+            Command::SetContentionMarker { key } => {
+                if self.contention_markers.insert(key.clone()) {
                     b"+OK\r\n".into()
                 } else {
                     b"_\r\n".into()
                 }
             }
-            Command::TakeWord { key } => {
-                format!(":{}\r\n", u8::from(self.wanted.remove(key))).into()
+            Command::TakeContentionMarker { key } => {
+                format!(":{}\r\n", u8::from(self.contention_markers.remove(key))).into()
             }
-            Command::Together(call) => call.run(now, self),
+            Command::ScriptCall(call) => call.run(now, self),
             _ => match command.claim() {
                 Some(claim) => self.run(now, command, claim).reply(claim.id()),
                 None => b"+OK\r\n".into(),
@@ -127,7 +126,7 @@ impl Server {
     }
 
     /// Runs a script for an exclusive lock on one resource.
-    fn run(&mut self, now: Time, command: &Command, claim: &Key) -> Answer {
+    fn run(&mut self, now: Time, command: &Command, claim: &KeyAndToken) -> Answer {
         let is_repair = matches!(command, Command::Repair { .. });
         let key = self.live(now, &claim.key).map(|(token, _)| token.clone());
         let key = key.filter(|_| !(is_repair && self.is_vacant(now, &claim.key)));
@@ -177,7 +176,7 @@ impl Server {
         self.live(now, key).is_none_or(|(value, _)| List::has_only_reservations(value))
     }
 
-    fn put(&mut self, now: Time, claim: &Key, ttl_ms: u64) {
+    fn put(&mut self, now: Time, claim: &KeyAndToken, ttl_ms: u64) {
         self.hold(now, &claim.key, &claim.token, ttl_ms);
     }
 

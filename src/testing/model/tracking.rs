@@ -7,8 +7,7 @@ pub enum Track {
     All,
     /// `CLIENT TRACKING ON OPTIN`, which tracks only the keys of a command that follows
     /// `CLIENT CACHING YES`.
-    // @rename OptIn
-    Named,
+    OptIn,
     /// `CLIENT CACHING YES`.
     Next,
     /// `CLIENT TRACKING OFF`.
@@ -17,13 +16,12 @@ pub enum Track {
 
 impl Track {
     /// Parses a tracking command, or returns `None` if `args` is another command.
-    // @rename try_parse
-    pub fn known(args: &[&[u8]]) -> Option<Self> {
+    pub fn try_parse(args: &[&[u8]]) -> Option<Self> {
         Some(match *args {
             [b"CLIENT", b"CACHING", b"YES"] => Self::Next,
             [b"CLIENT", b"TRACKING", b"OFF"] => Self::Off,
             [b"CLIENT", b"TRACKING", b"ON", b"NOLOOP"] => Self::All,
-            [b"CLIENT", b"TRACKING", b"ON", b"OPTIN", b"NOLOOP"] => Self::Named,
+            [b"CLIENT", b"TRACKING", b"ON", b"OPTIN", b"NOLOOP"] => Self::OptIn,
             _ => return None,
         })
     }
@@ -39,12 +37,11 @@ pub struct Tracking {
 
 impl Tracking {
     /// Applies `command` and returns the reply, which is an error if the current mode forbids it.
-    // @rename apply
-    pub fn take(&mut self, command: Track) -> &'static [u8] {
+    pub fn apply(&mut self, command: Track) -> &'static [u8] {
         match command {
-            Track::Next if self.mode == Some(Track::Named) => self.next = true,
+            Track::Next if self.mode == Some(Track::OptIn) => self.next = true,
             Track::Off => self.mode = None,
-            Track::All | Track::Named if self.mode.is_none_or(|mode| mode == command) => {
+            Track::All | Track::OptIn if self.mode.is_none_or(|mode| mode == command) => {
                 self.mode = Some(command);
             }
             _ => return b"-ERR not in this mode\r\n",
@@ -54,8 +51,7 @@ impl Tracking {
 
     /// Returns `true` if the keys of the next command are tracked. Call this once before each
     /// command, because it consumes a pending `CLIENT CACHING YES`.
-    // @rename tracks_next_command
-    pub fn remembers(&mut self) -> bool {
+    pub fn tracks_next_command(&mut self) -> bool {
         std::mem::take(&mut self.next) || self.mode == Some(Track::All)
     }
 }

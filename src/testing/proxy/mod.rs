@@ -208,8 +208,7 @@ impl Proxy {
     }
 
     /// Returns `true` if `bytes` were forwarded to the server on a connection that is still open.
-    // @rename has_sent_on_open_connection
-    pub fn has_sent_on_a_survivor(&self, bytes: &[u8]) -> bool {
+    pub fn has_sent_on_open_connection(&self, bytes: &[u8]) -> bool {
         let connections = lock(&self.shared.connections);
         let mut open =
             connections.iter().filter(|connection| !connection.dead.load(Ordering::SeqCst));

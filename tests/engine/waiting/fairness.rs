@@ -42,7 +42,7 @@ fn long_no_process_gets_more_than_twice_the_share_of_another() {
 }
 
 fn world(nodes: usize) -> World {
-    let change = |settings: &mut Settings| settings.hand_overs = 7;
+    let change = |settings: &mut Settings| settings.max_handoffs = 7;
     World::with_settings(World::greetings(nodes), change).connected()
 }
 
@@ -77,9 +77,9 @@ fn contention_marker_on_one_node_causes_one_pause() {
         world.nodes[node].up = false;
         world.cut(node);
     }
-    world.nodes[2].wanted.insert(KEY.into());
+    world.nodes[2].contention_markers.insert(KEY.into());
     retake(&mut world, 8);
-    assert!(world.nodes[2].wanted.is_empty(), "the marker was consumed");
+    assert!(world.nodes[2].contention_markers.is_empty(), "the marker was consumed");
     let only_try = world.acquired("r");
     world.release(only_try.lease);
     world.settle();
@@ -100,7 +100,7 @@ fn contention_marker_on_one_node_causes_one_pause() {
 #[test]
 fn fairness_pause_does_not_fail_a_request_with_a_short_deadline() {
     let mut world = world(3);
-    world.nodes[0].wanted.insert(KEY.into());
+    world.nodes[0].contention_markers.insert(KEY.into());
     retake(&mut world, 8);
     let hurried = Spec { deadline: Some(world.now.after(Duration::from_micros(10))), ..spec("r") };
     world.acquire(hurried);
@@ -115,7 +115,7 @@ fn waiter_refused_after_a_notification_sets_the_contention_marker() {
     world.acquire(patient(&world));
     world.settle();
     assert!(
-        world.nodes.iter().all(|node| node.wanted.is_empty()),
+        world.nodes.iter().all(|node| node.contention_markers.is_empty()),
         "the first refusal sets no marker"
     );
     for node in 0..3 {
@@ -123,5 +123,5 @@ fn waiter_refused_after_a_notification_sets_the_contention_marker() {
     }
     world.taken_until(world.now.after(secs(10)));
     world.live(ms(1));
-    assert!(world.nodes.iter().all(|node| node.wanted.contains(KEY)));
+    assert!(world.nodes.iter().all(|node| node.contention_markers.contains(KEY)));
 }

@@ -18,7 +18,7 @@ use quorlock::internal::{
 
 use crate::{
     model::{
-        command::{Command, Words},
+        command::{Command, RawCommand},
         invalidation,
         server::Server,
         tracking::Tracking,
@@ -74,7 +74,7 @@ impl Herd {
         };
         let engine = |client: usize| {
             let seed = std::array::from_fn(|i| client.to_le_bytes()[i % 8]);
-            let settings = Settings { hand_overs, ..World::settings(nodes) };
+            let settings = Settings { max_handoffs: hand_overs, ..World::settings(nodes) };
             Engine::new(settings, World::greetings(nodes), seed, now)
         };
         let mut herd = Self {
@@ -159,16 +159,16 @@ impl Herd {
         let node = &mut self.nodes[n];
         node.free_at = node.free_at.max(self.now);
         let (mut replies, mut told) = (Vec::new(), Vec::new());
-        while let Some(words) = Words::next(&mut bytes) {
+        while let Some(words) = RawCommand::next(&mut bytes) {
             let command = Command::parse(&words);
             node.free_at = node.free_at.after(COMMAND);
             node.commands += 1;
-            let is_remembered = node.tracking[client].remembers();
+            let is_remembered = node.tracking[client].tracks_next_command();
             let before = node.server.keys.get(&b"lock:r"[..]).cloned();
             replies.extend(node.server.execute(self.now, &command));
             match command {
                 Command::Track(told) => {
-                    assert_eq!(node.tracking[client].take(told), b"+OK\r\n", "{told:?}");
+                    assert_eq!(node.tracking[client].apply(told), b"+OK\r\n", "{told:?}");
                 }
                 // A script that only reads the key also registers the client for notifications.
                 Command::Remaining { .. } | Command::Release { .. }

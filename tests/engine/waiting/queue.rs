@@ -115,7 +115,7 @@ fn an_outage_is_not_taken_for_a_free_lock() {
 #[test]
 fn request_can_delay_its_first_attempt() {
     let mut world = World::new(3);
-    world.acquire(Spec { rest: secs(1), ..patient(&world, secs(60)) });
+    world.acquire(Spec { initial_delay: secs(1), ..patient(&world, secs(60)) });
     world.live(ms(999));
     assert!(world.take_logs().iter().all(Vec::is_empty), "it has asked");
     world.live(ms(2));

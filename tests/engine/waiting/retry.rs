@@ -6,7 +6,7 @@ use quorlock::{
     AcquireError, RetryPolicy,
     internal::{
         engine::{Event, Settings},
-        keep_alive::Care,
+        keep_alive::Supervision,
         request::Spec,
     },
 };
@@ -96,9 +96,10 @@ fn a_waiter_gets_the_lock_once_it_is_free() {
 fn refused_for_long(change: impl FnOnce(&mut Settings)) -> World {
     let mut world = World::with_settings(World::greetings(3), change).connected();
     world.taken_until(world.now.after(LONG));
-    let (deadline, care) = (Some(world.now.after(2 * LONG)), Care::Engine { keep_alive: None });
+    let (deadline, care) =
+        (Some(world.now.after(2 * LONG)), Supervision::Engine { keep_alive: None });
     let retry = RetryPolicy::jittered(LONG, LONG);
-    world.acquire(Spec { deadline, retry, care, ..spec("r") });
+    world.acquire(Spec { deadline, retry, supervision: care, ..spec("r") });
     world.live(ms(100));
     assert!(world.events.is_empty(), "{:?}", world.events);
     world.take_logs();
@@ -145,7 +146,7 @@ fn waiter_that_found_all_nodes_down_retries_when_they_return() {
 /// The nodes reconnect at once, but cannot vote until any locks that they lost have expired.
 #[test]
 fn waiter_retries_when_the_restart_quarantine_ends() {
-    let mut world = refused_for_long(|settings| settings.ttl_longest = ttl(secs(30)));
+    let mut world = refused_for_long(|settings| settings.longest_ttl = ttl(secs(30)));
     for node in 0..3 {
         world.cut(node);
         world.nodes[node].keys.clear();

@@ -7,8 +7,8 @@ use quorlock::{
     internal::{
         engine::{Event, Grant},
         ids::{LeaseId, RequestId},
-        keep_alive::{Care, Steps},
-        kind::Kind,
+        keep_alive::{KeepAliveParams, Supervision},
+        kind::LockKind,
         request::Spec,
         ttl::Ttl,
     },
@@ -25,31 +25,31 @@ pub fn ttl(ttl: Duration) -> Ttl {
 
 pub fn spec(resource: &str) -> Spec<'_> {
     Spec {
-        kind: Kind::Exclusive,
-        most: 0,
+        kind: LockKind::Exclusive,
+        max_holders: 0,
         resource: resource.as_bytes(),
         token: None,
         ttl: ttl(TTL),
         deadline: None,
-        rest: Duration::ZERO,
+        initial_delay: Duration::ZERO,
         retry: RetryPolicy::default(),
         min_validity: Duration::ZERO,
         node_timeout: NODE_TIMEOUT,
-        care: Care::Holder,
+        supervision: Supervision::Holder,
         fencing: Fencing::Off,
     }
 }
 
 /// Returns a request for a lock whose loss the engine reports with `Event::Lost`.
 pub fn watched(resource: &str) -> Spec<'_> {
-    Spec { care: Care::Engine { keep_alive: None }, ..spec(resource) }
+    Spec { supervision: Supervision::Engine { keep_alive: None }, ..spec(resource) }
 }
 
 /// Returns a request for a lock that the engine extends every quarter of its TTL, for up to
 /// `at_most` if that is set.
 pub fn kept(resource: &str, at_most: Option<Duration>) -> Spec<'_> {
-    let steps = Steps { ttl: ttl(TTL), every: TTL / 4, at_most };
-    Spec { care: Care::Engine { keep_alive: Some(steps) }, ..spec(resource) }
+    let steps = KeepAliveParams { ttl: ttl(TTL), interval: TTL / 4, max_hold: at_most };
+    Spec { supervision: Supervision::Engine { keep_alive: Some(steps) }, ..spec(resource) }
 }
 
 /// Returns each node's vote as its `Display` text.

@@ -16,10 +16,10 @@ use quorlock::{
     Drift, RestartGuard,
     internal::{
         Credentials,
-        engine::{Engine, Event, Room, Settings},
-        handshake::Greeting,
+        engine::{Engine, Event, SendWindow, Settings},
+        handshake::HandshakeConfig,
         nodes::NodeId,
-        restart::LEFT_WITHIN,
+        restart::STALE_MASTER_WINDOW,
         time::Time,
         ttl::Ttl,
     },
@@ -52,26 +52,29 @@ impl World {
         Self::with_greetings(Self::greetings(nodes))
     }
 
-    pub fn greetings(nodes: usize) -> Vec<Greeting> {
-        let greeting = |_| Greeting {
+    pub fn greetings(nodes: usize) -> Vec<HandshakeConfig> {
+        let greeting = |_| HandshakeConfig {
             credentials: Credentials::default(),
             db: 0,
             client_name: "quorlock".into(),
-            is_secured: false,
+            uses_tls: false,
             tracking: true,
             persistence: false,
-            is_part: false,
-            nobodys_key: None,
+            is_cluster_member: false,
+            probe_key: None,
             marker: None,
         };
         (0..nodes).map(greeting).collect()
     }
 
-    pub fn with_greetings(greetings: Vec<Greeting>) -> Self {
+    pub fn with_greetings(greetings: Vec<HandshakeConfig>) -> Self {
         Self::with_settings(greetings, |_| {})
     }
 
-    pub fn with_settings(greetings: Vec<Greeting>, change: impl FnOnce(&mut Settings)) -> Self {
+    pub fn with_settings(
+        greetings: Vec<HandshakeConfig>,
+        change: impl FnOnce(&mut Settings),
+    ) -> Self {
         let now = Time::from_nanos(1_000_000_000);
         let mut settings = Self::settings(greetings.len());
         change(&mut settings);
@@ -89,11 +92,11 @@ impl World {
             drift: Drift::default(),
             recheck: RECHECK,
             counter_ttl: Duration::from_secs(60),
-            hand_overs: 0,
+            max_handoffs: 0,
             restart_guard: RestartGuard::default(),
-            left_within: LEFT_WITHIN,
-            ttl_longest: Ttl::NONE,
-            room: Room::default(),
+            failover_window: STALE_MASTER_WINDOW,
+            longest_ttl: Ttl::NONE,
+            send_window: SendWindow::default(),
             repair: false,
         }
     }

@@ -7,8 +7,8 @@ use std::{
 };
 
 use quorlock::internal::{
-    command::{By, Company, Subject, Verb, encode},
-    kind::Kind,
+    command::{CommandArgs, Invocation, ScriptArgs, Verb, encode},
+    kind::LockKind,
     time::Time,
     token::Token,
     ttl::Ttl,
@@ -16,7 +16,7 @@ use quorlock::internal::{
 
 use crate::model::{
     self,
-    command::{Words, script},
+    command::{RawCommand, script},
     server::Server,
     tracking::Tracking,
 };
@@ -80,7 +80,7 @@ impl Node {
     pub(super) fn serve(&mut self, now: Time) {
         let inbox = std::mem::take(&mut self.inbox);
         let mut rest = inbox.as_slice();
-        while let Some(words) = Words::next(&mut rest) {
+        while let Some(words) = RawCommand::next(&mut rest) {
             self.commands += 1;
             let command = words.to_vecs();
             let reply = self.instead.as_mut().and_then(|instead| instead(&command));
@@ -100,7 +100,7 @@ impl Node {
     }
 
     fn execute(&mut self, now: Time, words: &[&[u8]]) -> Vec<u8> {
-        let is_remembered = self.tracking.remembers();
+        let is_remembered = self.tracking.tracks_next_command();
         match *words {
             [b"PTTL", key] if is_remembered => {
                 self.watched.insert(key.to_vec());
@@ -116,7 +116,7 @@ impl Node {
             _ => {}
         }
         match model::command::Command::parse(words) {
-            model::command::Command::Track(told) => self.tracking.take(told).into(),
+            model::command::Command::Track(told) => self.tracking.apply(told).into(),
             command => self.server.execute(now, &command),
         }
     }
@@ -137,22 +137,22 @@ impl DerefMut for Node {
 }
 
 /// Returns the command that the engine sends for `verb` on an exclusive lock.
-pub fn command(verb: Verb, by: By, resource: &str, token: &Token, ttl: Ttl) -> Command {
+pub fn command(verb: Verb, by: Invocation, resource: &str, token: &Token, ttl: Ttl) -> Command {
     let mut bytes = Vec::new();
     let key = format!("lock:{resource}");
-    let subject = Subject {
-        kind: Kind::Exclusive,
-        company: Company::default(),
+    let subject = CommandArgs {
+        kind: LockKind::Exclusive,
+        script_args: ScriptArgs::default(),
         key: key.as_bytes(),
         counter: &[],
         counter_ttl: ttl.duration(),
         token,
         label: "",
         ttl,
-        outlives: Duration::ZERO,
+        keep_for: Duration::ZERO,
         count: 0,
-        run: "",
+        run_id: "",
     };
     encode(&mut bytes, verb, by, subject);
-    Words::next(&mut bytes.as_slice()).unwrap().to_vecs()
+    RawCommand::next(&mut bytes.as_slice()).unwrap().to_vecs()
 }

@@ -1,6 +1,6 @@
 //! Passes locks from one client to another, as `into_token` and `adopt` do.
 
-use quorlock::internal::{kind::Kind, request::Spec};
+use quorlock::internal::{kind::LockKind, request::Spec};
 
 use super::Lock;
 use crate::{
@@ -36,18 +36,18 @@ impl World {
         trace!(self, "c{c} passes t{} to c{to}", hold.token);
         self.clients[c].holds.swap_remove(0);
         let now = self.clients[c].time(self.now);
-        self.clients[c].engine.leave(now, hold.lease);
+        self.clients[c].engine.detach(now, hold.lease);
         self.carry(c);
         self.oracle.tokens[hold.token].orphan = true;
-        if self.clients[c].engine.owed_by(hold.lease).is_empty() {
+        if self.clients[c].engine.pending_nodes(hold.lease).is_empty() {
             self.oracle.tokens[hold.token].pass_to(to);
-            let kind = if hold.lock.kind.is_plain() { Kind::Exclusive } else { hold.lock.kind };
+            let kind = if hold.lock.kind.is_plain() { LockKind::Exclusive } else { hold.lock.kind };
             let (lock, resource, ttl) = (Lock { kind, ..hold.lock }, hold.lock.names(), self.ttl());
             let care = self.care(ttl);
             let spec = self.spec(lock, &resource, ttl, care);
             // An adopter need not know the number of permits.
-            let most = if self.rng.coin() { spec.most } else { spec.most.min(1) };
-            self.submit(to, lock, Spec { token: Some(hold.own_token), most, ..spec });
+            let most = if self.rng.coin() { spec.max_holders } else { spec.max_holders.min(1) };
+            self.submit(to, lock, Spec { token: Some(hold.own_token), max_holders: most, ..spec });
         }
         true
     }

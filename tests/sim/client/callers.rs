@@ -8,8 +8,8 @@ use quorlock::{
         Credentials, Secret,
         engine::{Event, Grant},
         ids::{LeaseId, RequestId},
-        keep_alive::{Care, Steps},
-        kind::Kind,
+        keep_alive::{KeepAliveParams, Supervision},
+        kind::LockKind,
         lease::Ownership,
         request::Spec,
         time::Time,
@@ -89,15 +89,17 @@ impl World {
     }
 
     /// Draws how a lock is supervised.
-    pub(super) fn care(&mut self, ttl: Ttl) -> Care {
-        let steps = || Steps { ttl, every: ttl.duration() / 3, at_most: None };
+    pub(super) fn care(&mut self, ttl: Ttl) -> Supervision {
+        let steps = || KeepAliveParams { ttl, interval: ttl.duration() / 3, max_hold: None };
         match self.rng.below(10) {
-            0..4 => Care::Holder,
-            4..6 => Care::Engine { keep_alive: None },
-            6..8 => Care::Engine { keep_alive: Some(steps()) },
+            0..4 => Supervision::Holder,
+            4..6 => Supervision::Engine { keep_alive: None },
+            6..8 => Supervision::Engine { keep_alive: Some(steps()) },
             _ => {
                 let at_most = Some(ttl.duration() * self.rng.between(1, 4) as u32);
-                Care::Engine { keep_alive: Some(Steps { at_most, ..steps() }) }
+                Supervision::Engine {
+                    keep_alive: Some(KeepAliveParams { max_hold: at_most, ..steps() }),
+                }
             }
         }
     }
@@ -124,10 +126,10 @@ impl World {
         ttl: Ttl,
         deadline: Option<Time>,
         min_validity: Duration,
-        care: Care,
+        care: Supervision,
     ) {
         let resource = lock.names();
-        let fencing = if self.plan.mode.is_fenced() && lock.kind != Kind::Permit {
+        let fencing = if self.plan.mode.is_fenced() && lock.kind != LockKind::Permit {
             use Fencing::{Confirmed, Off, OneRoundTrip};
             self.rng.pick(&[Confirmed, Confirmed, OneRoundTrip, OneRoundTrip, Off])
         } else {
@@ -143,20 +145,20 @@ impl World {
         lock: Lock,
         resource: &'a [u8],
         ttl: Ttl,
-        care: Care,
+        care: Supervision,
     ) -> Spec<'a> {
         Spec {
             kind: lock.kind,
-            most: self.most(lock),
+            max_holders: self.most(lock),
             resource,
             token: None,
             ttl,
             deadline: None,
-            rest: Duration::ZERO,
+            initial_delay: Duration::ZERO,
             retry: RetryPolicy::jittered(self.plan.retry.0, self.plan.retry.1),
             min_validity: Duration::ZERO,
             node_timeout: self.plan.node_timeout,
-            care,
+            supervision: care,
             fencing: Fencing::Off,
         }
     }
@@ -164,21 +166,23 @@ impl World {
     /// Passes a request to the engine of client `c`.
     pub(super) fn submit(&mut self, c: usize, lock: Lock, spec: Spec<'_>) {
         let now = self.clients[c].time(self.now);
-        let Spec { care, deadline, fencing, node_timeout, .. } = spec;
+        let Spec { supervision: care, deadline, fencing, node_timeout, .. } = spec;
         trace!(self, "c{c} acquires: {spec:?}");
         let id = self.clients[c].engine.acquire(now, spec);
         if lock == Lock::on(1) {
             self.log_in(c, now);
         }
-        let watched = matches!(care, Care::Engine { .. });
-        let kept_alive =
-            matches!(care, Care::Engine { keep_alive: Some(Steps { at_most: None, .. }) });
+        let watched = matches!(care, Supervision::Engine { .. });
+        let kept_alive = matches!(
+            care,
+            Supervision::Engine { keep_alive: Some(KeepAliveParams { max_hold: None, .. }) }
+        );
         let waits = deadline.is_some();
         let mut pending =
             Pending { id, lock, watched, kept_alive, waits, settled_by: now, fencing };
         let rounds = if pending.has_one_round() { 1 } else { 2 };
         let one_attempt = self.takes(now, node_timeout * rounds);
-        pending.settled_by = spec.last_call(now).unwrap_or(one_attempt);
+        pending.settled_by = spec.final_deadline(now).unwrap_or(one_attempt);
         self.clients[c].pending.push(pending);
         self.carry(c);
     }
@@ -223,9 +227,9 @@ impl World {
             resource: &resource,
             token: hold.own_token,
             node_timeout,
-            at_least,
+            min_hold: at_least,
         };
-        let lease = self.clients[c].engine.let_go(now, hold.lease, own, reported);
+        let lease = self.clients[c].engine.release_owned(now, hold.lease, own, reported);
         if reported {
             let settled_by = self.takes(now, node_timeout);
             self.clients[c].releasing.push((lease, hold.token, settled_by));
@@ -335,7 +339,7 @@ impl World {
                 self.clients[c].pending.retain(|pending| pending.id != request);
                 self.clients[c].last = Some(Err(error));
             }
-            Event::Extended { lease, asked_for, result } => {
+            Event::Extended { lease, is_requested: asked_for, result } => {
                 self.clients[c].extended(lease, result.is_ok());
                 match &result {
                     Ok(_) => self.tally.extended += 1,

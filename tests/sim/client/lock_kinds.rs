@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use quorlock::internal::{keep_alive::Care, kind::Kind, lease::Ownership, request::Spec, ttl::Ttl};
+use quorlock::internal::{
+    keep_alive::Supervision, kind::LockKind, lease::Ownership, request::Spec, ttl::Ttl,
+};
 
 use super::{Hold, Lock};
 use crate::{
@@ -18,24 +20,31 @@ impl World {
             let kind = if hold.lock.kind.is_plain() { Exclusive } else { hold.lock.kind };
             return Lock { kind, ..hold.lock };
         }
-        use Kind::{Exclusive, Permit, Several, Shared};
+        use LockKind::{Exclusive, MultiResource, Permit, Shared};
         if self.plan.only_permits {
             return Lock { kind: Permit, keys: 1 };
         }
         let resources = u64::from(self.plan.resources);
-        let kind = self
-            .rng
-            .pick(&[Exclusive, Exclusive, Shared, Shared, Shared, Several, Several, Permit]);
+        let kind = self.rng.pick(&[
+            Exclusive,
+            Exclusive,
+            Shared,
+            Shared,
+            Shared,
+            MultiResource,
+            MultiResource,
+            Permit,
+        ]);
         let first = 1 << self.rng.below(resources);
-        let others = if kind == Several { self.rng.below(1 << resources) as u8 } else { 0 };
+        let others = if kind == MultiResource { self.rng.below(1 << resources) as u8 } else { 0 };
         Lock { kind, keys: first | others }
     }
 
     /// Returns the maximum number of holders, or 0 for an exclusive kind.
     pub(super) fn most(&self, lock: Lock) -> u32 {
         match lock.kind {
-            Kind::Permit => self.plan.permits,
-            Kind::Shared => 1 + self.plan.permits,
+            LockKind::Permit => self.plan.permits,
+            LockKind::Shared => 1 + self.plan.permits,
             _ => 0,
         }
     }
@@ -62,7 +71,7 @@ impl World {
     fn downgrade(&mut self, c: usize, i: usize) {
         let hold = &mut self.clients[c].holds[i];
         trace!(self, "c{c} goes on with t{} as a reader", hold.token);
-        hold.lock.kind = Kind::Shared;
+        hold.lock.kind = LockKind::Shared;
         let lease = hold.lease;
         let now = self.clients[c].time(self.now);
         self.clients[c].engine.downgrade(now, lease).expect("simulated nodes have no ACL");
@@ -85,7 +94,7 @@ impl World {
             resource: &resource,
             token,
             node_timeout,
-            at_least: Ttl::NONE,
+            min_hold: Ttl::NONE,
         };
         self.clients[c].engine.release_one(now, lease, own);
         self.tally.parts += 1;
@@ -120,7 +129,7 @@ impl World {
         let ttl = self.longest_ttl();
         let deadline = waits.then(|| self.clients[c].time(self.now).after(ttl.duration() * 10));
         self.clients[c].last = None;
-        self.ask(c, lock, ttl, deadline, Duration::ZERO, Care::Engine { keep_alive: None });
+        self.ask(c, lock, ttl, deadline, Duration::ZERO, Supervision::Engine { keep_alive: None });
     }
 
     /// Draws a hold time, which may be shorter or longer than a waiter's retry delay.
@@ -138,7 +147,7 @@ impl World {
 
     /// Checks that a writer gets the lock although overlapping readers keep arriving.
     fn writer_among_readers(&mut self) {
-        let reading = Lock { kind: Kind::Shared, keys: 1 };
+        let reading = Lock { kind: LockKind::Shared, keys: 1 };
         self.want(0, reading, true);
         if !self.until("reader", |world| world.is_told(0)) || !self.has(0) {
             return;
@@ -167,7 +176,7 @@ impl World {
     fn sets_that_overlap(&mut self) {
         let sets = [0b011, 0b110, 0b101, 0b111];
         for (c, keys) in sets.into_iter().enumerate().take(self.plan.clients) {
-            self.want(c, Lock { kind: Kind::Several, keys }, true);
+            self.want(c, Lock { kind: LockKind::MultiResource, keys }, true);
         }
         let clients = 0..self.plan.clients;
         while let Some(c) =
@@ -192,7 +201,7 @@ impl World {
 
     /// Makes client 0 take all permits and client 1 wait. Returns `true` if that succeeded.
     fn all_permits_taken(&mut self) -> bool {
-        let permit = Lock { kind: Kind::Permit, keys: 1 };
+        let permit = Lock { kind: LockKind::Permit, keys: 1 };
         for _ in 0..self.plan.permits {
             self.want(0, permit, true);
             if !self.until("permit", |world| world.is_told(0)) || !self.has(0) {
@@ -206,7 +215,7 @@ impl World {
     /// Delays links so that two holders reach further nodes late, and extend while their entries
     /// expire on one of their first nodes. A third client reaches that node last.
     fn permits_on_moving_quorums(&mut self) {
-        let (permit, long) = (Lock { kind: Kind::Permit, keys: 1 }, self.longest_ttl());
+        let (permit, long) = (Lock { kind: LockKind::Permit, keys: 1 }, self.longest_ttl());
         let short = Ttl::parse(long.duration() / 4, self.plan.drift).unwrap();
         let (start, ttl) = (self.now, short.millis() * MS);
         for (c, n) in [(0, 3), (0, 4), (1, 3), (1, 4)] {
@@ -214,7 +223,7 @@ impl World {
         }
         self.blocked[2][2][0] = start + ttl + self.rng.below(ttl);
         for (c, ttl) in [short, short, long].into_iter().enumerate() {
-            let spec = self.spec(permit, b"a", ttl, Care::Holder);
+            let spec = self.spec(permit, b"a", ttl, Supervision::Holder);
             self.submit(c, permit, Spec { node_timeout: long.duration(), ..spec });
             self.pass(6 * self.plan.latency);
         }
@@ -249,7 +258,7 @@ impl World {
         let time = self.some_time();
         while !self.is_told(1) {
             self.release(0, 0, false);
-            self.want(0, Lock { kind: Kind::Permit, keys: 1 }, false);
+            self.want(0, Lock { kind: LockKind::Permit, keys: 1 }, false);
             if !self.until("permit", |world| world.is_told(0)) {
                 return;
             }

@@ -17,11 +17,11 @@ use quorlock::{
     AcquireError, Fencing, RestartGuard,
     internal::{
         Credentials,
-        engine::{Engine, Room, Settings},
-        failover::marker::MARKER,
-        handshake::Greeting,
+        engine::{Engine, SendWindow, Settings},
+        failover::marker::MARKER_KEY,
+        handshake::HandshakeConfig,
         ids::{LeaseId, RequestId},
-        kind::Kind,
+        kind::LockKind,
         names,
         time::Time,
         token::Token,
@@ -79,14 +79,14 @@ pub struct Pending {
 
 impl Pending {
     fn has_one_round(&self) -> bool {
-        self.fencing == Fencing::Off && self.lock.kind != Kind::Permit
+        self.fencing == Fencing::Off && self.lock.kind != LockKind::Permit
     }
 }
 
 /// The kind of a lock and the resources that it covers.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Lock {
-    pub kind: Kind,
+    pub kind: LockKind,
     /// The resources, as a bit set.
     pub keys: u8,
 }
@@ -94,7 +94,7 @@ pub struct Lock {
 impl Lock {
     /// Returns an exclusive lock on one resource.
     pub fn on(key: u8) -> Self {
-        Self { kind: Kind::Exclusive, keys: 1 << key }
+        Self { kind: LockKind::Exclusive, keys: 1 << key }
     }
 
     pub fn each(self) -> impl Iterator<Item = u8> {
@@ -112,7 +112,7 @@ impl Lock {
 
     /// Returns the resource names in the engine's encoding.
     fn names(self) -> Vec<u8> {
-        if self.kind != Kind::Several {
+        if self.kind != LockKind::MultiResource {
             return vec![b'a' + self.first()];
         }
         let mut names = Vec::new();
@@ -206,33 +206,33 @@ fn engine(plan: &Plan, clock: Clock, rng: &mut Random, now: At) -> Engine {
         drift: plan.drift,
         recheck: plan.recheck,
         counter_ttl: Duration::from_secs(60),
-        hand_overs: plan.hand_overs,
+        max_handoffs: plan.hand_overs,
         restart_guard: match plan.mode {
             Mode::Guarded => RestartGuard::Always,
             Mode::Unguarded => RestartGuard::Off,
             mode if mode.fails_over() => RestartGuard::AfterChange,
             _ => RestartGuard::Off,
         },
-        left_within: Duration::from_nanos(plan.left_within),
+        failover_window: Duration::from_nanos(plan.left_within),
         repair: plan.repair,
-        ttl_longest: Ttl::parse(Duration::from_millis(plan.ttls_ms[2]), plan.drift).unwrap(),
-        room: match plan.crowded {
-            true => Room { bytes_per_ms: 0, bytes_min: 1, bytes_max: 200 },
+        longest_ttl: Ttl::parse(Duration::from_millis(plan.ttls_ms[2]), plan.drift).unwrap(),
+        send_window: match plan.crowded {
+            true => SendWindow { bytes_per_ms: 0, bytes_min: 1, bytes_max: 200 },
             // Scripts are long, and many are sent in full when a node does not have them yet.
-            false if plan.company => Room { bytes_min: 1 << 18, ..Room::default() },
-            false => Room::default(),
+            false if plan.company => SendWindow { bytes_min: 1 << 18, ..SendWindow::default() },
+            false => SendWindow::default(),
         },
     };
-    let greeting = || Greeting {
+    let greeting = || HandshakeConfig {
         credentials: Credentials::default(),
         db: 0,
         client_name: "sim".into(),
-        is_secured: false,
+        uses_tls: false,
         tracking: plan.tracking,
         persistence: false,
-        is_part: false,
-        nobodys_key: None,
-        marker: plan.mode.fails_over().then(|| [PREFIX, MARKER].concat().into()),
+        is_cluster_member: false,
+        probe_key: None,
+        marker: plan.mode.fails_over().then(|| [PREFIX, MARKER_KEY].concat().into()),
     };
     let greetings = (0..plan.nodes).map(|_| greeting());
     Engine::new(settings, greetings, rng.bytes(), Time::from_nanos(clock.local(now)))

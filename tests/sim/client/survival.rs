@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorlock::{
     Vote,
-    internal::keep_alive::{Care, Steps},
+    internal::keep_alive::{KeepAliveParams, Supervision},
 };
 
 use super::{Hold, Lock};
@@ -48,10 +48,11 @@ impl World {
             return;
         }
         let ttl = self.longest_ttl();
-        let keep_alive = Some(Steps { ttl, every: ttl.duration() / 3, at_most: None });
+        let keep_alive =
+            Some(KeepAliveParams { ttl, interval: ttl.duration() / 3, max_hold: None });
         for c in 0..self.plan.clients {
             let lock = if self.plan.company { self.any_lock(c) } else { Lock::on(0) };
-            self.ask(c, lock, ttl, None, Duration::ZERO, Care::Engine { keep_alive });
+            self.ask(c, lock, ttl, None, Duration::ZERO, Supervision::Engine { keep_alive });
         }
         self.until("verdict", |world| world.clients.iter().all(|client| client.pending.is_empty()));
         self.pass(ROUND_TRIPS * (3 * self.plan.latency).max(MS));

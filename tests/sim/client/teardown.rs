@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorlock::{
     Vote,
-    internal::{keep_alive::Care, ttl::Ttl},
+    internal::{keep_alive::Supervision, ttl::Ttl},
 };
 
 use super::{Client, Hold, Lock};
@@ -158,7 +158,7 @@ impl World {
     fn nudge(&mut self, c: usize) {
         if self.clients[c].engine.releasing() > 0 {
             let ttl = self.ttl();
-            self.ask(c, Lock::on(0), ttl, None, Duration::ZERO, Care::Holder);
+            self.ask(c, Lock::on(0), ttl, None, Duration::ZERO, Supervision::Holder);
             self.clients[c].last = None;
             self.until("verdict", |world| world.clients[c].last.is_some());
             self.let_go(c);
@@ -171,7 +171,7 @@ impl World {
         self.clients[c].last = None;
         self.clients[c].last_release = None;
         let deadline = self.clients[c].time(self.now).after(ttl.duration() * 10);
-        self.ask(c, Lock::on(0), ttl, Some(deadline), Duration::ZERO, Care::Holder);
+        self.ask(c, Lock::on(0), ttl, Some(deadline), Duration::ZERO, Supervision::Holder);
         if !self.until("verdict", |world| world.clients[c].last.is_some()) {
             return;
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorlock::internal::keep_alive::Care;
+use quorlock::internal::keep_alive::Supervision;
 
 use super::Lock;
 use crate::{
@@ -78,7 +78,7 @@ impl World {
         let ttl = self.longest_ttl();
         for c in 0..2 {
             self.clients[c].last = None;
-            let care = Care::Engine { keep_alive: None };
+            let care = Supervision::Engine { keep_alive: None };
             let deadline = self.clients[c].time(self.now).after(ttl.duration() * 10);
             self.ask(c, Lock::on(0), ttl, Some(deadline), Duration::ZERO, care);
             if c == 0 && !self.until("verdict", |world| world.clients[0].last.is_some()) {

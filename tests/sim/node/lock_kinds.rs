@@ -8,7 +8,7 @@ use crate::{
     link::{Said, Sent},
     model::{
         NO_SCRIPT,
-        command::{self, Words},
+        command::{self, RawCommand},
         scripts::Counter,
         server::RUN,
     },
@@ -105,21 +105,21 @@ impl World {
     }
 
     fn call(&self, call: usize) -> command::Command {
-        let words = Words::next(&mut &*self.calls[call]).unwrap();
+        let words = RawCommand::next(&mut &*self.calls[call]).unwrap();
         command::Command::parse(&words)
     }
 
     fn keys_of(&self, asked: &command::Command) -> Vec<u8> {
         let letter = |key: &[u8]| key[PREFIX.len()] - b'a';
         match asked {
-            command::Command::Together(call) => call.keys.iter().map(|key| letter(key)).collect(),
+            command::Command::ScriptCall(call) => call.keys.iter().map(|key| letter(key)).collect(),
             asked => asked.key().map(letter).into_iter().collect(),
         }
     }
 
     /// Returns `false` if the command is an `EVALSHA` of a script that the node does not have.
     fn has_script(&mut self, n: usize, call: usize) -> bool {
-        let words = Words::next(&mut &*self.calls[call]).unwrap();
+        let words = RawCommand::next(&mut &*self.calls[call]).unwrap();
         let is_known = |source| self.nodes[n].scripts & bit(command::script(source)) != 0;
         match words[..] {
             [b"EVALSHA", digest, ..] => is_known(digest),

@@ -155,7 +155,7 @@ impl World {
 
     fn do_command(&mut self, l: usize, sent: Sent) {
         let n = self.links[l].node;
-        let is_remembered = self.links[l].tracking.remembers();
+        let is_remembered = self.links[l].tracking.tracks_next_command();
         self.expire(n);
         if !self.links[l].client_open {
             self.tally.run_after_close += 1;
@@ -192,7 +192,7 @@ impl World {
             }
             Command::Redirection => self.links[l].say(b":-1\r\n", Said::Courtesy),
             Command::Track(told) => {
-                let answer = self.links[l].tracking.take(told);
+                let answer = self.links[l].tracking.apply(told);
                 self.links[l].say(answer, Said::Courtesy);
             }
             Command::Unknown => self.links[l].say(b"-ERR unknown command\r\n", Said::Courtesy),

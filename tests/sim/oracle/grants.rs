@@ -2,7 +2,7 @@
 
 use quorlock::{
     Fencing, FencingToken, Vote,
-    internal::{engine::Grant, kind::Kind},
+    internal::{engine::Grant, kind::LockKind},
 };
 
 use super::{Check, Oracle};
@@ -92,7 +92,7 @@ impl World {
             (0..nodes).filter(|n| (last..=most).contains(&counts[*n])).map(|n| 1 << n).sum()
         };
         // Concurrent readers raise the counter for each other.
-        let most = if lock.kind == Kind::Shared { u64::MAX } else { last };
+        let most = if lock.kind == LockKind::Shared { u64::MAX } else { last };
         let counted = which(&token.heard_counts, last);
         let confirmed = which(&token.heard_confirmed, most);
         let is_confirmed = token.has_instant(confirmed, quorum);
@@ -114,7 +114,7 @@ impl World {
             _ => before_asked,
         };
         let Oracle { taken, read, .. } = &mut self.oracle;
-        let of = if lock.kind == Kind::Shared { read } else { taken };
+        let of = if lock.kind == LockKind::Shared { read } else { taken };
         lock.each().for_each(|key| of[usize::from(key)].push(number));
         if !is_confirmed && !at_once || number > last {
             let what =

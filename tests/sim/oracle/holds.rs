@@ -2,7 +2,7 @@
 
 use quorlock::{
     LostReason,
-    internal::{ids::LeaseId, kind::Kind},
+    internal::{ids::LeaseId, kind::LockKind},
 };
 
 use super::Check;
@@ -24,7 +24,7 @@ impl World {
                     && !self.oracle.tokens[other.token].deleted
             });
             let others: Vec<_> = others.map(|(_, other)| other).collect();
-            permits += others.iter().filter(|other| other.lock.kind == Kind::Permit).count();
+            permits += others.iter().filter(|other| other.lock.kind == LockKind::Permit).count();
             let excluded = others.iter().find(|other| !other.lock.is_had_with(hold.lock));
             if let Some(other) = excluded {
                 let what =
@@ -32,7 +32,7 @@ impl World {
                 return self.violated(Check::Exclusion, what);
             }
         }
-        if hold.lock.kind == Kind::Permit && permits > self.plan.permits as usize {
+        if hold.lock.kind == LockKind::Permit && permits > self.plan.permits as usize {
             let what = format!("c{c} has t{}, which makes {permits} permits", hold.token);
             return self.violated(Check::Exclusion, what);
         }

@@ -10,12 +10,12 @@ use quorlock::{
     internal::{
         Credentials,
         ballot::{Ballot, ballot},
-        cluster::{CLAIM, Cluster, Endpoint, Event as Told, ServerId, Settings, Wish},
-        command::{By, Company, Subject, Verb, encode},
-        handshake::Greeting,
-        hash_slot::beside,
-        kind::Kind,
-        quarantine::Forgotten,
+        cluster::{CLAIM, Cluster, Endpoint, Event as Told, IoAction, ServerId, Settings},
+        command::{CommandArgs, Invocation, ScriptArgs, Verb, encode},
+        handshake::HandshakeConfig,
+        hash_slot::sibling_key,
+        kind::LockKind,
+        quarantine::QuarantinePolicy,
         random::TokenSource,
         resp::decode::{self, Decoder, Limits},
         token::Token,
@@ -76,23 +76,23 @@ enum State {
 impl Client {
     pub fn new(place: usize, random: &mut Random) -> Self {
         let seeds = [random.below(3) as usize, random.below(3) as usize];
-        let greeting = Greeting {
+        let greeting = HandshakeConfig {
             credentials: Credentials::default(),
             db: 0,
             client_name: format!("{place}").into(),
-            is_secured: false,
+            uses_tls: false,
             tracking: false,
             persistence: false,
-            is_part: true,
-            nobodys_key: Some((*b"nobody").into()),
+            is_cluster_member: true,
+            probe_key: Some((*b"nobody").into()),
             marker: Some((*b"quorlock:run").into()),
         };
         let settings = Settings {
             seeds: seeds.map(|seed| Endpoint::new(HOST, (PORT + seed) as u16)).into(),
-            greeting,
+            handshake: greeting,
             restart_guard: RestartGuard::AfterChange,
             connect_timeout: Duration::from_secs(1),
-            patience: Duration::from_millis(50),
+            node_timeout: Duration::from_millis(50),
         };
         Self {
             cluster: Cluster::new(settings),
@@ -150,22 +150,22 @@ impl Client {
 
     fn send(&mut self, verb: Verb, key: &str, token: Token, ttl: Duration) {
         let key = key.as_bytes();
-        let counter = beside(key, b":fencing-counter").unwrap();
-        let subject = Subject {
-            kind: Kind::Exclusive,
+        let counter = sibling_key(key, b":fencing-counter").unwrap();
+        let subject = CommandArgs {
+            kind: LockKind::Exclusive,
             key,
             counter: if verb == Verb::AcquireFenced { &counter } else { b"" },
             counter_ttl: Duration::from_secs(600),
             token: &token,
             label: "",
-            ttl: Ttl::covering(ttl),
-            outlives: Duration::ZERO,
+            ttl: Ttl::round_up(ttl),
+            keep_for: Duration::ZERO,
             count: 0,
-            run: "0",
-            company: Company::default(),
+            run_id: "0",
+            script_args: ScriptArgs::default(),
         };
         self.written.extend((verb == Verb::Adopt).then_some(CLAIM));
-        encode(&mut self.written, verb, By::Digest, subject);
+        encode(&mut self.written, verb, Invocation::Digest, subject);
         self.expected.push_back((verb, token));
     }
 }
@@ -246,27 +246,27 @@ impl World {
             self.hear(place);
             let now = self.time();
             let client = &mut self.clients[place];
-            let forgotten = Forgotten {
-                longest: Ttl::covering(self.plan.ttl),
+            let forgotten = QuarantinePolicy {
+                longest_ttl: Ttl::round_up(self.plan.ttl),
                 has_other_nodes: false,
-                ..Forgotten::default()
+                ..QuarantinePolicy::default()
             };
             let written = client.cluster.write(now, &client.written, forgotten);
             client.written.drain(..written);
             let since = client.waiting_since.unwrap_or(self.now);
             client.waiting_since = (!client.expected.is_empty()).then_some(since);
-            if written == 0 && !client.cluster.has_told() {
+            if written == 0 && !client.cluster.has_output() {
                 return self.fulfil(place);
             }
         }
     }
 
     fn fulfil(&mut self, place: usize) {
-        while let Some(wish) = self.clients[place].cluster.poll_wish() {
+        while let Some(wish) = self.clients[place].cluster.poll_action() {
             let client = &mut self.clients[place];
             match wish {
-                Wish::Close(server) => drop(client.lines.remove(&server.index())),
-                Wish::Open(server, endpoint) => {
+                IoAction::Close(server) => drop(client.lines.remove(&server.index())),
+                IoAction::Open(server, endpoint) => {
                     client.count += 1;
                     let number = client.count;
                     let server_place = usize::from(endpoint.port) - PORT;
@@ -291,8 +291,8 @@ impl World {
 
     fn hear(&mut self, place: usize) {
         let client = &mut self.clients[place];
-        client.decoder.feed(client.cluster.answers()).unwrap();
-        client.cluster.heard();
+        client.decoder.feed(client.cluster.replies()).unwrap();
+        client.cluster.clear_replies();
         while let Some(reply) = self.clients[place].next_reply() {
             self.told(place, reply);
         }
@@ -365,9 +365,10 @@ impl World {
 impl Client {
     fn next_reply(&mut self) -> Option<(Verb, Token, Ballot)> {
         let reply = self.decoder.decode().unwrap()?;
-        assert!(!matches!(reply.kind(), decode::Kind::Push(_)));
+        assert!(!matches!(reply.kind(), decode::ReplyKind::Push(_)));
         let (verb, token) = self.expected.pop_front().expect("a question");
-        let ballot = ballot(Kind::Exclusive, verb, By::Digest, reply).expect("an answer to it");
+        let ballot =
+            ballot(LockKind::Exclusive, verb, Invocation::Digest, reply).expect("an answer to it");
         Some((verb, token, ballot))
     }
 }

@@ -12,7 +12,7 @@ use super::SHARDS;
 use crate::{
     model::{
         bulk,
-        command::{Command, Words},
+        command::{Command, RawCommand},
         scripts::Counter,
         server,
     },
@@ -107,7 +107,7 @@ impl Server {
     /// Runs a pipeline of whole commands and returns the replies.
     pub fn run(&mut self, now: Time, mut bytes: &[u8], traced: bool) -> Vec<u8> {
         let (mut replies, mut asking) = (Vec::new(), false);
-        while let Some(words) = Words::next(&mut bytes) {
+        while let Some(words) = RawCommand::next(&mut bytes) {
             let reply = self.answer(now, &words, asking);
             asking = *words == [b"ASKING"];
             if traced {

@@ -9,17 +9,17 @@ use crate::{
     error::{NodeError, ProtocolError},
     redlock::{
         connection::Pending,
-        kind::{Kind as Lock, Verb},
+        kind::{LockKind as Lock, Verb},
         util::ids::{LeaseId, RequestId},
         wire::{
             acl::{self, Permission},
             ballot::{Ballot, ballot},
-            command::By,
+            command::Invocation,
             contention_marker,
-            handshake::logged_in,
-            notification::{self, Remaining},
-            resp::decode::{Kind, Reply},
-            server_error::words,
+            handshake::parse_auth_reply,
+            notification::{self, RemainingTtl},
+            resp::decode::{Reply, ReplyKind},
+            server_error::sanitize,
         },
     },
     types::time::Time,
@@ -37,8 +37,7 @@ pub struct Command {
 
 /// The reason for which a command was sent, which determines how its reply is read.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-// @rename Purpose
-pub enum Asked {
+pub enum Purpose {
     /// A command that acts on a lock.
     Command(Command),
     /// `AUTH` with new credentials on a connection that is already ready.
@@ -46,7 +45,7 @@ pub enum Asked {
     /// A permission probe.
     Permission(Permission),
     /// `PTTL` for the key that blocks a waiter.
-    Ttl(Question),
+    Ttl(TtlQuery),
     /// `SCRIPT LOAD` for the script that the next command calls.
     ScriptLoad,
     /// `CLIENT TRACKING` or `CLIENT CACHING`, which make a TTL query subscribe to its key.
@@ -61,8 +60,7 @@ pub enum Asked {
 
 /// The request that sent a TTL query, and the attempt after which it did.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-// @rename TtlQuery
-pub struct Question {
+pub struct TtlQuery {
     pub request: RequestId,
     pub attempt: u32,
 }
@@ -71,10 +69,9 @@ pub struct Question {
 #[derive(Clone, Copy, Debug)]
 pub struct Expected {
     /// The reason for which the command was sent.
-    // @rename purpose
-    pub asked: Asked,
+    pub purpose: Purpose,
     /// The form in which the command was sent. `EVAL` is the last fallback.
-    pub by: By,
+    pub by: Invocation,
     /// The offset in the outgoing stream at which the command starts.
     pub(super) start: u64,
     /// The offset in the outgoing stream at which the command ends.
@@ -98,32 +95,34 @@ impl Expected {
 
     /// Interprets the reply to this command. Fails if the command cannot have such a reply.
     pub(super) fn interpret(&self, reply: Reply<'_>) -> Result<Output, ProtocolError> {
-        Ok(match self.asked {
-            Asked::Command(command) => {
+        Ok(match self.purpose {
+            Purpose::Command(command) => {
                 let ballot = ballot(command.kind, command.verb, self.by, reply)?;
-                Output::Answer { command, by: self.by, ballot }
+                Output::Reply { command, by: self.by, ballot }
             }
-            Asked::Login => Output::Login(logged_in(reply)?),
-            Asked::Permission(permission) => {
+            Purpose::Login => Output::Login(parse_auth_reply(reply)?),
+            Purpose::Permission(permission) => {
                 Output::Permission { permission, is_denied: acl::denies(permission, reply)? }
             }
-            Asked::Ttl(question) => {
-                Output::Remaining { question, remaining: notification::remaining(reply)? }
+            Purpose::Ttl(query) => {
+                Output::Ttl { query, remaining: notification::parse_pttl(reply)? }
             }
             // A failed load is harmless, because the command falls back to `EVAL`.
-            Asked::ScriptLoad => match reply.kind() {
-                Kind::Bulk(_) | Kind::Error(_) => Output::Word(None),
+            Purpose::ScriptLoad => match reply.kind() {
+                ReplyKind::Bulk(_) | ReplyKind::Error(_) => Output::ContentionMarkerTaken(None),
                 _ => return Err(ProtocolError::UnexpectedReply),
             },
-            Asked::Tracking => Output::Tracking { is_refused: !notification::tells(reply)? },
-            Asked::TakeContentionMarker(lock) => {
-                Output::Word(contention_marker::taken(reply)?.then_some(lock))
+            Purpose::Tracking => {
+                Output::Tracking { is_refused: !notification::parse_tracking(reply)? }
             }
-            Asked::ReaderProbe(request) => {
-                Output::Readers(notification::is_shared(reply)?.then_some(request))
+            Purpose::TakeContentionMarker(lock) => {
+                Output::ContentionMarkerTaken(contention_marker::parse_take(reply)?.then_some(lock))
             }
-            Asked::SetContentionMarker(request) => {
-                Output::WordKept(contention_marker::left(reply)?.then_some(request))
+            Purpose::ReaderProbe(request) => Output::BlockedByReaders(
+                notification::parse_reader_probe(reply)?.then_some(request),
+            ),
+            Purpose::SetContentionMarker(request) => {
+                Output::ContentionMarkerSet(contention_marker::parse_set(reply)?.then_some(request))
             }
         })
     }
@@ -133,8 +132,7 @@ impl Expected {
 #[derive(Debug)]
 pub enum Output {
     /// The reply to a lock command.
-    // @rename Reply
-    Answer { command: Command, by: By, ballot: Ballot },
+    Reply { command: Command, by: Invocation, ballot: Ballot },
     /// A notification that a tracked key has changed. `None` means that any key may have changed.
     Invalidated(Option<Box<[u8]>>),
     /// The result of logging in with new credentials.
@@ -142,35 +140,30 @@ pub enum Output {
     /// The result of a permission probe; `is_denied` is `None` if it was inconclusive.
     Permission { permission: Permission, is_denied: Option<bool> },
     /// The result of a reader probe: the request, if readers hold the key that blocks it.
-    // @rename BlockedByReaders
-    Readers(Option<RequestId>),
+    BlockedByReaders(Option<RequestId>),
     /// The handshake has completed.
     Ready,
     /// The reply to a TTL query.
-    // @rename Ttl
-    Remaining {
+    Ttl {
         /// The request and attempt that sent the query.
-        // @rename query
-        question: Question,
-        remaining: Remaining,
+        query: TtlQuery,
+        remaining: RemainingTtl,
     },
     /// The reply to a command that configures key tracking.
     Tracking { is_refused: bool },
     /// The identifier of a lock whose contention marker was set, which shows that another client
     /// waits for it. `None` requires no action.
-    // @rename ContentionMarkerTaken
-    Word(Option<u64>),
+    ContentionMarkerTaken(Option<u64>),
     /// The request that has set a contention marker, or `None` if the marker existed already or
     /// could not be set.
-    // @rename ContentionMarkerSet
-    WordKept(Option<RequestId>),
+    ContentionMarkerSet(Option<RequestId>),
 }
 
 /// Returns the error for a reply that no command is waiting for. The text of an error reply is
 /// kept, because a server sends one to explain why it closes the connection.
 pub(super) fn unsolicited_error(reply: Reply<'_>) -> NodeError {
     match reply.kind() {
-        Kind::Error(text) => NodeError::Server(words(text)),
+        ReplyKind::Error(text) => NodeError::Server(sanitize(text)),
         _ => ProtocolError::Unasked.into(),
     }
 }

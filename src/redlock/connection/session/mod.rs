@@ -12,7 +12,7 @@ use std::{collections::VecDeque, time::Duration};
 
 use self::{expected::unsolicited_error, parked::Parked, tracking::Tracking};
 pub use self::{
-    expected::{Asked, Command, Expected, Output, Question},
+    expected::{Command, Expected, Output, Purpose, TtlQuery},
     parked::Delivery,
 };
 use super::{Connection, Input, State};
@@ -22,8 +22,8 @@ use crate::{
         kind::{Verb, script::Script},
         wire::{
             ballot::{Ballot, granted},
-            compare_commands::Comparing,
-            handshake::{Greeting, Handshake, Identity, Progress, Traits},
+            compare_commands::CompareDeleteSupport,
+            handshake::{Handshake, HandshakeConfig, Identity, NodeCapabilities, Progress},
             notification,
             resp::decode::Limits,
             server_error::ServerError,
@@ -75,7 +75,7 @@ pub struct Session {
 
 impl Session {
     /// Creates a disconnected session whose first connection attempt is due at `now`.
-    pub fn new(config: Greeting, connect_timeout: Duration, now: Time) -> Self {
+    pub fn new(config: HandshakeConfig, connect_timeout: Duration, now: Time) -> Self {
         Self {
             connection: Connection::new(Handshake::new(config), Limits::default(), now),
             parked: Parked::default(),
@@ -106,8 +106,7 @@ impl Session {
     }
 
     /// Returns `true` if there is no connection and no attempt is in progress.
-    // @rename is_disconnected
-    pub fn is_down(&self) -> bool {
+    pub fn is_disconnected(&self) -> bool {
         self.connection.is_disconnected()
     }
 
@@ -122,12 +121,11 @@ impl Session {
 
     /// Returns `true` if a reply is outstanding and none has arrived for `node_timeout`.
     pub fn is_silent(&self, now: Time, node_timeout: Duration) -> bool {
-        self.is_awaiting() && now.since(self.silent_since) >= node_timeout
+        self.has_pending_replies() && now.since(self.silent_since) >= node_timeout
     }
 
     /// Returns `true` if any command is unanswered.
-    // @rename has_pending_replies
-    pub fn is_awaiting(&self) -> bool {
+    pub fn has_pending_replies(&self) -> bool {
         !self.connection.pending().is_empty()
     }
 
@@ -137,8 +135,7 @@ impl Session {
     }
 
     /// Takes the latest round-trip time sample, if there is a new one.
-    // @rename take_round_trip
-    pub fn round_trip(&mut self) -> Option<Duration> {
+    pub fn take_round_trip(&mut self) -> Option<Duration> {
         self.round_trip.take()
     }
 
@@ -147,21 +144,19 @@ impl Session {
     }
 
     /// Returns the error that ended the last connection, or `None` if none has ended yet.
-    // @rename disconnect_reason
-    pub fn ended_by(&self) -> Option<&NodeError> {
+    pub fn disconnect_reason(&self) -> Option<&NodeError> {
         (self.has_disconnected).then_some(&self.last_error)
     }
 
     /// Returns `true` if the node can be relied on to send key invalidation notifications.
-    // @rename sends_notifications
-    pub fn is_telling(&self) -> bool {
-        let is_enabled = self.connection.capabilities().tells && !self.tracking.is_refused;
+    pub fn sends_notifications(&self) -> bool {
+        let is_enabled =
+            self.connection.capabilities().supports_tracking && !self.tracking.is_refused;
         self.is_ready() && is_enabled && self.missed_notifications < MISSED_NOTIFICATIONS_MAX
     }
 
     /// Records that a tracked key changed without a notification from the server.
-    // @rename record_missed_notification
-    pub fn kept_quiet(&mut self) {
+    pub fn record_missed_notification(&mut self) {
         self.missed_notifications = self.missed_notifications.saturating_add(1);
     }
 
@@ -186,9 +181,8 @@ impl Session {
     }
 
     /// Returns the compare-and-delete command that the server supports, if any.
-    // @rename compare_delete_support
-    pub fn comparing(&self) -> Comparing {
-        self.connection.capabilities().comparing
+    pub fn compare_delete_support(&self) -> CompareDeleteSupport {
+        self.connection.capabilities().compare_delete_support
     }
 
     pub fn set_connect_timeout(&mut self, timeout: Duration) {
@@ -218,20 +212,18 @@ impl Session {
 
     /// Returns `true` if the connection is ready and no reply is overdue. A due timeout then only
     /// means that parked commands should be resent.
-    // @rename is_responsive
-    pub fn is_to_ask_again(&self, now: Time) -> bool {
+    pub fn is_responsive(&self, now: Time) -> bool {
         self.is_ready() && self.reply_deadline().is_none_or(|at| at > now)
     }
 
     /// Extends the oldest command's deadline if the client checked it late, because the command may
     /// only just have been written. Each command gets at most one extension.
-    // @rename extend_missed_deadline
-    pub fn excuse(&mut self, now: Time) {
+    pub fn extend_missed_deadline(&mut self, now: Time) {
         let Some(first) = self.connection.oldest_mut().filter(|_| !self.is_deadline_extended)
         else {
             return;
         };
-        if let Some(until) = first.deadline.excused(now, self.connect_timeout) {
+        if let Some(until) = first.deadline.grace_deadline(now, self.connect_timeout) {
             first.deadline = until;
             self.is_deadline_extended = true;
         }
@@ -239,8 +231,8 @@ impl Session {
 
     /// Returns `true` if an acquire, adoption or repair is unanswered.
     pub fn has_claim(&self) -> bool {
-        self.connection.pending().iter().any(|it| match it.asked {
-            Asked::Command(sent) => sent.verb.is_claim() || sent.verb == Verb::Repair,
+        self.connection.pending().iter().any(|it| match it.purpose {
+            Purpose::Command(sent) => sent.verb.is_claim() || sent.verb == Verb::Repair,
             _ => false,
         })
     }
@@ -253,7 +245,7 @@ impl Session {
     pub fn replace_if_idle(&mut self, now: Time, at: Time) {
         // Time spent waiting for a reply is not idle time: that connection may only be slow.
         let idle_until = self.silent_since.min(now);
-        let is_idle = self.is_awaiting() && idle_until.since(self.input_at) >= IDLE_MIN;
+        let is_idle = self.has_pending_replies() && idle_until.since(self.input_at) >= IDLE_MIN;
         let is_earlier = self.replace_at.is_none_or(|scheduled| at < scheduled);
         if is_idle && is_earlier && !self.has_claim() {
             self.replace_at = Some(at);
@@ -270,8 +262,7 @@ impl Session {
 // Transport events.
 impl Session {
     /// Records the start of a connection attempt and sets its deadline.
-    // @rename start_connecting
-    pub fn connecting(&mut self, now: Time) {
+    pub fn start_connecting(&mut self, now: Time) {
         self.connection.start_connecting(now);
         self.connect_deadline = now.after(self.connect_timeout);
     }
@@ -280,8 +271,7 @@ impl Session {
     ///
     /// If the deadline has passed by then, the client failed to check it in time. That is not the
     /// node's fault, so the connect timeout restarts.
-    // @rename record_connect_progress
-    pub fn progressed(&mut self, now: Time) {
+    pub fn record_connect_progress(&mut self, now: Time) {
         if self.connect_deadline <= now {
             self.connect_deadline = now.after(self.connect_timeout);
         }
@@ -289,8 +279,7 @@ impl Session {
 
     /// Forgets which handshake commands the server supports, because the next connection goes to a
     /// different server.
-    // @rename forget_server
-    pub fn meet_another(&mut self) {
+    pub fn forget_server(&mut self) {
         self.connection.handshake_mut().forget_server();
     }
 
@@ -302,7 +291,7 @@ impl Session {
     /// Starts the handshake on a transport that has just connected. The deadline of the connection
     /// attempt also covers the handshake.
     pub fn connected(&mut self, now: Time) {
-        self.progressed(now);
+        self.record_connect_progress(now);
         if let State::Connecting { since } = self.connection.state() {
             self.needs_login = false;
             self.login_error = None;
@@ -312,8 +301,7 @@ impl Session {
 
     /// Makes the session ready as a cluster node. The cluster router has already run the handshakes
     /// and passes their combined results.
-    // @rename cluster_connected
-    pub fn greeted(&mut self, now: Time, capabilities: Traits) {
+    pub fn cluster_connected(&mut self, now: Time, capabilities: NodeCapabilities) {
         self.connection.handshake_mut().set_capabilities(capabilities);
         self.connection.skip_handshake(now);
         (self.is_cluster, self.login_error) = (true, None);
@@ -340,8 +328,7 @@ impl Session {
 
     /// Returns the most specific cause of a disconnect that was observed as `observed`. An error
     /// that the server sent during the handshake takes precedence.
-    // @rename diagnose
-    pub fn explain(&mut self, observed: NodeError) -> NodeError {
+    pub fn diagnose(&mut self, observed: NodeError) -> NodeError {
         let is_handshaking = matches!(self.connection.state(), State::Handshaking { .. });
         match self.connection.diagnose(observed) {
             // The rejected credentials have been replaced since.
@@ -351,16 +338,14 @@ impl Session {
     }
 
     /// Replaces the last error with the more specific `reason` if it was a plain timeout.
-    // @rename set_timeout_reason
-    pub fn explain_silence(&mut self, reason: NodeError) {
+    pub fn set_timeout_reason(&mut self, reason: NodeError) {
         if matches!(self.last_error, NodeError::Timeout) {
             self.last_error = reason;
         }
     }
 
     /// Returns the shortest and longest delay before reconnecting after `error`.
-    // @rename backoff_range
-    pub fn backoff(&mut self, now: Time, error: &NodeError) -> (Duration, Duration) {
+    pub fn backoff_range(&mut self, now: Time, error: &NodeError) -> (Duration, Duration) {
         if std::mem::take(&mut self.needs_login) {
             return (Duration::ZERO, Duration::ZERO); // The credentials have changed since.
         }
@@ -392,7 +377,7 @@ impl Session {
     /// Consumes the next reply if it is the plain success reply to a lock command, and returns that
     /// command. This fast path handles most replies by comparing bytes instead of decoding them.
     pub fn next_granted(&mut self, now: Time) -> Option<Command> {
-        let Asked::Command(command) = self.connection.answerable()?.asked else {
+        let Purpose::Command(command) = self.connection.answerable()?.purpose else {
             return None;
         };
         granted(command.kind, command.verb).filter(|reply| self.connection.take_exact(reply))?;
@@ -406,20 +391,20 @@ impl Session {
     /// After an error the caller must call [`fail`](Self::fail) before using the session again.
     pub fn next(&mut self, now: Time) -> Result<Option<Output>, NodeError> {
         (self.input_at, self.replace_at) = (now, None);
-        if !self.is_awaiting() {
+        if !self.has_pending_replies() {
             self.stale.take().map_or(Ok(()), Err)?;
         }
         while let Some(input) = self.connection.next(now)? {
             let output = match input {
                 Input::Push(push) => {
-                    let key = notification::invalidated(push);
+                    let key = notification::parse_invalidation(push);
                     self.missed_notifications =
                         if key.is_some() { 0 } else { self.missed_notifications };
                     key.map(Output::Invalidated)
                 }
                 Input::Handshake(Progress::Waiting) => None,
                 Input::Handshake(Progress::Again) => {
-                    self.progressed(now);
+                    self.record_connect_progress(now);
                     None
                 }
                 Input::Handshake(Progress::Done) => {
@@ -433,7 +418,7 @@ impl Session {
                     let output = entry.ok_or_else(|| unsolicited_error(reply))?.interpret(reply)?;
                     self.complete_oldest(now);
                     match &output {
-                        Output::Answer { command, ballot, .. } => {
+                        Output::Reply { command, ballot, .. } => {
                             self.update_health(now, command.verb, ballot)
                         }
                         Output::Permission { permission, is_denied } => {
@@ -475,13 +460,15 @@ impl Session {
             error.is_stale() || verb == Verb::Release && error == ServerError::Denied
         };
         match ballot {
-            Ballot::Failed(error) if ServerError::told(error).is_some_and(is_stale) => {
+            Ballot::Failed(error) if ServerError::from_node_error(error).is_some_and(is_stale) => {
                 self.stale = Some(error.clone());
             }
-            Ballot::Failed(error) if ServerError::told(error) == Some(ServerError::Denied) => {
+            Ballot::Failed(error)
+                if ServerError::from_node_error(error) == Some(ServerError::Denied) =>
+            {
                 self.refresh_permissions(now);
             }
-            Ballot::Granted | Ballot::Counted { .. } | Ballot::Entered { .. } => {
+            Ballot::Granted | Ballot::Counted { .. } | Ballot::Listed { .. } => {
                 self.connection.backoff_mut().record_success()
             }
             // Only a refused `SET` proves a master: a replica also refuses other commands for a

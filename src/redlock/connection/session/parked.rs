@@ -12,8 +12,7 @@ pub enum Delivery {
     Sent,
     /// The command is a release that is kept for later, because the node is unavailable for the
     /// given reason.
-    // @rename Deferred
-    Owed(NodeError),
+    Deferred(NodeError),
     /// The command is kept until the connection is ready.
     Parked,
     /// The command was not sent and will not be.

@@ -6,7 +6,7 @@ use bytes::BytesMut;
 
 use super::{
     Session, State,
-    expected::{Asked, Command, Expected, Question},
+    expected::{Command, Expected, Purpose, TtlQuery},
     parked::Delivery,
     tracking::Args,
 };
@@ -14,10 +14,10 @@ use crate::{
     config::Credentials,
     error::NodeError,
     redlock::{
-        kind::{Kind, Verb, script::Script},
+        kind::{LockKind, Verb, script::Script},
         util::ids::RequestId,
         wire::{
-            acl::Permission, cluster::CLAIM, command::By, contention_marker, notification,
+            acl::Permission, cluster::CLAIM, command::Invocation, contention_marker, notification,
             resp::encode,
         },
     },
@@ -34,10 +34,10 @@ impl Session {
         now: Time,
         bytes: &[u8],
         command: Command,
-        by: By,
+        by: Invocation,
         deadline: Time,
     ) -> Delivery {
-        if !self.is_awaiting() {
+        if !self.has_pending_replies() {
             self.silent_since = now;
         }
         if let Err(error) = self.check_permissions(now, command.kind, command.verb) {
@@ -62,7 +62,7 @@ impl Session {
         };
         match command.verb {
             Verb::Release => match self.park(command) {
-                Delivery::Parked => Delivery::Owed(error),
+                Delivery::Parked => Delivery::Deferred(error),
                 refused => refused,
             },
             _ => Delivery::Refused(error),
@@ -75,7 +75,7 @@ impl Session {
         &mut self,
         bytes: &[u8],
         command: Command,
-        by: By,
+        by: Invocation,
         deadline: Time,
     ) -> Result<(), NodeError> {
         debug_assert!(self.is_ready());
@@ -84,15 +84,15 @@ impl Session {
         if limited && self.outgoing().len() + bytes.len() > UNWRITTEN_BYTES_MAX {
             return Err(NodeError::Backlog);
         }
-        if by == By::Digest {
+        if by == Invocation::Digest {
             self.load_script(Script::of(command.kind, command.verb), deadline);
         }
-        if !by.is_special() && Script::of(command.kind, command.verb).is_some() {
+        if !by.is_native() && Script::of(command.kind, command.verb).is_some() {
             let commands = self.tracking.before_script();
             self.track(commands, deadline);
         }
         let is_claim = self.is_cluster && matches!(command.verb, Verb::Adopt | Verb::Confirm);
-        self.expect(Asked::Command(command), by, deadline, |out| {
+        self.expect(Purpose::Command(command), by, deadline, |out| {
             if is_claim {
                 out.extend_from_slice(&[CLAIM]);
             }
@@ -103,42 +103,38 @@ impl Session {
 
     /// Sends `PTTL` for `key` and, if the server supports tracking, subscribes to changes of the
     /// key. Returns `false` if the query could not be sent.
-    // @rename query_ttl
-    pub fn ask_remaining(&mut self, key: &[u8], query: Question, deadline: Time) -> bool {
+    pub fn query_ttl(&mut self, key: &[u8], query: TtlQuery, deadline: Time) -> bool {
         if !self.accepts_optional_commands() {
             return false;
         }
-        if self.connection.capabilities().tells {
+        if self.connection.capabilities().supports_tracking {
             let commands = self.tracking.before_query();
             self.track(commands, deadline);
         }
-        self.expect(Asked::Ttl(query), By::Digest, deadline, |out| {
-            notification::ask_remaining(out, key);
+        self.expect(Purpose::Ttl(query), Invocation::Digest, deadline, |out| {
+            notification::encode_pttl(out, key);
         });
         true
     }
 
     /// Sends a read that checks whether readers hold `key`, if the node accepts optional commands.
-    // @rename probe_for_readers
-    pub fn ask_who(&mut self, key: &[u8], request: RequestId, deadline: Time) {
-        let purpose = Asked::ReaderProbe(request);
-        self.send_optional(purpose, deadline, |out| notification::ask_who(out, key));
+    pub fn probe_for_readers(&mut self, key: &[u8], request: RequestId, deadline: Time) {
+        let purpose = Purpose::ReaderProbe(request);
+        self.send_optional(purpose, deadline, |out| notification::encode_reader_probe(out, key));
     }
 
     /// Sets the contention marker for `key`, which shows the holder that `request` waits for the
     /// lock. Does nothing unless the node accepts optional commands.
-    // @rename set_contention_marker
-    pub fn leave_word(&mut self, key: &[u8], request: RequestId, deadline: Time) {
-        let purpose = Asked::SetContentionMarker(request);
-        self.send_optional(purpose, deadline, |out| contention_marker::leave(out, key));
+    pub fn set_contention_marker(&mut self, key: &[u8], request: RequestId, deadline: Time) {
+        let purpose = Purpose::SetContentionMarker(request);
+        self.send_optional(purpose, deadline, |out| contention_marker::encode_set(out, key));
     }
 
     /// Deletes the contention marker for `key` to learn whether it was set. `lock` identifies the
     /// lock in the output. Does nothing unless the node accepts optional commands.
-    // @rename take_contention_marker
-    pub fn take_word(&mut self, key: &[u8], lock: u64, deadline: Time) {
-        let purpose = Asked::TakeContentionMarker(lock);
-        self.send_optional(purpose, deadline, |out| contention_marker::take(out, key));
+    pub fn take_contention_marker(&mut self, key: &[u8], lock: u64, deadline: Time) {
+        let purpose = Purpose::TakeContentionMarker(lock);
+        self.send_optional(purpose, deadline, |out| contention_marker::encode_take(out, key));
     }
 
     /// Replaces the credentials. A ready connection stays open and sends `AUTH` after the commands
@@ -164,7 +160,9 @@ impl Session {
         let mut command = BytesMut::new();
         if self.connection.handshake().encode_login(&mut command) {
             let deadline = now.after(self.connect_timeout);
-            self.expect(Asked::Login, By::Digest, deadline, |out| out.extend_from_slice(&command));
+            self.expect(Purpose::Login, Invocation::Digest, deadline, |out| {
+                out.extend_from_slice(&command)
+            });
             self.probe_permissions(now);
         }
     }
@@ -172,14 +170,21 @@ impl Session {
     /// Queues commands that configure key tracking.
     fn track(&mut self, commands: &[Args], deadline: Time) {
         for args in commands {
-            self.expect(Asked::Tracking, By::Digest, deadline, |out| encode::command(out, args));
+            self.expect(Purpose::Tracking, Invocation::Digest, deadline, |out| {
+                encode::command(out, args)
+            });
         }
     }
 
     /// Queues a command that no lock depends on, if the node accepts such commands.
-    fn send_optional(&mut self, purpose: Asked, deadline: Time, write: impl FnOnce(&mut BytesMut)) {
+    fn send_optional(
+        &mut self,
+        purpose: Purpose,
+        deadline: Time,
+        write: impl FnOnce(&mut BytesMut),
+    ) {
         if self.accepts_optional_commands() {
-            self.expect(purpose, By::Digest, deadline, write);
+            self.expect(purpose, Invocation::Digest, deadline, write);
         }
     }
 
@@ -199,14 +204,22 @@ impl Session {
         if !self.loaded_scripts.contains(&script) {
             self.loaded_scripts.push(script);
             let args: &[&[u8]] = &[b"SCRIPT", b"LOAD", script.source().as_bytes()];
-            self.expect(Asked::ScriptLoad, By::Digest, deadline, |out| encode::command(out, args));
+            self.expect(Purpose::ScriptLoad, Invocation::Digest, deadline, |out| {
+                encode::command(out, args)
+            });
         }
     }
 
     /// Queues the command that `write` encodes, together with the entry for its reply.
-    fn expect(&mut self, asked: Asked, by: By, deadline: Time, write: impl FnOnce(&mut BytesMut)) {
+    fn expect(
+        &mut self,
+        asked: Purpose,
+        by: Invocation,
+        deadline: Time,
+        write: impl FnOnce(&mut BytesMut),
+    ) {
         self.connection.send(write, |Range { start, end }| Expected {
-            asked,
+            purpose: asked,
             by,
             start,
             end,
@@ -221,16 +234,14 @@ impl Session {
 
     /// Schedules a resend of the parked commands. The node has rejected one temporarily and will
     /// not signal when it recovers.
-    // @rename schedule_retry
-    pub fn put_off(&mut self, now: Time) {
+    pub fn schedule_retry(&mut self, now: Time) {
         self.parked.schedule_retry(now);
     }
 
     /// Returns `true` if parked commands should be sent now that the node has replied. Always
     /// returns `false` for a cluster, because one server's reply does not show that the others
     /// work.
-    // @rename can_send_parked
-    pub fn takes_parked(&self) -> bool {
+    pub fn can_send_parked(&self) -> bool {
         !self.parked.is_empty() && self.stale.is_none() && !self.is_cluster
     }
 
@@ -253,7 +264,7 @@ impl Session {
     pub fn check_permissions(
         &mut self,
         now: Time,
-        kind: Kind,
+        kind: LockKind,
         verb: Verb,
     ) -> Result<(), NodeError> {
         match self.connection.capabilities().denied.refusal(kind, verb) {
@@ -289,7 +300,7 @@ impl Session {
                 continue;
             };
             self.pending_probes += 1;
-            self.expect(Asked::Permission(permission), By::Digest, deadline, |out| {
+            self.expect(Purpose::Permission(permission), Invocation::Digest, deadline, |out| {
                 encode::command(out, &permission.probe(&key));
             });
         }

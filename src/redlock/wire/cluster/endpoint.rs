@@ -83,8 +83,7 @@ pub(crate) enum Redirection {
 
 impl Redirection {
     /// Parses an error reply from `source`. Returns `None` if it is not a valid redirection.
-    // @rename parse
-    pub(crate) fn read(text: &[u8], source: &Endpoint) -> Option<Self> {
+    pub(crate) fn parse(text: &[u8], source: &Endpoint) -> Option<Self> {
         let mut fields = text.split(|byte| *byte == b' ');
         let kind = match fields.next()? {
             b"ASK" => Self::Ask,
@@ -126,7 +125,7 @@ mod tests {
             ("CLUSTERDOWN The cluster is down", None),
             ("", None),
         ] {
-            assert_eq!(Redirection::read(text.as_bytes(), &source), expected, "{text}");
+            assert_eq!(Redirection::parse(text.as_bytes(), &source), expected, "{text}");
         }
     }
 

@@ -8,16 +8,15 @@ use crate::{
     redlock::{
         util::hash_slot::SLOTS,
         wire::{
-            resp::decode::{Kind, Limits, Reply},
-            server_error::words,
+            resp::decode::{Limits, Reply, ReplyKind},
+            server_error::sanitize,
         },
     },
 };
 
 /// The command that requests the slot map. Every server version supports it, and returns the ports
 /// that match the connection's type (TLS or plain).
-// @rename SLOTS_COMMAND
-pub(crate) const QUESTION: &[&[u8]] = &[b"CLUSTER", b"SLOTS"];
+pub(crate) const SLOTS_COMMAND: &[&[u8]] = &[b"CLUSTER", b"SLOTS"];
 
 /// Decoder limits for a map with one range per slot, each with several replicas.
 pub(crate) const LIMITS: Limits =
@@ -33,11 +32,10 @@ pub(crate) struct Shard {
 
 /// Parses the reply to `CLUSTER SLOTS` from the server `source`. Masters without slots are not
 /// listed.
-// @rename parse_shards
-pub(crate) fn shards(reply: Reply<'_>, source: &Endpoint) -> Result<Vec<Shard>, NodeError> {
+pub(crate) fn parse_shards(reply: Reply<'_>, source: &Endpoint) -> Result<Vec<Shard>, NodeError> {
     match reply.kind() {
-        Kind::Array(_) => {}
-        Kind::Error(text) | Kind::BulkError(text) => return Err(to_error(text)),
+        ReplyKind::Array(_) => {}
+        ReplyKind::Error(text) | ReplyKind::BulkError(text) => return Err(to_error(text)),
         _ => return Err(ProtocolError::UnexpectedReply.into()),
     }
     let mut ips = reply.children().flat_map(|range| range.children().skip(2)).map(ip);
@@ -64,7 +62,7 @@ fn parse_range(
     is_one_host: bool,
 ) -> Option<(RangeInclusive<u16>, Endpoint)> {
     let number = |reply: Reply<'_>| match reply.kind() {
-        Kind::Integer(number) => u16::try_from(number).ok(),
+        ReplyKind::Integer(number) => u16::try_from(number).ok(),
         _ => None,
     };
     let mut parts = range.children();
@@ -74,9 +72,9 @@ fn parse_range(
     let host = match master.next()?.kind() {
         // If all servers share one host, use the host that reached `source`, which also works
         // through NAT and for TLS.
-        Kind::Bulk(UNKNOWN_HOST) => ip(server).filter(|_| !is_one_host),
-        Kind::Bulk(host) => Some(host),
-        Kind::Null => None,
+        ReplyKind::Bulk(UNKNOWN_HOST) => ip(server).filter(|_| !is_one_host),
+        ReplyKind::Bulk(host) => Some(host),
+        ReplyKind::Null => None,
         _ => return None,
     };
     let master = Endpoint::from_reply(host, number(master.next()?)?, source)?;
@@ -87,7 +85,7 @@ fn parse_range(
 fn ip(server: Reply<'_>) -> Option<&[u8]> {
     let mut metadata = server.children().nth(3)?.children();
     while let (Some(name), Some(value)) = (metadata.next(), metadata.next()) {
-        if let (Kind::Bulk(b"ip"), Kind::Bulk(ip)) = (name.kind(), value.kind()) {
+        if let (ReplyKind::Bulk(b"ip"), ReplyKind::Bulk(ip)) = (name.kind(), value.kind()) {
             return Some(ip);
         }
     }
@@ -98,13 +96,13 @@ fn ip(server: Reply<'_>) -> Option<&[u8]> {
 /// mode is a configuration error.
 fn to_error(text: &[u8]) -> NodeError {
     if text.starts_with(b"NOPERM") {
-        return NodeError::Auth(words(text));
+        return NodeError::Auth(sanitize(text));
     }
     if text.windows(DISABLED.len()).any(|window| window == DISABLED) {
         let message = "not in cluster mode: name it by redis:// in place of redis+cluster://";
         return NodeError::Config(message.into());
     }
-    NodeError::Server(words(text))
+    NodeError::Server(sanitize(text))
 }
 
 const DISABLED: &[u8] = b"cluster support disabled";
@@ -118,7 +116,7 @@ mod tests {
         let mut decoder = Decoder::new(Limits::default());
         decoder.feed(reply.replace(' ', "\r\n").replace('_', " ").as_bytes()).unwrap();
         let reply = decoder.decode().unwrap().unwrap();
-        shards(reply, &Endpoint::new("seed", 7000)).map_err(|error| error.to_string())
+        parse_shards(reply, &Endpoint::new("seed", 7000)).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -8,12 +8,12 @@ use std::ops::RangeInclusive;
 use crate::{
     error::{NodeError, ProtocolError},
     redlock::{
-        util::hash_slot::{alternate_name_in, name_in},
+        util::hash_slot::{alternate_key_in_slots, key_in_slots},
         wire::{
-            failover::marker::{MARK, MARKER, Marker},
+            failover::marker::{MARKER_KEY, MARKER_SCRIPT, Marker},
             handshake::Handshake,
-            resp::decode::{Kind, Reply},
-            server_error::{ServerError, unwrapped, words},
+            resp::decode::{Reply, ReplyKind},
+            server_error::{ServerError, sanitize, strip_script_wrapper},
         },
     },
 };
@@ -46,11 +46,11 @@ pub(crate) struct Keys {
 impl Keys {
     /// Chooses keys in `slots`, given the marker's name without a hash tag.
     pub(crate) fn within(slots: &[RangeInclusive<u16>], marker: &[u8]) -> Option<Self> {
-        let prefix = marker.strip_suffix(MARKER).unwrap_or(marker);
+        let prefix = marker.strip_suffix(MARKER_KEY).unwrap_or(marker);
         Some(Self {
-            marker: name_in(slots, marker)?,
-            backup: alternate_name_in(slots, &[prefix, b"quorlock:backup"].concat()),
-            record: name_in(slots, &[prefix, b"quorlock:slots"].concat()),
+            marker: key_in_slots(slots, marker)?,
+            backup: alternate_key_in_slots(slots, &[prefix, b"quorlock:backup"].concat()),
+            record: key_in_slots(slots, &[prefix, b"quorlock:slots"].concat()),
         })
     }
 }
@@ -65,9 +65,9 @@ pub(crate) fn commands(
     // remaining steps.
     send(Step::Replication, &[b"INFO", b"replication"]);
     if let Some(Keys { marker, backup, .. }) = keys.filter(|_| reads_marker) {
-        send(Step::Marker, &[b"EVAL", MARK.as_bytes(), b"1", marker, b"part"]);
+        send(Step::Marker, &[b"EVAL", MARKER_SCRIPT.as_bytes(), b"1", marker, b"part"]);
         if let Some(backup) = backup {
-            send(Step::Backup, &[b"EVAL", MARK.as_bytes(), b"1", backup, b"part"]);
+            send(Step::Backup, &[b"EVAL", MARKER_SCRIPT.as_bytes(), b"1", backup, b"part"]);
         }
     }
     if let Some(key) = keys.and_then(|keys| keys.record.as_deref()) {
@@ -102,26 +102,26 @@ impl Findings {
     ) -> Result<(), ProtocolError> {
         let unexpected = ProtocolError::UnexpectedReply;
         match (step, reply.kind()) {
-            (Step::Backup, Kind::Error(_) | Kind::BulkError(_)) => {}
-            (_, Kind::Error(text) | Kind::BulkError(text)) => {
-                self.record_error(step, unwrapped(text), handshake)
+            (Step::Backup, ReplyKind::Error(_) | ReplyKind::BulkError(_)) => {}
+            (_, ReplyKind::Error(text) | ReplyKind::BulkError(text)) => {
+                self.record_error(step, strip_script_wrapper(text), handshake)
             }
-            (Step::Replication, Kind::Bulk(text) | Kind::Verbatim(text)) => {
+            (Step::Replication, ReplyKind::Bulk(text) | ReplyKind::Verbatim(text)) => {
                 self.read_info(&String::from_utf8_lossy(text));
             }
-            (Step::Marker, Kind::Bulk(text)) => {
-                self.marker = Some(Marker::read(text).ok_or(unexpected)?);
+            (Step::Marker, ReplyKind::Bulk(text)) => {
+                self.marker = Some(Marker::parse(text).ok_or(unexpected)?);
             }
-            (Step::Backup, Kind::Bulk(text)) => {
-                let backup = Marker::read(text).ok_or(unexpected)?;
+            (Step::Backup, ReplyKind::Bulk(text)) => {
+                let backup = Marker::parse(text).ok_or(unexpected)?;
                 if let Some(marker) = self.marker.as_mut().filter(|it| it.run == backup.run) {
                     marker.age = marker.age.max(backup.age);
-                    marker.is_heir |= backup.is_heir;
+                    marker.is_successor |= backup.is_successor;
                 }
             }
-            (Step::Record, Kind::Bulk(value)) => self.record = Some(value.into()),
-            (Step::Record, Kind::Null) => {}
-            (Step::Time, Kind::Array(_)) => self.clock_ms = millis(reply).ok_or(unexpected)?,
+            (Step::Record, ReplyKind::Bulk(value)) => self.record = Some(value.into()),
+            (Step::Record, ReplyKind::Null) => {}
+            (Step::Time, ReplyKind::Array(_)) => self.clock_ms = millis(reply).ok_or(unexpected)?,
             _ => return Err(unexpected),
         }
         Ok(())
@@ -142,17 +142,17 @@ impl Findings {
     }
 
     fn record_error(&mut self, step: Step, text: &[u8], handshake: &Handshake) {
-        let error = match ServerError::of(text) {
+        let error = match ServerError::classify(text) {
             ServerError::Moved if matches!(step, Step::Marker | Step::Record) => {
                 self.was_redirected = true;
                 return;
             }
-            error if error.passes() => NodeError::Server(words(text)),
+            error if error.is_transient() => NodeError::Server(sanitize(text)),
             // A client that cannot read the record keeps its own in memory.
             _ if step == Step::Record => return,
             _ => handshake.marker_error(text).unwrap_or_else(|| {
                 let what = "cannot keep the marker of failovers (quorlock:run)";
-                NodeError::Config(format!("{what}: {}", words(text)).into())
+                NodeError::Config(format!("{what}: {}", sanitize(text)).into())
             }),
         };
         self.error.get_or_insert(error);
@@ -162,7 +162,7 @@ impl Findings {
 /// Converts a `TIME` reply to milliseconds.
 fn millis(reply: Reply<'_>) -> Option<i64> {
     let mut numbers = reply.children().map(|part| match part.kind() {
-        Kind::Bulk(digits) => std::str::from_utf8(digits).ok()?.parse::<i64>().ok(),
+        ReplyKind::Bulk(digits) => std::str::from_utf8(digits).ok()?.parse::<i64>().ok(),
         _ => None,
     });
     numbers.next()??.checked_mul(1000)?.checked_add(numbers.next()?? / 1000)

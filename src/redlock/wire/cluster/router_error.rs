@@ -8,18 +8,16 @@ use std::{io, time::Duration};
 
 use bytes::{BufMut, BytesMut};
 
-use crate::{error::NodeError, redlock::wire::server_error::words};
+use crate::{error::NodeError, redlock::wire::server_error::sanitize};
 
 /// Appends the error reply for a command that was not sent to any server.
-// @rename encode_not_sent
-pub(crate) fn not_sent(out: &mut BytesMut, cause: &NodeError) {
+pub(crate) fn encode_not_sent(out: &mut BytesMut, cause: &NodeError) {
     encode(out, NOT_SENT, cause);
 }
 
 /// Appends the error reply for a command that was sent but whose result must not count. After
 /// [`NodeError::Timeout`] the command may still run.
-// @rename encode_sent
-pub(crate) fn done(out: &mut BytesMut, cause: &NodeError) {
+pub(crate) fn encode_sent(out: &mut BytesMut, cause: &NodeError) {
     encode(out, SENT, cause);
 }
 
@@ -34,27 +32,26 @@ fn encode(out: &mut BytesMut, prefix: &[u8], cause: &NodeError) {
         }
         NodeError::Config(text) => out.put_slice(format!("config {text}").as_bytes()),
         NodeError::Timeout => out.put_slice(b"timeout -"),
-        cause => out.put_slice(format!("away {}", words(cause.to_string().as_bytes())).as_bytes()),
+        cause => {
+            out.put_slice(format!("away {}", sanitize(cause.to_string().as_bytes())).as_bytes())
+        }
     }
     out.put_slice(b"\r\n");
 }
 
 /// An error that the cluster router returned in place of a server's reply.
 #[derive(Debug)]
-// @rename RouterError
-pub(crate) enum Instead {
+pub(crate) enum RouterError {
     /// The command was sent and may have run, but its result does not count.
-    // @rename Sent
-    Done(NodeError),
+    Sent(NodeError),
     /// The command was not sent to any server.
     NotSent(NodeError),
 }
 
 /// Parses the text of an error reply. Returns `None` if the router did not generate it.
-// @rename parse
-pub(crate) fn heard(text: &[u8]) -> Option<Instead> {
+pub(crate) fn parse(text: &[u8]) -> Option<RouterError> {
     let cause = |prefix| parse_cause(text.strip_prefix(prefix)?);
-    cause(NOT_SENT).map(Instead::NotSent).or_else(|| cause(SENT).map(Instead::Done))
+    cause(NOT_SENT).map(RouterError::NotSent).or_else(|| cause(SENT).map(RouterError::Sent))
 }
 
 fn parse_cause(text: &[u8]) -> Option<NodeError> {
@@ -86,14 +83,14 @@ mod tests {
             NodeError::Timeout,
             refused.into(),
         ] {
-            let encoders: [fn(&mut BytesMut, &NodeError); 2] = [not_sent, done];
+            let encoders: [fn(&mut BytesMut, &NodeError); 2] = [encode_not_sent, encode_sent];
             for (encode, is_sent) in encoders.into_iter().zip([false, true]) {
                 let mut reply = BytesMut::new();
                 encode(&mut reply, &cause);
                 let text = reply.strip_prefix(b"-").and_then(|text| text.strip_suffix(b"\r\n"));
-                let (was_sent, parsed) = match heard(text.unwrap()) {
-                    Some(Instead::NotSent(parsed)) => (false, parsed),
-                    Some(Instead::Done(parsed)) => (true, parsed),
+                let (was_sent, parsed) = match parse(text.unwrap()) {
+                    Some(RouterError::NotSent(parsed)) => (false, parsed),
+                    Some(RouterError::Sent(parsed)) => (true, parsed),
                     other => panic!("{other:?}"),
                 };
                 let summary = |error: &NodeError| (error.to_string(), error.is_permanent());
@@ -103,7 +100,7 @@ mod tests {
         for text in
             [&b"UNSENT"[..], b"UNSENT away", b"UNSENT x y", b"DONE restarted x", b"ERR away x"]
         {
-            assert!(heard(text).is_none());
+            assert!(parse(text).is_none());
         }
     }
 }

@@ -6,12 +6,10 @@
 use std::time::Duration;
 
 /// Name of the failover marker's key, without the configured key prefix.
-// @rename MARKER_KEY
-pub const MARKER: &[u8] = b"quorlock:run";
+pub const MARKER_KEY: &[u8] = b"quorlock:run";
 
 /// Source of the Lua script that updates the failover marker and returns its contents.
-// @rename MARKER_SCRIPT
-pub const MARK: &str = include_str!("../../../../lua/mark.lua");
+pub const MARKER_SCRIPT: &str = include_str!("../../../../lua/mark.lua");
 
 /// The contents of a failover marker, which describe the server's current run: its uninterrupted
 /// period as the node's master.
@@ -22,26 +20,23 @@ pub struct Marker {
     /// A lower bound on the time since the run began.
     pub age: Duration,
     /// Whether the run follows an earlier one, whose locks the server may have lost.
-    // @rename is_successor
-    pub is_heir: bool,
+    pub is_successor: bool,
 }
 
 impl Marker {
     /// Returns `true` if the marker describes the server process with this `run_id`.
-    // @rename belongs_to
-    pub fn is_of(&self, run_id: &str) -> bool {
+    pub fn belongs_to(&self, run_id: &str) -> bool {
         run_id.get(..RUN_ID_PREFIX_LEN).is_some_and(|process| self.run.starts_with(process))
     }
 
     /// Returns `true` if the marker describes `run` under the new name that a run gets when the
     /// server clears `master_replid2`.
     pub fn is_renamed_from(&self, run: &str) -> bool {
-        self.is_of(run) && self.run.bytes().skip(RUN_ID_PREFIX_LEN).all(|digit| digit == b'0')
+        self.belongs_to(run) && self.run.bytes().skip(RUN_ID_PREFIX_LEN).all(|digit| digit == b'0')
     }
 
     /// Parses the reply of the marker script, `RUN AGE first` or `RUN AGE again`.
-    // @rename parse
-    pub(in crate::redlock::wire) fn read(reply: &[u8]) -> Option<Self> {
+    pub(in crate::redlock::wire) fn parse(reply: &[u8]) -> Option<Self> {
         let mut fields = std::str::from_utf8(reply).ok()?.split(' ');
         let (run, age, kind) = (fields.next()?, fields.next()?, fields.next()?);
         let is_heir = match kind {
@@ -51,7 +46,7 @@ impl Marker {
         };
         let is_valid = !run.is_empty() && fields.next().is_none();
         let age = Duration::from_millis(age.parse().ok()?);
-        is_valid.then(|| Self { run: run.into(), age, is_heir })
+        is_valid.then(|| Self { run: run.into(), age, is_successor: is_heir })
     }
 }
 
@@ -65,9 +60,9 @@ mod tests {
     #[test]
     fn malformed_replies_are_rejected() {
         let age = Duration::from_millis(1500);
-        let marker = |is_heir| Some(Marker { run: "ab12".into(), age, is_heir });
-        assert_eq!(Marker::read(b"ab12 1500 first"), marker(false));
-        assert_eq!(Marker::read(b"ab12 1500 again"), marker(true));
+        let marker = |is_heir| Some(Marker { run: "ab12".into(), age, is_successor: is_heir });
+        assert_eq!(Marker::parse(b"ab12 1500 first"), marker(false));
+        assert_eq!(Marker::parse(b"ab12 1500 again"), marker(true));
         for reply in [
             "",
             "ab12",
@@ -77,7 +72,7 @@ mod tests {
             " 1500 first",
             "a 1 first b",
         ] {
-            assert_eq!(Marker::read(reply.as_bytes()), None, "{reply}");
+            assert_eq!(Marker::parse(reply.as_bytes()), None, "{reply}");
         }
     }
 }

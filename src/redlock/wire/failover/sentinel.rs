@@ -11,12 +11,12 @@ use crate::{
     config::Credentials,
     error::{NodeError, ProtocolError},
     redlock::wire::{
-        handshake::{logged_in, login},
+        handshake::{login, parse_auth_reply},
         resp::{
-            decode::{Decoder, Kind, Limits, Reply},
+            decode::{Decoder, Limits, Reply, ReplyKind},
             encode::command,
         },
-        server_error::{ServerError, refuses},
+        server_error::{ServerError, rejects_command},
     },
     types::time::Time,
 };
@@ -45,14 +45,14 @@ pub struct Details {
     /// Number of sentinels that it knows for the service, including itself.
     pub sentinels: Option<usize>,
     /// Address of the master, and the time since that address or its role last changed.
-    tenure: Option<(Place, Duration)>,
+    tenure: Option<(HostPort, Duration)>,
 }
 
 impl Details {
     /// Returns how long the sentinel has named `master` without interruption, or zero.
     ///
     /// The leader of a failover names the new master while it still describes the old one.
-    pub fn tenure_of(&self, master: &Place) -> Duration {
+    pub fn tenure_of(&self, master: &HostPort) -> Duration {
         let tenure = self.tenure.as_ref().filter(|(address, _)| address == master);
         tenure.map_or(Duration::ZERO, |(_, tenure)| *tenure)
     }
@@ -90,22 +90,16 @@ enum Expected {
 
 /// A reply or notification from a sentinel.
 #[derive(Debug, Eq, PartialEq)]
-// @rename SentinelMessage
-pub enum Word {
+pub enum SentinelMessage {
     /// The master's address at some time after the query was sent. `master` is `None` if the
     /// sentinel does not know the service.
-    Master {
-        master: Option<Place>,
-        // @rename requested_at
-        asked_at: Time,
-    },
+    Master { master: Option<HostPort>, requested_at: Time },
     /// A `+switch-master` notification, which may be for any service that the sentinel monitors.
     Switched,
 }
 
 /// A host and a port. An IPv6 address has no brackets.
-// @rename HostPort
-pub type Place = (Box<str>, u16);
+pub type HostPort = (Box<str>, u16);
 
 impl Sentinel {
     pub fn new(service: &str, credentials: Credentials) -> Self {
@@ -127,8 +121,7 @@ impl Sentinel {
     }
 
     /// Resets the state for a new connection and queues the handshake commands.
-    // @rename start_handshake
-    pub fn greet(&mut self) {
+    pub fn start_handshake(&mut self) {
         self.decoder.reset();
         self.outgoing.clear();
         self.expected.clear();
@@ -162,8 +155,7 @@ impl Sentinel {
     }
 
     /// Queues a query for the master's address.
-    // @rename request_master
-    pub fn ask(&mut self, now: Time) {
+    pub fn request_master(&mut self, now: Time) {
         let args = [b"SENTINEL", &b"GET-MASTER-ADDR-BY-NAME"[..], self.service.as_bytes()];
         command(&mut self.outgoing, &args);
         self.expected.push_back(Expected::Master { sent_at: now });
@@ -186,13 +178,12 @@ impl Sentinel {
 
     /// Returns the next message in the buffered input, or `None` if more bytes are needed. After an
     /// error, the caller must close the connection.
-    // @rename next_message
-    pub fn hear(&mut self) -> Result<Option<Word>, NodeError> {
+    pub fn next_message(&mut self) -> Result<Option<SentinelMessage>, NodeError> {
         while let Some(reply) = self.decoder.decode()? {
-            if let Kind::Push(_) = reply.kind() {
+            if let ReplyKind::Push(_) = reply.kind() {
                 let kind = reply.children().next().map(|kind| kind.kind());
-                if kind == Some(Kind::Bulk(b"message")) {
-                    return Ok(Some(Word::Switched));
+                if kind == Some(ReplyKind::Bulk(b"message")) {
+                    return Ok(Some(SentinelMessage::Switched));
                 }
                 if matches!(self.expected.front(), Some(Expected::Subscription)) {
                     self.expected.pop_front();
@@ -200,9 +191,9 @@ impl Sentinel {
                 continue;
             }
             match self.expected.pop_front().ok_or(ProtocolError::Unasked)? {
-                Expected::Login => logged_in(reply)??,
+                Expected::Login => parse_auth_reply(reply)??,
                 Expected::Hello => {
-                    if let Kind::Map(_) = reply.kind() {
+                    if let ReplyKind::Map(_) = reply.kind() {
                         command(&mut self.outgoing, &[b"SUBSCRIBE", b"+switch-master"]);
                         self.expected.push_back(Expected::Subscription);
                     }
@@ -210,17 +201,16 @@ impl Sentinel {
                 Expected::Identity => self.details.read_identity(reply),
                 Expected::State => {
                     self.details.read_state(reply);
-                    self.is_state_denied =
-                        matches!(reply.kind(), Kind::Error(text) if text.starts_with(b"NOPERM"));
+                    self.is_state_denied = matches!(reply.kind(), ReplyKind::Error(text) if text.starts_with(b"NOPERM"));
                 }
                 Expected::Subscription => {
-                    if !matches!(reply.kind(), Kind::Error(_)) {
+                    if !matches!(reply.kind(), ReplyKind::Error(_)) {
                         return Err(ProtocolError::UnexpectedReply.into());
                     }
                 }
                 Expected::Master { sent_at } => {
                     let master = parse_master(reply)?;
-                    return Ok(Some(Word::Master { master, asked_at: sent_at }));
+                    return Ok(Some(SentinelMessage::Master { master, requested_at: sent_at }));
                 }
             }
         }
@@ -230,27 +220,27 @@ impl Sentinel {
 
 fn text(reply: Reply<'_>) -> Option<&str> {
     match reply.kind() {
-        Kind::Bulk(text) | Kind::Verbatim(text) => std::str::from_utf8(text).ok(),
+        ReplyKind::Bulk(text) | ReplyKind::Verbatim(text) => std::str::from_utf8(text).ok(),
         _ => None,
     }
 }
 
 /// Parses the reply to `SENTINEL GET-MASTER-ADDR-BY-NAME`. Returns `None` for an unknown service.
-fn parse_master(reply: Reply<'_>) -> Result<Option<Place>, NodeError> {
+fn parse_master(reply: Reply<'_>) -> Result<Option<HostPort>, NodeError> {
     match reply.kind() {
-        Kind::Null => Ok(None),
-        Kind::Array(2) => {
+        ReplyKind::Null => Ok(None),
+        ReplyKind::Array(2) => {
             let mut parts = reply.children().map(text);
             let (host, port) = (parts.next().flatten(), parts.next().flatten());
             let port = port.and_then(|port| port.parse().ok());
             let address = host.zip(port).map(|(host, port)| (host.into(), port));
             address.map(Some).ok_or_else(|| ProtocolError::UnexpectedReply.into())
         }
-        Kind::Error(text) if refuses(text, "SENTINEL") => {
+        ReplyKind::Error(text) if rejects_command(text, "SENTINEL") => {
             let text = "no sentinel, or none that we may ask (+sentinel|get-master-addr-by-name)";
             Err(NodeError::Config(text.into()))
         }
-        Kind::Error(text) => Err(ServerError::of(text).to_node_error(text)),
+        ReplyKind::Error(text) => Err(ServerError::classify(text).to_node_error(text)),
         _ => Err(ProtocolError::UnexpectedReply.into()),
     }
 }
@@ -266,18 +256,21 @@ mod tests {
 
     fn queried(credentials: Credentials) -> Sentinel {
         let mut sentinel = Sentinel::new("svc", credentials);
-        sentinel.greet();
-        sentinel.ask(NOW);
+        sentinel.start_handshake();
+        sentinel.request_master(NOW);
         sentinel
     }
 
-    fn receive(sentinel: &mut Sentinel, bytes: &[u8]) -> Result<Option<Word>, NodeError> {
+    fn receive(
+        sentinel: &mut Sentinel,
+        bytes: &[u8],
+    ) -> Result<Option<SentinelMessage>, NodeError> {
         sentinel.feed(bytes)?;
-        sentinel.hear()
+        sentinel.next_message()
     }
 
-    fn master(host: &str, port: u16) -> Word {
-        Word::Master { master: Some((host.into(), port)), asked_at: NOW }
+    fn master(host: &str, port: u16) -> SentinelMessage {
+        SentinelMessage::Master { master: Some((host.into(), port)), requested_at: NOW }
     }
 
     #[test]
@@ -286,14 +279,14 @@ mod tests {
         assert_eq!(receive(&mut sentinel, HELLO).unwrap(), None);
         assert!(sentinel.outgoing().ends_with(b"+switch-master\r\n"));
         assert_eq!(receive(&mut sentinel, MASTER).unwrap(), Some(master("10.0.0.7", 6380)));
-        sentinel.ask(NOW);
+        sentinel.request_master(NOW);
         assert_eq!(receive(&mut sentinel, SUBSCRIBED).unwrap(), None);
         let switched = b">3\r\n$7\r\nmessage\r\n$14\r\n+switch-master\r\n$1\r\nx\r\n";
-        assert_eq!(receive(&mut sentinel, switched).unwrap(), Some(Word::Switched));
+        assert_eq!(receive(&mut sentinel, switched).unwrap(), Some(SentinelMessage::Switched));
         let named = b"*2\r\n$4\r\ndb-1\r\n$4\r\n6379\r\n";
         assert_eq!(receive(&mut sentinel, named).unwrap(), Some(master("db-1", 6379)));
-        sentinel.ask(NOW);
-        let unknown = Word::Master { master: None, asked_at: NOW };
+        sentinel.request_master(NOW);
+        let unknown = SentinelMessage::Master { master: None, requested_at: NOW };
         assert_eq!(receive(&mut sentinel, b"_\r\n").unwrap(), Some(unknown));
     }
 
@@ -303,13 +296,13 @@ mod tests {
         // channel.
         let mut old = queried(Credentials::default());
         let replies = b"-ERR unknown command `HELLO`\r\n*-1\r\n";
-        let unknown = Word::Master { master: None, asked_at: NOW };
+        let unknown = SentinelMessage::Master { master: None, requested_at: NOW };
         assert_eq!(receive(&mut old, replies).unwrap(), Some(unknown));
         let mut sentinel = queried(Credentials::default());
         let denied = [HELLO, MASTER, b"-NOPERM No permissions to access a channel\r\n"].concat();
         assert!(receive(&mut sentinel, &denied).unwrap().is_some());
-        assert_eq!(sentinel.hear().unwrap(), None);
-        sentinel.ask(NOW);
+        assert_eq!(sentinel.next_message().unwrap(), None);
+        sentinel.request_master(NOW);
         assert_eq!(receive(&mut sentinel, MASTER).unwrap(), Some(master("10.0.0.7", 6380)));
     }
 
@@ -361,6 +354,6 @@ mod tests {
         let unsolicited = "protocol error: a reply came that nothing was asked for";
         let mut sentinel = queried(Credentials::default());
         assert!(receive(&mut sentinel, &[HELLO, MASTER, SUBSCRIBED, b"+OK\r\n"].concat()).is_ok());
-        assert_eq!(sentinel.hear().unwrap_err().to_string(), unsolicited);
+        assert_eq!(sentinel.next_message().unwrap_err().to_string(), unsolicited);
     }
 }

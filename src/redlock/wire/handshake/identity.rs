@@ -18,14 +18,12 @@ pub struct Identity {
     /// The failover marker, if the node can fail over from one server to another.
     pub marker: Option<Marker>,
     /// Whether the server is in cluster mode, in which a command's keys must share a slot.
-    // @rename is_cluster_mode
-    pub has_slots: bool,
+    pub is_cluster_mode: bool,
 }
 
 impl Identity {
     /// Returns `true` if the server has reported a run ID or uptime, which reveal a restart.
-    // @rename can_detect_restart
-    pub fn is_told(&self) -> bool {
+    pub fn can_detect_restart(&self) -> bool {
         self.run_id.is_some() || self.uptime_secs.is_some()
     }
 
@@ -49,7 +47,7 @@ impl Identity {
                 "maxmemory_policy" => self.evicts = limited && value != "noeviction",
                 "aof_enabled" => self.persisted = value == "1",
                 // Valkey calls the field `server_mode`.
-                "redis_mode" | "server_mode" => self.has_slots = value == "cluster",
+                "redis_mode" | "server_mode" => self.is_cluster_mode = value == "cluster",
                 "master_replid" => {
                     // The ID is all zeros if the server does not use replication.
                     let is_set = value.bytes().any(|digit| digit != b'0');

@@ -22,8 +22,8 @@ use bytes::BytesMut;
 
 pub use self::{
     identity::Identity,
-    refusal::logged_in,
-    steps::{Greeting, login},
+    refusal::parse_auth_reply,
+    steps::{HandshakeConfig, login},
 };
 use self::{
     refusal::{Refusal, config, refusal, server},
@@ -31,15 +31,15 @@ use self::{
 };
 use super::{
     acl::{self, Denied, FAILOVER, LACKS, LOCKS, Permission, rules},
-    cluster::{endpoint::Endpoint, map::shards},
-    command::By,
-    compare_commands::Comparing,
+    cluster::{endpoint::Endpoint, map::parse_shards},
+    command::Invocation,
+    compare_commands::CompareDeleteSupport,
     failover::marker::Marker,
     resp::{
-        decode::{Kind, Reply},
+        decode::{Reply, ReplyKind},
         encode::command,
     },
-    server_error::{ServerError, refuses, unwrapped},
+    server_error::{ServerError, rejects_command, strip_script_wrapper},
 };
 use crate::{
     config::Credentials,
@@ -50,7 +50,7 @@ use crate::{
 /// remember which commands the server does not support.
 #[derive(Debug, Default)]
 pub struct Handshake {
-    config: Greeting,
+    config: HandshakeConfig,
     /// Time for which sentinels have named this server as the master. Zero if unknown.
     tenure: Duration,
     /// The outstanding steps in order, each with the number of handshake bytes that follow its
@@ -75,7 +75,7 @@ pub struct Handshake {
     replies: usize,
     /// The first refusal that affects the outcome. It is applied after the last reply.
     refusal: Option<Refusal>,
-    capabilities: Traits,
+    capabilities: NodeCapabilities,
     /// Whether the connection goes directly to one server process and closes when that exits.
     is_direct: bool,
     /// Whether the ACL denied reading the probe key.
@@ -86,15 +86,12 @@ pub struct Handshake {
 
 /// The identity and features of a node, as found by the handshake.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-// @rename NodeCapabilities
-pub struct Traits {
+pub struct NodeCapabilities {
     pub identity: Identity,
     /// Whether the node can send key invalidation notifications.
-    // @rename supports_tracking
-    pub tells: bool,
+    pub supports_tracking: bool,
     /// The compare-and-delete command that the node supports, if any.
-    // @rename compare_delete_support
-    pub comparing: Comparing,
+    pub compare_delete_support: CompareDeleteSupport,
     /// The permissions that the user lacks.
     pub denied: Denied,
 }
@@ -111,7 +108,7 @@ pub enum Progress {
 }
 
 impl Handshake {
-    pub fn new(config: Greeting) -> Self {
+    pub fn new(config: HandshakeConfig) -> Self {
         Self { config, ..Self::default() }
     }
 
@@ -135,12 +132,12 @@ impl Handshake {
     }
 
     /// Returns what the handshake has learned about the server.
-    pub fn capabilities(&self) -> &Traits {
+    pub fn capabilities(&self) -> &NodeCapabilities {
         &self.capabilities
     }
 
     /// Adopts the results of handshakes that ran elsewhere, namely with the servers of a cluster.
-    pub fn set_capabilities(&mut self, capabilities: Traits) {
+    pub fn set_capabilities(&mut self, capabilities: NodeCapabilities) {
         self.capabilities = capabilities;
         (self.is_direct, self.capabilities.identity.marker) = (false, None);
     }
@@ -148,7 +145,7 @@ impl Handshake {
     /// Sets the key on which the next handshake probes permissions, and the key of the failover
     /// marker. `None` skips the corresponding steps.
     pub fn set_keys(&mut self, probe_key: Option<Box<[u8]>>, marker: Option<Box<[u8]>>) {
-        (self.config.nobodys_key, self.config.marker) = (probe_key, marker);
+        (self.config.probe_key, self.config.marker) = (probe_key, marker);
     }
 
     /// Appends `AUTH` with the current credentials to `out`. Returns `false`, appending nothing, if
@@ -198,7 +195,7 @@ impl Handshake {
         }
         self.replies = 0;
         self.refusal = None;
-        self.capabilities = Traits::default();
+        self.capabilities = NodeCapabilities::default();
         self.is_direct = false;
         (self.is_read_denied, self.is_write_allowed) = (false, false);
     }
@@ -217,7 +214,7 @@ impl Handshake {
             self.set_denied(permission, acl::denies(permission, reply)? == Some(true));
         }
         match reply.kind() {
-            Kind::Error(text) | Kind::BulkError(text) => {
+            ReplyKind::Error(text) | ReplyKind::BulkError(text) => {
                 self.refused(step, text);
                 self.fail_if_client_rejected(text)?;
             }
@@ -230,7 +227,7 @@ impl Handshake {
             return Ok(Progress::Waiting);
         }
         match self.refusal.take() {
-            None if self.capabilities.identity.has_slots
+            None if self.capabilities.identity.is_cluster_mode
                 && !self.is_cluster_pass
                 && self.config.needs_cluster_pass() =>
             {
@@ -239,7 +236,7 @@ impl Handshake {
             }
             None => {
                 self.has_completed = true;
-                self.has_identified |= self.capabilities.identity.is_told();
+                self.has_identified |= self.capabilities.identity.can_detect_restart();
                 Ok(Progress::Done)
             }
             Some(Refusal::Node(error)) => Err(error),
@@ -253,7 +250,10 @@ impl Handshake {
     /// Fails immediately if `text` is the error with which a server rejects a new client. That
     /// error answers no command, and no further replies follow it.
     fn fail_if_client_rejected(&mut self, text: &[u8]) -> Result<(), NodeError> {
-        let is_final = matches!(ServerError::of(text), ServerError::Full | ServerError::Protected);
+        let is_final = matches!(
+            ServerError::classify(text),
+            ServerError::TooManyClients | ServerError::Protected
+        );
         match self.refusal.take() {
             Some(Refusal::Node(error)) if is_final => Err(error),
             refusal => {
@@ -265,12 +265,12 @@ impl Handshake {
 
     /// Records an error reply to `step` as a missing permission, a refusal, both or neither.
     fn refused(&mut self, step: Step, text: &[u8]) {
-        let error = ServerError::of(text);
+        let error = ServerError::classify(text);
         let is_missing = match step {
-            Step::Delete | Step::Expire | Step::Read => refuses(text, step.command()),
+            Step::Delete | Step::Expire | Step::Read => rejects_command(text, step.command()),
             // `NOSCRIPT` shows that the user may call `EVALSHA`.
             Step::Load | Step::RunDigest | Step::RunSource => {
-                !error.passes() && error != ServerError::NoScript
+                !error.is_transient() && error != ServerError::NoScript
             }
             Step::Info => error == ServerError::Denied,
             _ => false,
@@ -279,7 +279,7 @@ impl Handshake {
             self.set_denied(permission, true);
         }
         self.is_read_denied |= step == Step::Read && error == ServerError::KeyDenied;
-        let text = if step == Step::Mark { unwrapped(text) } else { text };
+        let text = if step == Step::Mark { strip_script_wrapper(text) } else { text };
         let denial = if step == Step::Mark { self.marker_error(text) } else { None };
         if let Some(refusal) =
             denial.map(Refusal::Node).or_else(|| refusal(step, text, self.config.db))
@@ -291,7 +291,7 @@ impl Handshake {
     /// Checks the slot map of a server in cluster mode. The server can act as a standalone node
     /// only if its cluster has exactly one master.
     fn count_masters(&mut self, reply: Reply<'_>) -> Result<(), NodeError> {
-        let masters = shards(reply, &Endpoint::new("", 0))?.len();
+        let masters = parse_shards(reply, &Endpoint::new("", 0))?.len();
         let refusal = match masters {
             0 => server("in a cluster of which nobody has any slot"),
             1 => return Ok(()),
@@ -304,32 +304,32 @@ impl Handshake {
     }
 
     /// Validates a successful reply to `step` and records what it shows about the server.
-    fn accept(&mut self, step: Step, kind: Kind<'_>) -> Result<(), ProtocolError> {
+    fn accept(&mut self, step: Step, kind: ReplyKind<'_>) -> Result<(), ProtocolError> {
         let found = &mut self.capabilities;
         match (step, kind) {
-            (Step::Auth | Step::Select, Kind::Simple(b"OK"))
-            | (Step::Hello, Kind::Map(_) | Kind::Array(_))
+            (Step::Auth | Step::Select, ReplyKind::Simple(b"OK"))
+            | (Step::Hello, ReplyKind::Map(_) | ReplyKind::Array(_))
             // Some proxies reply `OK` to every `CLIENT` subcommand.
-            | (Step::ClientInfo | Step::GetRedir, Kind::Simple(_))
+            | (Step::ClientInfo | Step::GetRedir, ReplyKind::Simple(_))
             // `acl::denies` has checked the reply type.
             | (Step::Probe(_), _)
-            | (Step::Read, Kind::Null)
-            | (Step::Expire, Kind::Integer(0))
-            | (Step::RunDigest | Step::RunSource, Kind::Integer(1)) => {}
-            (Step::Delete, Kind::Integer(0)) => self.is_write_allowed = true,
-            (Step::DelEx, Kind::Integer(0)) => found.comparing.deletes = Some(By::DelEx),
-            (Step::DelIfEq, Kind::Integer(0)) => found.comparing.deletes = Some(By::DelIfEq),
+            | (Step::Read, ReplyKind::Null)
+            | (Step::Expire, ReplyKind::Integer(0))
+            | (Step::RunDigest | Step::RunSource, ReplyKind::Integer(1)) => {}
+            (Step::Delete, ReplyKind::Integer(0)) => self.is_write_allowed = true,
+            (Step::DelEx, ReplyKind::Integer(0)) => found.compare_delete_support.delete_command = Some(Invocation::DelEx),
+            (Step::DelIfEq, ReplyKind::Integer(0)) => found.compare_delete_support.delete_command = Some(Invocation::DelIfEq),
             // The length check keeps a later `INFO` reply from being taken for a digest.
-            (Step::Load, Kind::Bulk(digest)) if digest.len() <= 40 => {}
-            (Step::GetRedir, Kind::Integer(_)) => self.is_direct = true,
-            (Step::Track, Kind::Simple(_)) => found.tells = true,
-            (Step::Info, Kind::Bulk(text) | Kind::Verbatim(text)) => {
+            (Step::Load, ReplyKind::Bulk(digest)) if digest.len() <= 40 => {}
+            (Step::GetRedir, ReplyKind::Integer(_)) => self.is_direct = true,
+            (Step::Track, ReplyKind::Simple(_)) => found.supports_tracking = true,
+            (Step::Info, ReplyKind::Bulk(text) | ReplyKind::Verbatim(text)) => {
                 let replica_error = self.config.replica_error();
                 let refusal = found.identity.read(&String::from_utf8_lossy(text), replica_error);
                 self.refusal = self.refusal.take().or(refusal);
             }
-            (Step::Mark, Kind::Bulk(text)) => {
-                let marker = Marker::read(text).ok_or(ProtocolError::UnexpectedReply)?;
+            (Step::Mark, ReplyKind::Bulk(text)) => {
+                let marker = Marker::parse(text).ok_or(ProtocolError::UnexpectedReply)?;
                 found.identity.marker = Some(marker);
             }
             _ => return Err(ProtocolError::UnexpectedReply),
@@ -348,7 +348,7 @@ impl Handshake {
     /// Returns the key on which to probe `permission`, or `None` if the peer does not support that.
     pub fn probe_key(&self, permission: Permission) -> Option<&[u8]> {
         let is_skipped = self.skipped.iter().any(|step| step.permission() == Some(permission));
-        self.config.nobodys_key.as_deref().filter(|_| !is_skipped)
+        self.config.probe_key.as_deref().filter(|_| !is_skipped)
     }
 
     /// Returns an error if no lock on this server could be extended and released.
@@ -378,9 +378,9 @@ impl Handshake {
     pub fn marker_error(&self, text: &[u8]) -> Option<NodeError> {
         let denied = &self.capabilities.denied;
         let known = rules(denied.of(&LOCKS).chain(denied.of(&FAILOVER)));
-        let cause = match ServerError::of(text) {
+        let cause = match ServerError::classify(text) {
             ServerError::KeyDenied => format!("{LACKS} a key pattern that covers it"),
-            ServerError::Denied | ServerError::NoSource if !known.is_empty() => {
+            ServerError::Denied | ServerError::EvalRejected if !known.is_empty() => {
                 format!("{LACKS} {known}")
             }
             // `SET` is the only command of the script that is not probed.
@@ -418,7 +418,7 @@ impl Handshake {
         let was_closed = matches!(observed, NodeError::Closed | NodeError::Io(_));
         if self.replies == 0 {
             return if was_closed {
-                closed_without_reply(step, self.config.is_secured)
+                closed_without_reply(step, self.config.uses_tls)
             } else {
                 observed
             };
@@ -491,7 +491,7 @@ fn aborted(text: String) -> NodeError {
 /// new clients sends its reason that early.
 fn unsolicited_error(step: Step, reply: Reply<'_>, db: u32) -> NodeError {
     match reply.kind() {
-        Kind::Error(text) => match refusal(step, text, db) {
+        ReplyKind::Error(text) => match refusal(step, text, db) {
             Some(Refusal::Node(error)) => error,
             Some(Refusal::NoHello) | None => ProtocolError::Unasked.into(),
         },

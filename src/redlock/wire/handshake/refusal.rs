@@ -4,8 +4,8 @@ use super::steps::Step;
 use crate::{
     error::{NodeError, ProtocolError},
     redlock::wire::{
-        resp::decode::{Kind, Reply},
-        server_error::{ServerError, first_word},
+        resp::decode::{Reply, ReplyKind},
+        server_error::{ServerError, error_code},
     },
 };
 
@@ -22,47 +22,46 @@ pub(super) enum Refusal {
 pub(super) fn refusal(step: Step, text: &[u8], db: u32) -> Option<Refusal> {
     let auth = |text: &str| Some(Refusal::Node(NodeError::Auth(text.into())));
     let temporary = |what: &str| {
-        let word = first_word(text).unwrap_or("ERR");
+        let word = error_code(text).unwrap_or("ERR");
         Some(server(&format!("{word}: refused {what} for now")))
     };
-    match (step, ServerError::of(text)) {
+    match (step, ServerError::classify(text)) {
         (_, ServerError::Protected) => {
             Some(config("in protected mode, takes no remote clients (DENIED)"))
         }
         (_, ServerError::NotLoggedIn) => auth("wants a password (NOAUTH)"),
         (_, ServerError::WrongPassword) => auth("wrong user or password (WRONGPASS)"),
-        (_, ServerError::Full) => Some(server("ERR max number of clients reached")),
-        (Step::Auth, error) if error.passes() => temporary("AUTH"),
+        (_, ServerError::TooManyClients) => Some(server("ERR max number of clients reached")),
+        (Step::Auth, error) if error.is_transient() => temporary("AUTH"),
         (Step::Auth, _) => auth("refused AUTH"),
-        (Step::Hello, error) if error.passes() => temporary("HELLO"),
+        (Step::Hello, error) if error.is_transient() => temporary("HELLO"),
         // `HELLO` is unknown, or Redis 6.0 denies it to the default user before it checks the
         // credentials.
         (Step::Hello, _) => Some(Refusal::NoHello),
-        (Step::Select, error) if error.passes() => temporary(&format!("SELECT {db}")),
+        (Step::Select, error) if error.is_transient() => temporary(&format!("SELECT {db}")),
         (Step::Select, ServerError::Denied) => auth("the user may not use SELECT (NOPERM)"),
         (Step::Select, _) => Some(config(&format!("refused SELECT {db}"))),
-        (Step::Mark, error) if error.passes() => temporary("the marker"),
+        (Step::Mark, error) if error.is_transient() => temporary("the marker"),
         // Without the marker, a failover of the node would go unnoticed.
         (Step::Mark, _) => Some(config("cannot keep the marker of failovers (quorlock:run)")),
         (Step::Shards, ServerError::Denied) => {
             auth("in cluster mode, and the user may not ask for its masters (+cluster|slots)")
         }
-        (Step::Shards, error) if error.passes() => temporary("CLUSTER"),
+        (Step::Shards, error) if error.is_transient() => temporary("CLUSTER"),
         (Step::Shards, _) => Some(config("in cluster mode, and does not say which masters it has")),
         // The server's identity matters, so a temporary error is retried. A permanent denial of
         // `INFO` is tolerated.
-        (Step::Info, error) if error.passes() => temporary("INFO"),
+        (Step::Info, error) if error.is_transient() => temporary("INFO"),
         _ => None,
     }
 }
 
 /// Interprets the reply to `AUTH`. The inner error is the server's rejection, without the server's
 /// own text, which may contain the password.
-// @rename parse_auth_reply
-pub fn logged_in(reply: Reply<'_>) -> Result<Result<(), NodeError>, ProtocolError> {
+pub fn parse_auth_reply(reply: Reply<'_>) -> Result<Result<(), NodeError>, ProtocolError> {
     match reply.kind() {
-        Kind::Simple(b"OK") => Ok(Ok(())),
-        Kind::Error(text) | Kind::BulkError(text) => match refusal(Step::Auth, text, 0) {
+        ReplyKind::Simple(b"OK") => Ok(Ok(())),
+        ReplyKind::Error(text) | ReplyKind::BulkError(text) => match refusal(Step::Auth, text, 0) {
             Some(Refusal::Node(error)) => Ok(Err(error)),
             Some(Refusal::NoHello) | None => Err(ProtocolError::UnexpectedReply),
         },

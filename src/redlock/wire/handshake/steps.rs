@@ -8,48 +8,44 @@ use crate::{
     config::{Config, Credentials, NodeConfig},
     redlock::{
         kind::script::{PROBE, Script, probe_digest},
-        util::hash_slot::name_in,
+        util::hash_slot::key_in_slots,
         wire::{
-            acl::Permission, cluster::map::QUESTION, failover::marker::MARK, resp::encode::Decimal,
+            acl::Permission, cluster::map::SLOTS_COMMAND, failover::marker::MARKER_SCRIPT,
+            resp::encode::Decimal,
         },
     },
 };
 
 /// The settings of the handshake with one node.
 #[derive(Clone, Debug, Default)]
-// @rename HandshakeConfig
-pub struct Greeting {
+pub struct HandshakeConfig {
     pub credentials: Credentials,
     pub db: u32,
     pub client_name: Box<str>,
     /// Whether the connection uses TLS.
-    // @rename uses_tls
-    pub is_secured: bool,
+    pub uses_tls: bool,
     /// Whether to test if the server supports `CLIENT TRACKING`.
     pub tracking: bool,
     /// Whether to read the server's persistence settings.
     pub persistence: bool,
     /// Whether the server belongs to a cluster that counts as one node. If not, a server in cluster
     /// mode must be its cluster's only master.
-    // @rename is_cluster_member
-    pub is_part: bool,
+    pub is_cluster_member: bool,
     /// An unused key on which to probe the user's permissions, or `None` to skip those probes.
-    // @rename probe_key
-    pub nobodys_key: Option<Box<[u8]>>,
+    pub probe_key: Option<Box<[u8]>>,
     /// The key of the failover marker, which records the master's run. `None` for a node that does
     /// not fail over.
     pub marker: Option<Box<[u8]>>,
 }
 
-impl Greeting {
+impl HandshakeConfig {
     /// Returns the minimal settings for `node`, with tracking, key probes and the marker disabled.
-    // @rename for_node
-    pub(crate) fn to(node: &NodeConfig, config: &Config) -> Self {
+    pub(crate) fn for_node(node: &NodeConfig, config: &Config) -> Self {
         Self {
             credentials: node.credentials.clone(),
             db: node.db,
-            client_name: config.client_name_at(node).into(),
-            is_secured: node.tls.is_some(),
+            client_name: config.client_name_of(node).into(),
+            uses_tls: node.tls.is_some(),
             ..Self::default()
         }
     }
@@ -132,13 +128,12 @@ impl Step {
     }
 }
 
-impl Greeting {
+impl HandshakeConfig {
     /// Adapts the settings to a cluster master that owns `slots`, by choosing keys in those slots.
-    // @rename for_slots
-    pub fn within(self, slots: &[RangeInclusive<u16>]) -> Self {
-        let in_slots = |key: Option<Box<[u8]>>| name_in(slots, &key?);
-        let (nobodys_key, marker) = (in_slots(self.nobodys_key), in_slots(self.marker));
-        Self { is_part: true, nobodys_key, marker, ..self }
+    pub fn for_slots(self, slots: &[RangeInclusive<u16>]) -> Self {
+        let in_slots = |key: Option<Box<[u8]>>| key_in_slots(slots, &key?);
+        let (nobodys_key, marker) = (in_slots(self.probe_key), in_slots(self.marker));
+        Self { is_cluster_member: true, probe_key: nobodys_key, marker, ..self }
     }
 
     /// Passes each command of the main handshake pass to `emit`. If `use_resp2` is set, the pass
@@ -158,7 +153,7 @@ impl Greeting {
             let db = Decimal::new(self.db.into());
             emit(Step::Select, &[b"SELECT", db.as_bytes()]);
         }
-        if let Some(key) = &self.nobodys_key {
+        if let Some(key) = &self.probe_key {
             emit(Step::Read, &Permission::Get.probe(key));
             emit(Step::Expire, &Permission::Pexpire.probe(key));
             emit(Step::Delete, &Permission::Del.probe(key));
@@ -184,7 +179,7 @@ impl Greeting {
         for script in Script::LOADED {
             emit(Step::Load, &[b"SCRIPT", b"LOAD", script.source().as_bytes()]);
         }
-        if let Some(key) = &self.nobodys_key {
+        if let Some(key) = &self.probe_key {
             // `INFO` is sent below in any case.
             for permission in Permission::kind_specific().filter(|it| *it != Permission::Info) {
                 emit(Step::Probe(permission), &permission.probe(key));
@@ -200,9 +195,12 @@ impl Greeting {
         }
         if let Some(key) = &self.marker {
             let millis = Decimal::new(tenure.as_millis().try_into().unwrap_or(0));
-            let argument = if self.is_part { b"part" } else { millis.as_bytes() };
-            let args = [b"EVAL", MARK.as_bytes(), b"1", key, argument];
-            emit(Step::Mark, &args[..if self.is_part || !tenure.is_zero() { 5 } else { 4 }]);
+            let argument = if self.is_cluster_member { b"part" } else { millis.as_bytes() };
+            let args = [b"EVAL", MARKER_SCRIPT.as_bytes(), b"1", key, argument];
+            emit(
+                Step::Mark,
+                &args[..if self.is_cluster_member || !tenure.is_zero() { 5 } else { 4 }],
+            );
         }
     }
 
@@ -210,7 +208,7 @@ impl Greeting {
     /// its cluster name it as a master. Returns `None` if the handshake keeps no failover marker.
     pub(super) fn replica_error(&self) -> Option<&'static str> {
         self.marker.as_ref()?;
-        Some(match self.is_part {
+        Some(match self.is_cluster_member {
             false => "a replica, which its sentinels still name as the master",
             true => "a replica, which others of its cluster still name as a master",
         })
@@ -218,7 +216,7 @@ impl Greeting {
 
     /// Returns `true` if a server in cluster mode needs an extra handshake pass.
     pub(super) fn needs_cluster_pass(&self) -> bool {
-        !self.is_part || self.nobodys_key.is_some()
+        !self.is_cluster_member || self.probe_key.is_some()
     }
 
     /// Passes each command of the extra pass for a server in cluster mode to `emit`.
@@ -226,11 +224,11 @@ impl Greeting {
     /// The script probes are repeated with a key, because some servers reject scripts without one
     /// (ElastiCache Serverless).
     pub(super) fn emit_cluster_steps(&self, emit: &mut impl FnMut(Step, &[&[u8]])) {
-        if !self.is_part {
-            emit(Step::Shards, QUESTION);
+        if !self.is_cluster_member {
+            emit(Step::Shards, SLOTS_COMMAND);
         }
-        if let Some(key) = &self.nobodys_key {
-            if self.is_part {
+        if let Some(key) = &self.probe_key {
+            if self.is_cluster_member {
                 // `ASKING` applies to the next command, so it must not end the handshake.
                 emit(Step::Probe(Permission::Asking), &Permission::Asking.probe(key));
             }

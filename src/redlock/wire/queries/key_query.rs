@@ -9,18 +9,17 @@ use crate::{
     error::{NodeError, ProtocolError},
     redlock::wire::{
         resp::{
-            decode::{Kind, Reply},
+            decode::{Reply, ReplyKind},
             encode::command,
         },
-        server_error::{ServerError, words},
+        server_error::{ServerError, sanitize},
     },
     types::{key_state::KeyState, token::Token},
 };
 
 /// Appends `GET` and `PTTL` for `key`. Parse their replies with [`parse_value`] and [`parse_pttl`],
 /// in that order.
-// @rename encode
-pub(crate) fn ask(out: &mut impl BufMut, key: &[u8]) {
+pub(crate) fn encode(out: &mut impl BufMut, key: &[u8]) {
     command(out, &[b"GET", key]);
     command(out, &[b"PTTL", key]);
 }
@@ -39,16 +38,15 @@ pub(crate) enum Value {
 }
 
 /// Parses the reply to `GET`.
-// @rename parse_value
-pub(crate) fn value(reply: Reply<'_>) -> Result<Value, NodeError> {
+pub(crate) fn parse_value(reply: Reply<'_>) -> Result<Value, NodeError> {
     match reply.kind() {
-        Kind::Null => Ok(Value::None),
-        Kind::Bulk(value) => Ok(match HolderList::parse(value) {
+        ReplyKind::Null => Ok(Value::None),
+        ReplyKind::Bulk(value) => Ok(match HolderList::parse(value) {
             Some(list) => Value::List(list),
             None => Value::Token(value.escape_ascii().to_string().into()),
         }),
-        Kind::Error(text) | Kind::BulkError(text)
-            if ServerError::of(text) == ServerError::NotALock =>
+        ReplyKind::Error(text) | ReplyKind::BulkError(text)
+            if ServerError::classify(text) == ServerError::NotALock =>
         {
             Ok(Value::NotAString)
         }
@@ -57,10 +55,9 @@ pub(crate) fn value(reply: Reply<'_>) -> Result<Value, NodeError> {
 }
 
 /// Parses the reply to `PTTL`: a time in milliseconds, -1 for no expiry, or -2 for a missing key.
-// @rename parse_pttl
-pub(crate) fn pttl(reply: Reply<'_>) -> Result<i64, NodeError> {
+pub(crate) fn parse_pttl(reply: Reply<'_>) -> Result<i64, NodeError> {
     match reply.kind() {
-        Kind::Integer(millis) => Ok(millis),
+        ReplyKind::Integer(millis) => Ok(millis),
         kind => Err(to_error(kind)),
     }
 }
@@ -102,14 +99,14 @@ pub(super) fn is_quorlock_token(token: &[u8]) -> bool {
 }
 
 /// Converts an error reply, or a reply of an unexpected type, into a [`NodeError`].
-pub(super) fn to_error(kind: Kind<'_>) -> NodeError {
+pub(super) fn to_error(kind: ReplyKind<'_>) -> NodeError {
     match kind {
-        Kind::Error(text) | Kind::BulkError(text)
-            if ServerError::of(text) == ServerError::NotLoggedIn =>
+        ReplyKind::Error(text) | ReplyKind::BulkError(text)
+            if ServerError::classify(text) == ServerError::NotLoggedIn =>
         {
-            NodeError::Auth(words(text))
+            NodeError::Auth(sanitize(text))
         }
-        Kind::Error(text) | Kind::BulkError(text) => NodeError::Server(words(text)),
+        ReplyKind::Error(text) | ReplyKind::BulkError(text) => NodeError::Server(sanitize(text)),
         _ => ProtocolError::UnexpectedReply.into(),
     }
 }

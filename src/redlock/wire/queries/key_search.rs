@@ -13,7 +13,7 @@ use crate::{
     error::{NodeError, ProtocolError},
     redlock::wire::{
         resp::{
-            decode::{Kind, Reply},
+            decode::{Reply, ReplyKind},
             encode::command,
         },
         server_error::ServerError,
@@ -33,21 +33,19 @@ pub(crate) struct Page {
 }
 
 /// Appends a `SCAN` command for the next page of keys that start with `prefix`.
-// @rename encode_scan
-pub(crate) fn ask_names(out: &mut impl BufMut, cursor: &[u8], prefix: &[u8]) {
+pub(crate) fn encode_scan(out: &mut impl BufMut, cursor: &[u8], prefix: &[u8]) {
     command(out, &[b"SCAN", cursor, b"MATCH", &pattern(prefix), b"COUNT", SCAN_COUNT]);
 }
 
 /// Parses the reply to `SCAN`.
-// @rename parse_page
-pub(crate) fn page(reply: Reply<'_>) -> Result<Page, NodeError> {
+pub(crate) fn parse_page(reply: Reply<'_>) -> Result<Page, NodeError> {
     let bulk = |reply: Reply<'_>| match reply.kind() {
-        Kind::Bulk(text) => Ok(text.into()),
+        ReplyKind::Bulk(text) => Ok(text.into()),
         _ => Err(ProtocolError::UnexpectedReply),
     };
     let mut parts = reply.children();
     match (reply.kind(), parts.next(), parts.next()) {
-        (Kind::Array(2), Some(cursor), Some(names)) => {
+        (ReplyKind::Array(2), Some(cursor), Some(names)) => {
             let names: Result<_, _> = names.children().map(bulk).collect();
             let next: Box<[u8]> = bulk(cursor)?;
             Ok(Page { names: names?, next: (*next != *START).then_some(next) })
@@ -57,8 +55,7 @@ pub(crate) fn page(reply: Reply<'_>) -> Result<Page, NodeError> {
 }
 
 /// Appends a command that reads just enough of `key` for [`is_lock`] to classify it.
-// @rename encode_peek
-pub(crate) fn ask_start(out: &mut impl BufMut, key: &[u8]) {
+pub(crate) fn encode_peek(out: &mut impl BufMut, key: &[u8]) {
     // These 41 bytes cover a token and the byte after it, or the header of a holder list.
     command(out, &[b"GETRANGE", key, b"0", b"40"]);
 }
@@ -67,12 +64,15 @@ pub(crate) fn ask_start(out: &mut impl BufMut, key: &[u8]) {
 /// holder list, and `false` if it holds anything else or the user may not read it.
 pub(crate) fn is_lock(reply: Reply<'_>) -> Result<bool, NodeError> {
     match reply.kind() {
-        Kind::Bulk(start) => {
+        ReplyKind::Bulk(start) => {
             let (token, rest) = start.split_at(start.len().min(Token::LEN));
             Ok(is_list(start) || is_quorlock_token(token) && matches!(rest, b"" | b" "))
         }
-        Kind::Error(text) | Kind::BulkError(text)
-            if matches!(ServerError::of(text), ServerError::NotALock | ServerError::KeyDenied) =>
+        ReplyKind::Error(text) | ReplyKind::BulkError(text)
+            if matches!(
+                ServerError::classify(text),
+                ServerError::NotALock | ServerError::KeyDenied
+            ) =>
         {
             Ok(false)
         }

@@ -8,26 +8,26 @@ use bytes::{BufMut, BytesMut};
 use crate::redlock::wire::{
     acl::Permission,
     resp::{
-        decode::{Kind, Reply},
+        decode::{Reply, ReplyKind},
         encode::command,
     },
-    server_error::{ServerError, words},
+    server_error::{ServerError, sanitize},
 };
-use crate::{error::NodeError, redlock::util::hash_slot::beside, types::node_report::NodeReport};
+use crate::{
+    error::NodeError, redlock::util::hash_slot::sibling_key, types::node_report::NodeReport,
+};
 
 /// Appends `INFO` and `CONFIG GET appendfsync`. Pass their replies to [`record_info`] and
 /// [`record_appendfsync`], in that order.
-// @rename encode
-pub(crate) fn ask(out: &mut impl BufMut) {
+pub(crate) fn encode(out: &mut impl BufMut) {
     command(out, &[b"INFO"]);
     command(out, &[b"CONFIG", b"GET", b"appendfsync"]);
 }
 
 /// Copies the relevant fields of an `INFO` reply into `node`. Ignores any other reply, such as an
 /// error.
-// @rename record_info
-pub(crate) fn info(reply: Reply<'_>, node: &mut NodeReport) {
-    let (Kind::Bulk(text) | Kind::Verbatim(text)) = reply.kind() else {
+pub(crate) fn record_info(reply: Reply<'_>, node: &mut NodeReport) {
+    let (ReplyKind::Bulk(text) | ReplyKind::Verbatim(text)) = reply.kind() else {
         return;
     };
     let text = String::from_utf8_lossy(text);
@@ -67,29 +67,26 @@ const SERVERS: [&str; 5] = ["dragonfly", "garnet", "kvrocks", "redis", "valkey"]
 
 /// Copies the reply to `CONFIG GET appendfsync` into `node`. Ignores any other reply, such as an
 /// error.
-// @rename record_appendfsync
-pub(crate) fn appendfsync(reply: Reply<'_>, node: &mut NodeReport) {
-    if let Some(Kind::Bulk(value)) = reply.children().nth(1).map(|value| value.kind()) {
+pub(crate) fn record_appendfsync(reply: Reply<'_>, node: &mut NodeReport) {
+    if let Some(ReplyKind::Bulk(value)) = reply.children().nth(1).map(|value| value.kind()) {
         node.appendfsync = Some(printable(value));
     }
 }
 
 /// Escapes and truncates server text for display.
 fn printable(text: &[u8]) -> Box<str> {
-    words(text).as_ref().into()
+    sanitize(text).as_ref().into()
 }
 
 /// Appends a `TIME` command.
-// @rename encode_time
-pub(crate) fn ask_time(out: &mut impl BufMut) {
+pub(crate) fn encode_time(out: &mut impl BufMut) {
     command(out, &[b"TIME"]);
 }
 
 /// Parses the reply to `TIME` as the time since the Unix epoch.
-// @rename parse_time
-pub(crate) fn time(reply: Reply<'_>) -> Option<Duration> {
+pub(crate) fn parse_time(reply: Reply<'_>) -> Option<Duration> {
     let mut parts = reply.children().map(|part| match part.kind() {
-        Kind::Bulk(digits) => std::str::from_utf8(digits).ok()?.parse().ok(),
+        ReplyKind::Bulk(digits) => std::str::from_utf8(digits).ok()?.parse().ok(),
         _ => None,
     });
     let secs = Duration::from_secs(parts.next()??);
@@ -97,8 +94,7 @@ pub(crate) fn time(reply: Reply<'_>) -> Option<Duration> {
 }
 
 /// Appends a `SET` that creates an expiring test lock on `key`, for the permission probes to use.
-// @rename encode_test_lock
-pub(crate) fn lock(out: &mut impl BufMut, key: &[u8]) {
+pub(crate) fn encode_test_lock(out: &mut impl BufMut, key: &[u8]) {
     command(out, &[b"SET", key, b"quorlock check", b"NX", b"PX", TTL_MILLIS]);
 }
 
@@ -113,7 +109,7 @@ pub(crate) fn probe_permissions(
     follows_redirects: bool,
 ) -> Vec<Permission> {
     // The counter's slot does not matter, because a server checks the ACL before it redirects.
-    let counter = beside(&[prefix, b"nobody"].concat(), b":fencing-counter");
+    let counter = sibling_key(&[prefix, b"nobody"].concat(), b":fencing-counter");
     let counter = counter.filter(|_| node.cluster == Some(true) && !prefix.contains(&b'}'));
     let mut probed = Vec::new();
     for &permission in Permission::ALL {
@@ -144,11 +140,12 @@ pub(crate) fn record_probe(
     let Err(error @ NodeError::Auth(_)) = result else {
         return;
     };
-    let rule = match (permission, ServerError::told(error) == Some(ServerError::KeyDenied)) {
-        (Permission::CounterKeys, false) => return,
-        (Permission::CounterKeys, true) | (_, false) => permission.rule_for(prefix).into(),
-        (_, true) => keys.into(),
-    };
+    let rule =
+        match (permission, ServerError::from_node_error(error) == Some(ServerError::KeyDenied)) {
+            (Permission::CounterKeys, false) => return,
+            (Permission::CounterKeys, true) | (_, false) => permission.rule_for(prefix).into(),
+            (_, true) => keys.into(),
+        };
     if !node.missing_rights.contains(&rule) {
         node.missing_rights.push(rule);
     }
@@ -156,10 +153,9 @@ pub(crate) fn record_probe(
 
 /// Converts the reply to the test lock or to a permission probe into a result. `WRONGTYPE` counts
 /// as success, because it shows that the command was allowed.
-// @rename parse_probe
-pub(crate) fn tried(reply: Reply<'_>) -> Result<(), NodeError> {
+pub(crate) fn parse_probe(reply: Reply<'_>) -> Result<(), NodeError> {
     match reply.kind() {
-        Kind::Error(text) | Kind::BulkError(text) => match ServerError::of(text) {
+        ReplyKind::Error(text) | ReplyKind::BulkError(text) => match ServerError::classify(text) {
             ServerError::NotALock => Ok(()),
             error => Err(error.to_node_error(text)),
         },

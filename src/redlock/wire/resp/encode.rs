@@ -8,12 +8,11 @@ use bytes::BufMut;
 
 /// Appends the command `args` to `out`. Panics if `args` is empty.
 pub fn command(out: &mut impl BufMut, args: &[&[u8]]) {
-    command_of(out, args, &[]);
+    command_from_parts(out, args, &[]);
 }
 
 /// Appends one command whose arguments are `front` followed by `back`. Panics if `front` is empty.
-// @rename command_from_parts
-pub fn command_of(out: &mut impl BufMut, front: &[&[u8]], back: &[&[u8]]) {
+pub fn command_from_parts(out: &mut impl BufMut, front: &[&[u8]], back: &[&[u8]]) {
     assert!(!front.is_empty(), "an empty command gets no reply");
     header(out, b'*', front.len() + back.len());
     for arg in front.iter().chain(back) {

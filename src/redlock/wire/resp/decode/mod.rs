@@ -24,8 +24,7 @@ pub struct Reply<'a> {
 
 /// The RESP type of a reply, with its value or its number of elements.
 #[derive(Clone, Copy, Debug, PartialEq)]
-// @rename ReplyKind
-pub enum Kind<'a> {
+pub enum ReplyKind<'a> {
     /// An array with this many elements, which [`Reply::children`] returns.
     Array(usize),
     BigNumber(&'a [u8]),
@@ -46,23 +45,23 @@ pub enum Kind<'a> {
 }
 
 impl<'a> Reply<'a> {
-    pub fn kind(&self) -> Kind<'a> {
+    pub fn kind(&self) -> ReplyKind<'a> {
         let text = |span: Span| &self.bytes[span.from..span.to];
         match self.items[0].value {
-            Value::Array(len) => Kind::Array(len),
-            Value::BigNumber(span) => Kind::BigNumber(text(span)),
-            Value::Boolean(boolean) => Kind::Boolean(boolean),
-            Value::Bulk(span) => Kind::Bulk(text(span)),
-            Value::BulkError(span) => Kind::BulkError(text(span)),
-            Value::Double(double) => Kind::Double(double),
-            Value::Error(span) => Kind::Error(text(span)),
-            Value::Integer(integer) => Kind::Integer(integer),
-            Value::Map(pairs) => Kind::Map(pairs),
-            Value::Null => Kind::Null,
-            Value::Push(len) => Kind::Push(len),
-            Value::Set(len) => Kind::Set(len),
-            Value::Simple(span) => Kind::Simple(text(span)),
-            Value::Verbatim(span) => Kind::Verbatim(text(span)),
+            Value::Array(len) => ReplyKind::Array(len),
+            Value::BigNumber(span) => ReplyKind::BigNumber(text(span)),
+            Value::Boolean(boolean) => ReplyKind::Boolean(boolean),
+            Value::Bulk(span) => ReplyKind::Bulk(text(span)),
+            Value::BulkError(span) => ReplyKind::BulkError(text(span)),
+            Value::Double(double) => ReplyKind::Double(double),
+            Value::Error(span) => ReplyKind::Error(text(span)),
+            Value::Integer(integer) => ReplyKind::Integer(integer),
+            Value::Map(pairs) => ReplyKind::Map(pairs),
+            Value::Null => ReplyKind::Null,
+            Value::Push(len) => ReplyKind::Push(len),
+            Value::Set(len) => ReplyKind::Set(len),
+            Value::Simple(span) => ReplyKind::Simple(text(span)),
+            Value::Verbatim(span) => ReplyKind::Verbatim(text(span)),
         }
     }
 

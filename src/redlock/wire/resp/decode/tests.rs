@@ -31,20 +31,20 @@ fn tree(reply: Reply<'_>) -> Tree {
         children
     };
     match reply.kind() {
-        Kind::Array(len) => Tree::Array(counted(len)),
-        Kind::BigNumber(digits) => Tree::BigNumber(digits.to_vec()),
-        Kind::Boolean(boolean) => Tree::Boolean(boolean),
-        Kind::Bulk(bytes) => Tree::Bulk(bytes.to_vec()),
-        Kind::BulkError(text) => Tree::BulkError(text.to_vec()),
-        Kind::Double(double) => Tree::Double(double.to_string()),
-        Kind::Error(text) => Tree::Error(text.to_vec()),
-        Kind::Integer(integer) => Tree::Integer(integer),
-        Kind::Map(pairs) => Tree::Map(counted(2 * pairs)),
-        Kind::Null => Tree::Null,
-        Kind::Push(len) => Tree::Push(counted(len)),
-        Kind::Set(len) => Tree::Set(counted(len)),
-        Kind::Simple(text) => Tree::Simple(text.to_vec()),
-        Kind::Verbatim(text) => Tree::Verbatim(text.to_vec()),
+        ReplyKind::Array(len) => Tree::Array(counted(len)),
+        ReplyKind::BigNumber(digits) => Tree::BigNumber(digits.to_vec()),
+        ReplyKind::Boolean(boolean) => Tree::Boolean(boolean),
+        ReplyKind::Bulk(bytes) => Tree::Bulk(bytes.to_vec()),
+        ReplyKind::BulkError(text) => Tree::BulkError(text.to_vec()),
+        ReplyKind::Double(double) => Tree::Double(double.to_string()),
+        ReplyKind::Error(text) => Tree::Error(text.to_vec()),
+        ReplyKind::Integer(integer) => Tree::Integer(integer),
+        ReplyKind::Map(pairs) => Tree::Map(counted(2 * pairs)),
+        ReplyKind::Null => Tree::Null,
+        ReplyKind::Push(len) => Tree::Push(counted(len)),
+        ReplyKind::Set(len) => Tree::Set(counted(len)),
+        ReplyKind::Simple(text) => Tree::Simple(text.to_vec()),
+        ReplyKind::Verbatim(text) => Tree::Verbatim(text.to_vec()),
     }
 }
 
