@@ -13,7 +13,7 @@ use super::{
     retry::RetryPolicy,
     tls::Tls,
 };
-use crate::{error::ConfigError, types::drift::Drift};
+use crate::{error::ConfigError, types::Drift};
 
 /// A builder that configures a locker's nodes and the defaults for its lock requests.
 ///

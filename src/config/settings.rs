@@ -10,7 +10,7 @@ use super::{
     builder::Builder, credentials::Credentials, node::NodeConfig, restart_guard::RestartGuard,
     retry::RetryPolicy,
 };
-use crate::types::drift::Drift;
+use crate::types::Drift;
 
 /// Locker settings that can be loaded from a configuration file with serde.
 ///

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::types::time::Time;
+use crate::types::Time;
 
 /// Returns the current time. The clock is monotonic and, on Linux and macOS, keeps counting while
 /// the machine is suspended, as the servers' clocks do.

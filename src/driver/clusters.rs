@@ -16,10 +16,10 @@ use crate::{
     redlock::{
         cluster::{Cluster, Endpoint, Event, IoAction, ServerId},
         engine::Engine,
-        rules::quarantine::QuarantinePolicy,
-        util::nodes::NodeId,
+        rules::QuarantinePolicy,
+        util::NodeId,
     },
-    types::time::Time,
+    types::Time,
 };
 
 /// The cluster nodes of a driver. Usually empty.

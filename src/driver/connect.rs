@@ -18,10 +18,10 @@ use crate::{
         cluster::{self, Cluster},
         engine::{Engine, SendWindow, Settings},
         quorum::Verdict,
-        rules::restart::STALE_MASTER_WINDOW,
+        rules::STALE_MASTER_WINDOW,
         wire::{failover::marker::MARKER_KEY, handshake::HandshakeConfig},
     },
-    types::{time::Time, token::Token, ttl::Ttl},
+    types::{Time, Token, Ttl},
 };
 
 /// The nodes' names, in the configured order.

@@ -20,7 +20,7 @@ use super::tls::Client;
 use crate::{
     config::{Config, Credentials, NodeConfig, Secret, Tls},
     error::{ConfigError, ConnectError, NodeError},
-    redlock::util::nodes::NodeId,
+    redlock::util::NodeId,
 };
 
 /// Reads files on helper threads for an event loop.

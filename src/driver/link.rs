@@ -15,8 +15,8 @@ use super::{
 use crate::{
     config::{Address, Host},
     error::NodeError,
-    redlock::util::nodes::NodeId,
-    types::time::Time,
+    redlock::util::NodeId,
+    types::Time,
 };
 
 /// The address of a server and everything else needed to connect to it.

@@ -43,10 +43,10 @@ use crate::{
     config::Credentials,
     redlock::{
         engine::{Engine, Event},
-        util::nodes::NodeId,
+        util::NodeId,
     },
     telemetry::{self, Nodes},
-    types::{stats::Stats, time::Time},
+    types::{Stats, Time},
 };
 
 /// An engine together with the connections to its nodes. It has no thread of its own and does I/O
@@ -392,9 +392,9 @@ mod tests {
     use super::*;
     use crate::{
         config::{Builder, RetryPolicy},
-        redlock::{kind::LockKind, request::Spec, rules::keep_alive::Supervision},
+        redlock::{kind::LockKind, request::Spec, rules::Supervision},
         testing::{Server, Servers},
-        types::{fencing::Fencing, ttl::Ttl},
+        types::{Fencing, Ttl},
     };
 
     const TTL: Duration = Duration::from_secs(60);

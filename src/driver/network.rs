@@ -22,8 +22,8 @@ use super::{
 use crate::{
     config::{Address, Credentials, Host},
     error::{NodeError, ProtocolError},
-    redlock::util::nodes::NodeId,
-    types::time::Time,
+    redlock::util::NodeId,
+    types::Time,
 };
 
 /// A set of links on one mio poll instance, with the helpers that read files and resolve names for

@@ -10,7 +10,7 @@ use mio::{Registry, Token};
 use super::socket::{Socket, Target};
 use crate::{
     config::{Address, Host},
-    types::time::Time,
+    types::Time,
 };
 
 /// The concurrent connection attempts to the addresses of one node.

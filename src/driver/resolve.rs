@@ -18,7 +18,7 @@ use std::{
 use mio::Waker;
 
 use super::clock;
-use crate::{error::NodeError, types::time::Time};
+use crate::{error::NodeError, types::Time};
 
 /// A host name and the result of looking it up. The addresses have no port yet.
 pub(super) type Resolved = (Arc<str>, Result<Vec<SocketAddr>, NodeError>);

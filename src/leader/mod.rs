@@ -10,7 +10,7 @@ use crate::{
     lock_request::LockRequest,
     locker::{LockGuard, Locker, LostSignal},
     redlock::kind::LockKind,
-    types::fencing::FencingToken,
+    types::FencingToken,
 };
 
 /// A candidate in a leader election.

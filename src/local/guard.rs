@@ -13,7 +13,7 @@ use crate::{
         lease::Ownership,
     },
     telemetry::{LockTelemetry, OperationSpan},
-    types::{fencing::FencingToken, time::Time, token::Token},
+    types::{FencingToken, Time, Token},
 };
 
 /// A guard for a lock held through a [`LocalLocker`](crate::LocalLocker). Dropping it releases the

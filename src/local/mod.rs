@@ -12,7 +12,7 @@ use crate::{
     error::{ConfigError, ConnectError},
     lock_request::LockRequest,
     telemetry::OperationSpan,
-    types::resource::Resource,
+    types::Resource,
 };
 
 /// A single-threaded client for distributed locks on N independent Redis or Valkey masters.

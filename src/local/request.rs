@@ -7,7 +7,7 @@ use crate::{
     lock_request::LockRequest,
     redlock::{engine::Event, request::Spec},
     telemetry::LockTelemetry,
-    types::token::Token,
+    types::Token,
 };
 
 impl LockRequest<'_, LocalLocker> {

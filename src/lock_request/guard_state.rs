@@ -4,8 +4,8 @@ use std::{fmt, time::Duration};
 
 use crate::{
     error::{Attempt, ExtendError, InvalidRequest},
-    redlock::{engine::Grant, kind::LockKind, util::ids::LeaseId},
-    types::{fencing::FencingToken, token::Token, ttl::Ttl},
+    redlock::{engine::Grant, kind::LockKind, util::LeaseId},
+    types::{FencingToken, Token, Ttl},
 };
 
 /// The identity and release settings of a held lock, as stored in a

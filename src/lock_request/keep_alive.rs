@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::{
     error::InvalidRequest,
-    redlock::rules::keep_alive::KeepAliveParams,
-    types::{drift::Drift, ttl::Ttl},
+    redlock::rules::KeepAliveParams,
+    types::{Drift, Ttl},
 };
 
 /// Settings for extending a lock automatically until it is released.

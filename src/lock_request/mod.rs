@@ -16,11 +16,11 @@ use crate::{
         kind::LockKind,
         lease::COUNTER_SUFFIX,
         request::Spec,
-        rules::keep_alive::Supervision,
+        rules::Supervision,
         util::names,
         wire::{contention_marker::CONTENTION_SUFFIX, failover::marker::MARKER_KEY},
     },
-    types::{fencing::Fencing, resource::Resource, time::Time, token::Token},
+    types::{Fencing, Resource, Time, Token},
 };
 
 /// A builder that describes a lock to acquire.

@@ -18,7 +18,7 @@ use crate::{
     error::ConnectError,
     service::{Completion, Handle, Message, Promise, flush_at_exit},
     telemetry::OperationSpan,
-    types::time::Time,
+    types::Time,
 };
 
 impl Builder {

@@ -17,7 +17,7 @@ use super::guard::LockGuard;
 use crate::{
     driver::clock,
     error::{AcquireError, ExtendError, InvalidRequest, ReleaseError},
-    redlock::{request::Spec, rules::keep_alive::Supervision},
+    redlock::{request::Spec, rules::Supervision},
     service::{
         Acquired, Acquisition, CallerKind, Completion, Extended, Handle, Held, Message, Released,
     },

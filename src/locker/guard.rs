@@ -12,7 +12,7 @@ use crate::{
     lock_request::GuardState,
     service::{CallerKind, Granted, Handle, Held, Message, Promise},
     telemetry::OperationSpan,
-    types::{fencing::FencingToken, token::Token},
+    types::{FencingToken, Token},
 };
 
 /// A guard for a lock held through a [`Locker`](crate::Locker). Dropping it releases the lock.

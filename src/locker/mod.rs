@@ -22,7 +22,7 @@ use crate::{
     error::{CloseError, ConfigError, ConnectError},
     lock_request::LockRequest,
     service::{CallerKind, Handle, Message, PendingFlush, Promise, WaitFor},
-    types::{resource::Resource, stats::Stats},
+    types::{Resource, Stats},
 };
 
 /// A thread-safe client for distributed locks on N independent Redis or Valkey masters.

@@ -11,7 +11,7 @@ use crate::{
     lock_request::{KeepAlive, LockRequest},
     service::{CallerKind, Held, Message, Promise},
     telemetry::OperationSpan,
-    types::{token::Token, ttl::Ttl},
+    types::{Token, Ttl},
 };
 
 impl LockRequest<'_, Locker> {

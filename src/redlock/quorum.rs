@@ -1,6 +1,6 @@
 //! Quorum arithmetic. This module only counts votes; the lease tracks which node cast each one.
 
-use crate::redlock::util::nodes::NodeSet;
+use crate::redlock::util::NodeSet;
 
 /// The majority rule: `N / 2 + 1` of the N configured nodes, whether or not they are reachable.
 ///
@@ -94,7 +94,7 @@ impl Quorum {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::redlock::util::nodes::NodeId;
+    use crate::redlock::util::NodeId;
 
     #[derive(Clone, Copy, Debug)]
     enum Ballot {

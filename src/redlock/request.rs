@@ -5,19 +5,15 @@
 
 use std::time::Duration;
 
-use super::{
-    kind::{
-        LockKind,
-        slots::{self, SlotCursor},
-    },
-    rules::keep_alive::Supervision,
-    util::ids::LeaseId,
+use super::kind::{
+    LockKind,
+    slots::{self, SlotCursor},
 };
 use crate::{
     config::RetryPolicy,
     error::{AcquireError, Attempt, NodeError, Vote},
-    redlock::quorum::Verdict,
-    types::{fencing::Fencing, time::Time, token::Token, ttl::Ttl},
+    redlock::{quorum::Verdict, rules::Supervision, util::LeaseId},
+    types::{Fencing, Time, Token, Ttl},
 };
 
 /// The validated parameters of a lock request.

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use crate::{
     config::RestartGuard,
-    types::{drift::Drift, ttl::Ttl},
+    types::{Drift, Ttl},
 };
 
 /// The settings that apply to all requests and locks of one engine.

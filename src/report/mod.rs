@@ -17,7 +17,7 @@ use crate::{
     error::ConfigError,
     locker::Locker,
     service::Promise,
-    types::node_report::NodeReport,
+    types::NodeReport,
 };
 
 /// The result of a health check of all nodes.

@@ -21,13 +21,10 @@ use crate::{
         kind::LockKind,
         lease::Ownership,
         request::Spec,
-        util::{
-            by_slot::BySlot,
-            ids::{LeaseId, RequestId},
-        },
+        util::{BySlot, LeaseId, RequestId},
     },
     telemetry::LockTelemetry,
-    types::{time::Time, ttl::Ttl},
+    types::{Time, Ttl},
 };
 
 /// The circumstances of an event loop iteration, which decide the order of its steps.
@@ -488,10 +485,10 @@ mod tests {
         driver::connect,
         redlock::{
             engine::Engine,
-            rules::keep_alive::{KeepAliveParams, Supervision},
+            rules::{KeepAliveParams, Supervision},
         },
         testing::{Server, Servers},
-        types::fencing::Fencing,
+        types::Fencing,
     };
 
     const TTL: Duration = Duration::from_secs(3600);

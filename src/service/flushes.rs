@@ -11,9 +11,9 @@ use crate::{
     driver::connect::{ConnectResult, QuorumWait},
     redlock::{
         engine::Engine,
-        util::{ids::LeaseId, nodes::NodeSet},
+        util::{LeaseId, NodeSet},
     },
-    types::time::Time,
+    types::Time,
 };
 
 /// The flushes and quorum waits that are in progress.

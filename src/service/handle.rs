@@ -20,7 +20,7 @@ use super::{
 use crate::{
     config::{Config, Credentials},
     driver::{Driver, clock},
-    types::time::Time,
+    types::Time,
 };
 
 /// A connection to a locker's event loop and background thread, shared by the locker, its guards

@@ -18,8 +18,8 @@ use crate::{
     callbacks::wake,
     driver::clock,
     error::{Attempt, ExtendError, LostReason, ReleaseError},
-    redlock::util::{ids::Id, slab::Slab},
-    types::time::Time,
+    redlock::util::{Slab, ids::Id},
+    types::Time,
 };
 
 /// The shared state of a held lock: its resource, validity, loss reason, extension history and

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     driver::{Poller, PollerWaker},
-    types::time::Time,
+    types::Time,
 };
 
 /// A locker's message queue and loop ownership, with the means to wake each kind of owner.

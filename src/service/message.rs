@@ -19,10 +19,10 @@ use crate::{
         engine::Grant,
         kind::LockKind,
         request::Spec,
-        util::ids::{LeaseId, RequestId},
+        util::{LeaseId, RequestId},
     },
     telemetry::LockTelemetry,
-    types::{stats::Stats, time::Time, token::Token, ttl::Ttl},
+    types::{Stats, Time, Token, Ttl},
 };
 
 /// A request to the event loop. Dropping a message drops its promise, which the waiting caller sees

@@ -14,7 +14,7 @@ use crate::{
     error::{CloseError, ConfigError, InvalidRequest},
     lock_request::LockRequest,
     locker::Locker,
-    types::{resource::Resource, stats::Stats},
+    types::{Resource, Stats},
 };
 
 /// A client that spreads locks over several groups of nodes for higher throughput.

@@ -12,7 +12,7 @@ use crate::{
     config::{Builder, Config, NodeConfig},
     driver::inspect::{KeyStatus, inspect, search::search},
     error::{ConfigError, NodeError, RESOURCE_LEN_MAX},
-    types::key_state::KeyState,
+    types::KeyState,
 };
 
 impl Builder {

@@ -4,7 +4,7 @@ use std::{cmp::Reverse, time::Duration};
 
 use crate::{
     error::NodeError,
-    types::key_state::{Holder, KeyState},
+    types::{Holder, KeyState},
 };
 
 /// The state of a resource on one node. Returned by [`Builder::status`](crate::Builder::status).

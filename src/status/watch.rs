@@ -13,7 +13,7 @@ use crate::{
     config::Builder,
     driver::inspect::follow::{Observation, ObservationChannel, follow},
     error::ConfigError,
-    types::key_state::KeyState,
+    types::KeyState,
 };
 
 /// A subscription to the state of a resource on all nodes. Returned by [`Builder::watch`].

@@ -15,7 +15,7 @@ use crate::{
     callbacks::ignore_panic,
     config::Naming,
     error::{AcquireError, Attempt, LostReason},
-    types::{stats::NodeStats, time::Time},
+    types::{NodeStats, Time},
 };
 
 /// The metrics state of one lock, from its request until it ends.

@@ -25,7 +25,7 @@ use self::noop as traces;
 use crate::{
     config::Naming,
     error::{AcquireError, Attempt, LostReason},
-    types::time::Time,
+    types::Time,
 };
 
 /// The span of a connect, extend or release operation. Does nothing without `tracing`.

@@ -4,7 +4,7 @@
 use std::{mem, time::Duration};
 
 use super::{metrics, traces};
-use crate::types::stats::NodeStats;
+use crate::types::NodeStats;
 
 /// The telemetry state of a locker's nodes, in the configured order.
 #[derive(Debug, Default)]

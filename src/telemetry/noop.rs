@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::{
     config::Naming,
     error::{AcquireError, Attempt, LostReason},
-    types::stats::NodeStats,
+    types::NodeStats,
 };
 
 #[derive(Debug)]

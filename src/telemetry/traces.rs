@@ -16,7 +16,7 @@ use crate::{
     callbacks::call_deferred,
     config::Naming,
     error::{AcquireError, Attempt, LostReason},
-    types::stats::NodeStats,
+    types::NodeStats,
 };
 
 /// Creates an acquire span as a child of `parent`, or of the current span if none is given.

@@ -23,7 +23,7 @@ use crate::{
         clock,
         in_process::{self, InputHandler, ReplyBuffer},
     },
-    types::{time::Time, token::Token},
+    types::{Time, Token},
 };
 
 /// A set of simulated nodes that run inside the test process.

@@ -14,3 +14,15 @@ pub(crate) mod stats;
 pub mod time;
 pub mod token;
 pub mod ttl;
+
+pub(crate) use self::{
+    drift::Drift,
+    fencing::{Fencing, FencingToken},
+    key_state::{Holder, KeyState},
+    node_report::{Clock, Encryption, NodeReport, Reached},
+    resource::Resource,
+    stats::{NodeStats, Stats},
+    time::Time,
+    token::Token,
+    ttl::{Ttl, max_lifetime, valid_until},
+};

@@ -21,10 +21,7 @@ use super::{
 };
 use crate::{
     error::{ConfigError, InvalidRequest, NODES_MAX, truncated},
-    types::{
-        drift::Drift,
-        ttl::{Ttl, exceeds_drift, max_lifetime},
-    },
+    types::{Drift, Ttl, max_lifetime, ttl::exceeds_drift},
 };
 
 /// A validated configuration. The setters of [`Builder`] document the fields.

@@ -30,7 +30,7 @@ use crate::{
             resp::decode::Reply,
         },
     },
-    types::{node_report::Encryption, time::Time},
+    types::{Encryption, Time},
 };
 
 /// Returns the handshake settings for read-only access to `node`, with its current credentials.

@@ -28,7 +28,7 @@ use crate::{
         cluster::endpoint::Redirection, handshake::HandshakeConfig, key_query, notification,
         resp::encode::command, server_error::ServerError,
     },
-    types::key_state::KeyState,
+    types::KeyState,
 };
 
 /// The result of reading the watched key once on one node.

@@ -29,7 +29,7 @@ use crate::{
             server_error::ServerError,
         },
     },
-    types::key_state::KeyState,
+    types::KeyState,
 };
 
 /// One server that stores keys of a node.

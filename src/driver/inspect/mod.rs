@@ -25,7 +25,7 @@ use crate::{
     config::{Config, NodeConfig},
     error::NodeError,
     redlock::wire::{handshake::HandshakeConfig, key_query, server_error::ServerError},
-    types::key_state::KeyState,
+    types::KeyState,
 };
 
 /// The state of one key on one node.

@@ -24,7 +24,7 @@ use crate::{
     },
     error::NodeError,
     redlock::{
-        rules::restart::{Restarts, STALE_MASTER_WINDOW},
+        rules::{Restarts, STALE_MASTER_WINDOW},
         wire::{
             acl::Permission,
             handshake::{Handshake, HandshakeConfig, Identity},
@@ -32,7 +32,7 @@ use crate::{
             server_error::ServerError,
         },
     },
-    types::node_report::{Clock, NodeReport, Reached},
+    types::{Clock, NodeReport, Reached},
 };
 
 /// Examines all nodes concurrently, allowing the node's connect timeout for each connection.

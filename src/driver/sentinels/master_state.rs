@@ -16,7 +16,7 @@ use std::{
 use mio::Waker;
 
 use super::census::Census;
-use crate::{config::Address, driver::clock, error::NodeError, types::time::Time};
+use crate::{config::Address, driver::clock, error::NodeError, types::Time};
 
 /// A handle for reading the master that the sentinels report. The monitor thread exits when the
 /// last clone is dropped.

@@ -24,11 +24,11 @@ use crate::{
     config::{Address, NodeConfig},
     error::{NodeError, ProtocolError},
     redlock::{
-        rules::{master::MasterReports, restart::STALE_MASTER_WINDOW},
-        util::nodes::NodeId,
+        rules::{MasterReports, STALE_MASTER_WINDOW},
+        util::NodeId,
         wire::failover::sentinel::{Details, HostPort, Sentinel, SentinelMessage},
     },
-    types::time::Time,
+    types::Time,
 };
 
 /// Starts the monitor thread for `node`, or returns `None` if the node has no sentinels. Each

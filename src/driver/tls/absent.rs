@@ -10,7 +10,7 @@ use crate::{
     config::{Address, Tls},
     driver::socket::Socket,
     error::{ConfigError, NodeError},
-    types::node_report::Encryption,
+    types::Encryption,
 };
 
 #[derive(Clone, Debug)]

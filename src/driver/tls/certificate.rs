@@ -8,7 +8,7 @@ use std::{
 
 use rustls::{ClientConnection, StreamOwned};
 
-use crate::types::node_report::Encryption;
+use crate::types::Encryption;
 
 /// Describes the TLS version and server certificate of a connection whose handshake has finished.
 pub(crate) fn encryption<S>(stream: &StreamOwned<ClientConnection, S>) -> Option<Encryption>

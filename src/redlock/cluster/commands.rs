@@ -10,7 +10,7 @@ use super::{
     ids::{CommandNumber, ServerId},
     parse::{Effect, ParsedCommand, Target},
 };
-use crate::{redlock::wire::cluster::CLAIM, types::time::Time};
+use crate::{redlock::wire::cluster::CLAIM, types::Time};
 
 /// The routing state of one command from the session.
 #[derive(Debug)]

@@ -17,7 +17,7 @@ use crate::{
             handshake::{Handshake, HandshakeConfig},
         },
     },
-    types::time::Time,
+    types::Time,
 };
 
 // Discovery and connections.

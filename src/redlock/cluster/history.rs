@@ -8,7 +8,7 @@ use crate::{
         cluster::{probe::Findings, slot_record::SlotRecord},
         failover::marker::Marker,
     },
-    types::time::Time,
+    types::Time,
 };
 
 /// A time in milliseconds on the client's clock. Negative if it precedes the clock's origin.

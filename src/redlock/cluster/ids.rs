@@ -1,6 +1,6 @@
 //! Identifiers for the servers and commands of a cluster router.
 
-use crate::types::time::Time;
+use crate::types::Time;
 
 /// The index of a server among those that the router knows.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -13,7 +13,7 @@ use super::{
 use crate::{
     error::NodeError,
     redlock::{util::hash_slot::SLOTS, wire::cluster::map::Shard},
-    types::time::Time,
+    types::Time,
 };
 
 // Requesting the slot map.

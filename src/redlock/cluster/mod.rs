@@ -43,13 +43,13 @@ use crate::{
     error::{NodeError, ProtocolError},
     redlock::{
         connection::{Input, State},
-        rules::quarantine::QuarantinePolicy,
+        rules::QuarantinePolicy,
         wire::{
             cluster::{map::parse_shards, probe::Step},
             handshake::{HandshakeConfig, NodeCapabilities, Progress},
         },
     },
-    types::time::Time,
+    types::Time,
 };
 
 /// The configuration of a cluster router.

@@ -10,7 +10,7 @@ use crate::{
         util::hash_slot::{slot_of, without},
         wire::cluster::probe::{self, Findings, Keys, MIGRATING_SLOTS_MAX},
     },
-    types::time::Time,
+    types::Time,
 };
 
 /// The state of probing on one connection.

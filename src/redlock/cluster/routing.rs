@@ -26,7 +26,7 @@ use crate::{
             server_error::strip_script_wrapper,
         },
     },
-    types::time::Time,
+    types::Time,
 };
 
 /// A server's response to one of the session's commands.

@@ -24,7 +24,7 @@ use crate::{
             resp::encode::command,
         },
     },
-    types::time::Time,
+    types::Time,
 };
 
 /// One server of a cluster, with its connection, slots and health.

@@ -8,7 +8,7 @@ use super::{
     Cluster, commands::Status, ids::CommandNumber, parse::Effect, routing::unavailable,
     trust::Verdict,
 };
-use crate::{error::NodeError, redlock::connection::session::IDLE_MIN, types::time::Time};
+use crate::{error::NodeError, redlock::connection::session::IDLE_MIN, types::Time};
 
 impl Cluster {
     /// Schedules a reconnect for halfway to `deadline`, in case an idle server stays silent.

@@ -6,7 +6,7 @@
 //! survey, because the maps of other servers lag behind.
 
 use super::{Cluster, history::Moment, ids::ServerId, server::Survey, trust::PROBE_VALIDITY};
-use crate::types::time::Time;
+use crate::types::Time;
 
 impl Cluster {
     /// Requests a survey if a master's stored slot record disagrees with the slot map.

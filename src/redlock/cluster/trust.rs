@@ -24,11 +24,8 @@ use super::{
 use crate::{
     config::RestartGuard,
     error::NodeError,
-    redlock::rules::{
-        quarantine::QuarantinePolicy,
-        restart::{Restarts, STALE_MASTER_WINDOW},
-    },
-    types::time::Time,
+    redlock::rules::{QuarantinePolicy, Restarts, STALE_MASTER_WINDOW},
+    types::Time,
 };
 
 /// The decision on whether a reply counts as a vote.

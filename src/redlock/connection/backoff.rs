@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{error::NodeError, types::time::Time};
+use crate::{error::NodeError, types::Time};
 
 /// Exponential backoff between connection attempts.
 #[derive(Debug)]

@@ -24,7 +24,7 @@ use crate::{
         handshake::{Handshake, NodeCapabilities, Progress},
         resp::decode::{Decoder, Limits, Reply, ReplyKind},
     },
-    types::time::Time,
+    types::Time,
 };
 
 /// The protocol state of a connection to one server. It is reused across reconnects.

@@ -7,13 +7,10 @@ use crate::{
         kind::{LockKind, Verb},
         quorum::Verdict,
         request::Spec,
-        util::{
-            ids::{LeaseId, RequestId},
-            nodes::NodeSet,
-        },
+        util::{LeaseId, NodeSet, RequestId},
         wait::Step,
     },
-    types::time::Time,
+    types::Time,
 };
 
 impl Engine {

@@ -10,12 +10,9 @@ use super::{Engine, SendWindow};
 use crate::{
     redlock::{
         lease::{DeferredSend, Phase},
-        util::{
-            ids::{LeaseId, RequestId},
-            timers::Timers,
-        },
+        util::{LeaseId, RequestId, Timers},
     },
-    types::time::Time,
+    types::Time,
 };
 
 /// The work that waits for room in the nodes' send windows.

@@ -9,11 +9,11 @@ use crate::{
     redlock::{
         connection::session::{Output, Purpose},
         quorum::{Tally, Verdict},
-        rules::quarantine::QuarantinePolicy,
-        util::nodes::{NodeId, NodeSet},
+        rules::QuarantinePolicy,
+        util::{NodeId, NodeSet},
         wire::handshake::{Identity, NodeCapabilities},
     },
-    types::time::Time,
+    types::Time,
 };
 
 impl Engine {

@@ -9,12 +9,7 @@ use crate::{
         connection::session::{Command, Delivery, Session},
         kind::{LockKind, Verb, script::Script},
         lease::{COUNTER_SUFFIX, Lease},
-        util::{
-            hash_slot::sibling_key,
-            ids::LeaseId,
-            names,
-            nodes::{NodeId, NodeSet},
-        },
+        util::{LeaseId, NodeId, NodeSet, hash_slot::sibling_key, names},
         wire::{
             acl::Permission,
             ballot::Ballot,
@@ -22,7 +17,7 @@ use crate::{
             server_error::ServerError,
         },
     },
-    types::time::Time,
+    types::Time,
 };
 
 // Sending.

@@ -4,9 +4,9 @@ use crate::{
     error::{AcquireError, Attempt, ExtendError, LostReason, ReleaseError},
     redlock::{
         kind::{LockKind, slots},
-        util::ids::{LeaseId, RequestId},
+        util::{LeaseId, RequestId},
     },
-    types::{fencing::FencingToken, time::Time, token::Token},
+    types::{FencingToken, Time, Token},
 };
 
 /// The outcome of a request, or a change to a held lock.

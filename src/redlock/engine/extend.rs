@@ -9,9 +9,9 @@ use crate::{
         kind::{Verb, rwlock},
         lease::{Extension, Lease, Phase},
         quorum::Verdict,
-        util::{ids::LeaseId, nodes::NodeSet},
+        util::{LeaseId, NodeSet},
     },
-    types::{time::Time, ttl::Ttl},
+    types::{Time, Ttl},
 };
 
 impl Engine {

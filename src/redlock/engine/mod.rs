@@ -40,17 +40,11 @@ use crate::{
         lease::Lease,
         quorum::Quorum,
         request::Request,
-        util::{
-            ids::{LeaseId, LeaseTag, RequestTag},
-            nodes::{NodeId, NodeSet},
-            random::TokenSource,
-            slab::Slab,
-            timers::Timers,
-        },
+        util::{LeaseId, LeaseTag, NodeId, NodeSet, RequestTag, Slab, Timers, TokenSource},
         wait::{Waiters, Waiting},
         wire::handshake::HandshakeConfig,
     },
-    types::{stats::Stats, time::Time},
+    types::{Stats, Time},
 };
 
 /// The protocol state of one locker: all of its requests, leases and node sessions.

@@ -6,15 +6,12 @@ use crate::{
     error::NodeError,
     redlock::{
         kind::Verb,
-        rules::{
-            quarantine::{ExtendedTtls, QuarantinePolicy},
-            restart::Restarts,
-        },
+        rules::{ExtendedTtls, QuarantinePolicy, Restarts},
         settings::Settings,
-        util::nodes::NodeId,
+        util::NodeId,
         wire::handshake::Identity,
     },
-    types::{time::Time, ttl::Ttl},
+    types::{Time, Ttl},
 };
 
 /// The restart history of every node, and the lock lifetimes that a quarantine must outlast.

@@ -6,12 +6,9 @@ use crate::{
         kind::Verb,
         lease::{Lease, Ownership, Phase},
         quorum::Verdict,
-        util::{
-            ids::{LeaseId, RequestId},
-            nodes::NodeSet,
-        },
+        util::{LeaseId, NodeSet, RequestId},
     },
-    types::time::Time,
+    types::Time,
 };
 
 impl Engine {

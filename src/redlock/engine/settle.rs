@@ -5,9 +5,9 @@ use crate::{
     error::LostReason,
     redlock::{
         lease::{Lease, Phase},
-        util::ids::LeaseId,
+        util::LeaseId,
     },
-    types::time::Time,
+    types::Time,
 };
 
 impl Engine {

@@ -35,9 +35,9 @@ use super::{Profile, Script, rwlock};
 use crate::{
     redlock::{
         quorum::Quorum,
-        util::nodes::{NodeId, NodeSet},
+        util::{NodeId, NodeSet},
     },
-    types::{time::Time, token::Token},
+    types::{Time, Token},
 };
 
 pub(super) const PROFILE: Profile = Profile {

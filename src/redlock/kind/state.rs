@@ -11,9 +11,9 @@ use super::{
 use crate::{
     redlock::{
         quorum::Quorum,
-        util::nodes::{NodeId, NodeSet},
+        util::{NodeId, NodeSet},
     },
-    types::{time::Time, token::Token},
+    types::{Time, Token},
 };
 
 /// The kind of one lease, with its script arguments and admission state.

@@ -9,20 +9,11 @@ use crate::{
         kind::Verb,
         quorum::{Quorum, Verdict},
         request::Request,
-        rules::{
-            fence::{Fence, TokenBlock},
-            keep_alive::Supervision,
-        },
+        rules::{Fence, Supervision, TokenBlock},
         settings::Settings,
-        util::{
-            ids::RequestId,
-            nodes::{NodeId, NodeSet},
-        },
+        util::{NodeId, NodeSet, RequestId},
     },
-    types::{
-        fencing::{Fencing, FencingToken},
-        time::Time,
-    },
+    types::{Fencing, FencingToken, Time},
 };
 
 /// The suffix that turns a lock's key into the key of its fencing counter.

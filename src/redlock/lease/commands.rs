@@ -10,13 +10,10 @@ use crate::{
         kind::{Verb, script::Script, semaphore::Listing},
         quorum::Quorum,
         settings::Settings,
-        util::{
-            ids::LeaseId,
-            nodes::{NodeId, NodeSet},
-        },
+        util::{LeaseId, NodeId, NodeSet},
         wire::command::CommandArgs,
     },
-    types::{drift::Drift, time::Time, ttl::valid_until},
+    types::{Drift, Time, valid_until},
 };
 
 impl Lease {

@@ -8,15 +8,11 @@ use crate::{
     redlock::{
         kind::Verb,
         quorum::{Quorum, Verdict},
-        rules::keep_alive::{KeepAliveParams, Schedule},
+        rules::{KeepAliveParams, Schedule},
         settings::Settings,
-        util::nodes::{NodeId, NodeSet},
+        util::{NodeId, NodeSet},
     },
-    types::{
-        drift::Drift,
-        time::Time,
-        ttl::{Ttl, valid_until},
-    },
+    types::{Drift, Time, Ttl, valid_until},
 };
 
 /// The planned extensions of a lease, and the state of the current one.

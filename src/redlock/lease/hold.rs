@@ -9,16 +9,11 @@ use crate::{
         kind::LockKind,
         quorum::Verdict,
         request::Spec,
-        rules::{handoff_streak::HandoffStreak, keep_alive::Supervision},
+        rules::{HandoffStreak, Supervision},
         settings::Settings,
-        util::nodes::{NodeId, NodeSet},
+        util::{NodeId, NodeSet},
     },
-    types::{
-        drift::Drift,
-        time::Time,
-        token::Token,
-        ttl::{Ttl, max_lifetime},
-    },
+    types::{Drift, Time, Token, Ttl, max_lifetime},
 };
 
 /// The data that a guard keeps so that it can release its lock after the engine has freed the lease.

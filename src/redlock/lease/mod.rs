@@ -33,15 +33,11 @@ use crate::{
         kind::{Conflicts, KindState, LockKind},
         quorum::{Quorum, Verdict},
         request::Request,
-        rules::handoff_streak::HandoffStreak,
+        rules::HandoffStreak,
         settings::Settings,
-        util::ids::RequestId,
+        util::RequestId,
     },
-    types::{
-        time::Time,
-        token::Token,
-        ttl::{Ttl, valid_until},
-    },
+    types::{Time, Token, Ttl, valid_until},
 };
 
 /// The engine's record of one token: an attempt in progress, a held lock or a pending release.

@@ -23,7 +23,7 @@ use crate::{
     error::{NodeError, Vote},
     redlock::{
         kind::Verb,
-        util::nodes::{NodeId, NodeSet},
+        util::{NodeId, NodeSet},
     },
 };
 

@@ -9,10 +9,10 @@ use super::{Lease, Membership, Phase, nodes::NodeState};
 use crate::{
     redlock::{
         quorum::Quorum,
-        rules::keep_alive::RepairTimer,
-        util::nodes::{NodeId, NodeSet},
+        rules::RepairTimer,
+        util::{NodeId, NodeSet},
     },
-    types::time::Time,
+    types::Time,
 };
 
 /// The repair state of a lease.

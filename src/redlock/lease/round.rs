@@ -8,9 +8,9 @@ use crate::{
     error::{self, NodeError, Vote},
     redlock::{
         quorum::{Quorum, Tally, Verdict},
-        util::nodes::{NodeId, NodeSet},
+        util::{NodeId, NodeSet},
     },
-    types::time::Time,
+    types::Time,
 };
 
 /// The votes on one command, with its deadline. Only the first vote of each node counts.

@@ -3,7 +3,7 @@
 //! Such a command can arrive after a later extension and reset the key to its own TTL. A node with
 //! a stray extension therefore keeps the lock only for the shorter of the two TTLs.
 
-use crate::{redlock::util::nodes::NodeId, types::ttl::Ttl};
+use crate::{redlock::util::NodeId, types::Ttl};
 
 /// The stray extensions of one lease.
 #[derive(Debug, Default)]

@@ -27,9 +27,9 @@ use smallvec::SmallVec;
 use crate::{
     redlock::{
         quorum::Quorum,
-        util::nodes::{NodeId, NodeSet},
+        util::{NodeId, NodeSet},
     },
-    types::fencing::{Fencing, FencingToken},
+    types::{Fencing, FencingToken},
 };
 
 /// The state from which one attempt derives its fencing token.

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crate::types::{time::Time, ttl::Ttl};
+use crate::types::{Time, Ttl};
 
 /// The recent history of a lock that passes from holder to holder within this process.
 #[derive(Clone, Copy, Debug, Default)]
@@ -70,7 +70,7 @@ const EXTENDED_STREAK_MAX: Duration = Duration::from_millis(50);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::drift::Drift;
+    use crate::types::Drift;
 
     /// Returns the number of consecutive holders in a streak if each keeps the lock for `each`.
     fn holders(streak: HandoffStreak, each: Duration) -> usize {

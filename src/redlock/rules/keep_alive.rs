@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::types::{drift::Drift, time::Time, ttl::Ttl};
+use crate::types::{Drift, Time, Ttl};
 
 /// The party that monitors a held lock.
 #[derive(Clone, Copy, Debug, Default)]
@@ -163,7 +163,7 @@ const RETRY_DELAY_MIN: Duration = Duration::from_millis(2);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::drift::Drift;
+    use crate::types::Drift;
 
     fn secs(secs: u64) -> Duration {
         Duration::from_secs(secs)

@@ -15,7 +15,7 @@
 
 use std::time::Duration;
 
-use crate::types::time::Time;
+use crate::types::Time;
 
 /// The latest report from each sentinel about the master's address. An entry is `None` until that
 /// sentinel has replied.

@@ -6,3 +6,12 @@ pub mod keep_alive;
 pub mod master;
 pub mod quarantine;
 pub mod restart;
+
+pub(crate) use self::{
+    fence::{Fence, TokenBlock},
+    handoff_streak::HandoffStreak,
+    keep_alive::{KeepAliveParams, RepairTimer, Schedule, Supervision},
+    master::MasterReports,
+    quarantine::{ExtendedTtls, QuarantinePolicy},
+    restart::{Restarts, STALE_MASTER_WINDOW},
+};

@@ -5,11 +5,7 @@ use std::time::Duration;
 use super::restart::{Restarts, STALE_MASTER_WINDOW};
 use crate::{
     error::NodeError,
-    types::{
-        drift::Drift,
-        time::Time,
-        ttl::{Ttl, max_lifetime},
-    },
+    types::{Drift, Time, Ttl, max_lifetime},
 };
 
 /// The parameters that bound how long a client can rely on a lock that a node has lost.

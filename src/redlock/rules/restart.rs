@@ -23,7 +23,7 @@ use std::time::Duration;
 use crate::{
     config::RestartGuard,
     redlock::wire::{failover::marker::Marker, handshake::Identity},
-    types::time::Time,
+    types::Time,
 };
 
 /// The restarts and failovers observed on one node, and the age of its current server.

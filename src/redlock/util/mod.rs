@@ -10,3 +10,12 @@ pub mod random;
 pub mod sha1;
 pub mod slab;
 pub mod timers;
+
+pub(crate) use self::{
+    by_slot::BySlot,
+    ids::{LeaseId, LeaseTag, RequestId, RequestTag},
+    nodes::{NodeId, NodeSet},
+    random::TokenSource,
+    slab::Slab,
+    timers::Timers,
+};

@@ -7,7 +7,7 @@ use rand_chacha::{
     rand_core::{Rng, SeedableRng},
 };
 
-use crate::types::token::Token;
+use crate::types::Token;
 
 /// A ChaCha20 generator for lock tokens and random delays.
 pub struct TokenSource {

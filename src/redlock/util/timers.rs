@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use super::by_slot::BySlot;
-use crate::types::time::Time;
+use crate::types::Time;
 
 /// A min-heap of deadlines, keyed by slab slot.
 #[derive(Debug, Default)]

@@ -7,9 +7,9 @@ use smallvec::SmallVec;
 use crate::{
     redlock::{
         quorum::Quorum,
-        util::nodes::{NodeId, NodeSet},
+        util::{NodeId, NodeSet},
     },
-    types::time::Time,
+    types::Time,
 };
 
 /// What one waiter knows about its key on each node.

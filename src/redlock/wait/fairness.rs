@@ -13,13 +13,10 @@ use crate::{
     redlock::{
         kind::LockKind,
         lease::Phase,
-        rules::handoff_streak::HandoffStreak,
-        util::{
-            ids::{LeaseId, RequestId},
-            nodes::NodeSet,
-        },
+        rules::HandoffStreak,
+        util::{LeaseId, NodeSet, RequestId},
     },
-    types::time::Time,
+    types::Time,
 };
 
 /// The local waiter that is next in the queue for a lock that has just ended.

@@ -27,21 +27,19 @@ use super::{
     kind::LockKind,
     lease::Lease,
     request::{RESERVATION_RETRY_MAX, Request},
-    rules::{handoff_streak::HandoffStreak, keep_alive::Supervision},
     settings::Settings,
-    util::{
-        by_slot::BySlot,
-        ids::{LeaseId, LeaseTag, RequestId, RequestTag},
-        nodes::{NodeId, NodeSet},
-        random::TokenSource,
-        slab::Slab,
-        timers::Timers,
-    },
 };
 use crate::{
     error::{Attempt, NodeError, Vote},
-    redlock::quorum::Quorum,
-    types::{stats::Stats, time::Time},
+    redlock::{
+        quorum::Quorum,
+        rules::{HandoffStreak, Supervision},
+        util::{
+            BySlot, LeaseId, LeaseTag, NodeId, NodeSet, RequestId, RequestTag, Slab, Timers,
+            TokenSource,
+        },
+    },
+    types::{Stats, Time},
 };
 
 /// The state of all waiting requests of one engine.

@@ -11,14 +11,11 @@ use crate::{
         connection::session::{Command, Output, TtlQuery},
         kind::{LockKind, Verb},
         lease::Lease,
-        rules::handoff_streak::HandoffStreak,
-        util::{
-            ids::RequestId,
-            nodes::{NodeId, NodeSet},
-        },
+        rules::HandoffStreak,
+        util::{NodeId, NodeSet, RequestId},
         wire::notification::RemainingTtl,
     },
-    types::time::Time,
+    types::Time,
 };
 
 /// The heads of one or more queues.

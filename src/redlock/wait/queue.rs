@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::redlock::{
     kind::LockKind,
-    util::{by_slot::BySlot, ids::RequestId},
+    util::{BySlot, RequestId},
 };
 
 /// All wait queues, by key. Each is a doubly linked list, so leaving one never requires a search.
@@ -132,10 +132,7 @@ const BUFFERS_MAX: usize = 256;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::redlock::util::{
-        ids::{COMPARISONS, RequestTag},
-        slab::Slab,
-    };
+    use crate::redlock::util::{RequestTag, Slab, ids::COMPARISONS};
 
     /// Many requests can share a deadline and then leave from any position.
     #[test]

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use crate::{redlock::rules::handoff_streak::HandoffStreak, types::time::Time};
+use crate::{redlock::rules::HandoffStreak, types::Time};
 
 /// A fixed-size cache of recent releases, indexed by key hash.
 ///

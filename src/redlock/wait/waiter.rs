@@ -7,10 +7,10 @@ use crate::{
     redlock::{
         kind::{Conflicts, LockKind},
         request::Request,
-        rules::handoff_streak::HandoffStreak,
-        util::nodes::NodeId,
+        rules::HandoffStreak,
+        util::NodeId,
     },
-    types::time::Time,
+    types::Time,
 };
 
 /// What a request has learned from its refusals, and what it plans to do next.

@@ -13,7 +13,7 @@ use crate::{
         script::Script,
         semaphore::{Listing, Rival},
     },
-    types::fencing::FencingToken,
+    types::FencingToken,
 };
 
 /// A node's parsed reply to a lock command.

@@ -9,7 +9,7 @@ use super::resp::encode::{Decimal, command, command_from_parts};
 pub use crate::redlock::kind::{ScriptArgs, Verb};
 use crate::{
     redlock::kind::{LockKind, script::Script},
-    types::{token::Token, ttl::Ttl},
+    types::{Token, Ttl},
 };
 
 /// The keys and arguments of a lock command. Each verb uses only some of them.
@@ -167,7 +167,7 @@ const WORDS: usize = 5;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{redlock::util::names, types::drift::Drift};
+    use crate::{redlock::util::names, types::Drift};
 
     #[test]
     fn encodes_every_kind_and_verb() {

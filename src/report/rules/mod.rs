@@ -17,7 +17,7 @@ use crate::{
         acl::{FEATURES, Feature, LACKS, LOCKS, Permission, SCRIPTS, SLOT_MIGRATION, Scope},
         server_error::ServerError,
     },
-    types::node_report::{Clock, NodeReport, Reached},
+    types::{Clock, NodeReport, Reached},
 };
 
 /// Applies all rules and returns the findings, most severe first. Identical findings for several

@@ -1,7 +1,7 @@
 //! Tests of the rules. Most change one of three healthy nodes and check the findings.
 
 use super::*;
-use crate::{config::Builder, types::node_report::Encryption};
+use crate::{config::Builder, types::Encryption};
 
 /// Returns the report of a node that causes no findings.
 fn healthy(number: u8) -> NodeReport {

@@ -24,7 +24,7 @@ use super::{
 use crate::{
     callbacks,
     driver::{Poller, clock},
-    types::time::Time,
+    types::Time,
 };
 
 /// The state that all threads and tasks of one `Locker` share: its message queue and its core.
@@ -192,7 +192,7 @@ mod tests {
         driver::connect,
         service::{CallerKind, Completion, Handle, Promise},
         testing::Servers,
-        types::stats::Stats,
+        types::Stats,
     };
 
     const LONG: Duration = Duration::from_secs(60);

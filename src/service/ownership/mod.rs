@@ -19,7 +19,7 @@
 
 use std::{collections::VecDeque, mem, time::Duration};
 
-use crate::types::time::Time;
+use crate::types::Time;
 
 /// The message queue of an event loop, and the record of which thread or task must run that loop.
 ///

@@ -9,7 +9,7 @@ use super::{
     scripts::{Answer, COUNT_MAX, Count, Counter, Slot},
     server::{RUN, Server},
 };
-use crate::{redlock::kind::script::Script, types::time::Time};
+use crate::{redlock::kind::script::Script, types::Time};
 
 /// A call of a script for a shared, semaphore or multi-resource lock.
 #[derive(Clone, Debug, Eq, PartialEq)]

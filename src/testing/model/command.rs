@@ -5,7 +5,7 @@ use std::ops::Deref;
 use super::{call::Call, tracking::Track};
 use crate::{
     redlock::{kind::script::Script, wire::contention_marker::CONTENTION_SUFFIX},
-    types::token::Token,
+    types::Token,
 };
 
 /// A command, classified by its purpose. In script commands, `by_source` is `true` for `EVAL` and

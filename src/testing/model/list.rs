@@ -6,7 +6,7 @@
 
 use std::{fmt::Write, time::Duration};
 
-use crate::types::time::Time;
+use crate::types::Time;
 
 /// The unexpired entries of a list, with the calling client's entry kept separately.
 #[derive(Debug, Default)]

@@ -11,7 +11,7 @@ use super::{
     list::List,
     scripts::{Answer, Count, Counter, Slot},
 };
-use crate::types::time::Time;
+use crate::types::Time;
 
 /// The state of one model server.
 #[derive(Clone, Debug)]

@@ -10,7 +10,7 @@ use crate::{
     redlock::{
         connection::Pending,
         kind::{LockKind as Lock, Verb},
-        util::ids::{LeaseId, RequestId},
+        util::{LeaseId, RequestId},
         wire::{
             acl::{self, Permission},
             ballot::{Ballot, ballot},
@@ -22,7 +22,7 @@ use crate::{
             server_error::sanitize,
         },
     },
-    types::time::Time,
+    types::Time,
 };
 
 /// The identity of a lock command, used to apply its reply to the right lease.

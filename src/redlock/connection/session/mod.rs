@@ -29,7 +29,7 @@ use crate::{
             server_error::ServerError,
         },
     },
-    types::time::Time,
+    types::Time,
 };
 
 /// The protocol state of one node, which persists across reconnects.

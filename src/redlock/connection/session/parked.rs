@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, time::Duration};
 
 use super::expected::Command;
-use crate::{error::NodeError, redlock::kind::Verb, types::time::Time};
+use crate::{error::NodeError, redlock::kind::Verb, types::Time};
 
 /// The result of handing a command to a session.
 #[derive(Debug)]

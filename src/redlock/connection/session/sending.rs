@@ -15,13 +15,13 @@ use crate::{
     error::NodeError,
     redlock::{
         kind::{LockKind, Verb, script::Script},
-        util::ids::RequestId,
+        util::RequestId,
         wire::{
             acl::Permission, cluster::CLAIM, command::Invocation, contention_marker, notification,
             resp::encode,
         },
     },
-    types::time::Time,
+    types::Time,
 };
 
 impl Session {

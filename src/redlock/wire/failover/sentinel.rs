@@ -18,7 +18,7 @@ use crate::{
         },
         server_error::{ServerError, rejects_command},
     },
-    types::time::Time,
+    types::Time,
 };
 
 /// The protocol state of one connection to a sentinel. It produces and consumes bytes but does no

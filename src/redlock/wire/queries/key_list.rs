@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::types::key_state::{Holder, KeyState};
+use crate::types::{Holder, KeyState};
 
 /// First line of the holder list of a shared lock.
 const SHARED: &[u8] = b"shared:1\n";

@@ -14,7 +14,7 @@ use crate::{
         },
         server_error::{ServerError, sanitize},
     },
-    types::{key_state::KeyState, token::Token},
+    types::{KeyState, Token},
 };
 
 /// Appends `GET` and `PTTL` for `key`. Parse their replies with [`parse_value`] and [`parse_pttl`],

@@ -18,7 +18,7 @@ use crate::{
         },
         server_error::ServerError,
     },
-    types::token::Token,
+    types::Token,
 };
 
 /// The `SCAN` cursor that starts a scan. The server also returns it to end one.

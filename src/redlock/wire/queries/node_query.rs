@@ -5,16 +5,20 @@ use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 
-use crate::redlock::wire::{
-    acl::Permission,
-    resp::{
-        decode::{Reply, ReplyKind},
-        encode::command,
-    },
-    server_error::{ServerError, sanitize},
-};
 use crate::{
-    error::NodeError, redlock::util::hash_slot::sibling_key, types::node_report::NodeReport,
+    error::NodeError,
+    redlock::{
+        util::hash_slot::sibling_key,
+        wire::{
+            acl::Permission,
+            resp::{
+                decode::{Reply, ReplyKind},
+                encode::command,
+            },
+            server_error::{ServerError, sanitize},
+        },
+    },
+    types::NodeReport,
 };
 
 /// Appends `INFO` and `CONFIG GET appendfsync`. Pass their replies to [`record_info`] and
