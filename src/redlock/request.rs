@@ -173,6 +173,8 @@ impl Request {
     }
 
     /// Returns how long a refusal of the current attempt may reserve the lock: three retry delays.
+    ///
+    /// The attempt must have [begun](Self::begin_attempt).
     pub fn reservation_ttl(&self) -> Duration {
         let delay = |_| self.spec.retry.max_delay(self.attempts - 1).min(RESERVATION_RETRY_MAX) * 3;
         self.spec.deadline.map_or(Duration::ZERO, delay)

@@ -96,8 +96,11 @@ impl Engine {
         let (Some(lease), Some(request)) = (self.leases.get_mut(id), self.requests.get(by)) else {
             return false;
         };
-        let targets = lease.begin_confirmation(now, by, request.attempt_deadline(now));
-        targets.map(|targets| self.broadcast(now, id, Verb::Confirm, targets)).is_some()
+        let Some(targets) = lease.begin_confirmation(now, by, request.attempt_deadline(now)) else {
+            return false;
+        };
+        self.broadcast(now, id, Verb::Confirm, targets);
+        true
     }
 
     /// Acts on the verdict on a claim or confirmation: confirms it, grants the lock, or releases it.
@@ -131,10 +134,13 @@ impl Engine {
             Verdict::NoQuorum | Verdict::Open => self.stats.no_quorum += 1,
         }
         lease.name_conflicts(&mut attempt, &self.settings);
-        request.end_attempt(attempt.elapsed);
         let contended = lease.contended_nodes();
-        if !self.waiting().attempt_failed(now, by, id) {
-            self.leases.get_mut(id).into_iter().for_each(|lease| lease.cancel_reservation());
+        let keeps_reservation = self.waiting().attempt_failed(now, by, id);
+        if let (Some(lease), Some(request)) = (self.leases.get_mut(id), self.requests.get_mut(by)) {
+            if !keeps_reservation {
+                lease.cancel_reservation();
+            }
+            request.end_attempt(attempt.elapsed);
         }
         self.begin_release(now, id, false);
         self.retry_or_fail(now, by, verdict, attempt, contended);
@@ -206,7 +212,8 @@ impl Engine {
     fn end_request(&mut self, now: Time, id: RequestId, granted: Option<LeaseId>) {
         self.waiting().request_ended(now, id, granted);
         self.request_timers.reset(id.slot());
-        self.requests.get_mut(id).and_then(|request| request.replace_failure(None));
+        // The slab keeps a freed request for reuse, so drop its boxed votes now.
+        drop(self.requests.get_mut(id).and_then(|request| request.replace_failure(None)));
         self.requests.free(id);
     }
 }

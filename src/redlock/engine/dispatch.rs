@@ -26,11 +26,16 @@ impl Engine {
     ///
     /// This can cast votes, so the caller must [`settle`](Self::settle) the lease afterwards.
     pub(super) fn broadcast(&mut self, now: Time, id: LeaseId, verb: Verb, targets: NodeSet) {
-        let Some(lease) = self.leases.get_mut(id) else {
+        if let Some(lease) = self.leases.get(id) {
+            self.send(now, lease.command(id, verb), targets);
+        }
+    }
+
+    fn send(&mut self, now: Time, command: Command, targets: NodeSet) {
+        let Some(lease) = self.leases.get_mut(command.lease) else {
             return;
         };
-        let (command, overdue) =
-            (lease.command(id, verb), lease.overdue(now, self.settings.connect_timeout));
+        let (verb, overdue) = (command.verb, lease.overdue(now, self.settings.connect_timeout));
         // The run ID and the name of the counter can differ between nodes.
         let is_per_node =
             verb.includes_run_id() || verb == Verb::Repair && !lease.counter_key().is_empty();
@@ -79,30 +84,21 @@ impl Engine {
             self.record_vote(now, node, command, Vote::NotSent(error));
             return false;
         }
-        let lease = self.leases.get_mut(command.lease);
-        let Some(lease) = lease.filter(|lease| lease.wants(now, node, command)) else {
-            return false;
-        };
-        let session = &mut self.sessions[node.index()];
-        let native = session.compare_delete_support().method_for(command.kind, command.verb);
-        let by = if lease.knows_value(now) { native } else { Invocation::Digest };
-        let args = lease.command_args(now, command, &self.settings, session.run());
-        encode_for(&mut self.scratch, session, command.verb, by, args);
-        let overdue = lease.overdue(now, self.settings.connect_timeout);
-        record_delivery(
-            lease,
-            node,
-            command,
-            session.deliver(now, &self.scratch, command, by, overdue),
-        );
-        self.settle(now, command.lease);
-        true
+        let lease = self.leases.get(command.lease);
+        let is_wanted = lease.is_some_and(|lease| lease.wants(now, node, command));
+        if is_wanted {
+            self.send(now, command, NodeSet::from_iter([node]));
+            self.settle(now, command.lease);
+        }
+        is_wanted
     }
 
     /// Resends a command with `EVAL` after `NOSCRIPT`, within the deadline of the original.
     fn send_source(&mut self, now: Time, node: NodeId, command: Command) {
         let mut lease = self.leases.get_mut(command.lease);
-        lease.iter_mut().for_each(|lease| lease.command_settled(node, command));
+        if let Some(lease) = &mut lease {
+            lease.command_settled(node, command);
+        }
         let Some(lease) = lease.filter(|lease| lease.wants(now, node, command)) else {
             self.stats.abandoned_replies += 1;
             return self.settle(now, command.lease);
@@ -162,10 +158,9 @@ impl Engine {
         let vote = match doubt.map_or(ballot, Ballot::Failed) {
             // A cluster router replaces a doubted grant with the error.
             Ballot::Failed(doubt) if self.outlasts(now, command, &doubt) => {
-                self.leases
-                    .get_mut(id)
-                    .into_iter()
-                    .for_each(|it| it.record_listed(now, node, round, drift));
+                if let Some(it) = self.leases.get_mut(id) {
+                    it.record_listed(now, node, round, drift);
+                }
                 Vote::Granted
             }
             // A cluster router has stopped waiting for a command that may still run.
@@ -195,11 +190,10 @@ impl Engine {
                 self.send_source(now, node, command);
                 return Ok(());
             }
-            Ballot::RefusedByScript { detail: what, .. } => {
-                self.leases
-                    .get_mut(id)
-                    .into_iter()
-                    .for_each(|lease| lease.record_conflict(node, what));
+            Ballot::RefusedByScript { detail, .. } => {
+                if let Some(lease) = self.leases.get_mut(id) {
+                    lease.record_conflict(node, detail);
+                }
                 Vote::Refused
             }
             Ballot::Refused => Vote::Refused,

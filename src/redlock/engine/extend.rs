@@ -50,9 +50,11 @@ impl Engine {
         if attempt.permanently_failed() > self.quorum.spare() && !validity.is_zero() {
             return Err(ExtendError::NoQuorum { attempt: Box::new(attempt), validity });
         }
-        let lease = self.leases.get_mut(id).and_then(|lease| lease.downgrade().then_some(lease));
-        if let Some(head) = lease.and_then(|lease| self.waiters.head(lease.key())) {
-            self.waiting().retry_now(now, head);
+        if let Some(lease) = self.leases.get_mut(id).filter(|lease| lease.kind().is_plain()) {
+            lease.downgrade();
+            if let Some(head) = self.waiters.head(lease.key()) {
+                self.waiting().retry_now(now, head);
+            }
         }
         Ok(())
     }
@@ -97,11 +99,14 @@ impl Engine {
             self.emit(Event::Shortened { lease: id, until });
         }
         self.broadcast(now, id, Verb::Extend, targets);
-        if !is_early {
-            match self.repair_targets(id) {
-                missing if !missing.is_empty() => self.broadcast(now, id, Verb::Repair, missing),
-                _ => self.leases.get_mut(id).into_iter().for_each(Lease::repairs_done),
-            }
+        if is_early {
+            return;
+        }
+        let missing = self.repair_targets(id);
+        if !missing.is_empty() {
+            self.broadcast(now, id, Verb::Repair, missing);
+        } else if let Some(lease) = self.leases.get_mut(id) {
+            lease.repairs_done();
         }
     }
 

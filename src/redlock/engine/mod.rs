@@ -180,9 +180,13 @@ impl Engine {
         // One timer can make another due, for example by starting an attempt at its deadline.
         loop {
             if let Some(slot) = self.lease_timers.pop_due(now) {
-                self.leases.id_at(slot).into_iter().for_each(|id| self.lease_timeout(now, id));
+                if let Some(id) = self.leases.id_at(slot) {
+                    self.lease_timeout(now, id);
+                }
             } else if let Some(slot) = self.request_timers.pop_due(now) {
-                self.requests.id_at(slot).into_iter().for_each(|id| self.request_timeout(now, id));
+                if let Some(id) = self.requests.id_at(slot) {
+                    self.request_timeout(now, id);
+                }
             } else if !self.drain_backlog(now) {
                 return;
             }

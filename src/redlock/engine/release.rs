@@ -69,7 +69,9 @@ impl Engine {
         }
         self.release(now, part, false);
         // The reduced lock's release will not wake the queue for the original set of resources.
-        waiter.into_iter().for_each(|waiter| self.waiting().retry_now(now, waiter));
+        if let Some(waiter) = waiter {
+            self.waiting().retry_now(now, waiter);
+        }
     }
 
     /// Stops extending a lock without releasing it, so that another process can adopt it.
@@ -130,7 +132,7 @@ impl Engine {
         let was_held = match lease.phase() {
             Phase::Detached | Phase::Releasing { .. } => return,
             Phase::Claiming { .. } | Phase::Confirming { .. } if lease.is_adopted() => {
-                // A failed adoption leaves the lock to its holder, with the TTL that it has set.
+                // A failed adoption leaves the lock to its holder, though its TTL may have changed.
                 lease.lose(now);
                 return self.wake_successor(now, id);
             }
@@ -152,7 +154,9 @@ impl Engine {
 
     /// Releases the lease of an attempt whose request will not retry, leaving no reservation.
     pub(super) fn abandon_attempt(&mut self, now: Time, id: LeaseId) {
-        self.leases.get_mut(id).into_iter().for_each(Lease::cancel_reservation);
+        if let Some(lease) = self.leases.get_mut(id) {
+            lease.cancel_reservation();
+        }
         self.begin_release(now, id, false);
         self.settle(now, id);
     }
@@ -231,7 +235,9 @@ impl Engine {
         if reported {
             self.emit(Event::Released { lease: previous, result: Ok(()) });
         }
-        unneeded.into_iter().for_each(|lease| self.abandon_attempt(now, lease));
+        if let Some(lease) = unneeded {
+            self.abandon_attempt(now, lease);
+        }
         self.grant(now, id, successor, attempt);
         self.spread(now, id);
         self.rearm(id);

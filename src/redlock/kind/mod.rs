@@ -1,8 +1,9 @@
-//! Lock kinds: everything in which one kind of lock differs from another.
+//! Lock kinds: how each one is stored, admitted and released.
 //!
 //! Each kind has a module with a `Profile`, which names its scripts and properties, and with any
 //! state or admission rule of its own. Leases and the engine read the profile through [`LockKind`]
-//! and keep per-lock data in a [`KindState`]. They never match on a particular kind.
+//! and keep per-lock data in a [`KindState`]. They never match on a particular kind. Only the
+//! retry heuristics in `wait/` and the ACL table in `wire/acl.rs` do.
 
 mod exclusive;
 mod multi;

@@ -18,8 +18,7 @@ use crate::{
 
 /// The kind of one lease, with its script arguments and admission state.
 ///
-/// For a kind without an admission rule, every granting node is admitted and the methods that feed
-/// the rule do nothing.
+/// For a kind without an admission rule, every granting node is admitted.
 #[derive(Debug, Default)]
 pub struct KindState {
     kind: LockKind,
@@ -27,7 +26,7 @@ pub struct KindState {
     requested_at: Time,
     reservation_ttl: Duration,
     conflicts: Conflicts,
-    permits: Admission,
+    admission: Admission,
 }
 
 /// The arguments that only some scripts take.
@@ -83,25 +82,24 @@ impl KindState {
         (self.kind, self.max_holders) = (kind, max_holders);
         (self.requested_at, self.reservation_ttl) = (since, reservation_ttl);
         self.conflicts.0.clear();
-        self.permits().into_iter().for_each(Admission::begin);
+        self.admission.begin();
     }
 
     pub fn kind(&self) -> LockKind {
         self.kind
     }
 
-    /// Turns a plain exclusive lock into a read lock. Returns `false` for any other kind.
-    pub fn downgrade(&mut self) -> bool {
-        self.kind.is_plain().then(|| self.kind = rwlock::READER).is_some()
+    /// Turns a plain exclusive lock into a read lock.
+    pub fn downgrade(&mut self) {
+        self.kind = rwlock::READER;
     }
 
     /// Returns the script arguments for a command that is sent at `now`.
     pub fn script_args(&self, now: Time, round: u32, fencing_block_len: u32) -> ScriptArgs {
-        let (most, wish) = (self.max_holders, self.reservation_ttl);
         ScriptArgs {
-            max_holders: most,
+            max_holders: self.max_holders,
             waited: now.since(self.requested_at),
-            reservation_ttl: wish,
+            reservation_ttl: self.reservation_ttl,
             round,
             fencing_block_len,
         }
@@ -123,12 +121,12 @@ impl KindState {
 
     /// Returns those of `nodes` whose grants the admission rule accepts.
     pub fn admitted(&self, nodes: NodeSet) -> NodeSet {
-        if self.kind.has_admission_rule() { nodes.within(self.permits.admitted()) } else { nodes }
+        if self.kind.has_admission_rule() { nodes.within(self.admission.admitted()) } else { nodes }
     }
 
-    /// Returns the admission state, if the kind has an admission rule.
-    pub fn permits(&mut self) -> Option<&mut Admission> {
-        self.kind.has_admission_rule().then_some(&mut self.permits)
+    /// Returns the admission state, which stays empty for a kind without an admission rule.
+    pub fn admission(&mut self) -> &mut Admission {
+        &mut self.admission
     }
 
     /// Raises the holder limit to fit `entry`, for an adopted lock whose limit may be unknown.
@@ -140,14 +138,14 @@ impl KindState {
 
     /// Passes the other holders that `node` listed in the current round to the admission rule.
     pub fn record_holders(&mut self, node: NodeId, entry: Listing, quorum: Quorum) {
-        self.permits.record_reply(node, entry, self.max_holders, quorum);
+        self.admission.record_reply(node, entry, self.max_holders, quorum);
     }
 
     /// Returns `true` if a client that was not admitted in `round` should start another round at
     /// once, because its rivals have waited less and are expected to withdraw.
     pub fn retries_admission(&self, now: Time, round: u32, token: &Token, adopts: bool) -> bool {
         let waited = now.since(self.requested_at).as_millis().try_into().unwrap_or(u64::MAX);
-        let yields = || !adopts && self.permits.yields(self.max_holders, waited, token);
+        let yields = || !adopts && self.admission.yields(self.max_holders, waited, token);
         self.kind.has_admission_rule() && round < semaphore::max_rounds(adopts) && !yields()
     }
 }

@@ -156,7 +156,7 @@ impl Lease {
         }
         self.phase = Phase::Confirming { request };
         self.fencing.fence.propose(self.claim.granted());
-        self.kind.permits().into_iter().for_each(|permits| permits.begin_round(self.valid_until));
+        self.kind.admission().begin_round(self.valid_until);
         Some(self.begin_round(now, deadline, self.fencing.fence.members()))
     }
 

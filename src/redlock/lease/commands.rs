@@ -161,7 +161,7 @@ impl Lease {
     /// Records that `node` lacks the lock, which also ends its admission.
     pub(super) fn deny(&mut self, node: NodeId) {
         self.nodes[node].deny();
-        self.kind.permits().into_iter().for_each(|permits| permits.forget(node));
+        self.kind.admission().forget(node);
     }
 
     /// Records the detail code with which `node` refused the lock.
@@ -176,9 +176,9 @@ impl Lease {
             _ if round == self.round => self.change.started(),
             _ => return,
         };
-        if let Some(permits) = self.kind.permits() {
+        if self.kind().has_admission_rule() {
             let until = valid_until(started, self.strays.assured_ttl(node, round), drift);
-            permits.record_entry(now, node, until);
+            self.kind.admission().record_entry(now, node, until);
         }
     }
 
@@ -199,7 +199,7 @@ impl Lease {
         self.strays.remove(node);
     }
 
-    /// Counts every node that has not replied as failed, if the current round's deadline is over.
+    /// Handles the deadline of the current round: counts every node that has not replied as failed.
     pub fn expire(&mut self, now: Time) {
         let reached = self.nodes.select(NodeState::is_reached);
         match self.phase {

@@ -128,7 +128,7 @@ impl Lease {
         let shortened_to = (until < self.valid_until).then_some(until);
         self.valid_until = shortened_to.unwrap_or(self.valid_until);
         (self.phase, self.ttl) = (Phase::Extending { until }, ttl);
-        self.kind.permits().into_iter().for_each(|permits| permits.begin_round(until));
+        self.kind.admission().begin_round(until);
         // If the last extension found no quorum for its whole TTL, keep-alive takes shorter steps.
         let fully_extended = self.nodes.update(|state| state.set_fully_extended(false));
         extensions.accepts_shorter = !is_requested && !quorum.is_met_by(fully_extended);

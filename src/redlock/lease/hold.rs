@@ -34,7 +34,7 @@ pub(super) struct Hold {
     since: Time,
     /// The end of the minimum hold time. An earlier release leaves the keys to expire then.
     keep_until: Time,
-    /// `true` if the engine has yet to report the loss of the lock.
+    /// `true` if the engine reports the loss of the lock.
     is_supervised: bool,
     streak: HandoffStreak,
     /// How long the nodes took to grant the lock.
@@ -125,9 +125,9 @@ impl Lease {
     }
 
     /// Turns a plain exclusive lock into a read lock, effective on the nodes with its next
-    /// extension. Returns `false` for any other kind.
-    pub fn downgrade(&mut self) -> bool {
-        self.kind.downgrade()
+    /// extension.
+    pub fn downgrade(&mut self) {
+        self.kind.downgrade();
     }
 
     /// Removes `key` and its fencing counter from a multi-resource lock.

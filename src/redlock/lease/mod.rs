@@ -10,7 +10,8 @@
 //!     └────────────┴───────────┴──▶ Releasing
 //! ```
 //!
-//! `Confirming` is skipped unless a fencing token or a permit needs a second round.
+//! `Confirming` is skipped unless a fencing token or a permit needs a second round. A failed
+//! adoption ends as `Lost`, because it must not release the lock. A `Lost` lease can be released.
 
 mod acquire;
 mod commands;
@@ -87,7 +88,8 @@ pub enum Phase {
     },
     /// The lock was left to another process. The lease remains until its commands are answered.
     Detached,
-    /// The lock must not be relied on. The lease is freed; a later release recovers a new one.
+    /// The lock must not be relied on, and the lease is about to be freed. A later release
+    /// [recovers](Lease::recover) a new lease, which starts in this phase.
     #[default]
     Lost,
     /// The keys are being deleted. `reported` is `true` while a caller waits for the outcome.

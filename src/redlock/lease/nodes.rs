@@ -1,15 +1,13 @@
 //! What a lease knows about each node, and the transitions that change it.
 //!
-//! ```text
-//!            acquire granted in time
-//!   Absent ────────────────────────────────────────────────────────▶ Voting
-//!      │                                                               ▲
-//!      │ late grant or repair          next round        it succeeds   │
-//!      └────────────────────▶ Late ──────────────▶ Joining ────────────┘
-//!                              ▲
-//!   any state ──▶ Denied ──────┘
-//!        refusal         repair
-//! ```
+//! | Transition | From | To |
+//! | --- | --- | --- |
+//! | acquire granted | `Absent` | `Voting`, or `Late` if the fencing token is already chosen |
+//! | fencing token chosen without this node | `Voting` | `Late` |
+//! | repair granted | `Absent`, `Denied` | `Late` |
+//! | next round begins | `Late` | `Joining` |
+//! | that extension succeeds | `Joining` | `Voting` |
+//! | refusal | any | `Denied` |
 //!
 //! A node that gets the lock late cannot vote at once, because another client may have held it
 //! there in the meantime. It votes after an extension by the other nodes, started after its grant,
@@ -236,7 +234,11 @@ impl NodeState {
 
     /// Returns `true`, once, if a release that the ACL rejected has to be sent again.
     pub(super) fn retry_release(&mut self) -> bool {
-        (self.release == Release::Forbidden).then(|| self.release = Release::Pending).is_some()
+        let is_forbidden = self.release == Release::Forbidden;
+        if is_forbidden {
+            self.release = Release::Pending;
+        }
+        is_forbidden
     }
 
     pub(super) fn release_settled(&mut self) {

@@ -81,8 +81,9 @@ impl Lease {
             self.repairs.timer.cancel();
         }
         let is_due = has_work && self.repairs.timer.fire(now, self.round_trip());
-        if is_valid && can_join || is_due && can_admit {
-            self.extensions.schedule_mut().into_iter().for_each(|schedule| schedule.advance(now));
+        let extends_early = is_valid && can_join || is_due && can_admit;
+        if let Some(schedule) = self.extensions.schedule_mut().filter(|_| extends_early) {
+            schedule.advance(now);
         }
         is_due
     }
@@ -98,7 +99,10 @@ impl Lease {
     /// Returns `true` in that case.
     pub fn node_connected(&mut self, node: NodeId) -> bool {
         let lacks_lock = self.extensions.schedule().is_some() && !self.nodes[node].holds();
-        lacks_lock.then(|| self.repairs.reset_backoff()).is_some()
+        if lacks_lock {
+            self.repairs.reset_backoff();
+        }
+        lacks_lock
     }
 
     /// Recomputes whether the lock needs an early extension, now or after a reply that is in

@@ -107,7 +107,9 @@ impl Availability {
         if self.view(node) == NodeView::Failing {
             return;
         }
-        until.into_iter().for_each(|until| self.learn_timing(now, until));
+        if let Some(until) = until {
+            self.learn_timing(now, until);
+        }
         // A server whose tracking table is full sends spurious notifications without end.
         let tracking = if is_tracked && self.refusals < REFUSALS_MAX {
             Tracking::Active

@@ -33,7 +33,8 @@ impl Waiting<'_> {
     /// Handles the release, loss or detachment of a local lock.
     ///
     /// If this returns a successor, the engine must release that request's attempt in progress,
-    /// which the nodes have refused by now, and then call [`resume`](Self::resume).
+    /// which the nodes will refuse because it precedes the release, and then call
+    /// [`resume`](Self::resume).
     pub(in crate::redlock) fn lock_ended(&mut self, now: Time, id: LeaseId) -> Option<Successor> {
         let lease = self.leases.get(id)?;
         let heads =

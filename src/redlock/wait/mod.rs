@@ -47,7 +47,8 @@ use crate::{
 pub(super) struct Waiters {
     queues: Queues,
     recent: RecentReleases,
-    /// The wait state of each request that has a deadline, indexed by the request's slot.
+    /// The wait state of each request, indexed by its slot. It is reset, and meaningful, only for a
+    /// request that has a deadline.
     by_request: BySlot<Waiter>,
 }
 

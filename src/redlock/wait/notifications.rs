@@ -92,7 +92,10 @@ impl Waiting<'_> {
             (LockKind::Shared, Verb::Extend, Vote::Granted) => {
                 let reader =
                     self.waiters.head(lease.key()).filter(|head| self.is(*head, LockKind::Shared));
-                return reader.into_iter().for_each(|head| self.holder_departed(now, head));
+                if let Some(head) = reader {
+                    self.holder_departed(now, head);
+                }
+                return;
             }
             // A multi-resource release that found one key missing has still deleted the others.
             (_, Verb::Release, Vote::Granted)
