@@ -3,7 +3,7 @@
 //! Each mutant is a table in a `.toml` file in this directory, with a name, a description (`wrong`)
 //! and `edits`, which are pairs of old and new text. Each old text must occur exactly once in the
 //! sources, in any file, so a mutant survives file moves. If an edit no longer applies, update it
-//! to break the same rule in the new code. Mutants in `company.toml` run against schedules with all
+//! to break the same rule in the new code. Mutants in `lock_kinds.toml` run against schedules with all
 //! lock kinds.
 //!
 //! `make mutants` builds and simulates each mutant. `docs/mutants.md` lists the results.
@@ -56,8 +56,8 @@ fn every_mutant_is_caught() {
     let sources = Sources::read();
     let workshop = Workshop::open();
     // The unmodified sources must pass, or a detection would prove nothing.
-    for company in [false, true] {
-        assert_eq!(workshop.hunt("none", &sources, company, 1000), Ok(Found::default()));
+    for all_kinds in [false, true] {
+        assert_eq!(workshop.hunt("none", &sources, all_kinds, 1000), Ok(Found::default()));
     }
 
     let (next, rows) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
@@ -66,7 +66,7 @@ fn every_mutant_is_caught() {
             let row = mutant
                 .applied_to(&sources)
                 .and_then(|patched| {
-                    workshop.hunt(&mutant.name, &patched, mutant.company, SCHEDULES_MAX)
+                    workshop.hunt(&mutant.name, &patched, mutant.all_kinds, SCHEDULES_MAX)
                 })
                 .and_then(|found| row(mutant, &found));
             println!("{}", row.as_ref().unwrap_or_else(|error| error));

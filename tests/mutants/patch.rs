@@ -16,7 +16,7 @@ pub struct Mutant {
     pub name: String,
     pub wrong: String,
     /// Whether the mutant needs schedules with shared, semaphore and multi-resource locks.
-    pub company: bool,
+    pub all_kinds: bool,
     /// Pairs of old and new text.
     edits: Vec<(String, String)>,
 }
@@ -57,21 +57,21 @@ impl Mutant {
         let mut all: Vec<_> = patches
             .flat_map(|path| {
                 let text = fs::read_to_string(Path::new(ROOT).join(path)).unwrap();
-                let company = path.ends_with("company.toml");
+                let all_kinds = path.ends_with("lock_kinds.toml");
                 let patches = text.parse::<Table>();
                 let patches = patches.unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-                patches.into_iter().map(move |(name, patch)| Self::read(name, &patch, company))
+                patches.into_iter().map(move |(name, patch)| Self::read(name, &patch, all_kinds))
             })
             .collect();
         all.sort_by(|a, b| a.name.cmp(&b.name));
         all
     }
 
-    fn read(name: String, patch: &Value, company: bool) -> Self {
+    fn read(name: String, patch: &Value, all_kinds: bool) -> Self {
         let text = |value: &Value| value.as_str().expect("a text").to_owned();
         let edits = patch["edits"].as_array().expect("edits").iter();
         let edits = edits.map(|edit| (text(&edit[0]), text(&edit[1]))).collect();
-        Self { name, wrong: text(&patch["wrong"]), company, edits }
+        Self { name, wrong: text(&patch["wrong"]), all_kinds, edits }
     }
 
     /// Returns `sources` with this mutant's edits, or an error if an old text does not occur

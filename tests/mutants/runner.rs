@@ -47,20 +47,20 @@ impl Workshop {
         Self(Mutex::new(place))
     }
 
-    /// Builds `sources` and runs up to `schedules` schedules in search of a violation. If `company`
+    /// Builds `sources` and runs up to `schedules` schedules in search of a violation. If `all_kinds`
     /// is set, the schedules use all lock kinds.
     pub fn hunt(
         &self,
         name: &str,
         sources: &Sources,
-        company: bool,
+        all_kinds: bool,
         schedules: u64,
     ) -> Result<Found, String> {
         let program = self.build(name, sources)?;
         let simulation = Command::new(&program)
             .args(["mutation::report_first_violation", "--exact", "--ignored", "--nocapture"])
             .env("SCHEDULES", schedules.to_string())
-            .envs(company.then_some(("COMPANY", "1")))
+            .envs(all_kinds.then_some(("COMPANY", "1")))
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn();
@@ -88,7 +88,7 @@ impl Workshop {
             }
         }
         let build = Command::new(env!("CARGO"))
-            .args(["test", "--test", "sim", "--features", "testing", "--profile", "mutants"])
+            .args(["test", "--test", "sim", "--features", "internals,testing", "--profile", "mutants"])
             .args(["--no-run", "--offline"])
             .args(["--message-format", "json-render-diagnostics"])
             .env("CARGO_TARGET_DIR", place.join("target"))
