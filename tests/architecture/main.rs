@@ -60,3 +60,18 @@ fn sources_follow_the_layer_rules() {
     let violations = rules::violations(&sources, LAYERS);
     assert!(violations.is_empty(), "\n{}", violations.join("\n"));
 }
+
+/// Differences between lock kinds belong in `redlock/kind/`.
+#[test]
+fn engine_and_leases_name_no_lock_kind() {
+    let generic =
+        ["redlock/engine/", "redlock/lease/", "redlock/request.rs", "service/event_loop/"];
+    let sources = files::sources(&Path::new(ROOT).join("src"));
+    for (path, text) in
+        sources.iter().filter(|(path, _)| generic.iter().any(|it| path.starts_with(it)))
+    {
+        for line in text.lines().filter(|line| !line.trim_start().starts_with("//")) {
+            assert!(!line.contains("LockKind::"), "{path}: {line}");
+        }
+    }
+}

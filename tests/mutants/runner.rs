@@ -88,7 +88,15 @@ impl Workshop {
             }
         }
         let build = Command::new(env!("CARGO"))
-            .args(["test", "--test", "sim", "--features", "internals,testing", "--profile", "mutants"])
+            .args([
+                "test",
+                "--test",
+                "sim",
+                "--features",
+                "internals,testing",
+                "--profile",
+                "mutants",
+            ])
             .args(["--no-run", "--offline"])
             .args(["--message-format", "json-render-diagnostics"])
             .env("CARGO_TARGET_DIR", place.join("target"))
