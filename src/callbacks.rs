@@ -31,17 +31,7 @@ pub(crate) fn defer_wakeups<T>(work: impl FnOnce() -> T) -> T {
     // `try_with` fails only while the thread is exiting. Wakeups are then delivered immediately.
     let _ = DEFERRED.try_with(|deferred| deferred.is_deferring.set(true));
     let result = work();
-    let _ = DEFERRED.try_with(|deferred| deferred.is_deferring.set(false));
-    // A waker may re-enter this function and wake another task. At the depth limit, leave the queue
-    // to an outer call, which bounds the stack.
-    let depth = DEFERRED.try_with(|deferred| deferred.depth.get()).unwrap_or(MAX_DEPTH);
-    if depth < MAX_DEPTH {
-        let _ = DEFERRED.try_with(|deferred| deferred.depth.set(depth + 1));
-        while let Ok(Some(waker)) = DEFERRED.try_with(Deferred::next) {
-            wake(waker);
-        }
-        let _ = DEFERRED.try_with(|deferred| deferred.depth.set(depth));
-    }
+    let _ = DEFERRED.try_with(Deferred::deliver);
     result
 }
 
@@ -83,6 +73,21 @@ impl Deferred {
             is_deferring: Cell::new(false),
             depth: Cell::new(0),
             wakers: RefCell::new(VecDeque::new()),
+        }
+    }
+
+    /// Stops deferring and delivers the postponed wakeups.
+    fn deliver(&self) {
+        self.is_deferring.set(false);
+        // A waker may re-enter this function and wake another task. At the depth limit, leave the
+        // queue to an outer call, which bounds the stack.
+        let depth = self.depth.get();
+        if depth < MAX_DEPTH {
+            self.depth.set(depth + 1);
+            while let Some(waker) = self.next() {
+                wake(waker);
+            }
+            self.depth.set(depth);
         }
     }
 

@@ -94,12 +94,12 @@ impl<T, C: AsRef<Completion<T>>> Drop for Promise<T, C> {
 impl<T> Completion<T> {
     /// Resets the completion so that it can carry another result.
     pub(super) fn reset(&mut self) {
-        *self.state.get_mut().unwrap_or_else(PoisonError::into_inner) = State::default();
+        *self.state.get_mut().unwrap_or_else(PoisonError::into_inner) = State::Pending(None);
     }
 
     /// Returns `true` if the wait has ended, with or without a result.
     pub(crate) fn is_done(&self) -> bool {
-        !self.lock().is_pending()
+        matches!(*self.lock(), State::Done(_))
     }
 
     /// Blocks until the wait ends. Returns `None` if the promise was dropped or the result was
@@ -172,7 +172,7 @@ impl<T> Completion<T> {
 
 impl<T> Default for Completion<T> {
     fn default() -> Self {
-        Self { state: Mutex::default(), done: Condvar::new() }
+        Self { state: Mutex::new(State::Pending(None)), done: Condvar::new() }
     }
 }
 
@@ -182,17 +182,7 @@ impl<T> AsRef<Self> for Completion<T> {
     }
 }
 
-impl<T> Default for State<T> {
-    fn default() -> Self {
-        Self::Pending(None)
-    }
-}
-
 impl<T> State<T> {
-    fn is_pending(&self) -> bool {
-        matches!(self, Self::Pending(_))
-    }
-
     /// Returns `true` if the result is still pending, and in that case registers a blocked thread
     /// as the waiter.
     fn register_if_pending(&mut self) -> bool {

@@ -114,14 +114,11 @@ impl Held {
             Err(error) => error.lost_reason().into_iter().for_each(|reason| self.end(reason)),
         }
         let mut extensions = self.extensions.lock().unwrap_or_else(PoisonError::into_inner);
-        match result {
+        match result.as_ref().map_err(ExtendError::attempt) {
             Ok(_) => *extensions = Extensions { granted_at: Some(clock::now()), failed: None },
-            Err(error) => {
-                // An extension that was never sent has no votes to record.
-                if let Some(attempt) = error.attempt() {
-                    extensions.failed = Some(Box::new(attempt.clone()));
-                }
-            }
+            Err(Some(attempt)) => extensions.failed = Some(Box::new(attempt.clone())),
+            // An extension that was never sent has no votes to record.
+            Err(None) => {}
         }
     }
 

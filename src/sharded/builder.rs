@@ -29,7 +29,7 @@ use crate::{
 ///     r#"10.0.0.1:6379 is in group "a" and in group "b": give it to one"#,
 /// );
 /// ```
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 #[must_use = "a builder does nothing until a locker is connected from it"]
 pub struct ShardedBuilder {
     settings: Builder,
@@ -46,7 +46,7 @@ pub(super) struct ParsedGroup {
 impl ShardedBuilder {
     /// Creates a builder with default settings and no groups.
     pub fn new() -> Self {
-        Self { settings: Builder::new(), groups: Vec::new() }
+        Self::default()
     }
 
     /// Adds a group of 1 to 15 nodes, with URLs in the format of [`Builder::node`].
@@ -151,12 +151,6 @@ impl From<crate::Settings> for ShardedBuilder {
         let groups = std::mem::take(&mut settings.groups).into_iter();
         let groups = groups.map(|(name, group)| (name, nodes(group))).collect();
         Self { settings: settings.into(), groups }
-    }
-}
-
-impl Default for ShardedBuilder {
-    fn default() -> Self {
-        Self::new()
     }
 }
 
