@@ -70,8 +70,7 @@ fn statuses(config: &Config, keys: Vec<Box<[u8]>>) -> Vec<Vec<NodeStatus>> {
     let replies = inspect(config, keys);
     let status = |key: usize| {
         let node_status = |(node, replies): (&NodeConfig, &Vec<KeyStatus>)| {
-            let KeyStatus { state, unfit, master } = replies[key].clone();
-            NodeStatus { name: node.name().into(), master, state, unfit, tells: None }
+            NodeStatus::new(node.name().into(), replies[key].clone(), None)
         };
         config.nodes.iter().zip(&replies).map(node_status).collect()
     };
@@ -142,9 +141,9 @@ impl Builder {
         let config = self.parse()?;
         let (mut keys, mut unsearched) = (BTreeSet::new(), Vec::new());
         let searched = search(&config, &[&config.key_prefix, prefix.as_ref()].concat());
-        for (node, (found, error)) in config.nodes.iter().zip(searched) {
-            keys.extend(found);
-            unsearched.extend(error.map(|error| (node.name().into(), error)));
+        for (node, found) in config.nodes.iter().zip(searched) {
+            keys.extend(found.keys);
+            unsearched.extend(found.error.map(|error| (node.name().into(), error)));
         }
         let prefix_len = config.key_prefix.len();
         let resources: Vec<Box<[u8]>> = keys.iter().map(|key| key[prefix_len..].into()).collect();

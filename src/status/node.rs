@@ -3,6 +3,7 @@
 use std::{cmp::Reverse, time::Duration};
 
 use crate::{
+    driver::inspect::KeyStatus,
     error::NodeError,
     types::{Holder, KeyState},
 };
@@ -18,6 +19,11 @@ pub struct NodeStatus {
 }
 
 impl NodeStatus {
+    pub(super) fn new(name: Box<str>, status: KeyStatus, tells: Option<bool>) -> Self {
+        let KeyStatus { state, unfit, master } = status;
+        Self { name, master, state, unfit, tells }
+    }
+
     /// Returns the node's [name](crate::NodeConfig::name), which is its address without
     /// credentials.
     pub fn name(&self) -> &str {
@@ -138,7 +144,7 @@ pub(super) fn remaining_time(holder: &Holder) -> Duration {
 
 /// Returns the token and remaining time of an exclusively held key. The time is `Duration::MAX` if
 /// the key never expires.
-pub(super) fn exclusive_holder(state: &KeyState) -> Option<(&str, Duration)> {
+fn exclusive_holder(state: &KeyState) -> Option<(&str, Duration)> {
     match state {
         KeyState::Held { token, remaining, .. } => {
             Some((token, remaining.unwrap_or(Duration::MAX)))
@@ -151,19 +157,16 @@ pub(super) fn exclusive_holder(state: &KeyState) -> Option<(&str, Duration)> {
 mod tests {
     use super::*;
 
+    fn node_in(state: KeyState) -> NodeStatus {
+        NodeStatus { name: "".into(), master: None, state, unfit: None, tells: None }
+    }
+
     #[test]
     fn remaining_time_is_how_long_a_quorum_holds_the_token() {
         let remaining_secs = |nodes: &[(&str, u64)]| {
-            let node = |(token, secs): &(&str, u64)| NodeStatus {
-                name: "".into(),
-                master: None,
-                state: KeyState::Held {
-                    token: (*token).into(),
-                    label: None,
-                    remaining: (*secs > 0).then(|| Duration::from_secs(*secs)),
-                },
-                unfit: None,
-                tells: None,
+            let node = |(token, secs): &(&str, u64)| {
+                let remaining = (*secs > 0).then(|| Duration::from_secs(*secs));
+                node_in(KeyState::Held { token: (*token).into(), label: None, remaining })
             };
             let nodes: Vec<_> = nodes.iter().map(node).collect();
             NodeStatus::holder(&nodes).and_then(exclusive_holder).map(|(_, time)| time.as_secs())
@@ -182,15 +185,9 @@ mod tests {
             label: None,
             remaining: Some(Duration::from_secs(*secs)),
         };
-        let node = |holders: &[(&str, u64)]| NodeStatus {
-            master: None,
-            name: "".into(),
-            state: KeyState::Shared {
-                holders: holders.iter().map(holder).collect(),
-                waiting: vec![holder(&("w", 1))],
-            },
-            unfit: None,
-            tells: None,
+        let node = |holders: &[(&str, u64)]| {
+            let holders = holders.iter().map(holder).collect();
+            node_in(KeyState::Shared { holders, waiting: vec![holder(&("w", 1))] })
         };
         let nodes = [node(&[("b", 9), ("a", 3)]), node(&[("c", 5), ("a", 1)]), node(&[("b", 2)])];
         assert!(NodeStatus::holder(&nodes).is_none());

@@ -72,8 +72,7 @@ impl Builder {
         let key = [&config.key_prefix, parse_resource(resource.as_ref())?].concat();
         let (first, updates) = follow(&config, &key);
         let nodes = config.nodes.iter().zip(first).map(|(node, update)| {
-            let Observation { master, state, unfit, sends_notifications: tells, .. } = update;
-            NodeStatus { name: node.name().into(), master, state, unfit, tells }
+            NodeStatus::new(node.name().into(), update.status, update.sends_notifications)
         });
         Ok(Watch { nodes: nodes.collect(), updates })
     }
@@ -119,17 +118,10 @@ impl Watch {
 
     /// Stores an update from one node. Returns `true` if it is a change.
     fn apply(&mut self, update: Observation) -> bool {
-        let Observation {
-            node,
-            master,
-            state,
-            unfit,
-            sends_notifications: tells,
-            was_notified: has_told,
-        } = update;
+        let Observation { node, status, sends_notifications, was_notified } = update;
         let node = &mut self.nodes[node];
-        let is_change = has_state_changed(&node.state, &state, has_told);
-        *node = NodeStatus { name: mem::take(&mut node.name), master, state, unfit, tells };
+        let is_change = has_state_changed(&node.state, &status.state, was_notified);
+        *node = NodeStatus::new(mem::take(&mut node.name), status, sends_notifications);
         is_change
     }
 }

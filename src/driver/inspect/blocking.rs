@@ -198,7 +198,7 @@ impl BlockingConnection {
         }
     }
 
-    /// Sets the socket's read or write timeout to the time left. Fails if the deadline has passed.
+    /// Waits for a push message. Returns `false` if the deadline passes first.
     pub(super) fn wait_for_notification(&mut self) -> Result<bool, NodeError> {
         while !mem::take(&mut self.was_notified) {
             match self.connection.next(NO_TIME)? {
@@ -234,7 +234,8 @@ impl BlockingConnection {
 }
 
 impl<S: AsFd> Timed<S> {
-    fn wait_for(&self, direction: Timeout) -> io::Result<()> {
+    /// Sets the socket's read or write timeout to the time left. Fails if the deadline has passed.
+    fn set_timeout(&self, direction: Timeout) -> io::Result<()> {
         let left = time_left(self.deadline.get());
         if left.is_zero() {
             return Err(io::ErrorKind::TimedOut.into());
@@ -245,14 +246,14 @@ impl<S: AsFd> Timed<S> {
 
 impl<S: AsFd + Read> Read for Timed<S> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        self.wait_for(Timeout::Recv)?;
+        self.set_timeout(Timeout::Recv)?;
         self.socket.read(buf)
     }
 }
 
 impl<S: AsFd + Write> Write for Timed<S> {
     fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
-        self.wait_for(Timeout::Send)?;
+        self.set_timeout(Timeout::Send)?;
         self.socket.write(buf)
     }
 
@@ -291,8 +292,8 @@ fn socket(node: &NodeConfig, deadline: Deadline) -> Result<Box<dyn Stream>, Node
 /// unresponsive address cannot use all of it.
 fn connect(addresses: &[SocketAddr], deadline: Instant) -> Result<TcpStream, NodeError> {
     let mut error = None;
-    for (address, others) in addresses.iter().zip((1..=addresses.len()).rev()) {
-        let share = time_left_or_timeout(deadline)? / u32::try_from(others).unwrap_or(u32::MAX);
+    for (address, untried) in addresses.iter().zip((1..=addresses.len()).rev()) {
+        let share = time_left_or_timeout(deadline)? / u32::try_from(untried).unwrap_or(u32::MAX);
         match TcpStream::connect_timeout(address, share.max(SHARE_MIN)) {
             Ok(stream) => return Ok(stream),
             Err(failed) => error = Some(by_address(error, *address, &failed)),

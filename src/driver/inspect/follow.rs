@@ -11,9 +11,9 @@ use std::{
 };
 
 use super::{
-    GRACE,
+    GRACE, KeyStatus,
     blocking::{BlockingConnection, time_left},
-    masters::{follow_redirect, masters, parse_redirect, unowned},
+    masters::{follow_redirect, is_redirect, masters, parse_redirect, unowned},
     state,
 };
 use crate::{
@@ -26,7 +26,7 @@ use crate::{
     error::NodeError,
     redlock::wire::{
         cluster::endpoint::Redirection, handshake::HandshakeConfig, key_query, notification,
-        resp::encode::command, server_error::ServerError,
+        resp::encode::command,
     },
     types::KeyState,
 };
@@ -36,11 +36,7 @@ use crate::{
 pub(crate) struct Observation {
     /// The node's index in the configuration.
     pub(crate) node: usize,
-    /// The address of the master that was queried, for a sentinel or cluster node.
-    pub(crate) master: Option<Box<str>>,
-    pub(crate) state: KeyState,
-    /// The reason why the node cannot vote although it replied, if any.
-    pub(crate) unfit: Option<NodeError>,
+    pub(crate) status: KeyStatus,
     /// Whether the node sends invalidations for the key. If not, it is polled. `None` if the node
     /// did not reply.
     pub(crate) sends_notifications: Option<bool>,
@@ -82,15 +78,8 @@ pub(crate) fn follow(config: &Config, key: &[u8]) -> (Vec<Observation>, Observat
 
 impl Observation {
     fn unknown(node: usize, error: NodeError) -> Self {
-        let state = KeyState::Unknown(error);
-        Self {
-            node,
-            master: None,
-            state,
-            unfit: None,
-            sends_notifications: None,
-            was_notified: false,
-        }
+        let status = KeyStatus::unknown(error, None);
+        Self { node, status, sends_notifications: None, was_notified: false }
     }
 }
 
@@ -107,7 +96,7 @@ impl Follower {
     fn run(self) {
         let mut was_moved = false;
         while let Err(error) = self.follow() {
-            let is_moved = ServerError::from_node_error(&error) == Some(ServerError::Moved);
+            let is_moved = is_redirect(&error);
             // After a first redirection, look up the key's new owner without reporting an error.
             if !std::mem::replace(&mut was_moved, is_moved) && is_moved {
                 thread::sleep(READ_INTERVAL_MIN);
@@ -135,37 +124,31 @@ impl Follower {
         let handshake = HandshakeConfig { credentials, marker: None, ..handshake };
         let mut connection =
             BlockingConnection::open(node, master.adapt_handshake(handshake), deadline)?;
-        let tells = connection.handshake().capabilities().supports_tracking
+        let is_tracking = connection.handshake().capabilities().supports_tracking
             && enable_tracking(&mut connection)?;
-        let mut has_told = false;
+        let mut was_notified = false;
         loop {
             let read_at = Instant::now();
             connection.set_deadline(read_at + timeout);
             let state = read_key(&mut connection, key)?;
             // A key in a migrating slot is polled on the importing server.
-            let tells = tells && state.is_ok();
+            let is_tracked = is_tracking && state.is_ok();
             let state = state.or_else(|error| match parse_redirect(master, &error) {
                 Some((_, Redirection::Ask(_))) => {
                     follow_redirect(config, (master, &masters), key, error, read_at + timeout)
                 }
                 _ => Err(error),
             })?;
-            let delay = if tells { self.recheck_delay(&state) } else { POLL_INTERVAL };
-            let (master, unfit) = (node.master(), connection.handshake().unusable_reason());
-            let (index, tells) = (self.node, Some(tells));
-            let observation = Observation {
-                node: index,
-                master,
-                state,
-                unfit,
-                sends_notifications: tells,
-                was_notified: has_told,
-            };
+            let delay = if is_tracked { self.recheck_delay(&state) } else { POLL_INTERVAL };
+            let status = KeyStatus::new(state, node, &connection);
+            let sends_notifications = Some(is_tracked);
+            let observation =
+                Observation { node: self.node, status, sends_notifications, was_notified };
             if self.sender.send(observation).is_err() {
                 return Ok(());
             }
             connection.set_deadline(read_at + delay);
-            has_told = connection.wait_for_notification()?;
+            was_notified = connection.wait_for_notification()?;
             // Limit the read rate for a lock that changes owners constantly.
             thread::sleep(READ_INTERVAL_MIN.saturating_sub(read_at.elapsed()));
         }

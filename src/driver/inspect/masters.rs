@@ -61,10 +61,7 @@ impl Master<'_> {
         for _ in 0..MIGRATING_SLOTS_MAX {
             let Some(key) = key_in_slots(&slots, &name) else { break };
             connection.send(|out| command(out, &[b"GET", &key]))?;
-            let error = connection.reply(key_query::parse_value)?.err();
-            if error.and_then(|error| ServerError::from_node_error(&error))
-                != Some(ServerError::Moved)
-            {
+            if !connection.reply(key_query::parse_value)?.is_err_and(|error| is_redirect(&error)) {
                 return Ok(Self { node: node.clone(), slots: Some(slots) });
             }
             slots = without(&slots, slot_of(&key));
@@ -195,6 +192,11 @@ pub(super) fn follow_redirect(
     let value = connection.reply(key_query::parse_value)??;
     connection.reply(|_| ())?;
     Ok(key_query::state(value, connection.reply(key_query::parse_pttl)??))
+}
+
+/// Returns `true` if `error` is a `MOVED` or `ASK` redirection.
+pub(super) fn is_redirect(error: &NodeError) -> bool {
+    ServerError::from_node_error(error) == Some(ServerError::Moved)
 }
 
 /// Parses a cluster master's error as a redirection, and returns it with the master's endpoint.

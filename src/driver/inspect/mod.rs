@@ -18,13 +18,13 @@ use std::{
 
 use self::{
     blocking::{BlockingConnection, basic_handshake, time_left},
-    masters::{Master, follow_redirect, masters, on_each_master, unowned},
+    masters::{Master, follow_redirect, is_redirect, masters, on_each_master, unowned},
 };
 use super::{connect::probe_key, files::read_timeout_error, sentinels::resolve_master};
 use crate::{
     config::{Config, NodeConfig},
     error::NodeError,
-    redlock::wire::{handshake::HandshakeConfig, key_query, server_error::ServerError},
+    redlock::wire::{handshake::HandshakeConfig, key_query},
     types::KeyState,
 };
 
@@ -71,6 +71,11 @@ pub(crate) fn inspect(config: &Config, keys: Vec<Box<[u8]>>) -> Vec<Vec<KeyStatu
 }
 
 impl KeyStatus {
+    /// Creates the status for a `state` that was read from `node` over `connection`.
+    fn new(state: KeyState, node: &NodeConfig, connection: &BlockingConnection) -> Self {
+        Self { state, unfit: connection.handshake().unusable_reason(), master: node.master() }
+    }
+
     fn unknown(error: NodeError, master: Option<Box<str>>) -> Self {
         Self { state: KeyState::Unknown(error), unfit: None, master }
     }
@@ -89,18 +94,14 @@ fn read_keys(
     let mut connection =
         BlockingConnection::open(node, master.adapt_handshake(handshake), deadline)?;
     let states = states(&mut connection, keys)?;
-    let answer = |(state, key): (Result<_, _>, &&[u8])| {
+    let status = |(state, key): (Result<_, _>, &&[u8])| {
         let follow = |error| follow_redirect(config, (master, masters), key, error, deadline);
         match state.or_else(follow) {
-            Ok(state) => KeyStatus {
-                state,
-                unfit: connection.handshake().unusable_reason(),
-                master: node.master(),
-            },
+            Ok(state) => KeyStatus::new(state, node, &connection),
             Err(error) => KeyStatus::unknown(error, node.master()),
         }
     };
-    Ok(states.into_iter().zip(keys).map(answer).collect())
+    Ok(states.into_iter().zip(keys).map(status).collect())
 }
 
 /// Runs `query` for each node on its own thread, with sentinel nodes resolved to their current
@@ -187,9 +188,7 @@ fn states(
 fn state(connection: &mut BlockingConnection) -> Result<Result<KeyState, NodeError>, NodeError> {
     fn split<T>(reply: Result<T, NodeError>) -> Result<Result<T, NodeError>, NodeError> {
         match reply {
-            Err(error) if ServerError::from_node_error(&error) != Some(ServerError::Moved) => {
-                Err(error)
-            }
+            Err(error) if !is_redirect(&error) => Err(error),
             reply => Ok(reply),
         }
     }

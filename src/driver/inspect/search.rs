@@ -9,20 +9,22 @@ use std::{
 use super::{
     GRACE,
     blocking::{BlockingConnection, basic_handshake},
-    masters::{Master, masters, on_each_master},
+    masters::{Master, is_redirect, masters, on_each_master},
     on_each_node,
 };
 use crate::{
     config::Config,
     error::NodeError,
-    redlock::wire::{
-        key_search::{self, Page},
-        server_error::ServerError,
-    },
+    redlock::wire::key_search::{self, Page},
 };
 
-/// The lock keys found on one node, and the error that left the list incomplete, if any.
-pub(crate) type Found = (BTreeSet<Box<[u8]>>, Option<NodeError>);
+/// The result of searching one node.
+#[derive(Default)]
+pub(crate) struct Found {
+    pub(crate) keys: BTreeSet<Box<[u8]>>,
+    /// The error that left `keys` incomplete, if any.
+    pub(crate) error: Option<NodeError>,
+}
 
 /// Scans every node for keys that start with `prefix` and hold a lock. The results are in node
 /// order.
@@ -34,19 +36,15 @@ pub(crate) fn search(config: &Config, prefix: &[u8]) -> Vec<Found> {
         let found = on_each_master(&masters(config, node, deadline)?, |master| {
             let mut found = Found::default();
             if let Err(error) = search_master(config, master, deadline, &prefix, &mut found) {
-                found.1 = Some(error);
+                found.error = Some(error);
             }
             found
         });
-        Ok(found.into_iter().fold((BTreeSet::new(), None), |(mut all, first), (keys, error)| {
-            all.extend(keys);
-            (all, first.or(error))
-        }))
+        let error = found.iter().find_map(|found| found.error.clone());
+        Ok(Found { keys: found.into_iter().flat_map(|found| found.keys).collect(), error })
     });
-    found
-        .into_iter()
-        .map(|found| found.unwrap_or_else(|error| (BTreeSet::new(), Some(error))))
-        .collect()
+    let failed = |error| Found { keys: BTreeSet::new(), error: Some(error) };
+    found.into_iter().map(|found| found.unwrap_or_else(failed)).collect()
 }
 
 /// Scans one master and adds its lock keys to `found`.
@@ -63,7 +61,7 @@ fn search_master(
     connection.set_deadline(Instant::now() + TIME_MAX);
     let mut cursor = Some(Box::from(key_search::START));
     while let Some(page) = cursor {
-        if found.0.len() >= LOCKS_MAX {
+        if found.keys.len() >= LOCKS_MAX {
             return Err(incomplete(format!(
                 "not searched to the end: it has {LOCKS_MAX} locks and more"
             )));
@@ -85,17 +83,17 @@ fn search_page(
     connection: &mut BlockingConnection,
     cursor: &[u8],
     prefix: &[u8],
-    (found, partial_error): &mut Found,
+    found: &mut Found,
 ) -> Result<Option<Box<[u8]>>, NodeError> {
     connection.send(|out| key_search::encode_scan(out, cursor, prefix))?;
     let Page { names, next } = connection.reply(key_search::parse_page)??;
     connection.send(|out| names.iter().for_each(|name| key_search::encode_peek(out, name)))?;
     for name in names {
         match connection.reply(key_search::is_lock)? {
-            Ok(true) => drop(found.insert(name)),
+            Ok(true) => drop(found.keys.insert(name)),
             Ok(false) => {}
-            Err(error) if ServerError::from_node_error(&error) == Some(ServerError::Moved) => {
-                *partial_error = Some(incomplete("keys were moved while it was searched".into()));
+            Err(error) if is_redirect(&error) => {
+                found.error = Some(incomplete("keys were moved while it was searched".into()));
             }
             Err(error) => return Err(error),
         }

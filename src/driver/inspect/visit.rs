@@ -88,9 +88,9 @@ fn reports(
 /// Fills in `report` for one server. Returns the error that keeps the server from voting, if any.
 fn examine(config: &Config, master: &Master<'_>, report: &mut NodeReport) -> Result<(), NodeError> {
     let node = &*master.node;
-    let unread = |error: NodeError| NodeError::Auth(error.to_string().into());
+    let auth_error = |error: NodeError| NodeError::Auth(error.to_string().into());
     let settings = handshake_config(node, config, probe_key(config)?);
-    let credentials = credentials(node).map_err(unread)?;
+    let credentials = credentials(node).map_err(auth_error)?;
     let settings = master.adapt_handshake(HandshakeConfig { credentials, ..settings });
     let key = settings.probe_key.clone();
     let follows_redirects = settings.is_cluster_member;
@@ -158,9 +158,9 @@ fn identify(report: &mut NodeReport, identity: &Identity, config: &Config) {
     let now = clock::now();
     let mut restarts = Restarts::new(config.restart_guard, now);
     restarts.record_handshake(now, identity);
-    let left_within = if restarts.fails_over() { STALE_MASTER_WINDOW } else { Duration::ZERO };
+    let failover_window = if restarts.fails_over() { STALE_MASTER_WINDOW } else { Duration::ZERO };
     report.stays_away =
-        restarts.quarantine_remaining(now, config.max_lock_lifetime() + left_within);
+        restarts.quarantine_remaining(now, config.max_lock_lifetime() + failover_window);
 }
 
 /// Takes a test lock on `key` and probes the other permissions that locks need.
@@ -174,8 +174,8 @@ fn lock(
     connection.send(|out| node_query::encode_test_lock(out, key))?;
     let locked = connection.reply(node_query::parse_probe)?;
     // If the write succeeded, a later key denial means that read access is missing.
-    let lacks = if locked.is_ok() { "%R~" } else { "~" };
-    let keys = format!("{lacks}{}*", prefix.escape_ascii());
+    let key_rule = if locked.is_ok() { "%R~" } else { "~" };
+    let keys = format!("{key_rule}{}*", prefix.escape_ascii());
     node_query::record_probe(report, Permission::Set, (prefix, &keys), &locked);
     let permissions = connection
         .send(|out| node_query::probe_permissions(out, key, prefix, report, follows_redirects))?;
