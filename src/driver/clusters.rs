@@ -4,7 +4,7 @@
 //! engine, but does no I/O. This module opens a link to each server that the router needs and moves
 //! bytes between the engine, the router and those links.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use super::{
     link::LinkConfig,
@@ -16,7 +16,6 @@ use crate::{
     redlock::{
         cluster::{Cluster, Endpoint, Event, IoAction, ServerId},
         engine::Engine,
-        rules::QuarantinePolicy,
         util::NodeId,
     },
     types::Time,
@@ -68,57 +67,46 @@ impl Clusters {
         }
     }
 
-    /// Returns the cluster node that `link` belongs to, or `link` itself if that is a cluster node.
-    pub(super) fn node_of(&self, link: NodeId) -> Option<NodeId> {
-        let cluster = self.0.iter().find(|it| it.node == link || it.links.contains(&link))?;
-        Some(cluster.node)
-    }
-
-    /// Passes an I/O event to its cluster's router, and the router's output to the engine, which
-    /// may produce engine events.
-    pub(super) fn handle_io_event(
-        &mut self,
-        now: Time,
-        event: IoEvent,
-        network: &mut Network,
-        engine: &mut Engine,
-    ) {
-        let link = event.node();
-        let node = self.node_of(link);
-        let Some(cluster) = node.and_then(|node| self.get_mut(node)) else {
-            return;
-        };
-        let server = cluster.links.iter().position(|it| *it == link);
-        if let Some(server) = server.and_then(ServerId::at) {
-            cluster.route(now, server, event, network);
-        }
-        cluster.forward_to_engine(now, engine);
-        cluster.apply_actions(network);
+    /// Returns the cluster for which `link` is the node's own ID or the link to one of its servers.
+    pub(super) fn owner_of(&mut self, link: NodeId) -> Option<&mut ClusterNode> {
+        self.0.iter_mut().find(|cluster| cluster.node == link || cluster.links.contains(&link))
     }
 }
 
 impl ClusterNode {
+    /// Passes an I/O event on `link` to the router, and the router's output to the engine, which
+    /// may produce engine events.
+    pub(super) fn handle_io_event(
+        &mut self,
+        now: Time,
+        link: NodeId,
+        event: IoEvent,
+        network: &mut Network,
+        engine: &mut Engine,
+    ) {
+        if let Some(server) = self.links.iter().position(|id| *id == link).and_then(ServerId::at) {
+            self.route(now, server, event, network);
+        }
+        self.forward_to_engine(now, engine);
+        self.apply_actions(network);
+    }
+
     /// Passes an I/O event from the link of `server` to the router.
     fn route(&mut self, now: Time, server: ServerId, event: IoEvent, network: &mut Network) {
         match event {
-            IoEvent::FilesRead(link, credentials) => {
+            IoEvent::FilesRead(credentials) => {
                 credentials.iter().for_each(|it| self.router.set_credentials(it));
-                // If the connection attempt has already ended, the next one uses the file contents.
-                if network.is_reading(link) {
-                    network.continue_connect(link);
-                }
+                network.resume_after_files(self.links[server.index()]);
             }
-            IoEvent::MasterChanged(..) | IoEvent::Resolved(_) | IoEvent::RouterOutput(_) => {}
-            IoEvent::Connected(_) => self.router.handle_connected(server),
-            IoEvent::Input(_, len) => self.router.handle_input(now, server, network.input(len)),
-            IoEvent::Disconnected(_, error) => {
-                self.router.handle_disconnected(now, server, error);
-            }
+            IoEvent::MasterChanged(_) | IoEvent::Resolved | IoEvent::RouterOutput => {}
+            IoEvent::Connected => self.router.handle_connected(server),
+            IoEvent::Input(len) => self.router.handle_input(now, server, network.input(len)),
+            IoEvent::Disconnected(error) => self.router.handle_disconnected(now, server, error),
         }
     }
 
     /// Opens and closes the connections that the router has requested.
-    pub(super) fn apply_actions(&mut self, network: &mut Network) {
+    fn apply_actions(&mut self, network: &mut Network) {
         while let Some(action) = self.router.poll_action() {
             match action {
                 IoAction::Close(server) => {
@@ -164,22 +152,24 @@ impl ClusterNode {
     /// Closes all connections to the cluster. Returns an error naming the unresponsive servers, if
     /// there were any.
     pub(super) fn close(&mut self, now: Time, network: &mut Network) -> Option<NodeError> {
-        let silence = self.router.timeout_reason();
+        let reason = self.router.timeout_reason();
         self.router.close(now);
         self.apply_actions(network);
-        silence
+        reason
     }
 
     /// Passes the router's replies and connection events to the engine, as if they came from one
     /// server.
     fn forward_to_engine(&mut self, now: Time, engine: &mut Engine) {
-        let answers = self.router.replies();
-        if !answers.is_empty() {
-            engine.handle_input(now, self.node, answers);
+        let replies = self.router.replies();
+        if !replies.is_empty() {
+            engine.handle_input(now, self.node, replies);
             self.router.clear_replies();
         }
         match self.router.poll_event() {
-            Some(Event::Ready(traits)) => engine.handle_cluster_ready(now, self.node, *traits),
+            Some(Event::Ready(capabilities)) => {
+                engine.handle_cluster_ready(now, self.node, *capabilities)
+            }
             Some(Event::Ended(error)) => engine.handle_disconnected(now, self.node, error),
             None => {}
         }
@@ -187,16 +177,6 @@ impl ClusterNode {
 
     pub(super) fn stale_certificates(&self, network: &Network) -> Option<Arc<str>> {
         self.links.iter().find_map(|link| network.stale_certificates(*link))
-    }
-
-    /// Returns the longest remaining quarantine in the cluster, and how often its masters were
-    /// restarted or replaced.
-    pub(super) fn restarts(
-        &self,
-        now: Time,
-        forgotten: QuarantinePolicy,
-    ) -> (Option<Duration>, u64) {
-        (self.router.quarantine_remaining(now, forgotten), self.router.restarts())
     }
 }
 

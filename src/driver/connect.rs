@@ -27,17 +27,12 @@ use crate::{
 /// The nodes' names, in the configured order.
 pub(crate) type Names = Arc<[Box<str>]>;
 
-/// Creates a driver and blocks until a quorum of nodes is ready. Also returns the nodes' names.
-pub(crate) fn quorum(config: &Config) -> Result<(Driver, Names), ConnectError> {
-    let started = clock::now();
-    let (mut driver, names) = driver(config, started)?;
-    match driver.await_quorum(started, started.after(config.connect_timeout())) {
-        Ok(()) => Ok((driver, names)),
-        Err(why) => {
-            let elapsed = clock::now().since(started);
-            Err(no_quorum(elapsed, config.connect_timeout(), why))
-        }
-    }
+/// Creates a driver and blocks until a quorum of nodes is ready.
+pub(crate) fn quorum(config: &Config) -> Result<Driver, ConnectError> {
+    let (started, timeout) = (clock::now(), config.connect_timeout());
+    let mut driver = driver(config, started)?;
+    driver.await_quorum(started, timeout)?;
+    Ok(driver)
 }
 
 /// A wait for a quorum of ready nodes, followed by a short grace period for slower nodes, which
@@ -57,8 +52,8 @@ pub(crate) struct QuorumWait {
 pub(crate) type ConnectResult = Result<(), (Names, Vec<Vote>)>;
 
 impl QuorumWait {
-    pub(crate) fn new(started: Time, deadline: Time, grace: Duration) -> Self {
-        Self { started, deadline, grace, has_quorum: false }
+    pub(crate) fn new(started: Time, timeout: Duration, grace: Duration) -> Self {
+        Self { started, deadline: started.after(timeout), grace, has_quorum: false }
     }
 
     /// Returns the result if the wait has ended. It fails before the deadline if permanent errors,
@@ -81,20 +76,23 @@ impl QuorumWait {
 impl Driver {
     /// Runs the event loop until a quorum of nodes is ready, then for at most as long again for the
     /// other nodes.
-    pub(crate) fn await_quorum(&mut self, started: Time, deadline: Time) -> ConnectResult {
-        let mut quorum = QuorumWait::new(started, deadline, Duration::MAX);
+    pub(crate) fn await_quorum(
+        &mut self,
+        started: Time,
+        timeout: Duration,
+    ) -> Result<(), ConnectError> {
+        let mut quorum = QuorumWait::new(started, timeout, Duration::MAX);
         loop {
             self.run_once(Some(quorum.deadline));
             if let Some(result) = quorum.check(clock::now(), self.engine()) {
-                return result;
+                return result.map_err(|votes| no_quorum(started, timeout, votes));
             }
         }
     }
 }
 
-/// Creates a driver that is not connected yet. Also returns the nodes' names.
-pub(crate) fn driver(config: &Config, now: Time) -> Result<(Driver, Names), ConnectError> {
-    let names: Names = config.nodes.iter().map(|node| node.name().into()).collect();
+/// Creates a driver that is not connected yet.
+pub(crate) fn driver(config: &Config, now: Time) -> Result<Driver, ConnectError> {
     let link = |(node, tls): (&NodeConfig, _)| {
         Ok(LinkConfig {
             address: node.address().clone(),
@@ -109,7 +107,7 @@ pub(crate) fn driver(config: &Config, now: Time) -> Result<(Driver, Names), Conn
     let mut seed = [0; 32];
     getrandom::fill(&mut seed).map_err(|error| io(error.into()))?;
     let settings = Settings {
-        names: names.clone(),
+        names: config.nodes.iter().map(|node| node.name().into()).collect(),
         key_prefix: config.key_prefix.clone(),
         label: config.label.clone(),
         connect_timeout: config.connect_timeout(),
@@ -123,10 +121,10 @@ pub(crate) fn driver(config: &Config, now: Time) -> Result<(Driver, Names), Conn
         longest_ttl: config.ttl_max.unwrap_or(Ttl::NONE),
         send_window: SendWindow::default(),
     };
-    let nobodys_key = probe_key(config).map_err(io)?;
-    let greetings =
-        config.nodes.iter().map(|node| handshake_config(node, config, nobodys_key.clone()));
-    let mut engine = Engine::new(settings, greetings, seed, now);
+    let probe_key = probe_key(config).map_err(io)?;
+    let handshakes =
+        config.nodes.iter().map(|node| handshake_config(node, config, probe_key.clone()));
+    let mut engine = Engine::new(settings, handshakes, seed, now);
     let timeouts = config.nodes.iter().map(|node| config.connect_timeout_of(node));
     for (node, timeout) in engine.nodes().zip(timeouts.clone()) {
         engine.set_connect_timeout(node, timeout);
@@ -136,46 +134,39 @@ pub(crate) fn driver(config: &Config, now: Time) -> Result<(Driver, Names), Conn
     let mut clusters = Clusters::default();
     for ((id, node), link) in engine.nodes().zip(&config.nodes).zip(&links) {
         if let Address::Cluster(seeds) = node.address() {
-            let key = nobodys_key.clone();
-            clusters.add(id, Cluster::new(cluster(node, config, seeds, key)), link.clone());
+            clusters.add(id, router(node, config, seeds, probe_key.clone()), link.clone());
         }
     }
-    let driver = Driver::new(engine, links, clusters, shortest, config.spin).map_err(io)?;
-    Ok((driver, names))
+    Driver::new(engine, links, clusters, shortest, config.spin).map_err(io)
 }
 
 /// Returns the handshake configuration that a locker uses for `node`.
 pub(super) fn handshake_config(
     node: &NodeConfig,
     config: &Config,
-    nobodys_key: Box<[u8]>,
+    probe_key: Box<[u8]>,
 ) -> HandshakeConfig {
     HandshakeConfig {
         marker: node.fails_over().then(|| [&config.key_prefix, MARKER_KEY].concat().into()),
         tracking: config.tracking,
         persistence: config.restart_guard == RestartGuard::TrustPersisted,
-        probe_key: Some(nobodys_key),
+        probe_key: Some(probe_key),
         ..HandshakeConfig::for_node(node, config)
     }
 }
 
-/// Returns the router settings for a node that is a cluster.
-fn cluster(
-    node: &NodeConfig,
-    config: &Config,
-    seeds: &[Address],
-    nobodys_key: Box<[u8]>,
-) -> cluster::Settings {
-    cluster::Settings {
+/// Creates the router for a node that is a cluster.
+fn router(node: &NodeConfig, config: &Config, seeds: &[Address], probe_key: Box<[u8]>) -> Cluster {
+    Cluster::new(cluster::Settings {
         seeds: seeds.iter().filter_map(endpoint).collect(),
         handshake: HandshakeConfig {
             is_cluster_member: true,
-            ..handshake_config(node, config, nobodys_key)
+            ..handshake_config(node, config, probe_key)
         },
         restart_guard: config.restart_guard,
         connect_timeout: config.connect_timeout_of(node),
         node_timeout: config.node_timeout_for(config.ttl),
-    }
+    })
 }
 
 /// Generates a key on which the handshake can test ACL permissions. It is as random as a token, so
@@ -187,13 +178,13 @@ pub(super) fn probe_key(config: &Config) -> io::Result<Box<[u8]>> {
     Ok([&config.key_prefix, &b"nobody/"[..], name.as_bytes()].concat().into())
 }
 
-/// Builds the error for a wait that ended without a quorum after `elapsed` of the allowed
-/// `timeout`.
+/// Builds the error for a wait that began at `started` and has just ended without a quorum.
 pub(crate) fn no_quorum(
-    elapsed: Duration,
+    started: Time,
     timeout: Duration,
     (names, votes): (Names, Vec<Vote>),
 ) -> ConnectError {
+    let elapsed = clock::now().since(started);
     // The wait can fail early, in which case the pending nodes have not timed out.
     let pending = if elapsed < timeout { NodeError::Connecting } else { NodeError::Timeout };
     let votes: SmallVec<_> = votes

@@ -99,9 +99,7 @@ pub(super) fn tls_clients(config: &Config) -> Result<Vec<Option<Client>>, Connec
 /// Returns a node's current credentials, reading its password file if it has one. This can block
 /// indefinitely.
 pub(super) fn credentials(node: &NodeConfig) -> Result<Credentials, NodeError> {
-    let password_file = PasswordFile::of(node);
-    password_file
-        .map_or_else(|| Ok(node.credentials.clone()), |password_file| password_file.credentials())
+    PasswordFile::of(node).map_or_else(|| Ok(node.credentials.clone()), |file| file.credentials())
 }
 
 /// Credentials whose password is in a file.

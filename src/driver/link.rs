@@ -49,7 +49,7 @@ pub(super) struct Link {
     /// `true` if credentials are available without waiting for a read: the password file was read
     /// before, or there is none.
     pub(super) was_read: bool,
-    node: NodeId,
+    pub(super) node: NodeId,
     /// Number of sockets created so far. It is part of each mio token, so that an event for an old
     /// socket is not applied to a new one.
     sockets: usize,
@@ -95,8 +95,9 @@ impl Link {
         }
     }
 
-    pub(super) fn node(&self) -> NodeId {
-        self.node
+    /// Returns what the sentinels report, or `None` if the link has no sentinels.
+    pub(super) fn master_status(&self) -> Option<MasterStatus> {
+        self.master_state.as_ref().map(MasterState::status)
     }
 
     /// Sets the address, and the expected TLS server name, for future connections.
@@ -132,7 +133,7 @@ impl Link {
         tls.stale().cloned()
     }
 
-    /// Points the link at the master that its sentinels report, and asks them again. Returns
+    /// Points the link at the master that its sentinels report, and queries them again. Returns
     /// whether the address changed, or `None` if no master is known yet. Without sentinels it
     /// returns `Some(false)`.
     pub(super) fn follow_master(&mut self) -> Result<Option<bool>, NodeError> {
@@ -159,7 +160,7 @@ impl Link {
 
     /// Returns an error that explains why the sentinels provide no master, or a different one.
     fn no_master_error(&self) -> NodeError {
-        let text = match self.master_state.as_ref().map(MasterState::status) {
+        let text = match self.master_status() {
             Some(MasterStatus::Unavailable(why) | MasterStatus::Pending(Some(why))) => return why,
             Some(MasterStatus::Master(Master { address, .. })) if address != self.address => {
                 format!("its sentinels name {address} as the master now")

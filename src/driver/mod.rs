@@ -126,7 +126,7 @@ impl Driver {
 
     /// Creates a poller on which a thread can wait for socket events without holding the driver.
     pub(crate) fn poller(&self) -> io::Result<Poller> {
-        self.network.poller()
+        Poller::new(self.network.poll_instance())
     }
 
     /// Creates a poller through which a task in `runtime` can wait for socket events.
@@ -135,7 +135,7 @@ impl Driver {
         &self,
         runtime: &tokio::runtime::Handle,
     ) -> io::Result<RuntimePoller> {
-        self.network.runtime_poller(runtime)
+        RuntimePoller::new(self.network.poll_instance(), runtime)
     }
 
     pub(crate) fn engine(&mut self) -> &mut Engine {
@@ -150,7 +150,7 @@ impl Driver {
 
     #[cfg(feature = "internals")]
     pub(crate) fn counts(&self) -> IoCounts {
-        self.network.counts()
+        self.network.counts
     }
 
     pub(crate) fn stats(&self) -> Stats {
@@ -158,8 +158,9 @@ impl Driver {
         let (now, nodes) = (clock::now(), self.engine.nodes());
         for (node, id) in stats.nodes.iter_mut().zip(nodes) {
             if let Some(cluster) = self.clusters.get(id) {
-                (node.stays_away, node.restarts) =
-                    cluster.restarts(now, self.engine.quarantine_rule());
+                let policy = self.engine.quarantine_rule();
+                node.stays_away = cluster.router.quarantine_remaining(now, policy);
+                node.restarts = cluster.router.restarts();
                 node.stale_certificates = cluster.stale_certificates(&self.network);
             } else {
                 node.stays_away = self.engine.quarantine_remaining(now, id);
@@ -203,8 +204,8 @@ impl Driver {
     /// afterwards.
     pub(crate) fn advance(&mut self) -> bool {
         match self.network.next() {
-            Some(event) => {
-                self.handle_io_event(event);
+            Some((node, event)) => {
+                self.handle_io_event(node, event);
                 true
             }
             None if self.network.has_pending() => {
@@ -284,43 +285,42 @@ impl Driver {
     }
 
     fn handle_io_events(&mut self) {
-        while let Some(event) = self.network.next() {
-            self.handle_io_event(event);
+        while let Some((node, event)) = self.network.next() {
+            self.handle_io_event(node, event);
         }
     }
 
     /// Passes one I/O event to the engine, which may produce engine events. All input from the
     /// nodes takes this path.
-    fn handle_io_event(&mut self, event: IoEvent) {
+    fn handle_io_event(&mut self, node: NodeId, event: IoEvent) {
         let now = clock::now();
-        if let Some(node) = self.clusters.node_of(event.node()) {
-            self.clusters.handle_io_event(now, event, &mut self.network, &mut self.engine);
+        if let Some(cluster) = self.clusters.owner_of(node) {
+            cluster.handle_io_event(now, node, event, &mut self.network, &mut self.engine);
+            let node = cluster.node;
             self.record_round_trip(node);
             return self.close_abandoned();
         }
         match event {
-            IoEvent::FilesRead(node, credentials) => {
+            IoEvent::FilesRead(credentials) => {
                 if let Some(credentials) = credentials {
                     self.engine.set_credentials(now, node, credentials);
                 }
-                // If the connection attempt has already ended, the next one uses the file contents.
-                if self.network.is_reading(node) {
+                if self.network.resume_after_files(node) {
                     self.engine.handle_resolved(now, node);
-                    self.network.continue_connect(node);
                 }
             }
-            IoEvent::MasterChanged(node, master) => self.engine.set_master(node, &master),
-            IoEvent::Resolved(node) => self.engine.handle_resolved(now, node),
-            IoEvent::Connected(node) => {
+            IoEvent::MasterChanged(master) => self.engine.set_master(node, &master),
+            IoEvent::Resolved => self.engine.handle_resolved(now, node),
+            IoEvent::Connected => {
                 self.engine.set_tenure(node, self.network.tenure(node));
                 self.engine.handle_connected(now, node);
             }
-            IoEvent::Input(node, len) => {
+            IoEvent::Input(len) => {
                 self.engine.handle_input(now, node, self.network.input(len));
                 self.record_round_trip(node);
             }
-            IoEvent::Disconnected(node, error) => self.engine.handle_disconnected(now, node, error),
-            IoEvent::RouterOutput(_) => {}
+            IoEvent::Disconnected(error) => self.engine.handle_disconnected(now, node, error),
+            IoEvent::RouterOutput => {}
         }
         // Close now, so that nothing more is read from a connection that the engine has abandoned.
         self.close_abandoned();
@@ -343,7 +343,7 @@ impl Driver {
             return false;
         }
         // More replies may have arrived while the previous ones were being handled.
-        self.network.wait(Some(Duration::ZERO));
+        self.poll_now();
         self.network.unthrottle_handshakes();
         self.handle_io_events();
         if self.is_timer_due() {
@@ -375,7 +375,7 @@ impl Driver {
         let spin_end = clock::now().after(self.spin);
         let end = self.due().into_iter().chain(until).fold(spin_end, Time::min);
         while !self.network.has_pending() && !should_stop() && clock::now() < end {
-            self.network.wait(Some(Duration::ZERO));
+            self.poll_now();
         }
     }
 }
@@ -388,20 +388,19 @@ const MAX_POLL_AGE: Duration = Duration::from_millis(5);
 mod tests {
     use std::{fs, os::unix::fs::symlink, process::Command};
 
-    use super::connect;
     use super::*;
     use crate::{
-        config::{Builder, RetryPolicy},
-        redlock::{kind::LockKind, request::Spec, rules::Supervision},
+        config::Builder,
+        redlock::{request::Spec, rules::Supervision},
         testing::{Server, Servers},
-        types::{Fencing, Ttl},
+        types::Ttl,
     };
 
     const TTL: Duration = Duration::from_secs(60);
 
     fn driver(urls: impl IntoIterator<Item: AsRef<str>>) -> Driver {
         let config = Builder::new().nodes(urls).parse().unwrap();
-        connect::driver(&config, clock::now()).unwrap().0
+        connect::driver(&config, clock::now()).unwrap()
     }
 
     fn ttl(ttl: Duration) -> Ttl {
@@ -411,20 +410,19 @@ mod tests {
     /// Starts an acquire attempt, as the event loop of a `Locker` does.
     fn acquire(driver: &mut Driver) {
         let spec = Spec {
-            kind: LockKind::Exclusive,
-            max_holders: 0,
             resource: b"r",
-            token: None,
             ttl: ttl(TTL),
-            deadline: None,
-            initial_delay: Duration::ZERO,
-            retry: RetryPolicy::default(),
-            min_validity: Duration::ZERO,
             node_timeout: TTL,
             supervision: Supervision::Engine { keep_alive: None },
-            fencing: Fencing::Off,
+            ..Spec::default()
         };
         driver.engine().acquire(clock::now(), spec);
+    }
+
+    fn run_until_connect_fails(driver: &mut Driver) {
+        while driver.engine().stats().nodes[0].last_error.is_none() {
+            driver.run_once(None);
+        }
     }
 
     /// The password file is a FIFO that is written once, so any second read blocks.
@@ -436,18 +434,15 @@ mod tests {
         assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
         let builder = Builder::new().node(server.tcp_url()).password_file(&pipe);
         let config = builder.connect_timeout(Duration::from_millis(200)).parse().unwrap();
-        let mut driver = connect::driver(&config, clock::now()).unwrap().0;
-        while driver.engine().stats().nodes[0].last_error.is_none() {
-            driver.run_once(None);
-        }
+        let mut driver = connect::driver(&config, clock::now()).unwrap();
+        run_until_connect_fails(&mut driver);
         fs::write(&pipe, "secret").unwrap();
         while !driver.network.has_pending() {
             driver.poll_now();
         }
         // Handle the file contents before the next connection attempt starts.
         driver.handle_io_events();
-        let now = clock::now();
-        driver.await_quorum(now, now.after(TTL)).unwrap();
+        driver.await_quorum(clock::now(), TTL).unwrap();
     }
 
     /// Kills the server and waits until the kernel has closed its sockets, which can take a little
@@ -473,9 +468,7 @@ mod tests {
     fn immediate_connect_failure_is_reported_without_sleeping() {
         let mut driver = driver(["unix:/no/such/socket"]);
         // Fail once, so that the node is in backoff.
-        while driver.engine().stats().nodes[0].last_error.is_none() {
-            driver.run_once(None);
-        }
+        run_until_connect_fails(&mut driver);
         acquire(&mut driver);
         let event = next_event(&mut driver);
         assert!(matches!(event, Event::NotAcquired { .. }), "{event:?}");
@@ -489,12 +482,9 @@ mod tests {
         let mut driver = driver([format!("unix:{}", link.display())]);
         // Fail once first, so that the node backs off instead of reconnecting immediately after the
         // kill.
-        while driver.engine().stats().nodes[0].last_error.is_none() {
-            driver.run_once(None);
-        }
+        run_until_connect_fails(&mut driver);
         symlink(servers[0].socket_path(), &link).unwrap();
-        let now = clock::now();
-        driver.await_quorum(now, now.after(TTL)).unwrap();
+        driver.await_quorum(clock::now(), TTL).unwrap();
         fs::remove_file(link).unwrap();
         kill(&mut servers[0]);
         acquire(&mut driver);
@@ -509,8 +499,7 @@ mod tests {
     fn shortened_validity_is_reported_before_the_extension_is_written() {
         let mut servers = Servers::start(3).unwrap();
         let mut driver = driver(servers.unix_urls());
-        let now = clock::now();
-        driver.await_quorum(now, now.after(TTL)).unwrap();
+        driver.await_quorum(clock::now(), TTL).unwrap();
         while !driver.engine().stats().nodes.iter().all(|node| node.ready) {
             driver.run_once(None);
         }

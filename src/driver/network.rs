@@ -7,13 +7,10 @@ use std::{collections::VecDeque, io, sync::Arc, time::Duration};
 
 use mio::{Events, Poll, Token, Waker, event::Event};
 
-#[cfg(feature = "tokio")]
-use super::poller::RuntimePoller;
 use super::{
     clock,
     files::{FileContents, FileReader},
     link::{Link, LinkConfig, NODE_BITS, State},
-    poller::Poller,
     resolve::Resolver,
     sentinels::MasterStatus,
     socket::Target,
@@ -46,43 +43,29 @@ pub(super) struct Network {
     handshakes: VecDeque<Readiness>,
     /// Number of TLS handshake steps that may run before the sockets are polled again.
     handshake_budget: usize,
-    /// Events waiting to be returned by [`next`](Self::next).
-    queue: VecDeque<IoEvent>,
+    /// Events waiting to be returned by [`next`](Self::next), each with its link.
+    queue: VecDeque<(NodeId, IoEvent)>,
     input: Box<[u8]>,
-    counts: IoCounts,
+    pub(super) counts: IoCounts,
 }
 
 /// Something that happened on one link of a [`Network`].
 #[derive(Debug)]
 pub(super) enum IoEvent {
     /// The link's files were read. Carries the credentials if it has a password file.
-    FilesRead(NodeId, Option<Credentials>),
+    FilesRead(Option<Credentials>),
     /// The link now leads to a different Sentinel master, whose address is given.
-    MasterChanged(NodeId, Box<str>),
+    MasterChanged(Box<str>),
     /// The host name was resolved, or the sentinels reported a master.
-    Resolved(NodeId),
-    Connected(NodeId),
+    Resolved,
+    Connected,
     /// This many bytes were read. [`Network::input`] returns them until the next event is taken.
-    Input(NodeId, usize),
+    Input(usize),
     /// The router of a cluster node has output for the engine. Such a node has no socket of its
     /// own.
-    RouterOutput(NodeId),
+    RouterOutput,
     /// The connection was closed or could not be established.
-    Disconnected(NodeId, NodeError),
-}
-
-impl IoEvent {
-    pub(super) fn node(&self) -> NodeId {
-        match self {
-            Self::FilesRead(node, _)
-            | Self::MasterChanged(node, _)
-            | Self::Resolved(node)
-            | Self::Connected(node)
-            | Self::Input(node, _)
-            | Self::RouterOutput(node)
-            | Self::Disconnected(node, _) => *node,
-        }
-    }
+    Disconnected(NodeError),
 }
 
 /// Counts of system calls, for tests and tuning.
@@ -125,27 +108,14 @@ impl Network {
         })
     }
 
-    /// Creates a poller on which a thread can wait for socket events while others use the sockets.
-    pub(super) fn poller(&self) -> io::Result<Poller> {
-        Poller::new(&self.poll)
-    }
-
-    #[cfg(feature = "tokio")]
-    pub(super) fn runtime_poller(
-        &self,
-        runtime: &tokio::runtime::Handle,
-    ) -> io::Result<RuntimePoller> {
-        RuntimePoller::new(&self.poll, runtime)
+    /// Returns the poll instance with which the sockets are registered.
+    pub(super) fn poll_instance(&self) -> &Poll {
+        &self.poll
     }
 
     /// Returns a waker that interrupts the current or next [`wait`](Self::wait).
     pub(super) fn waker(&self) -> Arc<Waker> {
         self.waker.clone()
-    }
-
-    #[cfg(feature = "internals")]
-    pub(super) fn counts(&self) -> IoCounts {
-        self.counts
     }
 
     /// Returns the reason why a link's renewed certificates are not in use, if there is one.
@@ -187,8 +157,8 @@ impl Network {
         self.handshake_budget = self.handshakes.len() + 1;
     }
 
-    /// Returns the next I/O event, reading from ready sockets as needed. Never blocks.
-    pub(super) fn next(&mut self) -> Option<IoEvent> {
+    /// Returns the next I/O event and its link, reading from ready sockets as needed. Never blocks.
+    pub(super) fn next(&mut self) -> Option<(NodeId, IoEvent)> {
         while self.queue.is_empty() {
             match self.ready.pop_front() {
                 Some(readiness) if readiness.token == WAKE => {
@@ -215,8 +185,7 @@ impl Network {
     /// Closes a link and discards its queued events, except for master changes. Returns an error if
     /// the link's state explains why it was unresponsive.
     pub(super) fn close(&mut self, node: NodeId) -> Option<NodeError> {
-        let is_kept = |it: &IoEvent| it.node() != node || matches!(it, IoEvent::MasterChanged(..));
-        self.queue.retain(is_kept);
+        self.queue.retain(|(id, event)| *id != node || matches!(event, IoEvent::MasterChanged(_)));
         self.links[node.index()].close(self.poll.registry())
     }
 
@@ -226,15 +195,20 @@ impl Network {
         (link.password_file, link.was_read) = (None, true);
         for event in &mut self.queue {
             match event {
-                IoEvent::FilesRead(id, credentials) if *id == node => *credentials = None,
+                (id, IoEvent::FilesRead(credentials)) if *id == node => *credentials = None,
                 _ => {}
             }
         }
     }
 
-    /// Returns `true` if a link's connection attempt is waiting for files to be read.
-    pub(super) fn is_reading(&self, node: NodeId) -> bool {
-        self.links[node.index()].is_reading()
+    /// Continues the connection attempt that waits for an [`IoEvent::FilesRead`]. Returns `false`
+    /// if that attempt has already ended, in which case the next one uses the file contents.
+    pub(super) fn resume_after_files(&mut self, node: NodeId) -> bool {
+        let is_waiting = self.links[node.index()].is_reading();
+        if is_waiting {
+            self.continue_connect(node);
+        }
+        is_waiting
     }
 
     /// Starts to connect a closed link, first reading its password and certificate files if it has
@@ -256,13 +230,13 @@ impl Network {
 
     /// Continues a connection attempt once its files are read: waits for the sentinels or a name
     /// lookup if necessary, and otherwise connects.
-    pub(super) fn continue_connect(&mut self, node: NodeId) {
+    fn continue_connect(&mut self, node: NodeId) {
         let link = &mut self.links[node.index()];
         match link.follow_master() {
             Ok(Some(false)) => {}
             Ok(Some(true)) => {
                 let master = link.address.to_string().into();
-                self.queue.push_back(IoEvent::MasterChanged(node, master));
+                self.queue.push_back((node, IoEvent::MasterChanged(master)));
             }
             Ok(None) => return link.state = State::AwaitingMaster,
             Err(error) => return self.disconnected(node, error),
@@ -293,7 +267,7 @@ impl Network {
         for index in 0..self.links.len() {
             let link = &self.links[index];
             if link.next_at().is_some_and(|at| at <= clock::now()) {
-                self.connect(link.node());
+                self.connect(link.node);
             }
         }
     }
@@ -340,7 +314,7 @@ impl Network {
 
     /// Queues an event that makes the driver collect the output of a cluster node's router.
     pub(super) fn notify_router_output(&mut self, node: NodeId) {
-        self.queue.push_back(IoEvent::RouterOutput(node));
+        self.queue.push_back((node, IoEvent::RouterOutput));
     }
 }
 
@@ -349,7 +323,7 @@ impl Network {
     /// Returns how long sentinels have named the connected server as the master, or zero.
     pub(super) fn tenure(&self, node: NodeId) -> Duration {
         let link = &self.links[node.index()];
-        match link.master_state.as_ref().map(|master_state| master_state.status()) {
+        match link.master_status() {
             Some(MasterStatus::Master(master))
                 if master.address == link.address && master.is_trusted() =>
             {
@@ -374,7 +348,7 @@ impl Network {
             match credentials.filter(|_| link.password_file.is_some()).transpose() {
                 Ok(credentials) => {
                     link.was_read = true;
-                    self.queue.push_back(IoEvent::FilesRead(node, credentials));
+                    self.queue.push_back((node, IoEvent::FilesRead(credentials)));
                 }
                 Err(error) if link.is_reading() => self.disconnected(node, error),
                 Err(_) => {}
@@ -387,13 +361,13 @@ impl Network {
         while let Some((host, addresses)) = self.resolver.poll() {
             for index in 0..self.links.len() {
                 let link = &mut self.links[index];
-                let node = link.node();
+                let node = link.node;
                 if !link.is_resolving(&host) {
                     continue;
                 }
                 match addresses.clone() {
                     Ok(addresses) => {
-                        self.queue.push_back(IoEvent::Resolved(node));
+                        self.queue.push_back((node, IoEvent::Resolved));
                         link.resolved(addresses, clock::now(), self.connect_timeout);
                         self.connect(node);
                     }
@@ -408,18 +382,15 @@ impl Network {
     fn handle_master_changes(&mut self) {
         for index in 0..self.links.len() {
             let link = &self.links[index];
-            let node = link.node();
-            match (
-                &link.state,
-                link.master_state.as_ref().map(|master_state| master_state.status()),
-            ) {
+            let node = link.node;
+            match (&link.state, link.master_status()) {
                 (_, None) | (State::Closed | State::ReadingFiles, _) => {}
                 (State::AwaitingMaster, Some(MasterStatus::Pending(_))) => {}
                 (State::AwaitingMaster, Some(MasterStatus::Unavailable(error))) => {
                     self.disconnected(node, error)
                 }
                 (State::AwaitingMaster, Some(MasterStatus::Master(_))) => {
-                    self.queue.push_back(IoEvent::Resolved(node));
+                    self.queue.push_back((node, IoEvent::Resolved));
                     self.continue_connect(node);
                 }
                 _ => {
@@ -438,7 +409,7 @@ impl Network {
         let Some(link) = self.links.get_mut(readiness.node()) else {
             return;
         };
-        let node = link.node();
+        let node = link.node;
         if let Some(transport) = link.transport(readiness.token) {
             if readiness.writable && transport.on_writable(self.poll.registry()) {
                 self.ready.push_back(Readiness::closed(readiness.token));
@@ -453,7 +424,7 @@ impl Network {
         } else if link.is_in_tls_handshake(readiness.token) {
             self.handshakes.push_back(readiness);
         } else {
-            self.queue.push_back(IoEvent::Connected(node));
+            self.queue.push_back((node, IoEvent::Connected));
         }
     }
 
@@ -463,14 +434,14 @@ impl Network {
         self.handshake_budget = self.handshake_budget.checked_sub(1)?;
         let readiness = self.handshakes.pop_front()?;
         let link = &mut self.links[readiness.node()];
-        let node = link.node();
+        let node = link.node;
         if !link.is_in_tls_handshake(readiness.token) {
             return Some(());
         }
         match link.advance_tls(self.poll.registry()) {
             Ok(false) => {}
             Ok(true) => {
-                self.queue.push_back(IoEvent::Connected(node));
+                self.queue.push_back((node, IoEvent::Connected));
                 // Application data may have arrived together with the end of the handshake.
                 self.ready.push_back(Readiness { readable: true, ..readiness });
             }
@@ -498,7 +469,7 @@ impl Network {
                 if may_be_more || readiness.closed {
                     self.ready.push_front(again);
                 }
-                self.queue.push_back(IoEvent::Input(node, len));
+                self.queue.push_back((node, IoEvent::Input(len)));
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {
                 self.ready.push_front(again)
@@ -523,7 +494,7 @@ impl Network {
     /// Closes a link and queues a `Disconnected` event with `error`.
     pub(super) fn disconnected(&mut self, node: NodeId, error: NodeError) {
         self.links[node.index()].close(self.poll.registry());
-        self.queue.push_back(IoEvent::Disconnected(node, error));
+        self.queue.push_back((node, IoEvent::Disconnected(error)));
     }
 }
 

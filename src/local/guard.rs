@@ -42,7 +42,7 @@ pub struct LocalGuard {
     resource: Vec<u8>,
     valid_until: Cell<Time>,
     /// The lock's telemetry. `None` once the lock has been reported as released or lost.
-    trail: Cell<Option<LockTelemetry>>,
+    telemetry: Cell<Option<LockTelemetry>>,
 }
 
 impl LocalGuard {
@@ -50,13 +50,13 @@ impl LocalGuard {
         shared: Rc<Shared>,
         resource: &[u8],
         grant: Grant,
-        trail: LockTelemetry,
+        telemetry: LockTelemetry,
     ) -> Self {
         let valid_until = Cell::new(grant.valid_until);
         let mut buffer = shared.buffers.borrow_mut().pop().unwrap_or_default();
         buffer.extend_from_slice(resource);
-        let (state, trail) = (GuardState::new(grant), Cell::new(Some(trail)));
-        Self { shared, state, resource: buffer, valid_until, trail }
+        let (state, telemetry) = (GuardState::new(grant), Cell::new(Some(telemetry)));
+        Self { shared, state, resource: buffer, valid_until, telemetry }
     }
 
     /// Returns how much longer the lock can be relied on.
@@ -197,7 +197,7 @@ impl LocalGuard {
     /// ```
     #[doc(alias("min_hold", "lock_at_least_for"))]
     pub fn at_least(&mut self, hold: Duration) -> Result<(), InvalidRequest> {
-        self.state.at_least = self.shared.config.parse_at_least(hold)?;
+        self.state.min_hold = self.shared.config.parse_at_least(hold)?;
         Ok(())
     }
 
@@ -325,7 +325,7 @@ impl LocalGuard {
 
     /// Reports the end of the lock to tracing and metrics. Only the first call has an effect.
     fn report_end(&self, reason: impl Fn() -> LostReason) {
-        self.trail.take().into_iter().for_each(|trail| trail.ended(&reason));
+        self.telemetry.take().into_iter().for_each(|telemetry| telemetry.ended(&reason));
     }
 
     /// Reports the lock to tracing and metrics as released, or as expired if its validity has
@@ -342,7 +342,7 @@ impl LocalGuard {
         // The driver is already borrowed only if a panic inside it is unwinding through this drop.
         let driver = self.shared.driver.try_borrow_mut();
         let Some(mut driver) = driver.ok().filter(|driver| !driver.is_inherited()) else {
-            return self.trail.take().map_or((), LockTelemetry::forget);
+            return self.telemetry.take().map_or((), LockTelemetry::forget);
         };
         let _step = OperationSpan::release(&self.shared.config.naming, self.resource());
         driver.engine().release_owned(clock::now(), self.state.lease, self.ownership(), false);
@@ -353,9 +353,9 @@ impl LocalGuard {
     /// Returns the data that the engine needs to release this lock, even if it has already
     /// discarded the lease.
     fn ownership(&self) -> Ownership<'_> {
-        let GuardState { kind, token, at_least, .. } = self.state;
+        let GuardState { kind, token, min_hold, .. } = self.state;
         let node_timeout = self.shared.config.release_timeout();
-        Ownership { kind, resource: &self.resource, token, node_timeout, min_hold: at_least }
+        Ownership { kind, resource: &self.resource, token, node_timeout, min_hold }
     }
 }
 

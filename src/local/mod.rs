@@ -3,7 +3,7 @@
 mod guard;
 mod request;
 
-use std::{cell::RefCell, fmt, rc::Rc, sync::Arc, time::Duration};
+use std::{cell::RefCell, fmt, rc::Rc, time::Duration};
 
 pub use self::guard::LocalGuard;
 use crate::{
@@ -280,16 +280,16 @@ impl Builder {
         let mut step = OperationSpan::connect();
         let connected = connect::quorum(&config);
         step.end(&connected);
-        let (driver, names) = connected?;
-        let driver = RefCell::new(driver);
+        let driver = RefCell::new(connected?);
         let buffers = RefCell::default();
-        Ok(LocalLocker { shared: Rc::new(Shared { config, names, driver, buffers }) })
+        Ok(LocalLocker { shared: Rc::new(Shared { config, driver, buffers }) })
     }
 }
 
 impl fmt::Debug for LocalLocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LocalLocker").field("nodes", &self.shared.names).finish()
+        let names: Vec<_> = self.shared.config.nodes.iter().map(|node| node.name()).collect();
+        f.debug_struct("LocalLocker").field("nodes", &names).finish()
     }
 }
 
@@ -297,7 +297,6 @@ impl fmt::Debug for LocalLocker {
 /// pending releases, for at most the linger time.
 struct Shared {
     config: Config,
-    names: Arc<[Box<str>]>,
     driver: RefCell<Driver>,
     /// Pool of buffers for the guards' resource names, so that acquiring a lock does not allocate.
     buffers: RefCell<Vec<Vec<u8>>>,

@@ -92,11 +92,12 @@ impl LocalLocker {
         }
         driver.resume();
         let name = spec.kind.first(spec.resource);
-        let mut trail = LockTelemetry::begin(&self.shared.config.naming, name, clock::now, true);
+        let mut telemetry =
+            LockTelemetry::begin(&self.shared.config.naming, name, clock::now, true);
         let request = driver.engine().acquire(clock::now(), spec);
         let event = driver.run(|event| match event {
             Event::Attempted { attempt, .. } => {
-                trail.attempted(attempt);
+                telemetry.attempted(attempt);
                 false
             }
             Event::Acquired { request: id, .. } | Event::NotAcquired { request: id, .. } => {
@@ -107,12 +108,12 @@ impl LocalLocker {
         drop(driver);
         match event {
             Event::Acquired { grant, .. } => {
-                trail.acquired(&grant.attempt);
+                telemetry.acquired(&grant.attempt);
                 let resource = grant.resource(spec.resource);
-                Ok(LocalGuard::new(self.shared.clone(), resource, grant, trail))
+                Ok(LocalGuard::new(self.shared.clone(), resource, grant, telemetry))
             }
             Event::NotAcquired { error, .. } => {
-                trail.not_acquired(&error);
+                telemetry.not_acquired(&error);
                 Err(error)
             }
             _ => Err(AcquireError::Closed),

@@ -18,7 +18,7 @@ pub(crate) struct GuardState {
     pub(crate) fencing_token: Option<FencingToken>,
     pub(crate) attempt: Attempt,
     /// The minimum hold time, measured from the acquisition. Zero if there is none.
-    pub(crate) at_least: Ttl,
+    pub(crate) min_hold: Ttl,
     /// Whether the lock was released or detached, so that dropping the guard must not release it.
     pub(crate) released: bool,
 }
@@ -26,8 +26,8 @@ pub(crate) struct GuardState {
 impl GuardState {
     pub(crate) fn new(grant: Grant) -> Self {
         let Grant { lease, kind, slot, token, fencing_token, attempt, .. } = grant;
-        let (at_least, released) = (Ttl::NONE, false);
-        Self { lease, kind, slot, token, fencing_token, attempt, at_least, released }
+        let (min_hold, released) = (Ttl::NONE, false);
+        Self { lease, kind, slot, token, fencing_token, attempt, min_hold, released }
     }
 
     /// Records that the lock is now shared, or fails if its kind cannot be. Sends nothing.

@@ -64,7 +64,7 @@ pub struct LockRequest<'a, L> {
     delay: Duration,
     retry: Option<RetryPolicy>,
     min_validity: Duration,
-    keep_alive: Option<KeepAlive>,
+    pub(crate) keep_alive: Option<KeepAlive>,
     fencing: Fencing,
 }
 
@@ -223,11 +223,6 @@ impl<'a, L> LockRequest<'a, L> {
         self
     }
 
-    pub(crate) fn with_keep_alive(mut self, keep_alive: KeepAlive) -> Self {
-        self.keep_alive = Some(keep_alive);
-        self
-    }
-
     /// Configures the request for a leader election: no timeout, keep-alive and a fencing token.
     pub(crate) fn for_election(mut self) -> Self {
         self.wait = Some(Wait::For(Duration::MAX));
@@ -282,8 +277,8 @@ impl<'a, L> LockRequest<'a, L> {
         let (kind, max_holders) = self.check_kind()?;
         let ttl = config.parse_ttl(self.ttl.unwrap_or(config.ttl))?;
         let parse = |keep_alive: KeepAlive| keep_alive.parse(ttl, config.drift);
-        let steps = self.keep_alive.map(parse).transpose()?;
-        let ttl = steps.map_or(ttl, |steps| steps.ttl);
+        let keep_alive = self.keep_alive.map(parse).transpose()?;
+        let ttl = keep_alive.map_or(ttl, |params| params.ttl);
         if self.min_validity > ttl.validity(config.drift) {
             return Err(InvalidRequest::MinValidity(self.min_validity));
         }
@@ -299,9 +294,8 @@ impl<'a, L> LockRequest<'a, L> {
             retry,
             min_validity: self.min_validity,
             node_timeout: config.node_timeout_for(ttl.duration()),
-            supervision: steps.map_or(Supervision::Holder, |steps| Supervision::Engine {
-                keep_alive: Some(steps),
-            }),
+            supervision: keep_alive
+                .map_or(Supervision::Holder, |_| Supervision::Engine { keep_alive }),
             fencing: self.fencing,
         })
     }

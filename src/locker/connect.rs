@@ -134,7 +134,7 @@ impl Locker {
 
     /// Creates a locker and starts its background thread, without waiting for any node.
     pub(crate) fn open(config: Config) -> Result<Self, ConnectError> {
-        let (driver, _) = driver(&config, clock::now())?;
+        let driver = driver(&config, clock::now())?;
         let handle =
             Handle::start(config, driver).map_err(|error| ConnectError::Io(error.into()))?;
         flush_at_exit(&handle);
@@ -174,7 +174,7 @@ impl Connecting {
     fn begin(handle: &Arc<Handle>, timeout: Duration, straggler_timeout: Duration) -> Self {
         let (step, (promise, completion)) = (OperationSpan::connect(), Promise::new());
         let started = clock::now();
-        let quorum = QuorumWait::new(started, started.after(timeout), straggler_timeout);
+        let quorum = QuorumWait::new(started, timeout, straggler_timeout);
         handle.send(Message::AwaitQuorum { quorum, answer: promise });
         Self { _handle: handle.clone(), started, timeout, completion, step }
     }
@@ -187,7 +187,7 @@ impl Connecting {
     /// Ends the telemetry span and returns the outcome of the wait. A `result` of `None` means that
     /// the locker is closed.
     fn finish(&mut self, result: Option<ConnectResult>) -> Result<(), ConnectError> {
-        let error = |votes| no_quorum(clock::now().since(self.started), self.timeout, votes);
+        let error = |votes| no_quorum(self.started, self.timeout, votes);
         let result = result.map_or(Err(ConnectError::Closed), |connected| connected.map_err(error));
         self.step.end(&result);
         result

@@ -61,13 +61,13 @@ impl Acquire {
                 let (naming, inherits_span) =
                     (&handle.config().naming, caller != CallerKind::Detached);
                 let name = spec.kind.first(spec.resource);
-                let trail = LockTelemetry::begin(naming, name, clock::now, inherits_span);
+                let telemetry = LockTelemetry::begin(naming, name, clock::now, inherits_span);
                 let spec = Spec {
                     resource: &[],
                     supervision: with_expiry_tracking(spec.supervision),
                     ..spec
                 };
-                let message = Message::Acquire { spec, answer: promise, trail };
+                let message = Message::Acquire { spec, answer: promise, telemetry };
                 handle.request(message, acquisition.answer(), caller);
             }
             Err(invalid) => promise.complete(Err(AcquireError::InvalidRequest(invalid))),
@@ -109,10 +109,10 @@ impl Drop for Acquire {
 
 /// Makes the engine track the lock's expiry even without keep-alive, so that the guard's lost
 /// signal fires without the holder having to poll.
-fn with_expiry_tracking(care: Supervision) -> Supervision {
-    match care {
+fn with_expiry_tracking(supervision: Supervision) -> Supervision {
+    match supervision {
         Supervision::Holder => Supervision::Engine { keep_alive: None },
-        care @ Supervision::Engine { .. } => care,
+        supervision @ Supervision::Engine { .. } => supervision,
     }
 }
 
@@ -127,20 +127,12 @@ fn with_expiry_tracking(care: Supervision) -> Supervision {
 #[derive(Debug)]
 #[must_use = "the extension has started, but only this future reports its result"]
 pub struct Extend {
-    held: Arc<Held>,
-    completion: Arc<Completion<Extended>>,
-    step: OperationSpan,
+    pub(super) held: Arc<Held>,
+    pub(super) completion: Arc<Completion<Extended>>,
+    pub(super) step: OperationSpan,
 }
 
 impl Extend {
-    pub(super) fn new(
-        held: Arc<Held>,
-        completion: Arc<Completion<Extended>>,
-        step: OperationSpan,
-    ) -> Self {
-        Self { held, completion, step }
-    }
-
     pub(super) fn wait(mut self) -> Result<Duration, ExtendError> {
         let result = self.completion.wait();
         self.finish(result)
@@ -176,16 +168,12 @@ impl Future for Extend {
 #[must_use = "the release has started, but only this future reports its result"]
 pub struct Release {
     /// Keeps the locker open until the release has a result.
-    _handle: Arc<Handle>,
-    held: Arc<Held>,
-    step: OperationSpan,
+    pub(super) _handle: Arc<Handle>,
+    pub(super) held: Arc<Held>,
+    pub(super) step: OperationSpan,
 }
 
 impl Release {
-    pub(super) fn new(handle: Arc<Handle>, held: Arc<Held>, step: OperationSpan) -> Self {
-        Self { _handle: handle, held, step }
-    }
-
     pub(super) fn wait(mut self) -> Result<(), ReleaseError> {
         let result = self.held.released().wait();
         self.finish(result)

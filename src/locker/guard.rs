@@ -178,7 +178,7 @@ impl LockGuard {
     /// ```
     #[doc(alias("min_hold", "lock_at_least_for"))]
     pub fn at_least(&mut self, hold: Duration) -> Result<(), InvalidRequest> {
-        self.state.at_least = self.handle.config().parse_at_least(hold)?;
+        self.state.min_hold = self.handle.config().parse_at_least(hold)?;
         Ok(())
     }
 
@@ -381,9 +381,9 @@ impl LockGuard {
         let resource = resource.as_ref();
         let remaining = self.state.kind.remove_resource(self.names(), resource);
         self.remaining = Some(Held::untracked(&remaining.ok_or(InvalidRequest::NotOneOfSeveral)?));
-        let GuardState { lease, token, at_least, .. } = self.state;
+        let GuardState { lease, token, min_hold, .. } = self.state;
         let resource = resource.into();
-        self.handle.send(Message::ReleaseOne { lease, resource, token, at_least });
+        self.handle.send(Message::ReleaseOne { lease, resource, token, min_hold });
         Ok(())
     }
 
@@ -473,14 +473,14 @@ impl LockGuard {
             }
             Err(invalid) => promise.complete(Err(ExtendError::InvalidRequest(invalid))),
         }
-        Extend::new(self.held.clone(), completion, step)
+        Extend { held: self.held.clone(), completion, step }
     }
 
     fn begin_release(mut self, caller: CallerKind) -> Release {
         let step = OperationSpan::release(&self.handle.config().naming, self.resource());
         let message = self.mark_released(true);
         self.handle.request(message, self.held.released(), caller);
-        Release::new(self.handle.clone(), self.held.clone(), step)
+        Release { _handle: self.handle.clone(), held: self.held.clone(), step }
     }
 
     /// Returns the name of the locked resource, or the encoded list of names if there are several.
@@ -496,8 +496,8 @@ impl LockGuard {
         let (lease, answer) =
             (Some(self.state.lease), is_awaited.then(|| Promise::with_target(&self.held)));
         let names = self.remaining.take().unwrap_or_else(|| self.held.clone());
-        let GuardState { kind, token, at_least, .. } = self.state;
-        Message::Release { lease, kind, names, token, at_least, answer }
+        let GuardState { kind, token, min_hold, .. } = self.state;
+        Message::Release { lease, kind, names, token, min_hold, answer }
     }
 }
 

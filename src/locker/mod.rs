@@ -21,7 +21,7 @@ use crate::{
     config::{Builder, Config, Credentials},
     error::{CloseError, ConfigError, ConnectError},
     lock_request::LockRequest,
-    service::{CallerKind, Handle, Message, PendingFlush, Promise, WaitFor},
+    service::{Handle, Message, PendingFlush, WaitFor},
     types::{Resource, Stats},
 };
 
@@ -350,9 +350,7 @@ impl Locker {
     ///
     /// Blocks until the event loop handles the request, which typically takes microseconds.
     pub fn stats(&self) -> Option<Stats> {
-        let (promise, completion) = Promise::new();
-        self.handle.request(Message::Stats { answer: promise }, &completion, CallerKind::Blocking);
-        completion.wait()
+        self.handle.call(|answer| Message::Stats { answer })
     }
 
     /// Simulates the loss of this locker's lock on `resource`, for use in tests.
@@ -381,23 +379,18 @@ impl Locker {
     /// ```
     #[cfg(feature = "testing")]
     pub fn lose<'a>(&self, resource: impl Into<Resource<'a>>) -> bool {
-        let (promise, completion) = Promise::new();
         let resource = resource.into().as_ref().into();
-        self.handle.request(
-            Message::ForceLoss { resource, answer: promise },
-            &completion,
-            CallerKind::Blocking,
-        );
-        completion.wait().unwrap_or(false)
+        self.handle.call(|answer| Message::ForceLoss { resource, answer }).unwrap_or(false)
     }
 
     /// Makes the event loop panic, to test that the panic is contained.
     #[doc(hidden)]
     #[cfg(feature = "internals")]
     pub fn panic_in_driver(&self) {
-        // This promise is never completed, because the message has no result.
-        let (_promise, completion) = Promise::<()>::new();
-        self.handle.request(Message::Panic, &completion, CallerKind::Blocking);
+        use crate::service::{CallerKind, Completion};
+
+        // This completion is never done, because the message has no result.
+        self.handle.request(Message::Panic, &Completion::<()>::default(), CallerKind::Blocking);
     }
 
     /// Returns the locker's configuration, including any credentials set since it connected.

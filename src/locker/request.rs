@@ -17,8 +17,9 @@ use crate::{
 impl LockRequest<'_, Locker> {
     /// Extends the lock automatically while it is held. See [`KeepAlive`].
     #[doc(alias("watchdog", "auto_renew", "auto_extend"))]
-    pub fn keep_alive(self, keep_alive: KeepAlive) -> Self {
-        self.with_keep_alive(keep_alive)
+    pub fn keep_alive(mut self, keep_alive: KeepAlive) -> Self {
+        self.keep_alive = Some(keep_alive);
+        self
     }
 
     /// Makes a single attempt to acquire the lock.
@@ -217,10 +218,10 @@ impl LockRequest<'_, Locker> {
             kind,
             names: held.clone(),
             token: *token,
-            at_least: Ttl::NONE,
+            min_hold: Ttl::NONE,
             answer: Some(Promise::with_target(&held)),
         };
         handle.request(message, held.released(), caller);
-        Release::new(handle.clone(), held, step)
+        Release { _handle: handle.clone(), held, step }
     }
 }

@@ -84,7 +84,7 @@ pub(super) struct Core {
 #[derive(Debug)]
 struct PendingAcquire {
     answer: Acquirer,
-    trail: LockTelemetry,
+    telemetry: LockTelemetry,
 }
 
 impl Core {
@@ -157,7 +157,7 @@ impl Core {
                 let is_next = self.messages.is_empty() && inbox.is_empty();
                 is_next && engine.has_queue(spec.kind, answer.target.resource())
             }
-            Some(Message::Release { lease: Some(lease), at_least: Ttl::NONE, .. }) => {
+            Some(Message::Release { lease: Some(lease), min_hold: Ttl::NONE, .. }) => {
                 engine.can_hand_off(clock::now(), *lease)
             }
             _ => false,
@@ -247,16 +247,16 @@ impl Core {
             // Dropping the message drops its promise, which the caller sees as a closed locker.
             Message::Acquire { .. } | Message::Extend { .. } | Message::AwaitQuorum { .. }
                 if self.is_closing => {}
-            Message::Acquire { spec, answer, trail } => {
-                self.acquire(now, spec, PendingAcquire { answer, trail });
+            Message::Acquire { spec, answer, telemetry } => {
+                self.acquire(now, spec, PendingAcquire { answer, telemetry });
             }
             Message::Cancel { acquisition } => self.cancel(now, &acquisition),
             Message::Credentials { node, credentials } => {
                 self.driver.set_credentials(node, &credentials);
             }
-            Message::Extend { lease, ttl, node_timeout, downgrade: shares, answer } => {
+            Message::Extend { lease, ttl, node_timeout, downgrade, answer } => {
                 let engine = self.driver.engine();
-                let allowed = if shares { engine.downgrade(now, lease) } else { Ok(()) };
+                let allowed = if downgrade { engine.downgrade(now, lease) } else { Ok(()) };
                 let begun = allowed.and_then(|()| engine.extend(now, lease, ttl, node_timeout));
                 match (begun, self.holder(lease)) {
                     (Ok(()), Some(holder)) => {
@@ -288,22 +288,16 @@ impl Core {
             #[cfg(feature = "internals")]
             Message::Panic => panic!("asked to"),
             Message::AwaitQuorum { quorum, answer } => self.flushes.await_nodes(quorum, answer),
-            Message::Release { lease, kind, names, token, at_least, answer } => {
+            Message::Release { lease, kind, names, token, min_hold, answer } => {
                 let (resource, node_timeout) = (names.resource(), self.release_timeout);
-                let own = Ownership { kind, resource, token, node_timeout, min_hold: at_least };
-                self.release(lease, own, answer);
+                let ownership = Ownership { kind, resource, token, node_timeout, min_hold };
+                self.release(lease, ownership, answer);
             }
-            Message::ReleaseOne { lease, resource, token, at_least } => {
+            Message::ReleaseOne { lease, resource, token, min_hold } => {
                 let kind = LockKind::Exclusive;
-                let node_timeout = self.release_timeout;
-                let own = Ownership {
-                    kind,
-                    resource: &resource,
-                    token,
-                    node_timeout,
-                    min_hold: at_least,
-                };
-                self.driver.engine().release_one(now, lease, own);
+                let (resource, node_timeout) = (&*resource, self.release_timeout);
+                let ownership = Ownership { kind, resource, token, node_timeout, min_hold };
+                self.driver.engine().release_one(now, lease, ownership);
             }
             Message::Stats { answer } => answer.complete(self.driver.stats()),
             #[cfg(feature = "internals")]
@@ -331,13 +325,18 @@ impl Core {
         // The request may have finished, and its slot may belong to another request by now.
         let pending = self.pending.at(id.slot());
         if let Some(pending) = pending.take_if(|pending| pending.answer.completes(acquisition)) {
-            pending.trail.cancelled();
+            pending.telemetry.cancelled();
             self.awaited_results -= 1;
             self.driver.engine().cancel(now, id);
         }
     }
 
-    fn release(&mut self, lease: Option<LeaseId>, own: Ownership<'_>, answer: Option<Releaser>) {
+    fn release(
+        &mut self,
+        lease: Option<LeaseId>,
+        ownership: Ownership<'_>,
+        answer: Option<Releaser>,
+    ) {
         if let Some(lease) = lease {
             self.end(lease, LostReason::Released);
             // Closing the locker releases every lock, so the result may be known before the guard
@@ -348,8 +347,8 @@ impl Core {
             }
         }
         let (now, engine) = (clock::now(), self.driver.engine());
-        let lease = lease.unwrap_or_else(|| engine.recover(now, own));
-        let lease = engine.release_owned(now, lease, own, answer.is_some());
+        let lease = lease.unwrap_or_else(|| engine.recover(now, ownership));
+        let lease = engine.release_owned(now, lease, ownership, answer.is_some());
         self.awaited_results += usize::from(answer.is_some());
         *self.releasing.at(lease.slot()) = answer;
     }
@@ -361,18 +360,18 @@ impl Core {
                 Event::Acquired { request, grant } => self.acquired(request, grant),
                 Event::Attempted { request, attempt } => {
                     if let Some(pending) = self.pending.at(request.slot()) {
-                        pending.trail.attempted(&attempt);
+                        pending.telemetry.attempted(&attempt);
                     }
                 }
                 Event::NotAcquired { request, error } => {
                     if let Some(pending) = self.pending.at(request.slot()).take() {
                         self.awaited_results -= 1;
-                        pending.trail.not_acquired(&error);
+                        pending.telemetry.not_acquired(&error);
                         pending.answer.complete(Err(error));
                     }
                 }
-                Event::Extended { lease, is_requested: asked_for, result } => {
-                    self.extended(lease, asked_for, result);
+                Event::Extended { lease, is_requested, result } => {
+                    self.extended(lease, is_requested, result);
                 }
                 Event::Lost { lease, reason } => self.end(lease, reason),
                 Event::Shortened { lease, until } => {
@@ -394,31 +393,31 @@ impl Core {
     fn acquired(&mut self, request: RequestId, grant: Grant) {
         let lease = grant.lease;
         let pending = self.pending.at(request.slot()).take();
-        let Some(PendingAcquire { answer, mut trail }) = pending else {
+        let Some(PendingAcquire { answer, mut telemetry }) = pending else {
             return self.driver.engine().decline(clock::now(), &grant);
         };
         self.awaited_results -= 1;
-        trail.acquired(&grant.attempt);
+        telemetry.acquired(&grant.attempt);
         let (resource, until) = (grant.resource(answer.target.resource()), grant.valid_until);
         let held = self.held_pool.claim(|spare| spare.reset(resource, until));
         let undelivered = answer.offer(Ok(Granted { grant, held: held.clone() }));
         if let Some(Ok(granted)) = undelivered {
-            trail.ended(|| LostReason::Released);
+            telemetry.ended(|| LostReason::Released);
             // The caller has stopped waiting. Release by token, because the engine may already have
             // dropped the lease as lost while nodes can still grant it.
             return self.handle_message(Message::decline(granted));
         }
-        let holder = Holder { lease, held, trail, extensions: VecDeque::new() };
+        let holder = Holder { lease, held, telemetry, extensions: VecDeque::new() };
         *self.holders.at(lease.slot()) = Some(holder);
     }
 
-    fn extended(&mut self, lease: LeaseId, asked_for: bool, result: Extended) {
+    fn extended(&mut self, lease: LeaseId, is_requested: bool, result: Extended) {
         let Some(holder) = self.holder(lease) else {
             return;
         };
         // Update the shared state first, because the woken caller reads it next.
         holder.held.extended(&result);
-        if asked_for {
+        if is_requested {
             if let Some(answer) = holder.extensions.pop_front() {
                 self.awaited_results -= 1;
                 answer.complete(result);
@@ -433,11 +432,10 @@ impl Core {
     /// Marks a lock as ended and removes its record. The guard keeps everything that a later
     /// release needs.
     fn end(&mut self, lease: LeaseId, reason: LostReason) {
-        if self.holder(lease).is_some() {
-            if let Some(holder) = self.holders.at(lease.slot()).take() {
-                self.awaited_results -= holder.extensions.len();
-                holder.end(reason);
-            }
+        let slot = self.holders.at(lease.slot());
+        if let Some(holder) = slot.take_if(|holder| holder.lease == lease) {
+            self.awaited_results -= holder.extensions.len();
+            holder.end(reason);
         }
     }
 }
@@ -447,7 +445,7 @@ impl Core {
 struct Holder {
     lease: LeaseId,
     held: Arc<Held>,
-    trail: LockTelemetry,
+    telemetry: LockTelemetry,
     /// Callers waiting for extensions, in the order in which the engine completes them.
     extensions: VecDeque<Promise<Extended>>,
 }
@@ -458,7 +456,7 @@ impl Holder {
         self.held.end(reason);
         // Prefer the stored reason: the guard may have noticed the expiry before the event loop
         // did.
-        self.trail.ended(|| self.held.reason().unwrap_or(reason));
+        self.telemetry.ended(|| self.held.reason().unwrap_or(reason));
         for extension in self.extensions {
             extension.complete(Err(match reason {
                 LostReason::Closed => ExtendError::Closed,
@@ -481,7 +479,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        config::{Builder, RetryPolicy},
+        config::Builder,
         driver::connect,
         redlock::{
             engine::Engine,
@@ -498,35 +496,36 @@ mod tests {
     fn acquire(deadline: Option<Time>) -> (Message, Arc<Acquisition>) {
         let config = Builder::new().node("redis://a").parse().unwrap();
         let ttl = config.parse_ttl(TTL).unwrap();
-        let steps = KeepAliveParams { ttl, interval: TTL / 3, max_hold: None };
+        let params = KeepAliveParams { ttl, interval: TTL / 3, max_hold: None };
         let spec = Spec {
-            kind: LockKind::Exclusive,
-            max_holders: 0,
-            resource: &[],
-            token: None,
             ttl,
             deadline,
-            initial_delay: Duration::ZERO,
-            retry: RetryPolicy::default(),
-            min_validity: Duration::ZERO,
             node_timeout: TTL,
-            supervision: Supervision::Engine { keep_alive: Some(steps) },
-            fencing: Fencing::Off,
+            supervision: Supervision::Engine { keep_alive: Some(params) },
+            ..Spec::default()
         };
         let (promise, answer) = Acquisition::for_resource(b"r");
-        let trail = LockTelemetry::begin(&config.naming, b"r", clock::now, true);
-        (Message::Acquire { spec, answer: promise, trail }, answer)
+        let telemetry = LockTelemetry::begin(&config.naming, b"r", clock::now, true);
+        (Message::Acquire { spec, answer: promise, telemetry }, answer)
+    }
+
+    /// Creates a core that is connected to a quorum of `servers`, with the settings of `builder`.
+    fn connect(servers: &Servers, builder: Builder) -> Core {
+        let config = builder.nodes(servers.tcp_urls()).parse().unwrap();
+        Core::new(connect::quorum(&config).unwrap(), TTL)
+    }
+
+    fn inbox(core: &Core) -> Inbox {
+        let poller = || core.driver.poller().unwrap();
+        Inbox::new(poller(), poller().waker().unwrap()).unwrap()
     }
 
     /// Spinning would block the runtime's other tasks.
     #[test]
     fn runtime_task_does_not_spin() {
         let servers = Servers::start(1).unwrap();
-        let config = Builder::new().nodes(servers.tcp_urls()).spin(Duration::from_millis(1));
-        let (driver, _) = connect::quorum(&config.parse().unwrap()).unwrap();
-        let (caller_poller, poller) = (driver.poller().unwrap(), driver.poller().unwrap());
-        let inbox = Inbox::new(caller_poller, poller.waker().unwrap()).unwrap();
-        let mut core = Core::new(driver, TTL);
+        let mut core = connect(&servers, Builder::new().spin(Duration::from_millis(1)));
+        let inbox = inbox(&core);
         servers.iter().for_each(|server| server.pause().unwrap());
         let (message, _answer) = acquire(None);
         core.handle_message(message);
@@ -551,9 +550,7 @@ mod tests {
     fn late_grant_is_awaited_only_if_it_needs_an_extension() {
         for fencing in [Fencing::Off, Fencing::OneRoundTrip, Fencing::Confirmed] {
             let servers = Servers::start(3).unwrap();
-            let builder = Builder::new().nodes(servers.tcp_urls()).connect_timeout(TTL / 60);
-            let (driver, _) = connect::quorum(&builder.parse().unwrap()).unwrap();
-            let mut core = Core::new(driver, TTL);
+            let mut core = connect(&servers, Builder::new().connect_timeout(TTL / 60));
             run_while(&mut core, |engine| engine.stats().nodes.iter().any(|node| !node.ready));
             servers[2].pause().unwrap();
             let (mut message, acquired) = acquire(None);
@@ -576,11 +573,8 @@ mod tests {
     #[test]
     fn inline_acquire_does_not_overtake_a_queued_message() {
         let servers = Servers::start(1).unwrap();
-        let config = Builder::new().nodes(servers.tcp_urls()).parse().unwrap();
-        let (driver, _) = connect::quorum(&config).unwrap();
-        let (caller_poller, poller) = (driver.poller().unwrap(), driver.poller().unwrap());
-        let inbox = Inbox::new(caller_poller, poller.waker().unwrap()).unwrap();
-        let mut core = Core::new(driver, TTL);
+        let mut core = connect(&servers, Builder::new());
+        let inbox = inbox(&core);
         let waiter = || acquire(Some(clock::now().after(TTL)));
         core.handle_message(waiter().0);
         let (second, third) = (waiter(), waiter());
@@ -620,9 +614,7 @@ mod tests {
     #[test]
     fn lock_is_marked_lost_before_a_failed_extension_wakes_its_caller() {
         let servers = Servers::start(3).unwrap();
-        let config = Builder::new().nodes(servers.tcp_urls()).parse().unwrap();
-        let (driver, _) = connect::quorum(&config).unwrap();
-        let mut core = Core::new(driver, TTL);
+        let mut core = connect(&servers, Builder::new());
         // Wait for all nodes. With one disconnected, the first refusal would fail the extension and
         // only the second would mark the lock as lost.
         run_while(&mut core, |engine| engine.stats().nodes.iter().any(|node| !node.ready));
@@ -632,7 +624,7 @@ mod tests {
         let Granted { grant, held, .. } = acquired.answer().wait().unwrap().unwrap();
         servers.iter().for_each(|server| drop(server.command(&["DEL", "r"]).unwrap()));
         let (promise, answer) = Promise::new();
-        let ttl = config.parse_ttl(TTL).unwrap();
+        let ttl = Builder::new().node("redis://a").parse().unwrap().parse_ttl(TTL).unwrap();
         let lease = grant.lease;
         core.handle_message(Message::Extend {
             lease,
@@ -652,9 +644,7 @@ mod tests {
     /// releases it.
     fn grant_to_abandoned_request(before_dispatch: impl Fn(&mut Engine)) {
         let servers = Servers::start(3).unwrap();
-        let config = Builder::new().nodes(servers.tcp_urls()).parse().unwrap();
-        let (driver, _) = connect::quorum(&config).unwrap();
-        let mut core = Core::new(driver, TTL);
+        let mut core = connect(&servers, Builder::new());
         let (message, answer) = acquire(None);
         core.handle_message(message);
         assert!(answer.answer().abandon().is_pending());

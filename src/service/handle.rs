@@ -137,6 +137,14 @@ impl Handle {
         }
     }
 
+    /// Sends the message that `build` returns for a new promise, and blocks until it has a result.
+    /// Returns `None` if the locker is closed.
+    pub(crate) fn call<T>(&self, build: impl FnOnce(Promise<T>) -> Message) -> Option<T> {
+        let (promise, completion) = Promise::new();
+        self.request(build(promise), &completion, CallerKind::Blocking);
+        completion.wait()
+    }
+
     /// Starts to wait, for at most `timeout`, until the nodes have confirmed all pending releases.
     /// If `close` is set, this also closes the locker.
     pub(crate) fn begin_flush(

@@ -36,7 +36,7 @@ pub(crate) enum Message {
         /// that `answer` completes.
         spec: Spec<'static>,
         answer: Acquirer,
-        trail: LockTelemetry,
+        telemetry: LockTelemetry,
     },
     /// Cancels an acquire request if it is still pending.
     Cancel {
@@ -90,7 +90,7 @@ pub(crate) enum Message {
         names: Arc<Held>,
         token: Token,
         /// Minimum time for which the lock stays taken, counted from its acquisition.
-        at_least: Ttl,
+        min_hold: Ttl,
         answer: Option<Releaser>,
     },
     /// Releases one resource of a multi-resource lock.
@@ -98,7 +98,7 @@ pub(crate) enum Message {
         lease: LeaseId,
         resource: Box<[u8]>,
         token: Token,
-        at_least: Ttl,
+        min_hold: Ttl,
     },
     /// Requests the nodes' votes on a held lock.
     #[cfg(feature = "internals")]
@@ -116,8 +116,8 @@ impl Message {
         if adopted {
             Self::Detach { lease }
         } else {
-            let (lease, at_least) = (Some(lease), Ttl::NONE);
-            Self::Release { lease, kind, names, token, at_least, answer: None }
+            let (lease, min_hold) = (Some(lease), Ttl::NONE);
+            Self::Release { lease, kind, names, token, min_hold, answer: None }
         }
     }
 }

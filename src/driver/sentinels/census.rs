@@ -47,7 +47,8 @@ impl Census {
         })
     }
 
-    /// Tolerates an unlisted minority, because sentinels remember peers that were removed.
+    /// Describes a URL that lists no majority of the known sentinels. An unlisted minority is
+    /// tolerated, because sentinels remember peers that were removed.
     fn unlisted_sentinels(&self) -> Option<String> {
         let known = self.replies.iter().filter_map(|(_, details)| details.sentinels).max()?;
         let listed = self.listed;

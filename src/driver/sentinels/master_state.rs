@@ -110,19 +110,13 @@ impl MasterState {
 
     /// Blocks until the sentinels have reported a master or failed to, or until `until`.
     pub(super) fn wait(&self, until: Time) -> Result<Master, NodeError> {
-        let mut status = self.0.status();
-        loop {
-            match &*status {
-                MasterStatus::Master(master) => return Ok(master.clone()),
-                MasterStatus::Unavailable(error) => return Err(error.clone()),
-                MasterStatus::Pending(_) => {}
-            }
-            let remaining = until.since(clock::now());
-            if remaining.is_zero() {
-                return Err(NodeError::Timeout);
-            }
-            let waited = self.0.status_changed.wait_timeout(status, remaining);
-            status = waited.unwrap_or_else(PoisonError::into_inner).0;
+        let (status, remaining) = (self.0.status(), until.since(clock::now()));
+        let is_pending = |status: &mut MasterStatus| matches!(status, MasterStatus::Pending(_));
+        let waited = self.0.status_changed.wait_timeout_while(status, remaining, is_pending);
+        match &*waited.unwrap_or_else(PoisonError::into_inner).0 {
+            MasterStatus::Master(master) => Ok(master.clone()),
+            MasterStatus::Unavailable(error) => Err(error.clone()),
+            MasterStatus::Pending(_) => Err(NodeError::Timeout),
         }
     }
 

@@ -83,8 +83,8 @@ pub(crate) fn start_census(node: &NodeConfig, timeout: Duration) -> impl FnOnce(
     }
 }
 
-/// Connections per address. A random balancer sends all four to one of three sentinels 1 time in
-/// 27.
+/// Number of connections per address in a census. If an address balances randomly over three
+/// sentinels, the chance that all four connections reach the same one is 1 in 27.
 const CENSUS_CONNECTIONS: usize = 4;
 
 /// The event loop of a monitor thread, which queries the sentinels of one node.
@@ -169,9 +169,9 @@ impl SentinelMonitor {
             }
             let deadlines = self.peers.iter().filter_map(|peer| peer.deadline);
             let due = deadlines.chain(self.network.timeout()).fold(self.next_at, Time::min);
-            self.network.wait(Some(clock::nap(due.since(clock::now()))));
-            while let Some(event) = self.network.next() {
-                self.handle_io_event(event);
+            self.network.wait(Some(clock::nap_until(due)));
+            while let Some((node, event)) = self.network.next() {
+                self.handle_io_event(node, event);
             }
         }
     }
@@ -197,30 +197,27 @@ impl SentinelMonitor {
         }
     }
 
-    fn handle_io_event(&mut self, event: IoEvent) {
+    fn handle_io_event(&mut self, node: NodeId, event: IoEvent) {
         let now = clock::now();
+        let peer = &mut self.peers[node.index()];
         match event {
-            IoEvent::FilesRead(node, credentials) => {
-                let sentinel = &mut self.peers[node.index()].sentinel;
-                credentials.into_iter().for_each(|it| sentinel.set_credentials(it));
-                if self.network.is_reading(node) {
-                    self.network.continue_connect(node);
-                }
+            IoEvent::FilesRead(credentials) => {
+                credentials.into_iter().for_each(|it| peer.sentinel.set_credentials(it));
+                self.network.resume_after_files(node);
             }
-            IoEvent::MasterChanged(..) | IoEvent::Resolved(_) | IoEvent::RouterOutput(_) => {}
-            IoEvent::Connected(node) => {
-                let peer = &mut self.peers[node.index()];
+            IoEvent::MasterChanged(_) | IoEvent::Resolved | IoEvent::RouterOutput => {}
+            IoEvent::Connected => {
                 peer.is_connected = true;
                 peer.sentinel.start_handshake();
                 peer.query(now);
             }
-            IoEvent::Input(node, len) => {
+            IoEvent::Input(len) => {
                 if let Err(error) = self.handle_input(now, node, len) {
                     self.network.close(node);
                     self.peers[node.index()].failed(error);
                 }
             }
-            IoEvent::Disconnected(node, error) => self.peers[node.index()].failed(error),
+            IoEvent::Disconnected(error) => peer.failed(error),
         }
     }
 
@@ -229,7 +226,7 @@ impl SentinelMonitor {
         peer.sentinel.feed(self.network.input(len))?;
         while let Some(message) = peer.sentinel.next_message()? {
             match message {
-                SentinelMessage::Master { master, requested_at: asked_at } => {
+                SentinelMessage::Master { master, requested_at } => {
                     let address = |(host, port): HostPort| {
                         Address::from_reported(&host, port).ok_or(ProtocolError::UnexpectedReply)
                     };
@@ -237,7 +234,7 @@ impl SentinelMonitor {
                     let tenure = master.as_ref().map_or(Duration::ZERO, |it| details.tenure_of(it));
                     peer.details = master.is_some().then(|| details.clone());
                     let master = master.map(address).transpose()?;
-                    self.reports.record(node.index(), master, asked_at, tenure);
+                    self.reports.record(node.index(), master, requested_at, tenure);
                     (peer.deadline, peer.error) = (None, None);
                 }
                 SentinelMessage::Switched => self.next_at = now,
@@ -261,11 +258,8 @@ impl SentinelMonitor {
     fn verdict(&self, now: Time) -> Option<Result<(&Address, Time, Duration), NodeError>> {
         let master = self.reports.master(STALE_MASTER_WINDOW).filter(|(_, until)| now < *until);
         if let Some((master, until)) = master {
-            return Some(Ok((
-                master,
-                until,
-                self.reports.tenure(master, now, STALE_MASTER_WINDOW),
-            )));
+            let tenure = self.reports.tenure(master, now, STALE_MASTER_WINDOW);
+            return Some(Ok((master, until, tenure)));
         }
         let open = self.peers.iter().filter(|peer| peer.deadline.is_some()).count();
         let replied = self.peers.iter().filter(|peer| peer.has_replied()).count();
@@ -306,6 +300,6 @@ impl Peer {
     }
 }
 
-/// Interval between rounds of queries. A reply is trusted for five seconds (`LEFT_WITHIN`), so the
-/// master stays trusted if one round is lost.
+/// Interval between rounds of queries. A reply is trusted for five seconds
+/// ([`STALE_MASTER_WINDOW`]), so the master stays trusted if one round is lost.
 const QUERY_INTERVAL: Duration = Duration::from_secs(2);

@@ -206,7 +206,7 @@ mod tests {
     fn caller_runs_the_loop_alone_and_survives_a_panic_in_it() {
         let servers = Servers::start(1).unwrap();
         let config = Builder::new().nodes(servers.tcp_urls()).parse().unwrap();
-        let (driver, _) = connect::quorum(&config).unwrap();
+        let driver = connect::quorum(&config).unwrap();
         let (caller_poller, poller) = (driver.poller().unwrap(), driver.poller().unwrap());
         let event_loop = EventLoop::new(Core::new(driver, LONG), caller_poller, &poller).unwrap();
         // This test has no background thread, so put the loop in the state in which that thread
@@ -229,7 +229,7 @@ mod tests {
     fn stalled_owner_does_not_block_other_callers() {
         let servers = Servers::start(3).unwrap();
         let config = Builder::new().nodes(servers.tcp_urls()).parse().unwrap();
-        let (driver, _) = connect::quorum(&config).unwrap();
+        let driver = connect::quorum(&config).unwrap();
         let handle = Handle::start(config, driver).unwrap();
         // Take ownership like a blocking caller, but never run the loop or release it.
         let _caller_poller = loop {
