@@ -137,9 +137,6 @@ impl Engine {
 
     /// Takes the next step towards a kept-alive lock that counts on every connected node.
     pub(super) fn spread(&mut self, now: Time, id: LeaseId) {
-        if !self.leases.get(id).is_some_and(Lease::can_spread) {
-            return;
-        }
         let missing = self.repair_targets(id);
         let can_vote = |node| {
             self.quarantines.remaining(now, node).is_none()

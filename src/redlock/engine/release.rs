@@ -239,7 +239,6 @@ impl Engine {
             self.abandon_attempt(now, lease);
         }
         self.grant(now, id, successor, attempt);
-        self.spread(now, id);
-        self.rearm(id);
+        self.settle(now, id);
     }
 }

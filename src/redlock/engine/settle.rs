@@ -3,10 +3,7 @@
 use super::Engine;
 use crate::{
     error::LostReason,
-    redlock::{
-        lease::{Lease, Phase},
-        util::LeaseId,
-    },
+    redlock::{lease::Phase, util::LeaseId},
     types::Time,
 };
 
@@ -39,10 +36,14 @@ impl Engine {
                 {
                     self.lose(now, id, LostReason::Refused);
                 }
-                (_, None) => break,
+                (_, None) => {
+                    if lease.can_spread() {
+                        self.spread(now, id);
+                    }
+                    break;
+                }
             }
         }
-        self.spread(now, id);
         self.rearm(id);
     }
 
@@ -72,13 +73,13 @@ impl Engine {
     }
 
     /// Sets the timer of a lease, or frees the lease if no caller and no node is left to wait for.
-    pub(super) fn rearm(&mut self, id: LeaseId) {
+    fn rearm(&mut self, id: LeaseId) {
         let Some(lease) = self.leases.get_mut(id) else {
             return;
         };
         let (was_spreading, is_spreading) = lease.update_spreading();
         self.spreading = self.spreading + usize::from(is_spreading) - usize::from(was_spreading);
-        let is_done = is_unobserved(lease) && lease.pending_nodes().is_empty();
+        let is_done = lease.is_finished();
         if is_done || lease.phase() == Phase::Lost {
             self.releasing -= usize::from(is_done);
             self.lease_timers.reset(id.slot());
@@ -89,9 +90,4 @@ impl Engine {
             self.lease_timers.clear(id.slot());
         }
     }
-}
-
-/// Returns `true` if the lock was given up and no caller waits for the outcome.
-fn is_unobserved(lease: &Lease) -> bool {
-    matches!(lease.phase(), Phase::Detached | Phase::Releasing { reported: false })
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Lease, Phase};
 use crate::{
-    error::{Attempt, NodeError, Vote},
+    error::{Attempt, Vote},
     redlock::{
         kind::Verb,
         quorum::{Quorum, Verdict},
@@ -236,7 +236,7 @@ impl Lease {
         let is_confirming = matches!(self.phase, Phase::Confirming { .. });
         if self.is_adopted() && is_confirming && verdict == Verdict::Contended {
             // A node that has the adopted permit must not be reported as a refusal.
-            self.claim.retain_grants(self.kind.admitted(self.claim.granted()), &NodeError::Joining);
+            self.claim.revoke_unadmitted(&self.kind);
         }
         self.claim.record(now, number, &settings.names)
     }

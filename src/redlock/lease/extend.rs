@@ -137,9 +137,12 @@ impl Lease {
         if is_requested {
             self.node_timeout = node_timeout;
         }
-        let undecided =
-            self.nodes.with(Membership::Absent).filter(|node| self.claim.is_pending(*node));
-        let candidates = self.nodes.select(NodeState::holds).chain(undecided).collect();
+        let is_candidate = |node: &NodeId| match self.nodes[*node].membership() {
+            Membership::Absent => self.claim.is_pending(*node),
+            Membership::Denied => false,
+            Membership::Late | Membership::Joining | Membership::Voting => true,
+        };
+        let candidates = self.nodes.ids().filter(is_candidate).collect();
         let deadline = now.after(node_timeout).min(self.valid_until);
         let targets = self.begin_round(now, deadline, candidates);
         Some(Extension { targets, shortened_to, is_early })
@@ -186,7 +189,7 @@ impl Lease {
         quorum: Quorum,
         settings: &Settings,
     ) -> (Result<Time, ExtendError>, bool) {
-        self.change.retain_grants(self.kind.admitted(self.change.granted()), &NodeError::Joining);
+        self.change.revoke_unadmitted(&self.kind);
         self.phase = Phase::Held;
         // A stray extension can reduce what a node assures to less than the TTL that was sent.
         let assured = self.change.granted().map(|node| self.strays.assured_ttl(node, self.round));

@@ -241,6 +241,15 @@ impl Lease {
         }
     }
 
+    /// Returns `true` if the lock was given up, and no caller and no node is left to wait for.
+    pub fn is_finished(&self) -> bool {
+        match self.phase {
+            Phase::Releasing { reported: false } => !self.nodes.any(NodeState::is_release_pending),
+            Phase::Detached => self.pending_nodes().is_empty(),
+            _ => false,
+        }
+    }
+
     /// Returns the nodes that have not answered a release that was sent, and its deadline.
     pub fn unanswered_release(&self) -> (NodeSet, Time) {
         let deadline = self.change.started().after(self.node_timeout);

@@ -269,7 +269,7 @@ impl Lease {
 
     /// Returns `true` if a quorum of nodes has replied that it does not have the lock.
     pub fn is_denied(&self, quorum: Quorum) -> bool {
-        quorum.is_met_by(self.nodes.with(Membership::Denied))
+        self.nodes.has_quorum(Membership::Denied, quorum)
     }
 
     /// Returns the time at which the lease needs attention if no reply arrives first.

@@ -21,6 +21,7 @@ use crate::{
     error::{NodeError, Vote},
     redlock::{
         kind::Verb,
+        quorum::Quorum,
         util::{NodeId, NodeSet},
     },
 };
@@ -266,9 +267,14 @@ impl NodeStates {
         self.ids().zip(&self.0).filter(|(_, state)| is_wanted(**state)).map(|(id, _)| id).collect()
     }
 
-    /// Returns the nodes that have the given membership.
-    pub(super) fn with(&self, membership: Membership) -> NodeSet {
-        self.select(|state| state.membership() == membership)
+    pub(super) fn any(&self, is_wanted: impl Fn(NodeState) -> bool) -> bool {
+        self.0.iter().copied().any(is_wanted)
+    }
+
+    /// Returns `true` if a quorum of nodes has the given membership.
+    pub(super) fn has_quorum(&self, membership: Membership, quorum: Quorum) -> bool {
+        self.0.iter().filter(|state| state.membership == membership).count()
+            >= quorum.needed().into()
     }
 
     /// Applies a transition to every node, and returns the nodes for which it returned `true`.

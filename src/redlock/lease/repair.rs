@@ -48,7 +48,7 @@ impl Lease {
     /// Otherwise the lock may have been deleted on purpose, and repairs must not stop the denials
     /// that are still in flight from ending it.
     pub fn can_repair(&self, quorum: Quorum) -> bool {
-        !self.extensions.has_failed() && quorum.is_met_by(self.nodes.with(Membership::Voting))
+        !self.extensions.has_failed() && self.nodes.has_quorum(Membership::Voting, quorum)
     }
 
     /// Returns `true` if the lock is kept alive and has no extension in progress or in the backlog.
@@ -58,6 +58,9 @@ impl Lease {
 
     /// Returns the nodes that have the lock but are not admitted by its kind's admission rule.
     fn unadmitted(&self) -> NodeSet {
+        if !self.kind().has_admission_rule() {
+            return NodeSet::default();
+        }
         let holders = self.nodes.select(NodeState::holds);
         holders.without(self.kind.admitted(holders))
     }
@@ -74,7 +77,7 @@ impl Lease {
     ) -> bool {
         let can_admit =
             self.unadmitted().any(|node| !self.nodes[node].is_changing() && can_vote(node));
-        let can_join = !self.nodes.with(Membership::Late).is_empty();
+        let can_join = self.nodes.any(|state| state.membership() == Membership::Late);
         let is_valid = now < self.valid_until;
         let has_work = is_valid && (can_admit || !missing.is_empty());
         if !has_work {
@@ -117,7 +120,7 @@ impl Lease {
                 let is_in_flight = state.is_repairing() || joins_late && state.is_setting();
                 is_in_flight || state.membership() == Membership::Late
             };
-            schedule.is_early() || !self.nodes.select(will_join).is_empty()
+            schedule.is_early() || self.nodes.any(will_join)
         });
         (std::mem::replace(&mut self.repairs.was_spreading, is_spreading), is_spreading)
     }

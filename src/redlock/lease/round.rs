@@ -7,6 +7,7 @@ use smallvec::SmallVec;
 use crate::{
     error::{self, NodeError, Vote},
     redlock::{
+        kind::KindState,
         quorum::{Quorum, Tally, Verdict},
         util::{NodeId, NodeSet},
     },
@@ -85,7 +86,8 @@ impl Round {
 
     /// Returns the nodes that have voted `Granted`.
     pub(super) fn granted(&self) -> NodeSet {
-        NodeId::all(self.nodes()).filter(|node| matches!(self.vote(*node), Vote::Granted)).collect()
+        let votes = NodeId::all(self.nodes()).zip(&self.votes);
+        votes.filter(|(_, vote)| matches!(vote, Vote::Granted)).map(|(node, _)| node).collect()
     }
 
     fn nodes(&self) -> u8 {
@@ -105,10 +107,11 @@ impl Round {
         &self.votes[node.index()]
     }
 
-    /// Revokes the grants of all nodes outside `counted`, and reports them as failed with `reason`.
-    pub(super) fn retain_grants(&mut self, counted: NodeSet, reason: &NodeError) {
-        for node in self.granted().without(counted) {
-            self.revoke(node, Vote::Failed(reason.clone()));
+    /// Revokes the grants of the nodes that the admission rule of `kind` does not accept.
+    pub(super) fn revoke_unadmitted(&mut self, kind: &KindState) {
+        let granted = self.granted();
+        for node in granted.without(kind.admitted(granted)) {
+            self.revoke(node, Vote::Failed(NodeError::Joining));
         }
     }
 
