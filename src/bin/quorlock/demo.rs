@@ -77,8 +77,7 @@ impl Scenario {
         // A node that is slow to connect only votes in a later round.
         drop(self.settle(|attempt| attempt.failed() == 0)?);
         let guard = self.acquire()?;
-        self.took("acquired", guard.attempt())?;
-        self.votes(guard.attempt())?;
+        self.attempt("acquired", guard.attempt())?;
         guard.release().map_err(unexpected)?;
         self.line("released: a majority confirmed it")?;
         let (healthy, _) = self.measure()?;
@@ -124,8 +123,9 @@ impl Scenario {
     /// Kills one node and pauses as many more as the quorum allows, then checks that locking stays
     /// fast. Returns the number of failed nodes.
     fn minority_failure(&mut self, healthy: Duration) -> Step<usize> {
-        let spare = (self.servers.len() - 1) / 2;
-        self.title(format_args!("A minority fails: {spare} of {}", self.servers.len()))?;
+        let nodes = self.servers.len();
+        let spare = (nodes - 1) / 2;
+        self.title(format_args!("A minority fails: {spare} of {nodes}"))?;
         self.servers[0].kill().map_err(unexpected)?;
         self.line(format_args!("{} is killed (kill -9)", self.name(0)))?;
         for node in 1..spare {
@@ -136,8 +136,7 @@ impl Scenario {
             ))?;
         }
         let guard = self.acquire()?;
-        self.took("acquired", guard.attempt())?;
-        self.votes(guard.attempt())?;
+        self.attempt("acquired", guard.attempt())?;
         let extended = guard.extend(TTL).map_err(unexpected)?;
         self.line(format_args!("extended: valid for {extended:.2?}"))?;
         guard.release().map_err(unexpected)?;
@@ -158,18 +157,12 @@ impl Scenario {
     }
 
     fn majority_failure(&self, stopped: usize) -> Step {
-        self.title(format_args!(
-            "One more, and no majority is left: {} of {}",
-            stopped + 1,
-            self.servers.len()
-        ))?;
+        let nodes = self.servers.len();
+        self.title(format_args!("One more, and no majority is left: {} of {nodes}", stopped + 1))?;
         self.servers[stopped].pause().map_err(unexpected)?;
         self.line(format_args!("{} is paused", self.name(stopped)))?;
         match self.locker.lock(RESOURCE).ttl(TTL).try_acquire() {
-            Err(AcquireError::NoQuorum(attempt)) => {
-                self.took("refused: no quorum", &attempt)?;
-                self.votes(&attempt)
-            }
+            Err(AcquireError::NoQuorum(attempt)) => self.attempt("refused: no quorum", &attempt),
             Err(error) => Err(unexpected(error)),
             Ok(_) => Err(unexpected("a lock without a majority")),
         }
@@ -191,8 +184,7 @@ impl Scenario {
         self.locker = connect(&self.servers.tcp_urls())?;
         drop(self.settle(|attempt| attempt.failed() == 0)?);
         let guard = self.acquire()?;
-        self.took("acquired", guard.attempt())?;
-        self.votes(guard.attempt())?;
+        self.attempt("acquired", guard.attempt())?;
         guard.release().map_err(unexpected)?;
         let (typical, _) = self.measure()?;
         self.line(format_args!("typical again: {}, was {}", ms(typical), ms(healthy)))?;
@@ -268,20 +260,22 @@ impl Scenario {
 impl Scenario {
     fn title(&self, title: impl fmt::Display) -> Step {
         self.check_interrupted()?;
-        emit(format_args!("\n{title}\n"))
+        print(format!("\n{title}\n"))
     }
 
     fn line(&self, text: impl fmt::Display) -> Step {
-        emit(format_args!("{:>7.3} s  {text}\n", self.started.elapsed().as_secs_f64()))
+        print(format!("{:>7.3} s  {text}\n", self.started.elapsed().as_secs_f64()))
     }
 
-    fn took(&self, what: &str, attempt: &Attempt) -> Step {
+    /// Prints the outcome of `attempt`, its duration and each node's vote.
+    fn attempt(&self, outcome: &str, attempt: &Attempt) -> Step {
         let (granted, nodes) = (attempt.granted(), attempt.votes().len());
         self.line(format_args!(
-            "{what} in {}: {granted} of {nodes} granted (need {})",
+            "{outcome} in {}: {granted} of {nodes} granted (need {})",
             ms(attempt.elapsed()),
             attempt.quorum()
-        ))
+        ))?;
+        self.votes(attempt)
     }
 
     fn votes(&self, attempt: &Attempt) -> Step {
@@ -290,7 +284,7 @@ impl Scenario {
                 Vote::Pending => "not waited for: the majority was there",
                 vote => &vote.to_string(),
             };
-            emit(format_args!("             {node}  {vote}\n"))?;
+            print(format!("             {node}  {vote}\n"))?;
         }
         Ok(())
     }
@@ -301,12 +295,7 @@ fn connect(urls: &[String]) -> Step<LocalLocker> {
 }
 
 fn has_quarantined_node(attempt: &Attempt) -> bool {
-    let restarted = |vote: &Vote| matches!(vote, Vote::NotSent(NodeError::Restarted { .. }));
-    attempt.votes().any(|(_, vote)| restarted(vote))
-}
-
-fn emit(text: fmt::Arguments<'_>) -> Step {
-    print(text.to_string())
+    attempt.votes().any(|(_, vote)| matches!(vote, Vote::NotSent(NodeError::Restarted { .. })))
 }
 
 fn ms(duration: Duration) -> String {

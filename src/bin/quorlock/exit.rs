@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use quorlock::ConnectError;
 use rustix::process::getpid;
 #[cfg(target_os = "linux")]
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
@@ -90,6 +91,16 @@ impl Failure {
 
     pub(crate) fn system(message: impl fmt::Display) -> Self {
         Self::new(SYSTEM, message)
+    }
+}
+
+impl From<ConnectError> for Failure {
+    fn from(error: ConnectError) -> Self {
+        match error {
+            ConnectError::Config(error) => Self::usage(error),
+            ConnectError::Io(_) => Self::system(error),
+            error => Self::new(NO_QUORUM, format_args!("no quorum: {error}")),
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::{ffi::OsString, os::unix::ffi::OsStrExt};
 
+use clap::builder::{OsStringValueParser, TypedValueParser};
 use quorlock::{LockRequest, Locker};
 
 use crate::output::quoted;
@@ -40,6 +41,11 @@ impl Target {
             self.resources.iter().map(|resource| quoted(resource.as_bytes())).collect();
         names.join(", ")
     }
+}
+
+/// Returns the clap parser for an argument that names a resource.
+pub(crate) fn parser() -> impl TypedValueParser<Value = OsString> {
+    OsStringValueParser::new().try_map(parse)
 }
 
 /// Validates a resource name. This repeats the library's checks, so that an invalid name is

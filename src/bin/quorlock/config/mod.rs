@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use quorlock::{Builder, ConfigError, InvalidRequest, Settings, ShardedBuilder};
+use quorlock::{Builder, ConfigError, InvalidRequest, NodeStatus, Settings, ShardedBuilder};
 
 pub(crate) use self::{
     environment::{NODES, SECRETS, normalize_variable},
@@ -106,6 +106,11 @@ impl Config {
             }
             None => Ok(builder),
         }
+    }
+
+    /// Returns the state of `resource` on each node that is responsible for it.
+    pub(crate) fn status(&self, resource: &[u8]) -> Result<Vec<NodeStatus>, Failure> {
+        self.builder(resource)?.status(resource).map_err(Failure::usage)
     }
 
     /// Runs `query` on every group of nodes in parallel and returns each result with its group's

@@ -26,7 +26,7 @@ use crate::{
 pub(super) fn connect(
     builder: &Builder,
     connect_timeout: Duration,
-    wait: &mut Wait<'_>,
+    wait: &mut Wait,
     record: &mut RunRecord,
 ) -> Result<Locker, Failure> {
     let mut has_logged = false;
@@ -34,28 +34,26 @@ pub(super) fn connect(
         // With a wait of zero, the single attempt still gets the full connect timeout.
         let remaining = wait.remaining().filter(|remaining| has_logged || !remaining.is_zero());
         let timeout = remaining.unwrap_or(Duration::MAX).max(CONNECT_MIN).min(connect_timeout);
-        let mut connecting = pin!(builder.clone().connect_timeout(timeout).connect_async());
-        let limit = remaining.map_or(CHECK_INTERVAL, |remaining| remaining + GRACE);
-        let outcome = loop {
-            match wait.block_on_timeout(connecting.as_mut(), limit).map_err(interrupted)? {
-                Some(outcome) => break outcome,
-                None if remaining.is_none() => {}
-                None => return Err(Failure::new(exit::NO_QUORUM, STILL_CONNECTING)),
-            }
+        let connecting = builder.clone().connect_timeout(timeout).connect_async();
+        let outcome = match remaining {
+            Some(remaining) => wait.block_on_timeout(pin!(connecting), remaining + GRACE),
+            None => wait.block_on(connecting).map(Some),
         };
-        let error = match outcome {
-            Ok(locker) => return Ok(locker),
-            Err(ConnectError::Config(error)) => return Err(Failure::usage(error)),
-            Err(error @ ConnectError::Io(_)) => return Err(Failure::system(error)),
-            Err(error) => error,
+        let error = match outcome.map_err(interrupted)? {
+            Some(Ok(locker)) => return Ok(locker),
+            Some(Err(error @ (ConnectError::Config(_) | ConnectError::Io(_)))) => {
+                return Err(error.into());
+            }
+            Some(Err(error)) => error,
+            None => return Err(Failure::new(exit::NO_QUORUM, STILL_CONNECTING)),
         };
         if let ConnectError::NoQuorum(attempt) = &error {
             record.record_connect_failure(attempt);
+            if is_permanent_failure(attempt) {
+                return Err(error.into());
+            }
         }
-        let failure = Failure::new(exit::NO_QUORUM, format_args!("no quorum: {error}"));
-        if matches!(&error, ConnectError::NoQuorum(attempt) if is_permanent_failure(attempt)) {
-            return Err(failure);
-        }
+        let failure = Failure::from(error);
         match wait.backoff() {
             Backoff::Retry if has_logged => {}
             Backoff::Retry => log(format_args!("{}; trying again", failure.message)),
@@ -72,7 +70,7 @@ pub(super) fn acquire(
     lock_args: &LockArgs,
     target: &Target,
     keep_alive: Option<KeepAlive>,
-    wait: &Wait<'_>,
+    wait: &Wait,
     record: &mut RunRecord,
 ) -> Result<LockGuard, Failure> {
     let fencing = if lock_args.fencing { Fencing::Confirmed } else { Fencing::Off };
@@ -166,7 +164,7 @@ fn may_be_enclosing(resource: &OsStr) -> bool {
 fn wait_for_lock(
     locker: &Locker,
     request: &LockRequest<'_, Locker>,
-    wait: &Wait<'_>,
+    wait: &Wait,
 ) -> Result<Result<LockGuard, AcquireError>, Signal> {
     let acquire = match wait.remaining() {
         Some(Duration::ZERO) => request.clone().try_acquire_async(),

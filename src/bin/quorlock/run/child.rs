@@ -12,7 +12,7 @@ use std::{
     os::unix::ffi::OsStrExt,
 };
 
-use quorlock::{FencingToken, LockGuard};
+use quorlock::LockGuard;
 use rustix::{
     io::Errno,
     process::{
@@ -75,17 +75,14 @@ impl Child {
         let resources = guard.resources().collect::<Vec<_>>().join(&b'\n');
         builder.env(RESOURCE, OsStr::from_bytes(&resources));
         builder.env(TOKEN, guard.token().as_str());
-        match enclosing_tokens() {
-            Some(tokens) => builder.env(OUTER_TOKENS, tokens),
-            None => builder.env_remove(OUTER_TOKENS),
-        };
         let optional_vars = [
-            ("QUORLOCK_FENCING_TOKEN", guard.fencing_token().map(FencingToken::get)),
-            ("QUORLOCK_DEADLINE", policy.deadline()),
+            (OUTER_TOKENS, enclosing_tokens()),
+            ("QUORLOCK_FENCING_TOKEN", guard.fencing_token().map(|token| token.get().to_string())),
+            ("QUORLOCK_DEADLINE", policy.deadline().map(|secs| secs.to_string())),
         ];
-        for (variable, number) in optional_vars {
-            match number {
-                Some(number) => builder.env(variable, number.to_string()),
+        for (variable, value) in optional_vars {
+            match value {
+                Some(value) => builder.env(variable, value),
                 // Do not let the command inherit the value of an enclosing lock.
                 None => builder.env_remove(variable),
             };

@@ -2,10 +2,7 @@
 
 use std::{ffi::OsString, time::Duration};
 
-use clap::{
-    Args, ValueEnum,
-    builder::{FalseyValueParser, OsStringValueParser, TypedValueParser},
-};
+use clap::{Args, ValueEnum, builder::FalseyValueParser};
 use quorlock::{RestartGuard, Settings};
 
 use crate::{
@@ -22,7 +19,7 @@ pub(crate) struct LockArgs {
 
     /// A resource, in place of <RESOURCE>. Of several (-r a -r b) all are locked or none, and in which order they are given makes no
     /// difference.
-    #[arg(short, long = "resource", value_name = "RESOURCE", value_parser = OsStringValueParser::new().try_map(resource::parse))]
+    #[arg(short, long = "resource", value_name = "RESOURCE", value_parser = resource::parser())]
     resources: Vec<OsString>,
 
     /// Take the lock for reading, as flock -s: together with all others who do. Nobody has it alone meanwhile; who waits for that
@@ -96,7 +93,7 @@ pub(crate) struct LockArgs {
         value_name = "RESOURCE",
         required_unless_present = "resources",
         conflicts_with = "resources",
-        value_parser = OsStringValueParser::new().try_map(resource::parse)
+        value_parser = resource::parser()
     )]
     resource: Option<OsString>,
 }

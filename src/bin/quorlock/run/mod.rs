@@ -11,13 +11,7 @@ pub(crate) mod report;
 mod supervise;
 pub(crate) mod wait;
 
-use std::{
-    future::Future,
-    pin::pin,
-    sync::mpsc::{Receiver, Sender, channel},
-    task::Context,
-    time::Duration,
-};
+use std::{future::Future, pin::pin, sync::mpsc::channel, task::Context, time::Duration};
 
 use quorlock::{
     KeepAlive, LockGuard, Locker, NodeError, NodeStats, ReleaseError, RestartGuard, Vote,
@@ -35,7 +29,7 @@ use crate::{
     config::{Config, SECRETS, warn_if_password_readable},
     exit::{self, Exit, Failure},
     output::{log, set_quiet},
-    system::signals::{self, Event},
+    system::signals,
 };
 
 pub(crate) fn main(options: &Options) -> Result<Exit, Failure> {
@@ -56,8 +50,8 @@ fn run(options: &Options, record: &mut RunRecord) -> Result<Exit, Failure> {
     options.check(&settings)?;
     let ttl = settings.ttl.unwrap_or_default();
     let keep_alive = Some(options.keep_alive(ttl));
-    with_lock(&options.lock_args, &config, keep_alive, record, |locker, guard, signals, record| {
-        hold(locker, guard, options, options.policy(ttl), signals, record)
+    with_lock(&options.lock_args, &config, keep_alive, record, |locker, guard, wait, record| {
+        hold(locker, guard, options, options.policy(ttl), wait, record)
     })
 }
 
@@ -70,7 +64,7 @@ pub(crate) fn with_lock(
     config: &Config,
     keep_alive: Option<KeepAlive>,
     record: &mut RunRecord,
-    work: impl FnOnce(&Locker, LockGuard, EventChannel<'_>, &mut RunRecord) -> Result<Exit, Failure>,
+    work: impl FnOnce(&Locker, LockGuard, &Wait, &mut RunRecord) -> Result<Exit, Failure>,
 ) -> Result<Exit, Failure> {
     let target = lock_args.target()?;
     if lock_args.quiet {
@@ -87,7 +81,7 @@ pub(crate) fn with_lock(
     let (sender, events) = channel();
     signals::listen(sender.clone())
         .map_err(|error| Failure::system(format_args!("cannot listen for signals: {error}")))?;
-    let mut wait = Wait::new(settings.timeout, sender.clone(), &events);
+    let mut wait = Wait::new(settings.timeout, sender, events);
     let connect_timeout = settings.connect_timeout.unwrap_or_default();
     let locker = connect(&builder, connect_timeout, &mut wait, record)?;
     if let Some(nodes) = config.group_sizes().into_iter().find(|nodes| nodes % 2 == 0) {
@@ -110,7 +104,7 @@ pub(crate) fn with_lock(
                 log(format_args!("  {node}: {vote}"));
             }
         }
-        work(&locker, guard, (sender, &events), record)
+        work(&locker, guard, &wait, record)
     });
     // Wait for the replies to releases. The kernel may discard unsent data when the sockets close.
     match locker.close(CLOSE_TIMEOUT) {
@@ -119,9 +113,6 @@ pub(crate) fn with_lock(
     }
     result
 }
-
-/// Both ends of the channel that delivers signals and wake-ups to the main thread.
-pub(crate) type EventChannel<'a> = (Sender<Event>, &'a Receiver<Event>);
 
 /// Warns about nodes that could lose a lock because of their configuration or missing ACL
 /// permissions.
@@ -162,16 +153,15 @@ fn hold(
     mut guard: LockGuard,
     options: &Options,
     policy: HoldPolicy,
-    (sender, events): EventChannel<'_>,
+    wait: &Wait,
     record: &mut RunRecord,
 ) -> Result<Exit, Failure> {
     // While this future is alive, losing the lock sends a wake-up event to the supervisor.
     let mut lost = pin!(guard.lost_signal().lost());
-    let _ = lost.as_mut().poll(&mut Context::from_waker(&signals::waker(sender.clone())));
+    let _ = lost.as_mut().poll(&mut Context::from_waker(&wait.waker));
     let hidden = if options.clear_env { &SECRETS[..] } else { &[] };
-    let mut child = Child::start(&options.command(), &guard, policy, hidden)?;
-    let supervisor = Supervisor::new(locker, &guard, &mut child, policy, sender);
-    let (end, mut loss) = supervisor.supervise(events);
+    let child = Child::start(&options.command(), &guard, policy, hidden)?;
+    let (end, mut loss) = Supervisor::new(locker, &guard, child, policy, wait).supervise();
     if let (Some(hold), true) = (options.at_least, end.was_executed()) {
         guard.at_least(hold).unwrap_or_else(log);
     }

@@ -7,26 +7,23 @@
 use std::{
     future::Future,
     pin::Pin,
-    sync::mpsc::{Receiver, Sender},
-    task::{Context, Waker},
+    task::Context,
     time::{Duration, Instant},
 };
 
-use quorlock::{Extend, LockGuard, Locker, LostReason, LostSignal, Stats};
+use quorlock::{Extend, LockGuard, Locker, LostSignal, Stats};
 use rustix::process::Signal;
 
 use super::{
     child::Child,
     policy::{HoldPolicy, OnLost, after, time_until},
     report::Loss,
+    wait::Wait,
 };
 use crate::{
     exit::Exit,
     output::log,
-    system::{
-        signals::{self, Event},
-        terminal,
-    },
+    system::{signals::Event, terminal},
 };
 
 /// Watches the command and its lock until the command exits.
@@ -34,14 +31,14 @@ pub(crate) struct Supervisor<'a> {
     locker: &'a Locker,
     guard: &'a LockGuard,
     lost: LostSignal,
-    child: &'a mut Child,
+    child: Child,
     policy: HoldPolicy,
     phase: Phase,
     loss: Option<Loss>,
     outage: Outage,
     final_extension: Option<FinalExtension>,
-    /// Wakes the event loop when a final extension completes.
-    waker: Waker,
+    /// The source of the loop's events. Its deadline applied only to acquiring the lock.
+    wait: &'a Wait,
     /// Whether a stop signal has arrived. quorlock suspends itself once the command has stopped.
     stop_pending: bool,
     warned_cannot_signal: bool,
@@ -88,9 +85,9 @@ impl<'a> Supervisor<'a> {
     pub(crate) fn new(
         locker: &'a Locker,
         guard: &'a LockGuard,
-        child: &'a mut Child,
+        child: Child,
         policy: HoldPolicy,
-        sender: Sender<Event>,
+        wait: &'a Wait,
     ) -> Self {
         Self {
             locker,
@@ -102,7 +99,7 @@ impl<'a> Supervisor<'a> {
             loss: None,
             outage: Outage::default(),
             final_extension: None,
-            waker: signals::waker(sender),
+            wait,
             stop_pending: false,
             warned_cannot_signal: false,
         }
@@ -110,7 +107,7 @@ impl<'a> Supervisor<'a> {
 
     /// Runs until the command exits. If the supervisor terminated the command, also waits for its
     /// descendants. Returns the exit status and, if the lock ended first, the reason.
-    pub(crate) fn supervise(mut self, events: &Receiver<Event>) -> (Exit, Option<Loss>) {
+    pub(crate) fn supervise(mut self) -> (Exit, Option<Loss>) {
         let end = loop {
             match self.child.try_wait() {
                 Some(end) if !self.is_terminating() || self.child.is_gone() => break end,
@@ -119,7 +116,7 @@ impl<'a> Supervisor<'a> {
             self.phase = self.advance();
             // An error is a timeout, which means that a timer may be due. The channel cannot
             // disconnect, because the signal thread never exits.
-            if let Ok(event) = events.recv_timeout(self.next_timeout()) {
+            if let Ok(event) = self.wait.events.recv_timeout(self.next_timeout()) {
                 self.handle_event(event);
             }
             if self.stop_pending && !self.is_terminating() && self.child.is_stopped() {
@@ -163,8 +160,12 @@ impl<'a> Supervisor<'a> {
         let lost = self.lost.reason();
         match self.phase {
             Phase::Holding => match lost {
-                Some(reason) => self.on_lock_lost(reason),
-                None if self.policy.hold_remaining().is_zero() => self.on_max_hold(),
+                Some(reason) => {
+                    self.on_lost(reason.into(), "the lock is lost", &format!(": {reason}"))
+                }
+                None if self.policy.hold_remaining().is_zero() => {
+                    self.on_lost(Loss::MaxHold, MAX_HOLD_REACHED, "")
+                }
                 None if self.must_terminate() => self.on_not_extended(),
                 None => {
                     self.check_health();
@@ -221,14 +222,11 @@ impl<'a> Supervisor<'a> {
             final_extension.extension = Some(self.guard.extend_async(self.policy.ttl));
             final_extension.retry_at = retry_at;
         }
-        let mut context = Context::from_waker(&self.waker);
-        let extension = final_extension
+        let mut context = Context::from_waker(&self.wait.waker);
+        // Poll the extension in flight, and discard it once it has completed.
+        final_extension
             .extension
-            .as_mut()
-            .map(|extension| Pin::new(extension).poll(&mut context));
-        if extension.is_some_and(|extension| extension.is_ready()) {
-            final_extension.extension = None;
-        }
+            .take_if(|extension| Pin::new(extension).poll(&mut context).is_ready());
         let is_over =
             final_extension.extension.is_none() || time_until(final_extension.until).is_zero();
         // Check the validity last, because an extension may have just succeeded.
@@ -260,23 +258,6 @@ impl<'a> Supervisor<'a> {
         self.outage.not_extended = stats.not_extended;
     }
 
-    /// Applies `--on-lost` after the command has held the lock for `--max-hold`.
-    fn on_max_hold(&mut self) -> Phase {
-        self.loss = Some(Loss::MaxHold);
-        const WHY: &str = "the lock was held for as long as --max-hold allows";
-        match self.policy.on_lost {
-            OnLost::Ignore => {
-                log(format_args!("{WHY}, and the command runs on without it"));
-                Phase::Ignoring
-            }
-            OnLost::Kill => {
-                let phase = self.terminate(self.policy.grace(), true);
-                log(format_args!("{WHY}, ending the command"));
-                phase
-            }
-        }
-    }
-
     /// Starts terminating the command because extensions keep failing. The grace period is capped
     /// so that the command is dead before the lock expires.
     fn on_not_extended(&mut self) -> Phase {
@@ -292,20 +273,19 @@ impl<'a> Supervisor<'a> {
         phase
     }
 
-    /// Applies `--on-lost` after the lock was lost.
-    fn on_lock_lost(&mut self, reason: LostReason) -> Phase {
-        self.loss = Some(reason.into());
-        match self.policy.on_lost {
-            OnLost::Ignore => {
-                log(format_args!("the lock is lost, and the command runs on without it: {reason}"));
-                Phase::Ignoring
-            }
+    /// Applies `--on-lost` after the lock was lost or `--max-hold` was reached. Logs the action
+    /// between `cause` and `detail`.
+    fn on_lost(&mut self, loss: Loss, cause: &str, detail: &str) -> Phase {
+        self.loss = Some(loss);
+        let is_still_valid = loss == Loss::MaxHold;
+        let (phase, action) = match self.policy.on_lost {
+            OnLost::Ignore => (Phase::Ignoring, "and the command runs on without it"),
             OnLost::Kill => {
-                let phase = self.terminate(self.policy.grace(), false);
-                log(format_args!("the lock is lost, ending the command: {reason}"));
-                phase
+                (self.terminate(self.policy.grace(), is_still_valid), "ending the command")
             }
-        }
+        };
+        log(format_args!("{cause}, {action}{detail}"));
+        phase
     }
 
     /// Sends `TERM` to the command and schedules `KILL` after `grace`.
@@ -389,6 +369,8 @@ fn describe_disconnected(stats: &Stats) -> String {
         .filter_map(|node| Some(format!("; {}: {}", node.name, node.last_error.as_ref()?)))
         .collect()
 }
+
+const MAX_HOLD_REACHED: &str = "the lock was held for as long as --max-hold allows";
 
 /// The number of final extension attempts that fit into the safety margin.
 const FINAL_ATTEMPTS: u32 = 10;

@@ -4,13 +4,13 @@ use std::{
     future::{Future, pending},
     pin::{Pin, pin},
     sync::mpsc::{Receiver, Sender},
-    task::{Context, Poll},
+    task::{Context, Poll, Waker},
     time::{Duration, Instant},
 };
 
 use rustix::process::Signal;
 
-use super::child;
+use super::{child, policy::time_until};
 use crate::system::{
     signals::{self, Event},
     terminal,
@@ -18,10 +18,10 @@ use crate::system::{
 
 /// The state of one wait for a lock: its deadline, its connect backoff and the channel on which
 /// signals arrive.
-pub(crate) struct Wait<'a> {
-    /// The sender through which wakers deliver [`Event::Woken`].
-    sender: Sender<Event>,
-    events: &'a Receiver<Event>,
+pub(crate) struct Wait {
+    /// A waker that sends [`Event::Woken`] to `events`.
+    pub(crate) waker: Waker,
+    pub(crate) events: Receiver<Event>,
     /// The time at which the wait ends, or `None` to wait indefinitely.
     deadline: Option<Instant>,
     /// The upper bound of the next backoff delay.
@@ -39,21 +39,21 @@ pub(crate) enum Backoff {
     Signalled(Signal),
 }
 
-impl<'a> Wait<'a> {
+impl Wait {
     /// Starts a wait of the given length. `None` waits indefinitely, and zero allows one attempt.
     pub(crate) fn new(
         wait: Option<Duration>,
         sender: Sender<Event>,
-        events: &'a Receiver<Event>,
+        events: Receiver<Event>,
     ) -> Self {
         // A deadline that overflows the clock is treated as no deadline.
         let deadline = wait.and_then(|wait| Instant::now().checked_add(wait));
-        Self { sender, events, deadline, delay_max: BACKOFF_INITIAL }
+        Self { waker: signals::waker(sender), events, deadline, delay_max: BACKOFF_INITIAL }
     }
 
     /// Returns the time until the deadline, or `None` if there is no deadline.
     pub(crate) fn remaining(&self) -> Option<Duration> {
-        self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))
+        self.deadline.map(time_until)
     }
 
     /// Processes the queued events and returns the first signal that ends the wait, if any.
@@ -94,15 +94,14 @@ impl<'a> Wait<'a> {
         mut future: Pin<&mut F>,
         timeout: Duration,
     ) -> Result<Option<F::Output>, Signal> {
-        let waker = signals::waker(self.sender.clone());
         let until = Instant::now() + timeout;
         loop {
-            let poll = future.as_mut().poll(&mut Context::from_waker(&waker));
+            let poll = future.as_mut().poll(&mut Context::from_waker(&self.waker));
             if let Poll::Ready(output) = poll {
                 return Ok(Some(output));
             }
-            // The channel cannot disconnect, because `self` holds a sender.
-            match self.events.recv_timeout(until.saturating_duration_since(Instant::now())) {
+            // The channel cannot disconnect, because the waker holds a sender.
+            match self.events.recv_timeout(time_until(until)) {
                 Ok(event) => handle_event(event).map_or(Ok(()), Err)?,
                 Err(_) => return Ok(None),
             }
@@ -159,7 +158,7 @@ mod tests {
             assert!((BACKOFF_MAX / 5..=BACKOFF_MAX).contains(&delay), "{delay:?}");
         }
         let (sender, events) = channel();
-        let mut wait = Wait::new(None, sender, &events);
+        let mut wait = Wait::new(None, sender, events);
         for _ in 0..4 {
             assert_eq!(wait.backoff(), Backoff::Retry);
         }
@@ -169,7 +168,7 @@ mod tests {
     #[test]
     fn zero_wait_times_out_after_first_attempt() {
         let (sender, events) = channel();
-        assert_eq!(Wait::new(Some(Duration::ZERO), sender, &events).backoff(), Backoff::TimedOut);
+        assert_eq!(Wait::new(Some(Duration::ZERO), sender, events).backoff(), Backoff::TimedOut);
     }
 
     #[test]
@@ -177,7 +176,7 @@ mod tests {
         let (sender, events) = channel();
         sender.send(Event::Signal(Signal::CONT)).unwrap();
         sender.send(Event::Signal(Signal::TERM)).unwrap();
-        let mut wait = Wait::new(None, sender, &events);
+        let mut wait = Wait::new(None, sender, events);
         assert_eq!(wait.backoff(), Backoff::Signalled(Signal::TERM));
     }
 }

@@ -10,10 +10,7 @@ use std::{
     os::unix::ffi::OsStrExt,
 };
 
-use clap::{
-    Args,
-    builder::{OsStringValueParser, TypedValueParser},
-};
+use clap::Args;
 use quorlock::{NodeStatus, Settings};
 
 use self::{outcome::Outcome, text::Renderer};
@@ -41,7 +38,7 @@ pub(crate) struct Options {
         value_name = "RESOURCE",
         required_unless_present = "all",
         conflicts_with = "all",
-        value_parser = OsStringValueParser::new().try_map(resource::parse)
+        value_parser = resource::parser()
     )]
     resource: Option<OsString>,
 }
@@ -72,7 +69,7 @@ pub(crate) fn main(options: &Options) -> Result<u8, Failure> {
 }
 
 fn show_one(config: &Config, resource: &[u8], format: Format) -> Result<u8, Failure> {
-    let nodes = config.builder(resource)?.status(resource).map_err(Failure::usage)?;
+    let nodes = config.status(resource)?;
     let text = match format.json {
         true => json::line(resource, &nodes, format.full_token)?,
         false => render_nodes(resource, &nodes, Renderer::new(format.full_token)),

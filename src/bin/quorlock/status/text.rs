@@ -45,15 +45,13 @@ impl Renderer {
         if !nodes.iter().any(has_holder_list) {
             return Vec::new();
         }
-        let holds = |HolderVotes { holder, votes }: &HolderVotes| {
-            let (name, expires) =
-                (self.name(&holder.token, holder.label.as_deref()), self.expires(holder.remaining));
-            format!("{name} on {votes} of {} nodes, {expires}", nodes.len())
-        };
-        let waits = |holder: &&Holder| {
-            format!("{} waits", self.name(&holder.token, holder.label.as_deref()))
-        };
-        holders(nodes).iter().map(holds).chain(waiting(nodes).iter().map(waits)).collect()
+        let name = |holder: &Holder| self.name(&holder.token, holder.label.as_deref());
+        let holders = holders(nodes).into_iter().map(|HolderVotes { holder, votes }| {
+            let expires = self.expires(holder.remaining);
+            format!("{} on {votes} of {} nodes, {expires}", name(&holder), nodes.len())
+        });
+        let waiters = waiting(nodes).into_iter().map(|waiter| format!("{} waits", name(waiter)));
+        holders.chain(waiters).collect()
     }
 
     /// Describes the overall state of the lock.

@@ -7,10 +7,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use clap::{
-    Args,
-    builder::{OsStringValueParser, TypedValueParser},
-};
+use clap::Args;
 use quorlock::{NodeStatus, Settings, Watch};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
@@ -35,7 +32,7 @@ pub(crate) struct Options {
     format: Format,
 
     /// The lock to watch.
-    #[arg(value_name = "RESOURCE", value_parser = OsStringValueParser::new().try_map(resource::parse))]
+    #[arg(value_name = "RESOURCE", value_parser = resource::parser())]
     resource: OsString,
 }
 
@@ -104,13 +101,8 @@ impl Log {
             (self.holders, self.since) = (holders, time_of_day());
         }
         let entry = format!("{}  {line}\n", self.since);
-        match self.is_interactive {
-            true => format!(
-                "{}{WRAP_OFF}{entry}{WRAP_ON}",
-                if redraw { ERASE_PREVIOUS_LINE } else { "" }
-            ),
-            false => entry,
-        }
+        let erase = if redraw { ERASE_PREVIOUS_LINE } else { "" };
+        if self.is_interactive { format!("{erase}{WRAP_OFF}{entry}{WRAP_ON}") } else { entry }
     }
 }
 

@@ -17,21 +17,15 @@ use crate::{
     config::Config,
     exit::{self, Exit, Failure},
     output::log,
-    run::{EventChannel, RunRecord, Wait, release, with_lock},
-    system::{identity, signals, terminal},
+    run::{RunRecord, Wait, release, with_lock},
+    system::{identity, terminal},
 };
 
 /// Runs `quorlock acquire`: prints the handle and exits without releasing the lock.
 pub(crate) fn acquire(options: &AcquireOptions) -> Result<Exit, Failure> {
-    let AcquireOptions { lock_args, json } = options;
     let mut defaults = Settings::default();
     defaults.label = Some(identity::parent_label());
-    let config = Config::load(&lock_args.nodes, lock_args.settings())?.or(defaults);
-    let ttl = config.settings().ttl.unwrap_or_default();
-    let target = lock_args.target()?;
-    with_lock(lock_args, &config, None, &mut RunRecord::start(), |_, guard, _, _| {
-        // If the handle cannot be printed, the guard is dropped and releases the lock.
-        print_handle(&guard, target, ttl, *json)?;
+    acquire_and_print(options, defaults, None, |_, guard, _| {
         guard.into_token();
         Ok(Exit::Code(0))
     })
@@ -39,31 +33,31 @@ pub(crate) fn acquire(options: &AcquireOptions) -> Result<Exit, Failure> {
 
 /// Runs `quorlock hold`: prints the handle and keeps the lock alive until the input ends.
 pub(crate) fn hold(options: &AcquireOptions) -> Result<Exit, Failure> {
-    let AcquireOptions { lock_args, json } = options;
-    let config = Config::load(&lock_args.nodes, lock_args.settings())?;
+    acquire_and_print(options, Settings::default(), Some(KeepAlive::default()), hold_until_eof)
+}
+
+/// Acquires the lock, prints its handle and calls `work` with the guard. `defaults` applies to
+/// settings that are not configured elsewhere.
+fn acquire_and_print(
+    AcquireOptions { lock_args, json }: &AcquireOptions,
+    defaults: Settings,
+    keep_alive: Option<KeepAlive>,
+    work: fn(&Locker, LockGuard, &Wait) -> Result<Exit, Failure>,
+) -> Result<Exit, Failure> {
+    let config = Config::load(&lock_args.nodes, lock_args.settings())?.or(defaults);
     let ttl = config.settings().ttl.unwrap_or_default();
-    let keep_alive = Some(KeepAlive::default());
     let target = lock_args.target()?;
-    with_lock(
-        lock_args,
-        &config,
-        keep_alive,
-        &mut RunRecord::start(),
-        |locker, guard, signals, _| {
-            print_handle(&guard, target, ttl, *json)?;
-            hold_until_eof(locker, guard, signals)
-        },
-    )
+    with_lock(lock_args, &config, keep_alive, &mut RunRecord::start(), |locker, guard, wait, _| {
+        // If the handle cannot be printed, the guard is dropped and releases the lock.
+        print_handle(&guard, target, ttl, *json)?;
+        work(locker, guard, wait)
+    })
 }
 
 /// Waits for the end of standard input, a signal or the loss of the lock. Releases the lock unless
 /// it was lost.
-fn hold_until_eof(
-    locker: &Locker,
-    guard: LockGuard,
-    (sender, events): EventChannel<'_>,
-) -> Result<Exit, Failure> {
-    let (has_ended, waker) = (Arc::new(AtomicBool::new(false)), signals::waker(sender.clone()));
+fn hold_until_eof(locker: &Locker, guard: LockGuard, wait: &Wait) -> Result<Exit, Failure> {
+    let (has_ended, waker) = (Arc::new(AtomicBool::new(false)), wait.waker.clone());
     let is_over = has_ended.clone();
     let notify = move || {
         has_ended.store(true, Ordering::SeqCst);
@@ -76,7 +70,7 @@ fn hold_until_eof(
         Poll::Pending if is_over.load(Ordering::SeqCst) => Poll::Ready(None),
         Poll::Pending => Poll::Pending,
     });
-    let end = match Wait::new(None, sender, events).block_on(done) {
+    let end = match wait.block_on(done) {
         Ok(Some(reason)) => {
             return Err(Failure::new(exit::LOST, format_args!("the lock is lost: {reason}")));
         }
@@ -84,11 +78,9 @@ fn hold_until_eof(
         Err(signal) => Exit::Signal(signal.as_raw()),
     };
     match release(locker, guard) {
-        Err(error @ ReleaseError::NotHeld(_)) => Err(Failure::new(exit::LOST, error)),
-        Err(error) => {
-            log(error);
-            Ok(end)
-        }
-        Ok(()) => Ok(end),
+        Err(error @ ReleaseError::NotHeld(_)) => return Err(Failure::new(exit::LOST, error)),
+        Err(error) => log(error),
+        Ok(()) => {}
     }
+    Ok(end)
 }

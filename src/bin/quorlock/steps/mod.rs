@@ -6,10 +6,10 @@ pub(crate) mod extend;
 mod handle;
 pub(crate) mod release;
 
-use std::{ffi::OsString, os::unix::ffi::OsStrExt, time::Duration};
+use std::{os::unix::ffi::OsStrExt, time::Duration};
 
 use clap::Args;
-use quorlock::{ConnectError, FencingToken, LockGuard, Locker};
+use quorlock::{FencingToken, LockGuard, Locker};
 use serde::Serialize;
 
 use self::handle::Handle;
@@ -64,28 +64,21 @@ fn print_handle(
 
 /// Connects to the nodes that are responsible for `target`, without retrying.
 fn connect(config: &Config, target: &Target) -> Result<Locker, Failure> {
-    config.builder_for_all(&target.resources)?.connect().map_err(|error| match error {
-        ConnectError::Config(error) => Failure::usage(error),
-        ConnectError::Io(_) => Failure::system(error),
-        error => Failure::new(exit::NO_QUORUM, format_args!("no quorum: {error}")),
-    })
+    Ok(config.builder_for_all(&target.resources)?.connect()?)
 }
 
 /// Builds the error for a lock that is no longer held, with the current state of each resource.
 /// Returns `Err` if the nodes' configuration is invalid.
 fn lost_error(config: &Config, target: &Target) -> Result<Failure, Failure> {
-    let current_state = |resource: &OsString| {
-        let builder = config.builder(resource.as_bytes())?;
-        let nodes = builder.status(resource.as_bytes()).map_err(Failure::usage)?;
-        let name = match target.resources.len() {
-            1 => String::new(),
-            _ => format!("{}: ", quoted(resource.as_bytes())),
-        };
-        Ok(name + &Renderer::new(false).line(&nodes))
-    };
-    let current_state =
-        target.resources.iter().map(current_state).collect::<Result<Vec<_>, Failure>>()?.join("; ");
-    let message = format!("the lock on {} is lost: {current_state}", target.quoted());
+    let mut states = Vec::new();
+    for resource in target.resources.iter().map(|resource| resource.as_bytes()) {
+        let state = Renderer::new(false).line(&config.status(resource)?);
+        states.push(match target.resources.len() {
+            1 => state,
+            _ => format!("{}: {state}", quoted(resource)),
+        });
+    }
+    let message = format!("the lock on {} is lost: {}", target.quoted(), states.join("; "));
     Ok(Failure::new(exit::LOST, message))
 }
 

@@ -94,7 +94,7 @@ fn release(config: &Config, token: &Token, candidates: &[Target]) -> Result<Exit
 /// the meantime keeps it.
 fn force(config: &Config, resource: &OsStr, is_confirmed: bool) -> Result<Exit, Failure> {
     let bytes = resource.as_bytes();
-    let nodes = config.builder(bytes)?.status(bytes).map_err(Failure::usage)?;
+    let nodes = config.status(bytes)?;
     log(format_args!("{}: {}", quoted(bytes), Renderer::new(false).line(&nodes)));
     let tokens = tokens(&nodes)?;
     if !tokens.is_empty() {
