@@ -6,12 +6,13 @@ use std::{
     ops::Deref,
     path::PathBuf,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Mutex, Weak,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
+use super::lock;
 use super::model::{
     command::{Command, RawCommand},
     invalidation,
@@ -159,7 +160,12 @@ impl Node {
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
         let path = PathBuf::from(format!("/quorlock-testing/{number}"));
-        let state = Arc::new(Mutex::new(State::new(number)));
+        let state = State {
+            server: Server::new(number),
+            outcome: Outcome::default(),
+            trackers: Vec::new(),
+        };
+        let state = Arc::new(Mutex::new(state));
         let shared = state.clone();
         in_process::register(
             path.clone(),
@@ -204,16 +210,12 @@ impl fmt::Debug for Node {
     }
 }
 
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Opens a connection to a node. Returns the callback that receives the client's bytes, executes
 /// the complete commands in them, and appends the replies to `replies`.
 fn open_connection(state: Arc<Mutex<State>>, replies: Arc<ReplyBuffer>) -> InputHandler {
     let (mut inbox, mut tracking) = (Vec::new(), Tracking::default());
     Box::new(move |bytes| {
-        let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = lock(&state);
         inbox.extend_from_slice(bytes);
         let mut rest = inbox.as_slice();
         while let Some(args) = RawCommand::next(&mut rest) {
@@ -244,12 +246,6 @@ struct State {
 }
 
 impl State {
-    /// Creates an empty node. `run_id` must be unique among the nodes.
-    fn new(run_id: impl ToString) -> Self {
-        let (server, outcome) = (Server::new(run_id), Outcome::default());
-        Self { server, outcome, trackers: Vec::new() }
-    }
-
     /// Sets the outcome, and deletes the keys that `Outcome::Contended` created.
     fn set(&mut self, outcome: Outcome) {
         self.outcome = outcome;

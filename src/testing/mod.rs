@@ -75,6 +75,8 @@ mod proxy;
 #[doc(hidden)]
 pub mod random;
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
 pub use self::{
     answer::Answer,
     cluster::{Cluster, Node, Outcome},
@@ -83,3 +85,8 @@ pub use self::{
     server::{Data, Server, ServerBuilder},
     servers::Servers,
 };
+
+/// Locks `mutex`, even if a thread has panicked while holding it.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

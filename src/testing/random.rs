@@ -1,5 +1,7 @@
 //! A deterministic random number generator for tests: SplitMix64 (Steele, Lea and Flood, 2014).
-#![allow(clippy::as_conversions, clippy::exhaustive_structs, clippy::should_implement_trait)] // test-only code
+
+// Only tests use this module.
+#![allow(clippy::as_conversions, clippy::exhaustive_structs, clippy::should_implement_trait)]
 
 /// A generator whose output depends only on its seed.
 #[derive(Clone, Debug)]

@@ -109,11 +109,9 @@ impl ServerBuilder {
     pub fn start(self) -> io::Result<Server> {
         let binary = self.binary.map_or_else(find_binary, Ok)?;
         let append_only = if self.persistent { "yes" } else { "no" };
-        let mut args: Vec<OsString> = Vec::new();
-        args.extend(["--appendonly", append_only, "--appendfsync", "everysec"].map(Into::into));
-        args.extend(["--save", ""].map(Into::into));
+        let defaults = ["--appendonly", append_only, "--appendfsync", "everysec", "--save", ""];
         // The caller's directives go last, so that they override the defaults above.
-        args.extend(self.args);
+        let args = defaults.map(OsString::from).into_iter().chain(self.args).collect();
         Server::launch(binary, args, self.tls)
     }
 }
@@ -294,8 +292,7 @@ impl Server {
             match server.run() {
                 // Another process took the port after `free_port` checked it.
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
-                Err(error) => return Err(error),
-                Ok(()) => return Ok(server),
+                result => return result.map(|()| server),
             }
         }
         Err(io::Error::new(io::ErrorKind::AddrInUse, "no free port was found"))
@@ -406,10 +403,9 @@ fn find_binary() -> io::Result<PathBuf> {
     }
     let path = std::env::var_os("PATH").unwrap_or_default();
     let names = ["redis-server", "valkey-server"];
-    let candidates = names.iter().flat_map(|name| {
-        std::env::split_paths(&path).map(move |dir| dir.join(name)).collect::<Vec<_>>()
-    });
-    candidates.into_iter().find(|candidate| candidate.is_file()).ok_or_else(|| {
+    let mut candidates =
+        names.iter().flat_map(|name| std::env::split_paths(&path).map(move |dir| dir.join(name)));
+    candidates.find(|candidate| candidate.is_file()).ok_or_else(|| {
         let text = "neither redis-server nor valkey-server is on the PATH: install one (for example \
                     `apt install redis-server` or `brew install valkey`), or set QUORLOCK_SERVER \
                     to its path";
@@ -419,9 +415,7 @@ fn find_binary() -> io::Result<PathBuf> {
 
 /// Creates a private temporary directory whose path is short enough to hold a Unix socket.
 fn new_dir() -> io::Result<PathBuf> {
-    let mut random = [0; 8];
-    getrandom::fill(&mut random)?;
-    let name = format!("quorlock-{:016x}", u64::from_le_bytes(random));
+    let name = format!("quorlock-{:016x}", getrandom::u64()?);
     let dir = std::env::temp_dir().join(&name);
     let fits = dir.as_os_str().len() < SOCKET_DIR_LEN_MAX;
     let dir = if fits { dir } else { Path::new("/tmp").join(name) };

@@ -5,9 +5,12 @@
 
 use super::{
     bulk,
+    command::ID_LEN,
     list::{List, millis},
-    scripts::{Answer, COUNT_MAX, Count, Counter, Slot},
+    number,
+    scripts::{Answer, Count, Counter},
     server::{RUN, Server},
+    signed,
 };
 use crate::{redlock::kind::script::Script, types::Time};
 
@@ -29,11 +32,10 @@ pub struct Call {
 impl Call {
     /// Runs the script on `server` and returns the encoded reply.
     pub fn run(&self, now: Time, server: &mut Server) -> Vec<u8> {
-        let id = &self.token[..8];
         match self.script {
             Script::Acquire => self.acquire_all(now, server),
             Script::Confirm if self.keys.iter().any(|key| !self.holds(now, server, key)) => {
-                bulk(&format!("gone {id}"))
+                self.reply(Answer::Gone)
             }
             Script::Confirm => self.raise(server),
             Script::ExtendAll => self.extend_all(now, server),
@@ -47,7 +49,7 @@ impl Call {
             Script::AcquireWriting => self.acquire_writing(now, server),
             Script::ConfirmShared => match self.list(now, server).own {
                 Some(own) if own.kind == 'r' => self.raise(server),
-                _ => bulk(&format!("gone {id}")),
+                _ => self.reply(Answer::Gone),
             },
             Script::Permit => self.permit(now, server),
             Script::ExtendListed => self.extend_listed(now, server),
@@ -65,16 +67,15 @@ impl Call {
 // Multi-resource locks.
 impl Call {
     fn acquire_all(&self, now: Time, server: &mut Server) -> Vec<u8> {
-        let id = &self.token[..8];
         if let Some(taken) = self.keys.iter().position(|key| server.live(now, key).is_some()) {
             let index = if taken > 0 { format!(" {}", taken + 1) } else { String::new() };
-            return bulk(&format!("taken {id}{index}"));
+            return bulk(&format!("taken {}{index}", self.id()));
         }
         self.advance_counters(server, |server, count| {
             for key in &self.keys {
                 server.hold(now, key, self.token.as_bytes(), self.rest[0]);
             }
-            bulk(&format!("set {count} {id}"))
+            self.reply(Answer::Set(count))
         })
     }
 
@@ -95,14 +96,11 @@ impl Call {
             return number(-4);
         }
         for name in &self.counters {
-            let counter = server.counters.get(name).copied().unwrap_or(Counter::NONE);
-            let mut slot = Slot::<()> { key: None, counter };
-            if let Err(error) =
-                slot.raise(i64::try_from(self.rest[1]).expect("a count should fit in i64"))
-            {
-                return error.reply(b"");
+            let mut counter = server.counter(name);
+            if let Err(error) = counter.raise(signed(self.rest[1])) {
+                return self.reply(error);
             }
-            server.counters.insert(name.clone(), slot.counter);
+            server.counters.insert(name.clone(), counter);
         }
         absent.iter().for_each(|key| server.hold(now, key, self.token.as_bytes(), self.rest[0]));
         number(4)
@@ -126,63 +124,60 @@ impl Call {
 // Shared locks and semaphores, whose key stores a list of holders.
 impl Call {
     fn acquire_shared(&self, now: Time, server: &mut Server) -> Vec<u8> {
-        let id = &self.token[..8];
         if !self.is_list_or_absent(now, server, SHARED) {
-            return bulk(&format!("taken {id}"));
+            return self.reply(Answer::Taken);
         }
         if self.counters.is_empty() && server.live(now, &self.keys[0]).is_none() {
             self.write_sole_entry(now, server, (SHARED, 'r'), 0);
-            return bulk(&format!("set 0 {id}"));
+            return self.reply(Answer::Set(0));
         }
         let mut list = self.list(now, server);
         if list.own.is_some() || list.reserved_until() > 0 || list.holders() >= index(self.rest[1])
         {
-            return bulk(&format!("taken {id} 1"));
+            return bulk(&format!("taken {} 1", self.id()));
         }
         self.advance_counters(server, |server, count| {
             list.add(now, 'r', self.rest[0], &self.entry_tail(millis(now)));
             server.write(&self.keys[0], list.written(SHARED));
-            bulk(&format!("set {count} {id}"))
+            self.reply(Answer::Set(count))
         })
     }
 
     fn acquire_writing(&self, now: Time, server: &mut Server) -> Vec<u8> {
-        let id = &self.token[..8];
         if !self.is_list_or_absent(now, server, SHARED) {
-            return bulk(&format!("taken {id}"));
+            return self.reply(Answer::Taken);
         }
         let mut list = self.list(now, server);
         if list.own.as_ref().is_some_and(|own| own.kind == 'r') {
-            return bulk(&format!("taken {id} 1"));
+            return bulk(&format!("taken {} 1", self.id()));
         }
         if list.holders() > 0 {
             if list.reserved_until() < millis(now) + self.rest[1].div_ceil(2) {
                 list.add(now, 'w', self.rest[1], &self.entry_tail(millis(now)));
                 server.write(&self.keys[0], list.written(SHARED));
             }
-            return bulk(&format!("taken {id} 1"));
+            return bulk(&format!("taken {} 1", self.id()));
         }
         self.advance_counters(server, |server, count| {
             server.hold(now, &self.keys[0], self.token.as_bytes(), self.rest[0]);
-            bulk(&format!("set {count} {id}"))
+            self.reply(Answer::Set(count))
         })
     }
 
     fn permit(&self, now: Time, server: &mut Server) -> Vec<u8> {
-        let id = &self.token[..8];
         let [ttl, permits, waited, round, reservation_ttl] = self.rest[..] else {
             panic!("permit.lua takes five numbers")
         };
         if !self.is_list_or_absent(now, server, PERMITS) {
-            return bulk(&format!("taken {id}"));
+            return self.reply(Answer::Taken);
         }
         if server.live(now, &self.keys[0]).is_none() {
             self.write_sole_entry(now, server, (PERMITS, 'p'), waited);
-            return bulk(&format!("in {round} {id}"));
+            return bulk(&format!("in {round} {}", self.id()));
         }
         let mut list = self.list(now, server);
         if list.own.is_some() {
-            return bulk(&format!("taken {id}"));
+            return self.reply(Answer::Taken);
         }
         let since = millis(now).saturating_sub(waited);
         let is_first = list.earliest_reservation().is_none_or(|first| since < first + 10);
@@ -194,7 +189,7 @@ impl Call {
                 list.add(now, 'w', reservation_ttl, &self.entry_tail(since));
                 server.write(&self.keys[0], list.written(PERMITS));
             }
-            return bulk(&format!("taken {id}{}", if is_first { " 1" } else { "" }));
+            return bulk(&format!("taken {}{}", self.id(), if is_first { " 1" } else { "" }));
         }
         list.retain(|line| line.kind != 'w' || line.since + 10 <= since);
         let reply = self.permit_reply(now, round, &list);
@@ -206,7 +201,7 @@ impl Call {
     fn extend_permit(&self, now: Time, server: &mut Server) -> Vec<u8> {
         let mut list = self.list(now, server);
         let Some(own) = list.own.take().filter(|own| own.kind == 'p') else {
-            return bulk(&format!("gone {}", &self.token[..8]));
+            return self.reply(Answer::Gone);
         };
         let reply = self.permit_reply(now, self.rest[1], &list);
         list.add(now, 'p', self.rest[0], &own.rest);
@@ -220,7 +215,7 @@ impl Call {
             list.others().iter().filter(|other| other.kind != 'w').map(|other| {
                 format!(" {}:{}", millis(now).saturating_sub(other.since), other.token)
             });
-        bulk(&format!("in {round} {}{}", &self.token[..8], others.collect::<String>()))
+        bulk(&format!("in {round} {}{}", self.id(), others.collect::<String>()))
     }
 
     fn repair_listed(&self, now: Time, server: &mut Server) -> Vec<u8> {
@@ -266,10 +261,9 @@ impl Call {
         let Some(value) = server.live(now, key).map(|(value, _)| value.clone()) else {
             return number(0);
         };
-        let (mut list, [hold_ms, reserve_ms]) = (
-            self.list(now, server),
-            [0, 1].map(|position| self.rest.get(position).copied().unwrap_or(0)),
-        );
+        let mut list = self.list(now, server);
+        let hold_ms = self.rest.first().copied().unwrap_or(0);
+        let reserve_ms = self.rest.get(1).copied().unwrap_or(0);
         let is_exclusive = value == self.token.as_bytes();
         if List::sole_token(&value).is_some_and(|token| token == self.token)
             && hold_ms + reserve_ms == 0
@@ -297,6 +291,15 @@ impl Call {
 }
 
 impl Call {
+    /// Returns the prefix of the token that replies echo.
+    fn id(&self) -> &str {
+        &self.token[..ID_LEN]
+    }
+
+    fn reply(&self, answer: Answer) -> Vec<u8> {
+        answer.reply(self.id().as_bytes())
+    }
+
     /// Writes a list with this client as its only entry to a key that does not exist yet. The entry
     /// uses the short form that [`List::read`] expands.
     fn write_sole_entry(
@@ -322,10 +325,9 @@ impl Call {
 
     /// Returns `true` if the key is absent or stores a list with this heading.
     fn is_list_or_absent(&self, now: Time, server: &Server, heading: &str) -> bool {
-        let is_list_or_absent = |value: &[u8]| {
-            value.starts_with(heading.as_bytes()) && value.get(heading.len()) == Some(&b'\n')
-        };
-        server.live(now, &self.keys[0]).is_none_or(|(value, _)| is_list_or_absent(value))
+        server.live(now, &self.keys[0]).is_none_or(|(value, _)| {
+            value.strip_prefix(heading.as_bytes()).is_some_and(|rest| rest.starts_with(b"\n"))
+        })
     }
 
     /// Parses the list in the first key, and separates this client's entry from the others.
@@ -349,49 +351,37 @@ impl Call {
         server: &mut Server,
         grant: impl FnOnce(&mut Server, i64) -> Vec<u8>,
     ) -> Vec<u8> {
-        let (mut highest, step) =
-            (0, i64::try_from(self.holders()).expect("the number should be small"));
+        let step = signed(self.holders());
+        let mut count = 0;
         for name in &self.counters {
-            let counter = server.counters.get(name).copied().unwrap_or(Counter::NONE);
-            let Counter::Hash { count, run } = counter else {
-                return Answer::WrongType.reply(b"");
-            };
-            let is_known = run == Some(RUN);
-            let before = counter.number().max(if is_known { i64::MIN } else { server.clock });
-            if count == Count::Text || !(0..=COUNT_MAX - step).contains(&before) {
-                return Answer::CounterError.reply(b"");
+            match server.counter(name).base(step, RUN, || server.clock) {
+                Ok(base) => count = count.max(base + step),
+                Err(error) => return self.reply(error),
             }
-            highest = highest.max(before);
         }
-        let count = highest + if self.counters.is_empty() { 0 } else { step };
         self.counters.iter().for_each(|counter| server.set_counter(counter, count));
         grant(server, count)
     }
 
     /// Raises the fencing counters to the proposed value, as the confirmation scripts do.
     fn raise(&self, server: &mut Server) -> Vec<u8> {
-        let proposed = i64::try_from(self.rest[0]).expect("a count should fit in i64");
+        let proposed = signed(self.rest[0]);
         let mut highest = proposed;
         for name in &self.counters {
-            match server.counters.get(name).copied().unwrap_or(Counter::NONE) {
-                Counter::WrongType => return Answer::WrongType.reply(b""),
+            match server.counter(name) {
+                Counter::WrongType => return self.reply(Answer::WrongType),
                 Counter::Hash { count: Count::Number(count), run: Some(RUN) } => {
                     highest = highest.max(count);
                 }
-                Counter::Hash { run: Some(RUN), .. } => return Answer::CounterError.reply(b""),
-                Counter::Hash { .. } => return bulk(&format!("gone {}", &self.token[..8])),
+                Counter::Hash { run: Some(RUN), .. } => return self.reply(Answer::CounterError),
+                Counter::Hash { .. } => return self.reply(Answer::Gone),
             }
         }
         for name in &self.counters {
-            let count = server.counters.get(name).map_or(0, |counter| counter.number());
-            server.set_counter(name, count.max(proposed));
+            server.set_counter(name, server.counter(name).number().max(proposed));
         }
-        bulk(&format!("count {highest} {}", &self.token[..8]))
+        self.reply(Answer::Count(highest))
     }
-}
-
-fn number(number: i64) -> Vec<u8> {
-    format!(":{number}\r\n").into()
 }
 
 fn index(number: u64) -> usize {

@@ -164,40 +164,26 @@ impl Command {
             Script::Repair => keys.len() == 1 + usize::from(is_fenced),
             _ => false,
         };
-        if is_one_lock {
-            return Self::parse_single_lock_script(script, by_source, args);
-        }
         let (keys, counters) = keys.split_at(if is_fenced { keys.len() / 2 } else { keys.len() });
-        let owned = |keys: &[&[u8]]| keys.iter().map(|key| key.to_vec()).collect();
-        let (token, rest) = (&rest[0][..Token::LEN], &rest[1..]);
-        // The last argument of a fenced acquire or confirmation is the server's run ID.
-        let numbers = &rest[..rest.len() - usize::from(is_fenced && script != Script::Repair)];
-        Self::ScriptCall(Call {
-            script,
-            keys: owned(keys),
-            counters: owned(counters),
-            token: String::from_utf8_lossy(token).into(),
-            rest: numbers.iter().map(|arg| number(arg)).collect(),
-            by_source,
-        })
-    }
-
-    /// Parses a script call for an exclusive lock on one resource.
-    fn parse_single_lock_script(script: Script, by_source: bool, args: &[&[u8]]) -> Self {
-        let (counter, claim, rest) = match *args {
-            [b"1", key, token, ref rest @ ..] => (None, KeyAndToken::new(key, token), rest),
-            [b"2", key, counter, token, ref rest @ ..] => {
-                (Some(counter.to_vec()), KeyAndToken::new(key, token), rest)
-            }
-            _ => panic!("a single-resource script should have one or two keys"),
-        };
-        // Skip the trailing run ID, which never changes in the model.
-        let numbers = match script {
-            Script::Acquire | Script::Confirm => &rest[..rest.len() - 1],
-            _ => rest,
-        };
-        let rest: Vec<_> = numbers.iter().map(|arg| number(arg)).collect();
-        match (script, counter, &rest[..]) {
+        // The last argument of a fenced acquire or confirmation is the server's run ID, which never
+        // changes in the model.
+        let numbers = &rest[1..rest.len() - usize::from(is_fenced && script != Script::Repair)];
+        let numbers: Vec<_> = numbers.iter().map(|arg| number(arg)).collect();
+        if !is_one_lock {
+            let owned = |keys: &[&[u8]]| keys.iter().map(|key| key.to_vec()).collect();
+            return Self::ScriptCall(Call {
+                script,
+                keys: owned(keys),
+                counters: owned(counters),
+                token: String::from_utf8_lossy(&rest[0][..Token::LEN]).into(),
+                rest: numbers,
+                by_source,
+            });
+        }
+        let [key] = keys else { panic!("a single-resource script should have one lock key") };
+        let claim = KeyAndToken::new(key, rest[0]);
+        let counter = counters.first().map(|counter| counter.to_vec());
+        match (script, counter, &numbers[..]) {
             (Script::Acquire, Some(counter), &[ttl_ms, _, ref holders @ ..]) => {
                 let holders = holders.first().copied().unwrap_or(1);
                 Self::SetFenced { claim, counter, ttl_ms, holders, by_source }
@@ -215,7 +201,7 @@ impl Command {
             (Script::Repair, Some(counter), &[ttl_ms, count, _]) => {
                 Self::Repair { claim, ttl_ms, fence: Some((counter, count)), by_source }
             }
-            _ => panic!("{script:?} with {} numbers", rest.len()),
+            _ => panic!("{script:?} with {} numbers", numbers.len()),
         }
     }
 

@@ -17,6 +17,16 @@ pub fn bulk(text: &str) -> Vec<u8> {
     format!("${}\r\n{text}\r\n", text.len()).into()
 }
 
+/// Encodes `value` as a RESP integer.
+fn number(value: i64) -> Vec<u8> {
+    format!(":{value}\r\n").into()
+}
+
+/// Converts a script's argument to the type of a fencing counter.
+fn signed(count: u64) -> i64 {
+    i64::try_from(count).expect("a count should fit in i64")
+}
+
 /// Encodes the push message that a tracking connection receives when `key` changes.
 pub fn invalidation(key: &[u8]) -> Vec<u8> {
     let head = format!(">2\r\n$10\r\ninvalidate\r\n*1\r\n${}\r\n", key.len());

@@ -2,7 +2,7 @@
 //!
 //! `tests/fencing_model` compares them with the real scripts on real servers.
 
-use super::bulk;
+use super::{bulk, number};
 
 /// The state of one resource on one node: the token in its key, and its fencing counter.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -30,6 +30,7 @@ pub enum Count {
     None,
     Number(i64),
     /// A value that is not a number.
+    #[cfg_attr(not(feature = "internals"), allow(dead_code))] // only tests construct it
     Text,
 }
 
@@ -61,7 +62,7 @@ impl Answer {
             Self::Taken => bulk(&format!("taken {id}")),
             Self::Count(count) => bulk(&format!("count {count} {id}")),
             Self::Gone => bulk(&format!("gone {id}")),
-            Self::Number(number) => format!(":{number}\r\n").into(),
+            Self::Number(code) => number(code),
             Self::CounterError => b"-FENCING the counter of this lock can go up no more\r\n".into(),
             Self::WrongType => b"-WRONGTYPE Operation against another kind of value\r\n".into(),
         }
@@ -79,17 +80,39 @@ impl Counter {
         }
     }
 
-    fn count(self) -> Result<Count, Answer> {
+    /// Returns the counter's value as a script reads it: 0 if it is absent, and an error if it is
+    /// not a number.
+    fn read(self) -> Result<i64, Answer> {
         match self {
-            Self::Hash { count, .. } => Ok(count),
             Self::WrongType => Err(Answer::WrongType),
+            Self::Hash { count: Count::Text, .. } => Err(Answer::CounterError),
+            Self::Hash { .. } => Ok(self.number()),
         }
     }
 
-    fn set_count(&mut self, number: i64) {
-        if let Self::Hash { count, .. } = self {
-            *count = Count::Number(number);
+    /// Returns the value from which an acquire advances the counter by `step`, or an error if it
+    /// cannot. A counter that another server process wrote last starts no lower than `time`.
+    pub(super) fn base(
+        self,
+        step: i64,
+        run: u32,
+        time: impl FnOnce() -> i64,
+    ) -> Result<i64, Answer> {
+        let base = match self {
+            Self::Hash { run: counted_by, .. } if counted_by == Some(run) => self.read()?,
+            _ => self.read()?.max(time()),
+        };
+        if (0..=COUNT_MAX - step).contains(&base) { Ok(base) } else { Err(Answer::CounterError) }
+    }
+
+    /// Raises the counter to at least `least` and returns its new value.
+    pub(super) fn raise(&mut self, least: i64) -> Result<i64, Answer> {
+        let before = self.read()?;
+        match self {
+            Self::Hash { count, .. } if before < least => *count = Count::Number(least),
+            _ => {}
         }
+        Ok(before.max(least))
     }
 }
 
@@ -112,19 +135,10 @@ impl<T: Copy + Eq> Slot<T> {
         if self.key.is_some() {
             return Answer::Taken;
         }
-        let Counter::Hash { count, run: counted_by } = self.counter else {
-            return Answer::WrongType;
+        let count = match self.counter.base(holders, run, time) {
+            Ok(base) => base + holders,
+            Err(error) => return error,
         };
-        let before = match count {
-            Count::None => 0,
-            Count::Number(number) => number,
-            Count::Text => return Answer::CounterError,
-        };
-        let before = if counted_by == Some(run) { before } else { before.max(time()) };
-        if !(0..=COUNT_MAX - holders).contains(&before) {
-            return Answer::CounterError;
-        }
-        let count = before + holders;
         self.counter = Counter::Hash { count: Count::Number(count), run: Some(run) };
         self.key = Some(token);
         Answer::Set(count)
@@ -138,7 +152,9 @@ impl<T: Copy + Eq> Slot<T> {
             Counter::WrongType => Answer::WrongType,
             Counter::Hash { run: counted_by, .. } if counted_by != Some(run) => Answer::Gone,
             Counter::Hash { count: Count::None, .. } => Answer::CounterError,
-            Counter::Hash { .. } => self.raise(proposed).map_or_else(|error| error, Answer::Count),
+            Counter::Hash { .. } => {
+                self.counter.raise(proposed).map_or_else(|error| error, Answer::Count)
+            }
         }
     }
 
@@ -166,24 +182,11 @@ impl<T: Copy + Eq> Slot<T> {
         if self.key.is_some_and(|current| current != token) {
             return Answer::Number(-4);
         }
-        if let Some(Err(error)) = fencing.map(|fencing| self.raise(fencing)) {
+        if let Some(Err(error)) = fencing.map(|fencing| self.counter.raise(fencing)) {
             return error;
         }
         self.key = Some(token);
         Answer::Number(4)
-    }
-
-    /// Raises the counter to at least `least` and returns its new value.
-    pub fn raise(&mut self, least: i64) -> Result<i64, Answer> {
-        let count = match self.counter.count()? {
-            Count::None => 0,
-            Count::Number(number) => number,
-            Count::Text => return Err(Answer::CounterError),
-        };
-        if count < least {
-            self.counter.set_count(least);
-        }
-        Ok(count.max(least))
     }
 }
 

@@ -9,7 +9,9 @@ use super::{
     HELLO, bulk,
     command::{Command, KeyAndToken},
     list::List,
+    number,
     scripts::{Answer, Count, Counter, Slot},
+    signed,
 };
 use crate::types::Time;
 
@@ -34,14 +36,14 @@ pub struct Server {
 
 impl Server {
     pub fn new(run_id: impl ToString) -> Self {
-        let (keys, counters, wanted) = Default::default();
+        let (keys, counters, contention_markers) = Default::default();
         Self {
             #[cfg(feature = "internals")]
             up: true,
             run_id: run_id.to_string(),
             keys,
             counters,
-            contention_markers: wanted,
+            contention_markers,
             clock: 0,
             has_compare_commands: false,
         }
@@ -51,6 +53,11 @@ impl Server {
     #[cfg(feature = "internals")]
     pub fn highest(&self) -> i64 {
         self.counters.values().map(|counter| counter.number()).max().unwrap_or(0).max(self.clock)
+    }
+
+    /// Returns the fencing counter with this key, which may be absent.
+    pub(super) fn counter(&self, name: &[u8]) -> Counter {
+        self.counters.get(name).copied().unwrap_or(Counter::NONE)
     }
 
     /// Sets a fencing counter and marks it as written by the current server process.
@@ -78,7 +85,7 @@ impl Server {
                 let is_owner =
                     self.live(now, &claim.key).is_some_and(|(token, _)| *token == claim.token);
                 self.write(&claim.key, self.live(now, &claim.key).filter(|_| !is_owner).cloned());
-                format!(":{}\r\n", u8::from(is_owner)).into()
+                number(is_owner.into())
             }
             Command::Hello => HELLO.into(),
             Command::Info => {
@@ -86,8 +93,8 @@ impl Server {
                 bulk(&format!("# Server\r\nrun_id:{}\r\n{uptime}\r\n", self.run_id))
             }
             Command::Load => bulk("ab"),
-            Command::Probe => b":1\r\n".into(),
-            Command::PermissionProbe => b":0\r\n".into(),
+            Command::Probe => number(1),
+            Command::PermissionProbe => number(0),
             Command::Read { key, len } => match self.live(now, key) {
                 Some((value, _)) => {
                     let start = &value[..value.len().min(*len)];
@@ -95,7 +102,7 @@ impl Server {
                 }
                 None => b"_\r\n".into(),
             },
-            Command::GetRedir => b":-1\r\n".into(),
+            Command::GetRedir => number(-1),
             Command::Remaining { key } => {
                 let left = self.live(now, key).map(|(_, until)| until.since(now).as_millis());
                 left.map_or_else(|| ":-2\r\n".into(), |left| format!(":{left}\r\n")).into()
@@ -104,7 +111,7 @@ impl Server {
                 if self.live(now, &claim.key).is_some() {
                     return b"_\r\n".into();
                 }
-                self.put(now, claim, *ttl_ms);
+                self.hold(now, &claim.key, &claim.token, *ttl_ms);
                 b"+OK\r\n".into()
             }
             Command::SetContentionMarker { key } => {
@@ -115,7 +122,7 @@ impl Server {
                 }
             }
             Command::TakeContentionMarker { key } => {
-                format!(":{}\r\n", u8::from(self.contention_markers.remove(key))).into()
+                number(self.contention_markers.remove(key).into())
             }
             Command::ScriptCall(call) => call.run(now, self),
             _ => match command.claim() {
@@ -130,8 +137,7 @@ impl Server {
         let is_repair = matches!(command, Command::Repair { .. });
         let key = self.live(now, &claim.key).map(|(token, _)| token.clone());
         let key = key.filter(|_| !(is_repair && self.is_vacant(now, &claim.key)));
-        let counter = command.counter().and_then(|counter| self.counters.get(counter));
-        let counter = counter.copied().unwrap_or(Counter::NONE);
+        let counter = command.counter().map_or(Counter::NONE, |name| self.counter(name));
         let mut slot = Slot { key: key.as_deref(), counter };
         let token = claim.token.as_slice();
         let answer = match command {
@@ -158,7 +164,7 @@ impl Server {
             | Command::Release { stay_ms: Some(ttl_ms), .. }
                 if matches!(answer, Answer::Set(_) | Answer::Number(1 | 2 | 4)) =>
             {
-                self.put(now, claim, *ttl_ms);
+                self.hold(now, &claim.key, &claim.token, *ttl_ms);
             }
             _ if !is_held => drop(self.keys.remove(&claim.key)),
             _ => {}
@@ -176,10 +182,6 @@ impl Server {
         self.live(now, key).is_none_or(|(value, _)| List::has_only_reservations(value))
     }
 
-    fn put(&mut self, now: Time, claim: &KeyAndToken, ttl_ms: u64) {
-        self.hold(now, &claim.key, &claim.token, ttl_ms);
-    }
-
     /// Sets `key` to `value` with a TTL.
     pub fn hold(&mut self, now: Time, key: &[u8], value: &[u8], ttl_ms: u64) {
         let until = now.after(Duration::from_millis(ttl_ms));
@@ -193,10 +195,6 @@ impl Server {
             None => drop(self.keys.remove(key)),
         }
     }
-}
-
-fn signed(count: u64) -> i64 {
-    i64::try_from(count).expect("a count should fit in i64")
 }
 
 /// The run ID stored in fencing counters. A constant is enough, because a restart of the model

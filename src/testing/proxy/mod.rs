@@ -5,7 +5,7 @@
 //! that is read at time `t` with delay `d` is written at `t + d`, so the delays of consecutive
 //! chunks do not accumulate.
 #![allow(clippy::as_conversions)] // the values are small
-#![allow(clippy::exhaustive_enums, clippy::exhaustive_structs)] // plans are for this crate's own tests
+#![allow(clippy::exhaustive_enums, clippy::exhaustive_structs)] // plans are not a public API
 
 mod plan;
 mod relay;
@@ -14,7 +14,7 @@ use std::{
     fmt, io,
     net::{SocketAddr, TcpListener},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     thread::{self, JoinHandle},
@@ -24,6 +24,7 @@ use std::{
 pub use self::plan::{Accept, Plan};
 #[cfg(feature = "internals")]
 pub use self::plan::{Chaos, Cut, Flow};
+use super::lock;
 
 /// A TCP proxy in front of one node that injects network faults.
 ///
@@ -213,8 +214,7 @@ impl Proxy {
         let mut open =
             connections.iter().filter(|connection| !connection.dead.load(Ordering::SeqCst));
         open.any(|connection| {
-            let log = lock(&connection.log[0]);
-            log.windows(bytes.len()).any(|window| window == bytes)
+            lock(&connection.log[0]).windows(bytes.len()).any(|sent| sent == bytes)
         })
     }
 
@@ -270,8 +270,4 @@ impl fmt::Debug for Proxy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Proxy").field("url", &self.url()).finish_non_exhaustive()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

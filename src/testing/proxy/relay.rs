@@ -81,51 +81,59 @@ impl Shared {
             stream.set_nodelay(true)?;
             stream.set_read_timeout(Some(TICK))?;
         }
-        self.spawn_relay(connection, 0, client.try_clone()?, server.try_clone()?);
-        self.spawn_relay(connection, 1, server, client);
+        let relay =
+            |direction| Relay { shared: self.clone(), connection: connection.clone(), direction };
+        relay(0).spawn(client.try_clone()?, server.try_clone()?);
+        relay(1).spawn(server, client);
         Ok(())
-    }
-
-    /// Spawns the reader and writer threads for one direction.
-    fn spawn_relay(
-        self: &Arc<Self>,
-        connection: &Arc<Connection>,
-        direction: usize,
-        from: TcpStream,
-        to: TcpStream,
-    ) {
-        let (chunks, due) = channel();
-        let (shared, conn) = (self.clone(), connection.clone());
-        let reader = thread::spawn(move || shared.read(&conn, direction, from, &chunks));
-        let (shared, conn) = (self.clone(), connection.clone());
-        let writer = thread::spawn(move || shared.write(&conn, direction, to, &due));
-        lock(&self.threads).extend([reader, writer]);
     }
 
     fn is_active(&self, connection: &Connection) -> bool {
         !self.stop.load(Ordering::SeqCst) && !connection.dead.load(Ordering::SeqCst)
     }
+}
+
+/// One direction of a connection, which a reader thread and a writer thread share.
+#[derive(Clone)]
+struct Relay {
+    shared: Arc<Shared>,
+    connection: Arc<Connection>,
+    direction: usize,
+}
+
+impl Relay {
+    /// Spawns the reader and writer threads.
+    fn spawn(self, from: TcpStream, to: TcpStream) {
+        let (chunks, due) = channel();
+        let (reader, writer) = (self.clone(), self.clone());
+        let reader = thread::spawn(move || reader.read(from, &chunks));
+        let writer = thread::spawn(move || writer.write(to, &due));
+        lock(&self.shared.threads).extend([reader, writer]);
+    }
+
+    fn is_active(&self) -> bool {
+        self.shared.is_active(&self.connection)
+    }
+
+    /// Returns the faults that currently apply to this direction.
+    fn flow(&self) -> Flow {
+        lock(&self.connection.plan).flow_mut(self.direction).clone()
+    }
 
     /// Reads chunks from `from` and queues each one with the time at which it is due.
-    fn read(
-        &self,
-        conn: &Connection,
-        direction: usize,
-        mut from: TcpStream,
-        chunks: &Sender<Chunk>,
-    ) {
+    fn read(&self, mut from: TcpStream, chunks: &Sender<Chunk>) {
         let mut buffer = [0; 4096];
         #[cfg(feature = "internals")]
-        let mut random = conn.flow(direction).chaos.map(|chaos| Random(chaos.seed ^ u64::MAX));
-        while self.is_active(conn) {
+        let mut random = self.flow().chaos.map(|chaos| Random(chaos.seed ^ u64::MAX));
+        while self.is_active() {
             let len = match from.read(&mut buffer) {
                 Ok(0) => return,
                 Ok(len) => len,
                 Err(error) if is_retryable(&error) => continue,
                 Err(_) => return,
             };
-            conn.chunks.fetch_add(1, Ordering::SeqCst);
-            let flow = conn.flow(direction);
+            self.connection.chunks.fetch_add(1, Ordering::SeqCst);
+            let flow = self.flow();
             let (bytes, delay) = (buffer[..len].into(), flow.delay);
             let chunk = Chunk { bytes, due: Instant::now() + delay, delay, cut: None };
             #[cfg(feature = "internals")]
@@ -140,52 +148,37 @@ impl Shared {
     }
 
     /// Writes the queued chunks to `to` when they are due.
-    fn write(
-        &self,
-        conn: &Connection,
-        direction: usize,
-        mut to: TcpStream,
-        chunks: &Receiver<Chunk>,
-    ) {
+    fn write(&self, mut to: TcpStream, chunks: &Receiver<Chunk>) {
         let mut offset = 0;
-        while self.is_active(conn) {
+        while self.is_active() {
             let chunk = match chunks.recv_timeout(TICK) {
                 Ok(chunk) => chunk,
                 Err(RecvTimeoutError::Timeout) => continue,
                 Err(RecvTimeoutError::Disconnected) => break,
             };
             // Wait until the chunk is due, unless the connection closes or the delay is reduced.
-            while self.is_active(conn)
-                && Instant::now() < chunk.due
-                && conn.flow(direction).delay >= chunk.delay
+            while self.is_active() && Instant::now() < chunk.due && self.flow().delay >= chunk.delay
             {
                 thread::sleep(chunk.due.saturating_duration_since(Instant::now()).min(TICK));
             }
-            if self.forward(conn, direction, &mut to, &mut offset, &chunk).is_err() {
+            if self.forward(&mut to, &mut offset, &chunk).is_err() {
                 break;
             }
         }
         // When one direction ends, close both, as most middleboxes do.
-        conn.dead.store(true, Ordering::SeqCst);
+        self.connection.dead.store(true, Ordering::SeqCst);
     }
 
     /// Writes a chunk to `to`, applying the plan's stalls, cuts and injections. `offset` counts the
     /// bytes handled so far in this direction.
-    fn forward(
-        &self,
-        conn: &Connection,
-        direction: usize,
-        to: &mut TcpStream,
-        offset: &mut usize,
-        chunk: &Chunk,
-    ) -> io::Result<()> {
+    fn forward(&self, to: &mut TcpStream, offset: &mut usize, chunk: &Chunk) -> io::Result<()> {
         let mut rest = &chunk.bytes[..];
         if let Some((keep, _)) = chunk.cut {
             rest = &rest[..keep];
         }
-        let mut flow = conn.flow(direction);
+        let mut flow = self.flow();
         loop {
-            if !self.is_active(conn) {
+            if !self.is_active() {
                 return Err(ErrorKind::ConnectionAborted.into());
             }
             match &flow {
@@ -194,12 +187,12 @@ impl Shared {
                 }
                 Flow { stall_after: Some(at), .. } if *offset >= *at => {
                     thread::sleep(Duration::from_millis(1));
-                    flow = conn.flow(direction);
+                    flow = self.flow();
                     continue;
                 }
                 Flow { inject: Some((at, bytes)), .. } if *offset == *at => {
                     to.write_all(bytes)?;
-                    lock(&conn.plan).flow_mut(direction).inject = None;
+                    lock(&self.connection.plan).flow_mut(self.direction).inject = None;
                     flow.inject = None;
                     continue;
                 }
@@ -210,7 +203,7 @@ impl Shared {
             if !flow.swallow {
                 // Log before writing, so that a test that has received the bytes finds them in the
                 // log.
-                lock(&conn.log[direction]).extend_from_slice(piece);
+                lock(&self.connection.log[self.direction]).extend_from_slice(piece);
                 to.write_all(piece)?;
             }
             *offset += piece.len();
@@ -219,7 +212,7 @@ impl Shared {
             // Do not reload the plan at the end of a chunk. A test that has just received the chunk
             // may already have set a plan that is meant for the next one.
             if !rest.is_empty() {
-                flow = conn.flow(direction);
+                flow = self.flow();
             }
         }
         match chunk.cut {
@@ -237,12 +230,6 @@ struct Chunk {
     delay: Duration,
     /// The number of bytes after which to close the connection, and how to close it.
     cut: Option<(usize, Cut)>,
-}
-
-impl Connection {
-    fn flow(&self, direction: usize) -> Flow {
-        lock(&self.plan).flow_mut(direction).clone()
-    }
 }
 
 #[cfg(feature = "internals")]
