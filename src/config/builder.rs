@@ -46,31 +46,40 @@ pub struct Builder {
     /// Default credentials for nodes that have none of their own.
     pub(super) credentials: Credentials,
     pub(super) password_file: Option<PathBuf>,
-    pub(super) ttl: Duration,
-    pub(super) timeout: Duration,
-    pub(super) node_timeout: Option<Duration>,
-    pub(super) connect_timeout: Duration,
-    pub(super) drift: Drift,
-    pub(super) retry: RetryPolicy,
-    pub(super) recheck: Duration,
-    pub(super) counter_ttl: Duration,
-    pub(super) hand_overs: u32,
-    pub(super) key_prefix: Vec<u8>,
-    pub(super) client_name: String,
-    pub(super) label: String,
-    pub(super) linger: Duration,
-    pub(super) spin: Duration,
-    pub(super) tracking: bool,
-    pub(super) restart_guard: RestartGuard,
-    pub(super) repair: bool,
-    pub(super) ttl_max: Option<Duration>,
     pub(super) tls: Option<Tls>,
-    pub(crate) naming: Naming,
-    #[cfg(feature = "tokio")]
-    pub(super) runtime: Option<Runtime>,
+    pub(super) ttl_max: Option<Duration>,
+    pub(super) options: Options,
 }
 
-/// A wrapper that makes a tokio `Handle` unwind safe. `Handle` itself is only from tokio 1.45 on.
+/// The settings that validation passes unchanged from a [`Builder`] to a `Config`. The builder's
+/// setters document the fields.
+#[derive(Clone, Debug)]
+pub(crate) struct Options {
+    pub(crate) ttl: Duration,
+    pub(crate) timeout: Duration,
+    /// The configured reply timeout. If `None`, it is derived from each request's TTL.
+    pub(super) node_timeout: Option<Duration>,
+    pub(super) connect_timeout: Duration,
+    pub(crate) drift: Drift,
+    pub(crate) retry: RetryPolicy,
+    pub(crate) recheck: Duration,
+    pub(crate) counter_ttl: Duration,
+    pub(crate) hand_overs: u32,
+    pub(crate) key_prefix: Box<[u8]>,
+    pub(super) client_name: Box<str>,
+    /// The holder label, or an empty string if there is none.
+    pub(crate) label: Box<str>,
+    pub(crate) linger: Duration,
+    pub(crate) spin: Duration,
+    pub(crate) tracking: bool,
+    pub(crate) restart_guard: RestartGuard,
+    pub(crate) repair: bool,
+    pub(crate) naming: Naming,
+    #[cfg(feature = "tokio")]
+    pub(crate) runtime: Option<Runtime>,
+}
+
+/// A wrapper that makes a tokio `Handle` unwind safe. Before tokio 1.45, `Handle` is not.
 #[cfg(feature = "tokio")]
 #[derive(Clone, Debug)]
 pub(crate) struct Runtime(pub(crate) tokio::runtime::Handle);
@@ -83,10 +92,7 @@ impl std::panic::UnwindSafe for Runtime {}
 impl Builder {
     /// Creates a builder with no nodes and default settings.
     pub fn new() -> Self {
-        Self {
-            nodes: Ok(Vec::new()),
-            credentials: Credentials::default(),
-            password_file: None,
+        let options = Options {
             ttl: Duration::from_secs(10),
             timeout: Duration::from_secs(10),
             node_timeout: None,
@@ -96,19 +102,25 @@ impl Builder {
             recheck: Duration::from_secs(5),
             counter_ttl: Duration::from_secs(7 * 24 * 60 * 60),
             hand_overs: 7,
-            key_prefix: Vec::new(),
-            client_name: String::from("quorlock"),
-            label: String::new(),
+            key_prefix: Box::default(),
+            client_name: "quorlock".into(),
+            label: Box::default(),
             linger: Duration::from_millis(100),
             spin: Duration::ZERO,
             tracking: true,
             restart_guard: RestartGuard::default(),
             repair: true,
-            ttl_max: None,
-            tls: None,
             naming: Naming::default(),
             #[cfg(feature = "tokio")]
             runtime: None,
+        };
+        Self {
+            nodes: Ok(Vec::new()),
+            credentials: Credentials::default(),
+            password_file: None,
+            tls: None,
+            ttl_max: None,
+            options,
         }
     }
 
@@ -192,7 +204,7 @@ impl Builder {
     /// The default is 10 s. The valid range is 10 ms to 24 h.
     #[doc(alias("lease", "expiry"))]
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.ttl = ttl;
+        self.options.ttl = ttl;
         self
     }
 
@@ -200,7 +212,7 @@ impl Builder {
     ///
     /// Each request can override this value. The default is 10 s, and any duration is valid.
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout;
+        self.options.timeout = timeout;
         self
     }
 
@@ -212,7 +224,7 @@ impl Builder {
     ///
     /// The valid range is 1 ms to 60 s.
     pub fn node_timeout(mut self, timeout: Duration) -> Self {
-        self.node_timeout = Some(timeout);
+        self.options.node_timeout = Some(timeout);
         self
     }
 
@@ -226,7 +238,7 @@ impl Builder {
     /// [`node_timeout`](Self::node_timeout) because a connection is still useful after the lock
     /// attempt that started it has ended.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
-        self.connect_timeout = timeout;
+        self.options.connect_timeout = timeout;
         self
     }
 
@@ -235,7 +247,7 @@ impl Builder {
     /// The allowance is subtracted from each lock's validity. The default is 1% of the TTL plus
     /// 2 ms.
     pub fn drift(mut self, drift: Drift) -> Self {
-        self.drift = drift;
+        self.options.drift = drift;
         self
     }
 
@@ -245,7 +257,7 @@ impl Builder {
     /// nodes. The default is a random delay between 50 ms and 250 ms.
     #[doc(alias = "backoff")]
     pub fn retry(mut self, retry: RetryPolicy) -> Self {
-        self.retry = retry;
+        self.options.retry = retry;
         self
     }
 
@@ -254,7 +266,7 @@ impl Builder {
     /// Clients with different prefixes do not exclude each other. The prefix can contain any bytes
     /// and be up to 1 KiB long. The default is no prefix.
     pub fn key_prefix(mut self, prefix: impl Into<Vec<u8>>) -> Self {
-        self.key_prefix = prefix.into();
+        self.options.key_prefix = prefix.into().into_boxed_slice();
         self
     }
 
@@ -263,7 +275,7 @@ impl Builder {
     /// The name must be 1 to 64 bytes of printable ASCII without spaces, because servers reject
     /// other characters. The default is `quorlock`.
     pub fn client_name(mut self, name: impl Into<String>) -> Self {
-        self.client_name = name.into();
+        self.options.client_name = name.into().into_boxed_str();
         self
     }
 
@@ -277,7 +289,7 @@ impl Builder {
     /// The label must be at most 64 bytes of printable ASCII without spaces. The default is no
     /// label.
     pub fn label(mut self, label: impl Into<String>) -> Self {
-        self.label = label.into();
+        self.options.label = label.into().into_boxed_str();
         self
     }
 
@@ -290,7 +302,7 @@ impl Builder {
     ///
     /// The default is 100 ms.
     pub fn linger(mut self, linger: Duration) -> Self {
-        self.linger = linger;
+        self.options.linger = linger;
         self
     }
 
@@ -303,7 +315,7 @@ impl Builder {
     ///
     /// The default is zero, which disables spinning. The maximum is 1 ms.
     pub fn spin(mut self, spin: Duration) -> Self {
-        self.spin = spin;
+        self.options.spin = spin;
         self
     }
 
@@ -316,7 +328,7 @@ impl Builder {
     ///
     /// The default is 5 s. The valid range is 10 ms to 1 h.
     pub fn recheck(mut self, time: Duration) -> Self {
-        self.recheck = time;
+        self.options.recheck = time;
         self
     }
 
@@ -339,7 +351,7 @@ impl Builder {
     /// The default is 7. With 0, every guard acquires its lock from the nodes.
     #[doc(alias("handoff", "fairness"))]
     pub fn hand_overs(mut self, count: u32) -> Self {
-        self.hand_overs = count;
+        self.options.hand_overs = count;
         self
     }
 
@@ -353,7 +365,7 @@ impl Builder {
     /// The default is `true`.
     #[doc(alias = "notifications")]
     pub fn tracking(mut self, tracking: bool) -> Self {
-        self.tracking = tracking;
+        self.options.tracking = tracking;
         self
     }
 
@@ -363,7 +375,7 @@ impl Builder {
     /// observes its restart.
     #[doc(alias = "quarantine")]
     pub fn restart_guard(mut self, guard: RestartGuard) -> Self {
-        self.restart_guard = guard;
+        self.options.restart_guard = guard;
         self
     }
 
@@ -393,7 +405,7 @@ impl Builder {
     /// cover the restart quarantine, which is [`ttl_max`](Self::ttl_max) (or [`ttl`](Self::ttl) if
     /// that is not set) plus the drift allowance.
     pub fn counter_ttl(mut self, ttl: Duration) -> Self {
-        self.counter_ttl = ttl;
+        self.options.counter_ttl = ttl;
         self
     }
 
@@ -407,7 +419,7 @@ impl Builder {
     /// extended. A repaired node counts only after the other nodes have granted a later extension,
     /// and after its [restart quarantine](Self::restart_guard).
     pub fn repair(mut self, repair: bool) -> Self {
-        self.repair = repair;
+        self.options.repair = repair;
         self
     }
 
@@ -455,7 +467,7 @@ impl Builder {
     /// ```
     #[cfg(feature = "tokio")]
     pub fn runtime(mut self, runtime: tokio::runtime::Handle) -> Self {
-        self.runtime = Some(Runtime(runtime));
+        self.options.runtime = Some(Runtime(runtime));
         self
     }
 
@@ -479,7 +491,7 @@ impl Builder {
         mut self,
         name: impl Fn(&[u8]) -> Option<String> + Send + Sync + 'static,
     ) -> Self {
-        self.naming.in_traces = Some(Namer::new(name));
+        self.options.naming.in_traces = Some(Namer::new(name));
         self
     }
 
@@ -502,7 +514,7 @@ impl Builder {
         mut self,
         label: impl Fn(&[u8]) -> Option<String> + Send + Sync + 'static,
     ) -> Self {
-        self.naming.in_metrics = Some(Namer::new(label));
+        self.options.naming.in_metrics = Some(Namer::new(label));
         self
     }
 

@@ -1,6 +1,6 @@
 //! User names and passwords, which are redacted in `Debug` output.
 
-use std::fmt;
+use std::{fmt, path::Path};
 
 use crate::error::ConfigError;
 
@@ -23,6 +23,11 @@ impl Credentials {
             return Err(ConfigError::setting("password", "it is empty".into()));
         }
         Ok(Self { user: Self::user(user), password: Some(Secret::new(password)) })
+    }
+
+    /// Returns `true` if there is a user, but neither a password nor a `password_file`.
+    pub(super) fn lacks_password(&self, password_file: Option<&Path>) -> bool {
+        self.user.is_some() && self.password.is_none() && password_file.is_none()
     }
 
     /// Converts a user name to a `Secret`. An empty name means the default user and yields `None`.

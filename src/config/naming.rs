@@ -1,7 +1,7 @@
 //! User callbacks that choose how resources are named in traces and metrics. Real resource names
 //! may be confidential, or too numerous to use as metric labels.
+#![cfg_attr(not(any(feature = "metrics", feature = "tracing")), allow(dead_code))]
 
-#[cfg(any(feature = "metrics", feature = "tracing"))]
 use std::{
     fmt,
     panic::{RefUnwindSafe, UnwindSafe},
@@ -18,20 +18,15 @@ pub(crate) struct Naming {
 }
 
 /// A callback that maps a resource to its name in telemetry, or to `None` to omit the name.
-#[cfg(any(feature = "metrics", feature = "tracing"))]
 #[derive(Clone)]
 pub(crate) struct Namer(Arc<NameFn>);
 
 // The callback only names resources in telemetry, so a panic in it cannot corrupt a lock.
-#[cfg(any(feature = "metrics", feature = "tracing"))]
 impl RefUnwindSafe for Namer {}
-#[cfg(any(feature = "metrics", feature = "tracing"))]
 impl UnwindSafe for Namer {}
 
-#[cfg(any(feature = "metrics", feature = "tracing"))]
 type NameFn = dyn Fn(&[u8]) -> Option<String> + Send + Sync;
 
-#[cfg(any(feature = "metrics", feature = "tracing"))]
 impl Namer {
     pub(crate) fn new(callback: impl Fn(&[u8]) -> Option<String> + Send + Sync + 'static) -> Self {
         Self(Arc::new(callback))
@@ -42,7 +37,6 @@ impl Namer {
     }
 }
 
-#[cfg(any(feature = "metrics", feature = "tracing"))]
 impl fmt::Debug for Namer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Namer")

@@ -7,7 +7,6 @@ use super::{
     credentials::{Credentials, Secret},
     tls::Tls,
 };
-use crate::error::ConfigError;
 
 /// The address, credentials and settings of one node.
 ///
@@ -223,6 +222,12 @@ impl NodeConfig {
         &self.address
     }
 
+    /// Returns `true` if the node has a user, password or password file of its own.
+    pub(super) fn has_login(&self) -> bool {
+        let Credentials { user, password } = &self.credentials;
+        user.is_some() || password.is_some() || self.password_file.is_some()
+    }
+
     /// Returns a configuration for connecting to each of this node's sentinels. The list is empty
     /// unless the node is a Sentinel service.
     pub(crate) fn sentinels(&self) -> Vec<Self> {
@@ -263,11 +268,6 @@ impl NodeConfig {
     /// Returns `true` if the address lists sentinels or cluster seeds instead of a master.
     fn needs_discovery(&self) -> bool {
         matches!(self.address, Address::Cluster(_) | Address::Service(_))
-    }
-
-    /// Fills in this node's TLS settings from the builder's `tls` and validates the result.
-    pub(super) fn with_tls(self, tls: Option<&Tls>) -> Result<Self, ConfigError> {
-        Ok(Self { tls: self.tls.map(|own| own.parse(tls)).transpose()?, ..self })
     }
 }
 

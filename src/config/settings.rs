@@ -7,7 +7,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 #[cfg(feature = "tls")]
 use super::tls::Tls;
 use super::{
-    builder::Builder, credentials::Credentials, node::NodeConfig, restart_guard::RestartGuard,
+    builder::{Builder, Options},
+    node::NodeConfig,
+    restart_guard::RestartGuard,
     retry::RetryPolicy,
 };
 use crate::types::Drift;
@@ -129,27 +131,27 @@ impl Settings {
     /// Fields without a fixed default, such as `node_timeout`, stay `None`. In contrast,
     /// [`Settings::default`] leaves every field unset.
     pub fn defaults() -> Self {
-        let builder = Builder::new();
-        let (drift, retry) = (builder.drift, builder.retry);
+        let options = Builder::new().options;
+        let (drift, retry) = (options.drift, options.retry);
         Self {
-            client_name: Some(builder.client_name),
-            connect_timeout: Some(builder.connect_timeout),
-            counter_ttl: Some(builder.counter_ttl),
+            client_name: Some(options.client_name.into()),
+            connect_timeout: Some(options.connect_timeout),
+            counter_ttl: Some(options.counter_ttl),
             drift_constant: Some(drift.constant),
             drift_ppm: Some(drift.ppm),
-            label: Some(builder.label),
-            hand_overs: Some(builder.hand_overs),
-            linger: Some(builder.linger),
-            recheck: Some(builder.recheck),
-            repair: Some(builder.repair),
-            restart_guard: Some(builder.restart_guard),
+            label: Some(options.label.into()),
+            hand_overs: Some(options.hand_overs),
+            linger: Some(options.linger),
+            recheck: Some(options.recheck),
+            repair: Some(options.repair),
+            restart_guard: Some(options.restart_guard),
             retry_grows: Some(retry.grows),
             retry_max: Some(retry.max),
             retry_min: Some(retry.min),
-            spin: Some(builder.spin),
-            timeout: Some(builder.timeout),
-            tracking: Some(builder.tracking),
-            ttl: Some(builder.ttl),
+            spin: Some(options.spin),
+            timeout: Some(options.timeout),
+            tracking: Some(options.tracking),
+            ttl: Some(options.ttl),
             ..Self::default()
         }
     }
@@ -203,16 +205,9 @@ impl Settings {
 impl From<Settings> for Builder {
     /// Creates a builder from the settings, ignoring `groups`.
     fn from(settings: Settings) -> Self {
-        let default = Self::new();
+        let default = Self::new().options;
         let (drift, retry) = (default.drift, default.retry);
-        #[cfg(feature = "tls")]
-        let tls = Tls::from_files(settings.ca, settings.cert, settings.key, settings.server_name);
-        #[cfg(not(feature = "tls"))]
-        let tls = None;
-        let builder = Self {
-            nodes: Ok(settings.nodes),
-            credentials: Credentials::default(),
-            password_file: settings.password_file,
+        let options = Options {
             ttl: settings.ttl.unwrap_or(default.ttl),
             timeout: settings.timeout.unwrap_or(default.timeout),
             node_timeout: settings.node_timeout,
@@ -226,22 +221,27 @@ impl From<Settings> for Builder {
                 max: settings.retry_max.unwrap_or(retry.max),
                 grows: settings.retry_grows.unwrap_or(retry.grows),
             },
-            key_prefix: settings.key_prefix.unwrap_or_default().into(),
-            client_name: settings.client_name.unwrap_or(default.client_name),
-            label: settings.label.unwrap_or(default.label),
+            key_prefix: settings.key_prefix.unwrap_or_default().into_bytes().into(),
+            client_name: settings.client_name.map_or(default.client_name, Into::into),
+            label: settings.label.map_or(default.label, Into::into),
             linger: settings.linger.unwrap_or(default.linger),
             spin: settings.spin.unwrap_or(default.spin),
             tracking: settings.tracking.unwrap_or(default.tracking),
             restart_guard: settings.restart_guard.unwrap_or(default.restart_guard),
             repair: settings.repair.unwrap_or(default.repair),
-            ttl_max: settings.ttl_max,
             recheck: settings.recheck.unwrap_or(default.recheck),
             counter_ttl: settings.counter_ttl.unwrap_or(default.counter_ttl),
             hand_overs: settings.hand_overs.unwrap_or(default.hand_overs),
-            tls,
-            naming: default.naming,
-            #[cfg(feature = "tokio")]
-            runtime: default.runtime,
+            ..default
+        };
+        let builder = Self {
+            nodes: Ok(settings.nodes),
+            password_file: settings.password_file,
+            #[cfg(feature = "tls")]
+            tls: Tls::from_files(settings.ca, settings.cert, settings.key, settings.server_name),
+            ttl_max: settings.ttl_max,
+            options,
+            ..Self::new()
         };
         builder.user(settings.user.unwrap_or_default())
     }

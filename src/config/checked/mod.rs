@@ -4,56 +4,37 @@
 //! it has 1 to [`NODES_MAX`] distinct nodes and that every setting is within its range.
 
 use std::{
-    ops::RangeInclusive,
-    path::{Path, PathBuf},
+    ops::{Deref, RangeInclusive},
+    path::Path,
     time::Duration,
 };
 
 use super::{
-    address::Address,
-    builder::Builder,
+    builder::{Builder, Options},
     credentials::{Credentials, Secret},
-    naming::Naming,
     node::NodeConfig,
-    restart_guard::RestartGuard,
-    retry::RetryPolicy,
-    tls::Tls,
 };
 use crate::{
     error::{ConfigError, InvalidRequest, NODES_MAX, truncated},
     types::{Drift, Ttl, max_lifetime, ttl::exceeds_drift},
 };
 
-/// A validated configuration. The setters of [`Builder`] document the fields.
+/// A validated configuration. It dereferences to its [`Options`], which are read-only.
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
     /// Between 1 and [`NODES_MAX`] valid nodes with distinct canonical addresses.
     pub(crate) nodes: Vec<NodeConfig>,
-    pub(crate) ttl: Duration,
-    pub(crate) timeout: Duration,
-    /// The configured reply timeout. If `None`, [`default_node_timeout`] derives it from each
-    /// request's TTL.
-    node_timeout: Option<Duration>,
-    connect_timeout: Duration,
-    pub(crate) drift: Drift,
-    pub(crate) retry: RetryPolicy,
-    pub(crate) recheck: Duration,
-    pub(crate) counter_ttl: Duration,
-    pub(crate) hand_overs: u32,
-    pub(crate) key_prefix: Box<[u8]>,
-    client_name: Box<str>,
-    /// The holder label, or an empty string if there is none.
-    pub(crate) label: Box<str>,
-    pub(crate) linger: Duration,
-    pub(crate) spin: Duration,
-    pub(crate) tracking: bool,
-    pub(crate) restart_guard: RestartGuard,
-    pub(crate) repair: bool,
     /// The longest TTL that any client uses, if configured. Never less than `ttl`.
     pub(crate) ttl_max: Option<Ttl>,
-    pub(crate) naming: Naming,
-    #[cfg(feature = "tokio")]
-    pub(crate) runtime: Option<super::builder::Runtime>,
+    options: Options,
+}
+
+impl Deref for Config {
+    type Target = Options;
+
+    fn deref(&self) -> &Options {
+        &self.options
+    }
 }
 
 impl Config {
@@ -127,43 +108,34 @@ impl Config {
 impl Builder {
     /// Validates all settings that can be checked without a connection.
     pub(crate) fn parse(self) -> Result<Config, ConfigError> {
-        Ok(Config {
-            nodes: parse_nodes(
-                with_credentials(self.nodes?, &self.credentials, self.password_file.as_deref()),
-                self.tls.as_ref(),
-            )?,
-            ttl: TTL.parse("ttl", self.ttl)?,
-            timeout: self.timeout,
-            node_timeout: self
-                .node_timeout
-                .map(|timeout| NODE_TIMEOUT.parse("node_timeout", timeout))
-                .transpose()?,
-            connect_timeout: CONNECT_TIMEOUT.parse("connect_timeout", self.connect_timeout)?,
-            drift: parse_drift(self.drift, self.ttl)?,
-            retry: self.retry.parse().map_err(|reason| ConfigError::setting("retry", reason))?,
-            recheck: RECHECK.parse("recheck", self.recheck)?,
-            counter_ttl: parse_counter_ttl(
-                self.counter_ttl,
-                self.ttl_max.unwrap_or(self.ttl),
-                self.drift,
-            )?,
-            hand_overs: self.hand_overs,
-            key_prefix: parse_key_prefix(self.key_prefix)?,
-            client_name: parse_client_name(self.client_name)?,
-            label: parse_word("label", self.label)?,
-            linger: self.linger,
-            spin: SPIN.parse("spin", self.spin)?,
-            tracking: self.tracking,
-            restart_guard: self.restart_guard,
-            repair: self.repair,
-            ttl_max: self
-                .ttl_max
-                .map(|max| parse_ttl_max(max, self.ttl, self.drift))
-                .transpose()?,
-            naming: self.naming,
-            #[cfg(feature = "tokio")]
-            runtime: self.runtime,
-        })
+        let Self { nodes, credentials, password_file, tls, ttl_max, options } = self;
+        let mut nodes = nodes?;
+        for node in nodes.iter_mut().filter(|node| !node.has_login()) {
+            node.credentials = credentials.clone();
+            node.password_file = password_file.clone();
+        }
+        check_nodes(&nodes)?;
+        for node in &mut nodes {
+            let merged = node.tls.take().map(|own| own.parse(tls.as_ref())).transpose();
+            node.tls = merged.map_err(|error| node_error(node, error))?;
+        }
+
+        let Options { ttl, drift, .. } = options;
+        TTL.check("ttl", ttl)?;
+        if let Some(timeout) = options.node_timeout {
+            TIMEOUT.check("node_timeout", timeout)?;
+        }
+        TIMEOUT.check("connect_timeout", options.connect_timeout)?;
+        check_drift(drift, ttl)?;
+        options.retry.parse().map_err(|reason| ConfigError::setting("retry", reason))?;
+        RECHECK.check("recheck", options.recheck)?;
+        check_counter_ttl(options.counter_ttl, ttl_max.unwrap_or(ttl), drift)?;
+        check_len("key_prefix", options.key_prefix.len(), KEY_PREFIX_LEN_MAX)?;
+        check_client_name(&options.client_name)?;
+        check_word("label", &options.label)?;
+        SPIN.check("spin", options.spin)?;
+        let ttl_max = ttl_max.map(|max| parse_ttl_max(max, ttl, drift)).transpose()?;
+        Ok(Config { nodes, ttl_max, options })
     }
 }
 
@@ -176,84 +148,62 @@ fn default_node_timeout(ttl: Duration) -> Duration {
     (ttl / 20).clamp(Duration::from_millis(5), Duration::from_millis(50))
 }
 
-/// Applies the builder's credentials to each node that has no user, password or password file.
-fn with_credentials(
-    mut nodes: Vec<NodeConfig>,
-    credentials: &Credentials,
-    password_file: Option<&Path>,
-) -> Vec<NodeConfig> {
-    for node in &mut nodes {
-        let Credentials { user, password } = &node.credentials;
-        if user.is_none() && password.is_none() && node.password_file.is_none() {
-            node.credentials = credentials.clone();
-            node.password_file = password_file.map(Into::into);
-        }
-    }
-    nodes
-}
-
 /// Validates the node count, rejects duplicates, and validates each node's own settings.
-fn parse_nodes(nodes: Vec<NodeConfig>, tls: Option<&Tls>) -> Result<Vec<NodeConfig>, ConfigError> {
+fn check_nodes(nodes: &[NodeConfig]) -> Result<(), ConfigError> {
     if nodes.is_empty() {
         return Err(ConfigError::NoNodes);
     }
     if nodes.len() > NODES_MAX {
         return Err(ConfigError::TooManyNodes(nodes.len()));
     }
-    let mut seen = Vec::with_capacity(nodes.len());
-    for node in &nodes {
-        let address = node.address();
-        if seen.iter().any(|known: &&Address| known.is_same(address)) {
+    for (index, node) in nodes.iter().enumerate() {
+        if nodes[..index].iter().any(|earlier| earlier.address().is_same(node.address())) {
             return Err(ConfigError::DuplicateNode(node.name().into()));
         }
-        seen.push(address);
     }
-    for node in &nodes {
-        parse_node(node)
-            .map_err(|error| ConfigError::Node { node: node.name().into(), error: error.into() })?;
-    }
-    let with_tls = |node: NodeConfig| {
-        let name = Box::<str>::from(node.name());
-        node.with_tls(tls).map_err(|error| ConfigError::Node { node: name, error: error.into() })
-    };
-    nodes.into_iter().map(with_tls).collect()
+    nodes.iter().try_for_each(|node| check_node(node).map_err(|error| node_error(node, error)))
+}
+
+/// Attributes `error` to `node`.
+fn node_error(node: &NodeConfig, error: ConfigError) -> ConfigError {
+    ConfigError::Node { node: node.name().into(), error: error.into() }
 }
 
 /// Validates a node's credentials, and its overrides against the same limits as the builder's
 /// settings.
-fn parse_node(node: &NodeConfig) -> Result<(), ConfigError> {
-    parse_login(&node.credentials, &node.password_file, ["password", "password_file"])?;
+fn check_node(node: &NodeConfig) -> Result<(), ConfigError> {
+    check_login(&node.credentials, node.password_file.as_deref(), ["password", "password_file"])?;
     let names = ["sentinel_password", "sentinel_password_file"];
-    parse_login(&node.sentinel_credentials, &node.sentinel_password_file, names)?;
+    check_login(&node.sentinel_credentials, node.sentinel_password_file.as_deref(), names)?;
     if let Some(timeout) = node.connect_timeout {
-        CONNECT_TIMEOUT.parse("connect_timeout", timeout)?;
+        TIMEOUT.check("connect_timeout", timeout)?;
     }
     if let Some(timeout) = node.node_timeout {
-        NODE_TIMEOUT.parse("node_timeout", timeout)?;
+        TIMEOUT.check("node_timeout", timeout)?;
     }
-    node.client_name.clone().map_or(Ok(()), |name| parse_client_name(name).map(drop))
+    node.client_name.as_deref().map_or(Ok(()), check_client_name)
 }
 
 /// Rejects a user without a password, an empty password, and a password combined with a password
-/// file. `names` holds the names of the password and file settings, for error messages.
-fn parse_login(
-    Credentials { user, password }: &Credentials,
-    file: &Option<PathBuf>,
-    names: [&'static str; 2],
+/// file. The last argument holds the names of the two settings, for error messages.
+fn check_login(
+    credentials: &Credentials,
+    file: Option<&Path>,
+    [password_setting, file_setting]: [&'static str; 2],
 ) -> Result<(), ConfigError> {
-    let is_missing = user.is_some() && password.is_none() && file.is_none();
-    if is_missing || password.as_ref().is_some_and(Secret::is_empty) {
-        return Err(ConfigError::setting(names[0], "it is missing or empty".into()));
+    let password = credentials.password.as_ref();
+    if credentials.lacks_password(file) || password.is_some_and(Secret::is_empty) {
+        return Err(ConfigError::setting(password_setting, "it is missing or empty".into()));
     }
     if file.is_some() && password.is_some() {
-        return Err(ConfigError::setting(names[1], "there is a password too".into()));
+        return Err(ConfigError::setting(file_setting, "there is a password too".into()));
     }
     Ok(())
 }
 
-fn parse_drift(drift: Drift, ttl: Duration) -> Result<Drift, ConfigError> {
+fn check_drift(drift: Drift, ttl: Duration) -> Result<(), ConfigError> {
     if exceeds_drift(ttl, drift) {
-        return Ok(drift);
+        return Ok(());
     }
     let Drift { ppm, constant } = drift;
     let reason = format!("{ppm} ppm and {constant:?} leave no validity of a ttl of {ttl:?}");
@@ -261,12 +211,10 @@ fn parse_drift(drift: Drift, ttl: Duration) -> Result<Drift, ConfigError> {
 }
 
 fn parse_ttl_max(max: Duration, ttl: Duration, drift: Drift) -> Result<Ttl, ConfigError> {
-    TTL.parse("ttl_max", max)?;
+    TTL.check("ttl_max", max)?;
     if max < ttl {
-        return Err(ConfigError::setting(
-            "ttl_max",
-            format!("{max:?} is less than the ttl, {ttl:?}"),
-        ));
+        let reason = format!("{max:?} is less than the ttl, {ttl:?}");
+        return Err(ConfigError::setting("ttl_max", reason));
     }
     Ttl::parse(max, drift).map_err(|error| ConfigError::setting("ttl_max", error.to_string()))
 }
@@ -275,47 +223,43 @@ fn parse_ttl_max(max: Duration, ttl: Duration, drift: Drift) -> Result<Ttl, Conf
 ///
 /// An expired counter restarts from the node's clock, like the counter of a restarted node. With
 /// this minimum, expiry requires no closer agreement between clocks than a restart does.
-fn parse_counter_ttl(
+fn check_counter_ttl(
     counter_ttl: Duration,
     longest: Duration,
     drift: Drift,
-) -> Result<Duration, ConfigError> {
-    COUNTER_TTL.parse("counter_ttl", counter_ttl)?;
+) -> Result<(), ConfigError> {
+    COUNTER_TTL.check("counter_ttl", counter_ttl)?;
     match Ttl::parse(longest, drift).map(|longest| max_lifetime(longest, drift)) {
         Ok(quarantine) if counter_ttl < quarantine => {
             let reason =
                 format!("{counter_ttl:?} is less than a restarted node stays away, {quarantine:?}");
             Err(ConfigError::setting("counter_ttl", reason))
         }
-        _ => Ok(counter_ttl),
+        _ => Ok(()),
     }
 }
 
-fn parse_key_prefix(prefix: Vec<u8>) -> Result<Box<[u8]>, ConfigError> {
-    if prefix.len() > KEY_PREFIX_LEN_MAX {
-        let reason = format!("{} bytes are too many (at most {KEY_PREFIX_LEN_MAX})", prefix.len());
-        return Err(ConfigError::setting("key_prefix", reason));
+fn check_len(setting: &'static str, len: usize, max: usize) -> Result<(), ConfigError> {
+    if len <= max {
+        return Ok(());
     }
-    Ok(prefix.into_boxed_slice())
+    Err(ConfigError::setting(setting, format!("{len} bytes are too many (at most {max})")))
 }
 
-fn parse_client_name(name: String) -> Result<Box<str>, ConfigError> {
+fn check_client_name(name: &str) -> Result<(), ConfigError> {
     if name.is_empty() {
         return Err(ConfigError::setting("client_name", format!("{name:?} is empty")));
     }
-    parse_word("client_name", name)
+    check_word("client_name", name)
 }
 
 /// Validates that `word` is short and consists of printable ASCII without spaces.
-fn parse_word(setting: &'static str, word: String) -> Result<Box<str>, ConfigError> {
-    let reason = if word.len() > WORD_LEN_MAX {
-        format!("{} bytes are too many (at most {WORD_LEN_MAX})", word.len())
-    } else if !word.bytes().all(|byte| byte.is_ascii_graphic()) {
-        format!("{word:?} is not printable ASCII without spaces")
-    } else {
-        return Ok(word.into_boxed_str());
-    };
-    Err(ConfigError::setting(setting, reason))
+fn check_word(setting: &'static str, word: &str) -> Result<(), ConfigError> {
+    check_len(setting, word.len(), WORD_LEN_MAX)?;
+    if word.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Ok(());
+    }
+    Err(ConfigError::setting(setting, format!("{word:?} is not printable ASCII without spaces")))
 }
 
 /// An inclusive range of durations, with its description for error messages.
@@ -325,9 +269,9 @@ struct Bounds {
 }
 
 impl Bounds {
-    fn parse(&self, name: &'static str, value: Duration) -> Result<Duration, ConfigError> {
+    fn check(&self, name: &'static str, value: Duration) -> Result<(), ConfigError> {
         if self.range.contains(&value) {
-            return Ok(value);
+            return Ok(());
         }
         Err(ConfigError::setting(name, format!("{value:?} is out of range ({})", self.text)))
     }
@@ -335,13 +279,10 @@ impl Bounds {
 
 const TTL: Bounds = Bounds { range: Ttl::RANGE, text: "10 ms to 24 h" };
 
-/// The minimum is the event loop's timer resolution. The maximum is the longest plausible wait for
-/// a server.
-const NODE_TIMEOUT: Bounds =
+/// The range of the node and connect timeouts. The minimum is the event loop's timer resolution.
+/// The maximum is the longest plausible wait for a server.
+const TIMEOUT: Bounds =
     Bounds { range: Duration::from_millis(1)..=Duration::from_secs(60), text: "1 ms to 60 s" };
-
-/// The connect timeout has the same range as the node timeout.
-const CONNECT_TIMEOUT: Bounds = NODE_TIMEOUT;
 
 /// A shorter recheck interval would flood the nodes, and a longer one would not usefully limit a
 /// wait.

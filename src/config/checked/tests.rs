@@ -1,6 +1,7 @@
 //! Tests of the values that each setting accepts and rejects.
 
 use super::*;
+use crate::config::RetryPolicy;
 
 fn builder() -> Builder {
     Builder::new().node("redis://10.0.0.1")

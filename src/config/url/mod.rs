@@ -17,7 +17,9 @@ use std::{
 };
 
 use self::{
-    parameters::{NO_PASSWORD, Parameters, Reason, escaped, is_digits, percent_decoded},
+    parameters::{
+        NO_PASSWORD, Parameters, Reason, escaped, is_digits, parse_digits, percent_decoded,
+    },
     redacted::{redacted_url, split_before},
 };
 use super::{
@@ -90,11 +92,13 @@ fn parse(url: &str) -> Result<NodeConfig, Reason> {
     let (scheme, rest) = url.split_once(':').ok_or(BAD_SCHEME)?;
     let scheme = scheme.to_ascii_lowercase();
     let (base, suffix) = split_before(&scheme, &['+']);
-    let parse_form = match suffix {
+    let parse_address: AddressParser = match suffix {
         "" if base == "unix" => return parse_unix(rest),
-        "" => parse_tcp,
+        "" => |host, db| Ok((parse_endpoint(host, PORT_DEFAULT)?, db)),
         "+sentinel" => parse_service,
-        "+cluster" => parse_cluster,
+        "+cluster" => |seeds, db| {
+            Ok((Address::Cluster(parse_endpoints(seeds, PORT_DEFAULT, DUPLICATE_SEED)?), db))
+        },
         _ => return Err(BAD_SCHEME.into()),
     };
     let tls = match base {
@@ -102,41 +106,52 @@ fn parse(url: &str) -> Result<NodeConfig, Reason> {
         "rediss" | "valkeys" => Some(Tls::for_url()?),
         _ => return Err(BAD_SCHEME.into()),
     };
-    parse_form(rest.strip_prefix("//").ok_or(BAD_SCHEME)?, tls)
+    parse_tcp(rest.strip_prefix("//").ok_or(BAD_SCHEME)?, tls, parse_address)
 }
 
-/// Parses `[user:pass@]host[:port][/db][?parameters]`.
-fn parse_tcp(rest: &str, tls: Option<Tls>) -> Result<NodeConfig, Reason> {
-    let (user_info, endpoint, tail) = split_authority(rest)?;
-    let (path, query) = tail.split_once('?').unwrap_or((tail, ""));
-    let address = parse_endpoint(endpoint, PORT_DEFAULT)?;
-    parse_rest(address, tls, user_info, path.strip_prefix('/').unwrap_or_default(), query)
-}
+/// A function that parses a URL's hosts and path. It returns the address and the part of the path
+/// that names the database.
+type AddressParser = for<'a> fn(&str, &'a str) -> Result<(Address, &'a str), &'static str>;
 
-/// Parses the Sentinel form `[user:pass@]host[:port],…/service[/db][?parameters]`.
-fn parse_service(rest: &str, tls: Option<Tls>) -> Result<NodeConfig, Reason> {
-    let (user_info, endpoints, tail) = split_authority(rest)?;
+/// Parses `[user:pass@]hosts[/path][?parameters]`, the form of all URLs except Unix sockets.
+fn parse_tcp(
+    rest: &str,
+    tls: Option<Tls>,
+    parse_address: AddressParser,
+) -> Result<NodeConfig, Reason> {
+    let (authority, tail) = split_before(rest, &['/', '?']);
+    if tail.contains('@') {
+        return Err(BAD_USER_INFO.into());
+    }
+    let (user_info, hosts) = authority.rsplit_once('@').unzip();
     let (path, query) = tail.split_once('?').unwrap_or((tail, ""));
     let path = path.strip_prefix('/').unwrap_or_default();
-    let (name, db) = path.split_once('/').unwrap_or((path, ""));
-    let is_word = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
-    if name.is_empty() || !name.bytes().all(is_word) {
-        return Err(BAD_SERVICE.into());
+    let (address, db) = parse_address(hosts.unwrap_or(authority), path)?;
+
+    let mut node = NodeConfig::new(address);
+    node.tls = tls;
+    let mut parameters = Parameters::new(node);
+    if let Some(user_info) = user_info {
+        let (user, password) = user_info.split_once(':').ok_or(NO_PASSWORD)?;
+        parameters = parameters.set("user", user)?.set("pass", password)?;
     }
-    let sentinels = parse_endpoints(endpoints, SENTINEL_PORT_DEFAULT, DUPLICATE_SENTINEL)?;
-    if sentinels.len() > NODES_MAX {
-        return Err(BAD_SENTINELS.into());
+    if !db.is_empty() {
+        parameters = parameters.set("db", db)?;
     }
-    let address = Address::Service(Service { name: name.into(), sentinels });
-    parse_rest(address, tls, user_info, db, query)
+    parameters.parse_query(query)
 }
 
-/// Parses the cluster form `[user:pass@]host[:port],…[/db][?parameters]`.
-fn parse_cluster(rest: &str, tls: Option<Tls>) -> Result<NodeConfig, Reason> {
-    let (user_info, endpoints, tail) = split_authority(rest)?;
-    let (path, query) = tail.split_once('?').unwrap_or((tail, ""));
-    let address = Address::Cluster(parse_endpoints(endpoints, PORT_DEFAULT, DUPLICATE_SEED)?);
-    parse_rest(address, tls, user_info, path.strip_prefix('/').unwrap_or_default(), query)
+/// Parses the sentinels `host[:port],…` and the path `service[/db]`. Returns the address and `db`.
+fn parse_service<'a>(hosts: &str, path: &'a str) -> Result<(Address, &'a str), &'static str> {
+    let (name, db) = path.split_once('/').unwrap_or((path, ""));
+    if name.is_empty() || !is_word(name, b"-._") {
+        return Err(BAD_SERVICE);
+    }
+    let sentinels = parse_endpoints(hosts, SENTINEL_PORT_DEFAULT, DUPLICATE_SENTINEL)?;
+    if sentinels.len() > NODES_MAX {
+        return Err(BAD_SENTINELS);
+    }
+    Ok((Address::Service(Service { name: name.into(), sentinels }), db))
 }
 
 /// Parses a comma-separated list of `host[:port]`. Fails with `duplicate_error` if two entries are
@@ -155,40 +170,6 @@ fn parse_endpoints(
         parsed.push(endpoint);
     }
     Ok(parsed)
-}
-
-/// Splits the text after `scheme://` into the user info (if any), the hosts, and the path with the
-/// query.
-fn split_authority(rest: &str) -> Result<(Option<&str>, &str, &str), &'static str> {
-    let (authority, tail) = split_before(rest, &['/', '?']);
-    if tail.contains('@') {
-        return Err(BAD_USER_INFO);
-    }
-    Ok(match authority.rsplit_once('@') {
-        Some((user_info, endpoint)) => (Some(user_info), endpoint, tail),
-        None => (None, authority, tail),
-    })
-}
-
-/// Builds a node at `address` from the URL's user info, database and query.
-fn parse_rest(
-    address: Address,
-    tls: Option<Tls>,
-    user_info: Option<&str>,
-    db: &str,
-    query: &str,
-) -> Result<NodeConfig, Reason> {
-    let mut node = NodeConfig::new(address);
-    node.tls = tls;
-    let mut node = Parameters::new(node);
-    if let Some(user_info) = user_info {
-        let (user, password) = user_info.split_once(':').ok_or(NO_PASSWORD)?;
-        node = node.set("user", user)?.set("pass", password)?;
-    }
-    if !db.is_empty() {
-        node = node.set("db", db)?;
-    }
-    node.parse_query(query)
 }
 
 /// Parses the Unix socket form `/path[?parameters]` or `///path[?parameters]`.
@@ -266,14 +247,7 @@ fn parse_ipv6(text: &str) -> Result<Host, &'static str> {
 }
 
 fn parse_port(port: &str) -> Result<u16, &'static str> {
-    // `str::parse` would accept a leading `+`.
-    if !is_digits(port) {
-        return Err(BAD_PORT);
-    }
-    match port.parse() {
-        Ok(0) | Err(_) => Err(BAD_PORT),
-        Ok(port) => Ok(port),
-    }
+    parse_digits(port).filter(|port| *port > 0).ok_or(BAD_PORT)
 }
 
 fn parse_path(text: &str) -> Result<PathBuf, &'static str> {
@@ -305,13 +279,16 @@ fn is_number(label: &str) -> bool {
 }
 
 fn is_label(label: &str) -> bool {
-    (1..=LABEL_LEN_MAX).contains(&label.len())
-        && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    (1..=LABEL_LEN_MAX).contains(&label.len()) && is_word(label, b"-_")
 }
 
 fn is_zone(zone: &str) -> bool {
-    (1..=ZONE_LEN_MAX).contains(&zone.len())
-        && zone.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte))
+    (1..=ZONE_LEN_MAX).contains(&zone.len()) && is_word(zone, b"-._~")
+}
+
+/// Returns `true` if `text` consists of ASCII letters, digits and the given `punctuation`.
+fn is_word(text: &str, punctuation: &[u8]) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_alphanumeric() || punctuation.contains(&byte))
 }
 
 const BAD_BLANK: &str =

@@ -1,18 +1,18 @@
 //! The query parameters of node URLs, and percent-encoding.
 
-use std::{borrow::Cow, ffi::OsString, os::unix::ffi::OsStringExt, path::PathBuf, time::Duration};
+use std::{borrow::Cow, ffi::OsString, os::unix::ffi::OsStringExt, path::PathBuf, str::FromStr};
 
-use crate::config::{address::Address, credentials::Credentials, duration, node::NodeConfig};
+use crate::config::{address::Address, duration, node::NodeConfig};
 
 /// The name and setter of every supported parameter.
 const PARAMETERS: [(&str, Setter); 14] = [
     ("ca", |node, value| tls(node, "ca", value)),
     ("cert", |node, value| tls(node, "cert", value)),
     ("client_name", |node, value| Ok(node.client_name(text(value)?))),
-    ("connect_timeout", |node, value| Ok(node.connect_timeout(time(value)?))),
-    ("db", |node, value| Ok(node.db(number(value)?))),
+    ("connect_timeout", |node, value| Ok(node.connect_timeout(duration::parse(value)?))),
+    ("db", |node, value| Ok(node.db(parse_digits(value).ok_or(BAD_DB)?))),
     ("key", |node, value| tls(node, "key", value)),
-    ("node_timeout", |node, value| Ok(node.node_timeout(time(value)?))),
+    ("node_timeout", |node, value| Ok(node.node_timeout(duration::parse(value)?))),
     ("pass", |node, value| Ok(node.password(password(value)?))),
     ("password_file", |node, value| Ok(node.password_file(path(value)?))),
     (
@@ -73,12 +73,12 @@ impl Parameters {
         }
         let Self { node, .. } = self;
         // Authentication needs a password, so a user alone is an error.
-        let is_complete = |credentials: &Credentials, file: &Option<PathBuf>| {
-            credentials.user.is_none() || credentials.password.is_some() || file.is_some()
-        };
-        let is_complete = is_complete(&node.credentials, &node.password_file)
-            && is_complete(&node.sentinel_credentials, &node.sentinel_password_file);
-        if is_complete { Ok(node) } else { Err(NO_PASSWORD.into()) }
+        if node.credentials.lacks_password(node.password_file.as_deref())
+            || node.sentinel_credentials.lacks_password(node.sentinel_password_file.as_deref())
+        {
+            return Err(NO_PASSWORD.into());
+        }
+        Ok(node)
     }
 }
 
@@ -120,18 +120,6 @@ fn path(value: &str) -> Result<PathBuf, &'static str> {
     Ok(OsString::from_vec(percent_decoded(value)?).into())
 }
 
-fn time(value: &str) -> Result<Duration, &'static str> {
-    duration::parse(value)
-}
-
-fn number(value: &str) -> Result<u32, &'static str> {
-    // `str::parse` would accept a leading `+`.
-    if !is_digits(value) {
-        return Err(BAD_DB);
-    }
-    value.parse().map_err(|_| BAD_DB)
-}
-
 /// Decodes a password. Rejects an empty one, which usually comes from an unset variable.
 fn password(value: &str) -> Result<Vec<u8>, &'static str> {
     if value.is_empty() { Err(NO_PASSWORD) } else { percent_decoded(value) }
@@ -165,6 +153,11 @@ pub(super) fn escaped(bytes: &[u8]) -> String {
 
 fn hex_digit(byte: u8) -> Option<u8> {
     char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok())
+}
+
+/// Parses a decimal number. Unlike `str::parse`, this rejects a leading `+`.
+pub(super) fn parse_digits<T: FromStr>(text: &str) -> Option<T> {
+    text.parse().ok().filter(|_| is_digits(text))
 }
 
 pub(super) fn is_digits(text: &str) -> bool {
