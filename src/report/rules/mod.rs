@@ -24,10 +24,7 @@ use crate::{
 /// nodes are merged into one.
 pub(super) fn findings(nodes: &[NodeReport], config: &Config) -> Vec<Finding> {
     let mut found: Vec<Finding> = Vec::new();
-    let per_node = nodes.iter().flat_map(|node| {
-        let rules = NODE_RULES.iter().filter_map(|rule| rule(node, config));
-        rules.chain(missing_permissions(node)).map(|finding| for_node(node, finding))
-    });
+    let per_node = nodes.iter().flat_map(|node| node_findings(node, config));
     let cross_node = duplicate_servers(nodes)
         .into_iter()
         .chain(clocks(nodes))
@@ -50,8 +47,7 @@ pub(super) fn findings(nodes: &[NodeReport], config: &Config) -> Vec<Finding> {
 /// master of a cluster stores some of the locks.
 pub(super) fn worst_master(masters: Vec<NodeReport>, config: &Config) -> NodeReport {
     let severity = |node: &NodeReport| {
-        let rules = NODE_RULES.iter().filter_map(|rule| rule(node, config));
-        let worst = rules.chain(missing_permissions(node)).map(|finding| finding.severity).min();
+        let worst = node_findings(node, config).map(|finding| finding.severity).min();
         // Rank masters that cannot vote first, then by their most severe finding. Among equals,
         // prefer a master that was restarted recently.
         (has_vote(node, &[], config), worst.is_none(), worst, !restarted_recently(node, config))
@@ -67,18 +63,22 @@ pub(super) fn has_vote(node: &NodeReport, earlier: &[NodeReport], config: &Confi
     is_usable && !earlier.iter().any(|other| are_same_server(other, node))
 }
 
-/// The rules that examine one node at a time and yield at most one finding.
-const NODE_RULES: [fn(&NodeReport, &Config) -> Option<Finding>; 9] = [
-    no_vote,
-    several_servers,
-    slow,
-    eviction,
-    memory,
-    certificate,
-    persistence,
-    unguarded_failover,
-    lone_replica,
-];
+/// Applies the rules that examine one node at a time.
+fn node_findings(node: &NodeReport, config: &Config) -> impl Iterator<Item = Finding> {
+    let found = [
+        no_vote(node, config),
+        several_servers(node),
+        slow(node, config),
+        eviction(node),
+        memory(node),
+        certificate(node),
+        persistence(node, config),
+        unguarded_failover(node, config),
+        lone_replica(node),
+    ];
+    let found = found.into_iter().flatten().chain(missing_permissions(node));
+    found.map(|finding| for_node(node, finding))
+}
 
 /// Attributes `finding` to `node`.
 fn for_node(node: &NodeReport, finding: Finding) -> Finding {
@@ -96,20 +96,21 @@ fn no_vote(node: &NodeReport, config: &Config) -> Option<Finding> {
 /// Classifies a node's error and returns the finding kind with its remedy. Returns `None` if the
 /// cause is a missing permission that `missing_permissions` already reports.
 fn classify_error(node: &NodeReport, error: &NodeError) -> Option<(Kind, &'static str)> {
+    if missing_permissions(node).iter().any(|finding| finding.severity == Severity::Fault) {
+        return None;
+    }
     let server_error = ServerError::from_node_error(error);
     let is_cluster_error = matches!(
         server_error,
         Some(ServerError::CrossSlot | ServerError::ClusterUnavailable | ServerError::Moved)
     );
+    let io_kind = if let NodeError::Io(error) = error { Some(error.kind()) } else { None };
     // A refused connection means that the node went down after the first connection.
-    let is_silent = match error {
-        NodeError::Io(error) => error.kind() == io::ErrorKind::ConnectionRefused,
-        error => matches!(error, NodeError::Timeout),
-    };
+    let is_silent =
+        matches!(error, NodeError::Timeout) || io_kind == Some(io::ErrorKind::ConnectionRefused);
     // Connect timeouts are reported as `NodeError::Timeout`, so an I/O timeout comes from reading a
     // password or certificate file.
-    let is_file_timeout =
-        matches!(error, NodeError::Io(error) if error.kind() == io::ErrorKind::TimedOut);
+    let is_file_timeout = io_kind == Some(io::ErrorKind::TimedOut);
     // A TLS port responds to plain text with an alert (0x15) or handshake (0x16) record, or closes
     // the connection.
     let is_hung_up = match error {
@@ -117,12 +118,6 @@ fn classify_error(node: &NodeReport, error: &NodeError) -> Option<(Kind, &'stati
         error => matches!(error, NodeError::Closed | NodeError::Io(_)),
     };
     Some(match node.reached {
-        _ if missing_permissions(node)
-            .iter()
-            .any(|finding| finding.severity == Severity::Fault) =>
-        {
-            return None;
-        }
         _ if matches!(error, NodeError::Auth(text) if text.contains(LACKS) || text.contains("NOPERM")) => {
             (Kind::Rights, "Grant the permission with ACL SETUSER, on every server of the node.")
         }
@@ -164,7 +159,7 @@ const TLS_REMEDY: &str =
     "See that the port speaks TLS, and that `ca`, `cert`, `key` and `server_name` are right.";
 const UNREACHABLE_REMEDY: &str = "See that the server runs and is not stopped, and that its port is right and open to this machine.";
 
-fn several_servers(node: &NodeReport, _: &Config) -> Option<Finding> {
+fn several_servers(node: &NodeReport) -> Option<Finding> {
     (node.run_ids.len() > 1).then(|| {
         finding(
             Severity::Fault,
@@ -194,7 +189,7 @@ fn evicts(node: &NodeReport) -> Option<&str> {
     policy.filter(|_| node.memory_bytes_max.is_some_and(|max| max > 0))
 }
 
-fn eviction(node: &NodeReport, _: &Config) -> Option<Finding> {
+fn eviction(node: &NodeReport) -> Option<Finding> {
     let policy = evicts(node)?;
     Some(finding(
         Severity::Warning,
@@ -205,7 +200,7 @@ fn eviction(node: &NodeReport, _: &Config) -> Option<Finding> {
     ))
 }
 
-fn memory(node: &NodeReport, _: &Config) -> Option<Finding> {
+fn memory(node: &NodeReport) -> Option<Finding> {
     let (used, max) = (node.memory_bytes?, node.memory_bytes_max.filter(|max| *max > 0)?);
     let is_full = used >= max - max / 10 && evicts(node).is_none();
     is_full.then(|| {
@@ -221,7 +216,7 @@ fn memory(node: &NodeReport, _: &Config) -> Option<Finding> {
 
 /// Warns if a certificate has less than 14 days and less than a fifth of its lifetime left. Routine
 /// renewal happens earlier than that, for both yearly and daily certificates.
-fn certificate(node: &NodeReport, _: &Config) -> Option<Finding> {
+fn certificate(node: &NodeReport) -> Option<Finding> {
     let tls = node.tls.as_ref().filter(|tls| tls.left < DAY * 14 && tls.left < tls.lifetime / 5)?;
     let left = match tls.left.as_secs() / DAY.as_secs() {
         0 => "within a day".into(),
@@ -243,20 +238,22 @@ const DAY: Duration = Duration::from_secs(86_400);
 /// `TrustPersisted` is not reported for a node that fails over, because no persistence setting
 /// preserves writes that were not replicated.
 fn persistence(node: &NodeReport, config: &Config) -> Option<Finding> {
-    let forgets = !node.append_only?;
+    let loses_locks = !node.append_only?;
     let (severity, means, remedy) = match config.restart_guard {
-        RestartGuard::Off if forgets => (
+        RestartGuard::Off if loses_locks => (
             Severity::Warning,
             "After a restart it gives locks that are held to others.",
             "Set `restart_guard`, or CONFIG SET appendonly yes.",
         ),
-        RestartGuard::AfterChange if forgets => (
+        RestartGuard::AfterChange if loses_locks => (
             Severity::Remark,
             "Lockers that see it restart hold it back until those locks are over. One that begins after that does not know.",
             "For processes that live shortly, set `restart_guard` to always, with `ttl_max`.",
         ),
         RestartGuard::TrustPersisted if node.master.is_some() => return None,
-        RestartGuard::TrustPersisted if !forgets && node.appendfsync.as_deref()? != "always" => {
+        RestartGuard::TrustPersisted
+            if !loses_locks && node.appendfsync.as_deref()? != "always" =>
+        {
             return Some(finding(
                 Severity::Remark,
                 Kind::NoPersistence,
@@ -420,7 +417,7 @@ fn unguarded_failover(node: &NodeReport, config: &Config) -> Option<Finding> {
 }
 
 /// Warns if `min-replicas-to-write` would block a node's writes after a failover.
-fn lone_replica(node: &NodeReport, _: &Config) -> Option<Finding> {
+fn lone_replica(node: &NodeReport) -> Option<Finding> {
     let is_at_risk = node.master.is_some() && node.needs_replicas? && node.replicas? <= 1;
     is_at_risk.then(|| {
         finding(
@@ -484,7 +481,7 @@ fn missing_rule_effect(rule: &str, node: &NodeReport) -> (Severity, String) {
     let no_vote = || (Severity::Fault, LOCKS.without.into());
     let permission = match Permission::ALL.iter().find(|permission| permission.rule() == rule) {
         Some(permission) => *permission,
-        // With a closing brace, it is the pattern of a key prefix that starts with a hash tag.
+        // A pattern with a closing brace is for a key prefix with a hash tag, not for counters.
         None if rule.starts_with("~{") && !rule.contains('}') => Permission::CounterKeys,
         None if rule.starts_with('~') => {
             let means = "Only resources that the user's key patterns cover can be locked.";
@@ -492,14 +489,14 @@ fn missing_rule_effect(rule: &str, node: &NodeReport) -> (Severity, String) {
         }
         None => return no_vote(),
     };
-    let needs_it = |feature: &Feature| feature.needs.contains(&permission);
-    if needs_it(&LOCKS) || needs_it(&SCRIPTS) && node.scripts != Some(true) {
+    let needs_rule = |feature: &Feature| feature.needs.contains(&permission);
+    if needs_rule(&LOCKS) || needs_rule(&SCRIPTS) && node.scripts != Some(true) {
         return no_vote();
     }
-    let severity = if needs_it(&SLOT_MIGRATION) { Severity::Warning } else { Severity::Remark };
+    let severity = if needs_rule(&SLOT_MIGRATION) { Severity::Warning } else { Severity::Remark };
     // A node that lacks the permissions for failover detection fails its handshake instead.
-    let affected = FEATURES
-        .iter()
-        .filter(|it| matches!(it.scope, Scope::All | Scope::Cluster) && needs_it(it));
+    let affected = FEATURES.iter().filter(|feature| {
+        matches!(feature.scope, Scope::All | Scope::Cluster) && needs_rule(feature)
+    });
     (severity, affected.map(|feature| feature.without).collect::<Vec<_>>().join(" "))
 }

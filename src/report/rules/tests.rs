@@ -30,6 +30,10 @@ fn clock(ahead_secs: f64) -> Clock {
     Clock { ahead_secs, uncertainty_secs: 0.01 }
 }
 
+fn encryption(left: Duration, lifetime: Duration) -> Encryption {
+    Encryption { version: "".into(), issuer: "".into(), left, lifetime }
+}
+
 fn config(guard: RestartGuard) -> Config {
     let builder = Builder::new().nodes(["redis://a", "redis://b", "redis://c"]);
     builder.restart_guard(guard).parse().unwrap()
@@ -103,8 +107,7 @@ fn node_errors_map_to_finding_kinds() {
     }
     // A connection that already uses TLS is not reported as `WantsTls`.
     let found = with_second_changed(|node| {
-        let (left, lifetime) = (DAY * 80, DAY * 90);
-        node.tls = Some(Encryption { version: "".into(), issuer: "".into(), left, lifetime });
+        node.tls = Some(encryption(DAY * 80, DAY * 90));
         (node.reached, node.error) = (Reached::Channel, Some(io()));
     });
     assert_eq!(found, second(Severity::Fault, Kind::Refuses));
@@ -161,24 +164,13 @@ fn risks_are_warnings() {
         ),
         (|node| node.clock = Some(clock(1.1)), Kind::Clock),
         (|node| node.clock = Some(clock(-5.0)), Kind::Clock),
-        (
-            |node| {
-                let (left, lifetime) = (DAY * 13, DAY * 90);
-                let (version, issuer) = ("".into(), "".into());
-                node.tls = Some(Encryption { version, issuer, left, lifetime });
-            },
-            Kind::Certificate,
-        ),
+        (|node| node.tls = Some(encryption(DAY * 13, DAY * 90)), Kind::Certificate),
     ];
     for (change, kind) in cases {
         assert_eq!(with_second_changed(change), second(Severity::Warning, kind), "{kind:?}");
     }
     // A one-day certificate with a third of its lifetime left is not overdue.
-    let found = with_second_changed(|node| {
-        let (left, lifetime) = (DAY / 3, DAY);
-        node.tls = Some(Encryption { version: "".into(), issuer: "".into(), left, lifetime });
-    });
-    assert_eq!(found, []);
+    assert_eq!(with_second_changed(|node| node.tls = Some(encryption(DAY / 3, DAY))), []);
 }
 
 #[test]
@@ -274,18 +266,13 @@ fn clock_that_disagrees_with_the_majority_is_reported() {
             .zip(1..)
             .map(|(ahead, number)| NodeReport { clock: Some(clock(*ahead)), ..healthy(number) });
         let findings = super::clocks(&nodes.collect::<Vec<_>>());
-        findings
-            .into_iter()
-            .map(|finding| (finding.nodes.concat(), finding.what))
-            .collect::<Vec<_>>()
+        let describe = |finding: &Finding| format!("{:?} {}", finding.nodes, finding.what);
+        findings.iter().map(describe).collect::<Vec<_>>()
     };
-    let owned = |expected: &[(&str, &str)]| -> Vec<(String, Box<str>)> {
-        expected.iter().map(|(node, what)| ((*node).into(), (*what).into())).collect()
-    };
-    assert_eq!(check(&[0.9, 0.0, -0.1]), []);
-    assert_eq!(check(&[5.0]), owned(&[("1", "its clock is 5.0 s ahead")]));
-    assert_eq!(check(&[0.0, -5.0, 0.1]), owned(&[("2", "its clock is 5.0 s behind")]));
-    assert_eq!(check(&[5.0, 5.0, 5.0]), owned(&[("", "this machine's clock is 5.0 s behind")]));
+    assert_eq!(check(&[0.9, 0.0, -0.1]), [""; 0]);
+    assert_eq!(check(&[5.0]), [r#"["1"] its clock is 5.0 s ahead"#]);
+    assert_eq!(check(&[0.0, -5.0, 0.1]), [r#"["2"] its clock is 5.0 s behind"#]);
+    assert_eq!(check(&[5.0, 5.0, 5.0]), ["[] this machine's clock is 5.0 s behind"]);
 }
 
 #[test]
