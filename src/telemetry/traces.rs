@@ -1,8 +1,8 @@
 //! Spans for lock operations and events for logs, using the `tracing` crate.
 //!
 //! A span is created on the caller's thread, so that it nests in the caller's current span. The
-//! thread that runs the event loop learns the outcome, and records it through [`later`] so that no
-//! subscriber runs while the engine is locked.
+//! thread that runs the event loop learns the outcome, and records it through [`call_deferred`] so
+//! that no subscriber runs while the engine is locked.
 
 use std::{
     fmt::{self, Display},

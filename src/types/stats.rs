@@ -158,9 +158,9 @@ impl Histogram {
     pub fn quantile(&self, share: f64) -> Duration {
         let total = self.count();
         let mut seen = 0;
-        for (bucket, upper) in self.buckets() {
-            seen += bucket;
-            if total > 0 && ratio(seen, total) >= share.clamp(0.0, 1.0) && seen > 0 {
+        for (count, upper) in self.non_empty_buckets() {
+            seen += count;
+            if ratio(seen, total) >= share.clamp(0.0, 1.0) {
                 return upper;
             }
         }
@@ -172,6 +172,10 @@ impl Histogram {
     /// The last bucket also counts all durations above its bound.
     pub fn buckets(&self) -> impl Iterator<Item = (u64, Duration)> + '_ {
         (0..).zip(&self.buckets).map(|(power, count)| (*count, Duration::from_micros(1 << power)))
+    }
+
+    fn non_empty_buckets(&self) -> impl Iterator<Item = (u64, Duration)> {
+        self.buckets().filter(|(count, _)| *count > 0)
     }
 
     pub(crate) fn add(&mut self, time: Duration) {
@@ -195,47 +199,25 @@ impl Stats {
 
     /// Adds another locker's counters and histograms to these, and appends its nodes.
     pub(crate) fn add(&mut self, other: Self) {
-        // Destructure exhaustively, so that a new field cannot be forgotten here.
-        let Self {
-            attempts,
-            acquired,
-            contended,
-            no_quorum,
-            expired,
-            cancelled,
-            timed_out,
-            told,
-            looks,
-            extended,
-            not_extended,
-            lost,
-            released,
-            handed_over,
-            abandoned_replies,
-            protocol_errors,
-            waits,
-            holds,
-            nodes,
-        } = other;
-        self.attempts += attempts;
-        self.acquired += acquired;
-        self.contended += contended;
-        self.no_quorum += no_quorum;
-        self.expired += expired;
-        self.cancelled += cancelled;
-        self.timed_out += timed_out;
-        self.told += told;
-        self.looks += looks;
-        self.extended += extended;
-        self.not_extended += not_extended;
-        self.lost += lost;
-        self.released += released;
-        self.handed_over += handed_over;
-        self.abandoned_replies += abandoned_replies;
-        self.protocol_errors += protocol_errors;
-        self.waits.merge(&waits);
-        self.holds.merge(&holds);
-        self.nodes.extend(nodes);
+        self.attempts += other.attempts;
+        self.acquired += other.acquired;
+        self.contended += other.contended;
+        self.no_quorum += other.no_quorum;
+        self.expired += other.expired;
+        self.cancelled += other.cancelled;
+        self.timed_out += other.timed_out;
+        self.told += other.told;
+        self.looks += other.looks;
+        self.extended += other.extended;
+        self.not_extended += other.not_extended;
+        self.lost += other.lost;
+        self.released += other.released;
+        self.handed_over += other.handed_over;
+        self.abandoned_replies += other.abandoned_replies;
+        self.protocol_errors += other.protocol_errors;
+        self.waits.merge(&other.waits);
+        self.holds.merge(&other.holds);
+        self.nodes.extend(other.nodes);
     }
 
     /// Counts the end of a lock as a loss, unless its holder released it.
@@ -274,8 +256,9 @@ impl Default for Histogram {
 
 impl fmt::Debug for Histogram {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let non_empty = self.buckets().filter(|(count, _)| *count > 0);
-        f.debug_map().entries(non_empty.map(|(count, below)| (below, count))).finish()
+        f.debug_map()
+            .entries(self.non_empty_buckets().map(|(count, below)| (below, count)))
+            .finish()
     }
 }
 
@@ -287,10 +270,9 @@ impl serde::Serialize for Histogram {
             below_secs: f64,
             count: u64,
         }
-        let non_empty = self.buckets().filter(|(count, _)| *count > 0);
-        serializer.collect_seq(
-            non_empty.map(|(count, below)| Bucket { below_secs: below.as_secs_f64(), count }),
-        )
+        let bucket =
+            |(count, below): (u64, Duration)| Bucket { below_secs: below.as_secs_f64(), count };
+        serializer.collect_seq(self.non_empty_buckets().map(bucket))
     }
 }
 
@@ -323,6 +305,7 @@ mod tests {
             let mut holds = waits;
             holds.add(Duration::from_micros(scale));
             let nodes = vec![NodeStats { name: name.into(), ..NodeStats::default() }];
+            // List every field, so that a new one cannot be forgotten in `Stats::add`.
             Stats {
                 attempts: scale,
                 acquired: 2 * scale,
