@@ -291,11 +291,6 @@ impl Commands {
         }
     }
 
-    /// Discards all commands and their replies.
-    pub(super) fn clear(&mut self) {
-        *self = Self::default();
-    }
-
     /// Removes the oldest command and its bytes.
     fn pop_oldest(&mut self) {
         let Some(Command { end, .. }) = self.commands.pop_front() else {

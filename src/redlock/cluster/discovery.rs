@@ -26,12 +26,12 @@ impl Cluster {
     /// the seeds one at a time.
     pub(super) fn start_discovery(&mut self, now: Time) {
         self.candidates = self.settings.seeds.clone();
-        for index in 0..self.servers.len() {
-            let server = &mut self.servers[index];
+        for id in self.servers() {
+            let server = &mut self.servers[id.index()];
             server.error = None;
             if server.is_master() {
                 self.candidates.retain(|seed| *seed != server.endpoint);
-                self.connect(now, id_of(index));
+                self.connect(now, id);
             }
         }
         self.candidates.reverse();
@@ -103,6 +103,15 @@ impl Cluster {
         }
     }
 
+    /// Closes the connection to a server, if there is one, without counting a failure.
+    pub(super) fn disconnect(&mut self, now: Time, id: ServerId) {
+        let server = &mut self.servers[id.index()];
+        if !server.is_disconnected() {
+            server.reset(now);
+            self.actions.push_back(IoAction::Close(id));
+        }
+    }
+
     /// Puts a server to use after its handshake has completed.
     pub(super) fn handle_ready(&mut self, now: Time, id: ServerId) {
         self.is_timer_stale = true;
@@ -135,7 +144,7 @@ impl Cluster {
             // Unanswered commands may or may not have run. Report a disconnect, which the session
             // already handles that way.
             Stage::Open if is_in_doubt || !self.servers.iter().any(Server::is_ready) => {
-                let reason = self.server_error(id);
+                let reason = self.servers[id.index()].named_error().unwrap_or(NodeError::Closed);
                 self.end(now, reason);
             }
             Stage::Open => {
@@ -163,17 +172,10 @@ impl Cluster {
         (!names.is_empty()).then(|| io::Error::new(io::ErrorKind::TimedOut, text).into())
     }
 
-    /// Returns a server's last error, prefixed with its endpoint.
-    fn server_error(&self, id: ServerId) -> NodeError {
-        let Server { endpoint, error, .. } = &self.servers[id.index()];
-        error.as_ref().map_or(NodeError::Closed, |error| with_endpoint(endpoint, error))
-    }
-
     /// Returns the error for a failed discovery: the first permanent error, or else a list of all
     /// errors.
     fn discovery_error(&self) -> NodeError {
-        let failed = (0..self.servers.len()).filter(|index| self.servers[*index].error.is_some());
-        let errors: Vec<_> = failed.map(|index| self.server_error(id_of(index))).collect();
+        let errors: Vec<_> = self.servers.iter().filter_map(Server::named_error).collect();
         if let Some(error) = errors.iter().find(|error| error.is_permanent()) {
             return error.clone();
         }
@@ -193,8 +195,7 @@ impl Cluster {
         let masters = || self.servers.iter().filter(|server| server.is_master());
         let unusable =
             masters().find(|server| server.error.as_ref().is_some_and(NodeError::is_permanent));
-        if let Some(Server { endpoint, error: Some(error), .. }) = unusable {
-            let reason = with_endpoint(endpoint, error);
+        if let Some(reason) = unusable.and_then(Server::named_error) {
             return self.end(now, reason);
         }
         let is_settled = |server: &Server| match server.is_ready() {
@@ -206,18 +207,15 @@ impl Cluster {
             return;
         }
         self.is_timer_stale = true;
-        if !masters().any(Server::is_ready) {
+        let ready = || masters().filter(|server| server.is_ready());
+        let Some(first_ready) = ready().next() else {
             self.stage = Stage::Connecting { until: until.filter(|until| now < *until) };
             return;
-        }
-        let first = self.owner(0).filter(|owner| self.servers[owner.index()].is_ready());
-        let first = first.map(|owner| &self.servers[owner.index()]);
-        let first = first.or_else(|| masters().find(|server| server.is_ready()));
-        let Some(first) = first else {
-            return;
         };
-        let mut capabilities = first.connection.capabilities().clone();
-        for server in masters().filter(|server| server.is_ready()) {
+        let owner = self.owner(0).map(|owner| &self.servers[owner.index()]);
+        let source = owner.filter(|owner| owner.is_ready()).unwrap_or(first_ready);
+        let mut capabilities = source.connection.capabilities().clone();
+        for server in ready() {
             let other = server.connection.capabilities();
             capabilities.identity.evicts |= other.identity.evicts;
             capabilities.supports_tracking &= other.supports_tracking;
@@ -257,12 +255,12 @@ impl Cluster {
             return self.end(now, NodeError::Timeout);
         }
         self.abandon_stalled(now);
-        for index in 0..self.servers.len() {
-            let server = &self.servers[index];
+        for id in self.servers() {
+            let server = &self.servers[id.index()];
             if self.deadline(server).is_some_and(|deadline| deadline <= now) {
-                self.failed(now, id_of(index), NodeError::Timeout);
+                self.failed(now, id, NodeError::Timeout);
             } else if server.is_master() && is_due(server, now) && self.stage != Stage::Closed {
-                self.connect(now, id_of(index));
+                self.connect(now, id);
                 self.mark_map_stale(now);
             }
         }
@@ -331,18 +329,6 @@ impl Cluster {
 /// Returns `true` if a disconnected server's backoff has ended.
 fn is_due(server: &Server, now: Time) -> bool {
     matches!(server.connection.state(), State::Disconnected { retry_at } if retry_at <= now)
-}
-
-/// Returns `error` with the server's endpoint prefixed to its message.
-fn with_endpoint(endpoint: &Endpoint, error: &NodeError) -> NodeError {
-    let text = format!("{endpoint}: {error}");
-    match error {
-        NodeError::Auth(_) => NodeError::Auth(text.into()),
-        NodeError::Config(_) => NodeError::Config(text.into()),
-        NodeError::Server(_) => NodeError::Server(text.into()),
-        NodeError::Io(error) => io::Error::new(error.kind(), text).into(),
-        _ => io::Error::new(io::ErrorKind::NotConnected, text).into(),
-    }
 }
 
 /// The push message that invalidates all tracked keys, as a server sends after `FLUSHALL`.

@@ -4,9 +4,8 @@
 use std::{ops::RangeInclusive, time::Duration};
 
 use super::{
-    Cluster, IoAction, Stage,
+    Cluster, Stage,
     commands::Status,
-    id_of,
     ids::{ServerId, Witness},
     server::Server,
 };
@@ -166,16 +165,14 @@ impl Cluster {
 
     /// Closes the connections to servers that are not masters and are no longer needed.
     fn close_unused(&mut self, now: Time) {
-        for index in 0..self.servers.len() {
-            let server = &mut self.servers[index];
+        for id in self.servers() {
+            let server = &self.servers[id.index()];
             let (is_ready, is_idle) = (server.is_ready(), server.is_idle());
             // Once the router is open, a connection attempt is left to finish because it was
             // started for a command. Before that it served discovery, which is now complete.
             let can_close = is_ready && is_idle || !is_ready && self.stage != Stage::Open;
-            let is_unused = !server.is_master() && !self.commands.involves(id_of(index));
-            if is_unused && !server.is_disconnected() && can_close {
-                server.reset(now);
-                self.actions.push_back(IoAction::Close(id_of(index)));
+            if can_close && !server.is_master() && !self.commands.involves(id) {
+                self.disconnect(now, id);
             }
         }
     }
@@ -195,10 +192,7 @@ impl Cluster {
     /// slot. They may be redirected, so later commands of the slot must wait for them.
     fn mark_detoured(&mut self) {
         for number in self.commands.numbers() {
-            let Some(command) = self.commands.find(number) else {
-                continue;
-            };
-            if let Status::Sent(route) = command.status {
+            if let Status::Sent(route) = self.commands.get(number).status {
                 if self.owner(route.slot) != Some(route.server()) {
                     self.commands.set_detoured(number, true);
                 }

@@ -53,7 +53,7 @@ use crate::{
 };
 
 /// The configuration of a cluster router.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Settings {
     /// The servers from which the first slot map is requested.
     pub seeds: Vec<Endpoint>,
@@ -66,7 +66,7 @@ pub struct Settings {
 }
 
 /// The router for one node that is a Redis Cluster.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Cluster {
     settings: Settings,
     stage: Stage,
@@ -106,9 +106,10 @@ pub struct Cluster {
 }
 
 /// The state of the router as a whole.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 enum Stage {
     /// There are no connections.
+    #[default]
     Closed,
     /// The router waits for a slot map. It tries another seed at `next_at`.
     Discovering { next_at: Time },
@@ -141,28 +142,7 @@ pub enum Event {
 impl Cluster {
     /// Creates a closed router.
     pub fn new(settings: Settings) -> Self {
-        Self {
-            settings,
-            stage: Stage::Closed,
-            servers: Vec::new(),
-            owners: Vec::new(),
-            candidates: Vec::new(),
-            is_map_stale: false,
-            map_requested_at: Time::from_nanos(0),
-            map_received_at: Time::from_nanos(0),
-            opened_at: Time::from_nanos(0),
-            commands: Commands::default(),
-            prefix: None,
-            tracking: Vec::new(),
-            quarantine_policy: QuarantinePolicy::default(),
-            restarts: 0,
-            latest_failover: None,
-            actions: VecDeque::new(),
-            event: None,
-            replies: BytesMut::new(),
-            due: None,
-            is_timer_stale: false,
-        }
+        Self { settings, ..Self::default() }
     }
 
     /// Sets the credentials for all later handshakes with the cluster's servers.
@@ -188,14 +168,9 @@ impl Cluster {
     /// Closes all connections. Outstanding commands get no reply.
     pub fn close(&mut self, now: Time) {
         self.note_unreachable(now);
-        for index in 0..self.servers.len() {
-            if !self.servers[index].is_disconnected() {
-                self.servers[index].reset(now);
-                self.actions.push_back(IoAction::Close(id_of(index)));
-            }
-        }
+        self.servers().for_each(|id| self.disconnect(now, id));
         self.stage = Stage::Closed;
-        self.commands.clear();
+        self.commands = Commands::default();
         self.replies.clear();
         (self.prefix, self.event, self.is_map_stale) = (None, None, false);
         self.tracking.clear();

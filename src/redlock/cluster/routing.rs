@@ -2,7 +2,6 @@
 
 use std::{io, time::Duration};
 
-use bytes::BytesMut;
 use smallvec::SmallVec;
 
 use super::{
@@ -20,7 +19,7 @@ use crate::{
         wire::{
             cluster::{
                 endpoint::{Endpoint, Redirection},
-                router_error,
+                router_error::{self, Fate},
             },
             resp::decode::{Reply, ReplyKind},
             server_error::strip_script_wrapper,
@@ -48,13 +47,8 @@ impl Answer {
             return Self::Redirected(redirection);
         }
         let by = format!(" [{by}]\r\n");
-        Self::Reply(
-            [b"-", strip_script_wrapper(text), by.as_bytes()]
-                .into_iter()
-                .flatten()
-                .copied()
-                .collect(),
-        )
+        let parts = [b"-", strip_script_wrapper(text), by.as_bytes()];
+        Self::Reply(parts.into_iter().flatten().copied().collect())
     }
 }
 
@@ -215,9 +209,7 @@ impl Cluster {
 
     /// Answers a command with an error that marks it as not executed, so that it is safe to retry.
     pub(super) fn not_sent(&mut self, now: Time, number: CommandNumber, reason: &NodeError) {
-        let mut reply = BytesMut::new();
-        router_error::encode_not_sent(&mut reply, reason);
-        self.settle(now, number, &reply);
+        self.settle(now, number, router_error::encode(Fate::NotSent, reason).as_bytes());
     }
 }
 
@@ -268,9 +260,7 @@ impl Cluster {
     /// Answers a command that was sent to a server with an error that explains why its result does
     /// not count.
     pub(super) fn reject(&mut self, now: Time, number: CommandNumber, reason: &NodeError) {
-        let mut reply = BytesMut::new();
-        router_error::encode_sent(&mut reply, reason);
-        self.settle(now, number, &reply);
+        self.settle(now, number, router_error::encode(Fate::Sent, reason).as_bytes());
     }
 
     /// Fills in the host of a redirection that lacks one.

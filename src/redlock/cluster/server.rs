@@ -1,6 +1,9 @@
 //! The router's state for one server of a cluster.
 
-use std::ops::{Range, RangeInclusive};
+use std::{
+    io,
+    ops::{Range, RangeInclusive},
+};
 
 use bytes::BytesMut;
 
@@ -208,6 +211,19 @@ impl Server {
             State::Connecting { since } | State::Handshaking { since } => Some(since),
             State::Disconnected { .. } | State::Ready => None,
         }
+    }
+
+    /// Returns the server's last error, with its endpoint prefixed to the message.
+    pub(super) fn named_error(&self) -> Option<NodeError> {
+        let error = self.error.as_ref()?;
+        let text = format!("{}: {error}", self.endpoint);
+        Some(match error {
+            NodeError::Auth(_) => NodeError::Auth(text.into()),
+            NodeError::Config(_) => NodeError::Config(text.into()),
+            NodeError::Server(_) => NodeError::Server(text.into()),
+            NodeError::Io(error) => io::Error::new(error.kind(), text).into(),
+            _ => io::Error::new(io::ErrorKind::NotConnected, text).into(),
+        })
     }
 
     /// Starts the handshake, which on a master tests the user's permissions on a key.

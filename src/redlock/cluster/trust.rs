@@ -189,5 +189,5 @@ impl Cluster {
 pub(super) const PROBE_VALIDITY: Duration = Duration::from_millis(500);
 
 /// The age at which the evidence that a server is a master is renewed. It is less than half of
-/// `LEFT_WITHIN`, so that one slot map reply may be lost.
+/// [`STALE_MASTER_WINDOW`], so that one slot map reply may be lost.
 const WITNESS_INTERVAL: Duration = Duration::from_secs(2);

@@ -1,7 +1,7 @@
 //! Parses the replies to lock commands.
 
 use super::{
-    cluster::router_error::{self, RouterError},
+    cluster::router_error::{self, Fate},
     command::Invocation,
     resp::decode::{Reply, ReplyKind},
     server_error::{ServerError, strip_script_wrapper},
@@ -100,7 +100,7 @@ fn parse_words(kind: Lock, verb: Verb, text: &[u8]) -> Option<Ballot> {
     let is_counted = verb != Verb::Acquire;
     let ballot = match (verb, words.next()?) {
         (Verb::Release | Verb::Repair, _) => return None,
-        (_, "in") if kind == Lock::Permit => words.entered()?,
+        (_, "in") if kind == Lock::Permit => words.listed()?,
         (Verb::Acquire | Verb::AcquireFenced, "taken") | (Verb::Confirm, "gone") => {
             words.refused(kind)?
         }
@@ -144,15 +144,15 @@ impl<'a> Words<'a> {
     }
 
     /// Parses `ROUND ID [WAITED:TOKEN]...`.
-    fn entered(&mut self) -> Option<Ballot> {
+    fn listed(&mut self) -> Option<Ballot> {
         let (round, id) = (self.number()?.try_into().ok()?, self.id()?);
-        let others = self.0.by_ref().map(other).collect::<Option<_>>()?;
+        let others = self.0.by_ref().map(rival).collect::<Option<_>>()?;
         Some(Ballot::Listed { id, entry: Box::new(Listing { round, others }) })
     }
 }
 
 /// Parses `WAITED:TOKEN`.
-fn other(word: &str) -> Option<Rival> {
+fn rival(word: &str) -> Option<Rival> {
     let (waited, token) = word.split_once(':')?;
     Some(Rival { waited: digits(waited)?, token: token.parse().ok()? })
 }
@@ -164,8 +164,8 @@ fn digits(digits: &str) -> Option<u64> {
 
 fn parse_error(script: Option<Script>, by: Invocation, text: &[u8]) -> Ballot {
     match router_error::parse(text) {
-        Some(RouterError::Sent(why)) => return Ballot::Failed(why),
-        Some(RouterError::NotSent(why)) => return Ballot::Unsent(why),
+        Some((Fate::Sent, cause)) => return Ballot::Failed(cause),
+        Some((Fate::NotSent, cause)) => return Ballot::Unsent(cause),
         None => {}
     }
     let text = strip_script_wrapper(text);

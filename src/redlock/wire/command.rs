@@ -57,8 +57,8 @@ impl Invocation {
 
 /// Appends the command that performs `verb` to `out`.
 pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandArgs<'_>) {
-    let CommandArgs { kind, key, counter, count, keep_for: outlives, script_args: company, .. } =
-        args;
+    let CommandArgs { kind, key, count, keep_for, script_args, .. } = args;
+    let ScriptArgs { max_holders, waited, reservation_ttl, round, fencing_block_len } = script_args;
     let (token, run) = (args.token.as_bytes(), args.run_id.as_bytes());
     let labelled = (!args.label.is_empty()).then(|| labelled(args));
     let value = labelled.as_deref().unwrap_or(token);
@@ -66,7 +66,7 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
     let Some(script) = Script::of(kind, verb) else {
         return command(out, &[b"SET", key, value, b"NX", b"PX", ttl().as_bytes()]);
     };
-    let counter = if script.takes_counter_keys() { counter } else { &[] };
+    let counter = if script.takes_counter_keys() { args.counter } else { &[] };
     let keys = kind.split(key).chain(kind.split(counter));
     let count_of_keys = number(keys.clone().count());
     let mut words: SmallVec<[&[u8]; WORDS]> = match by {
@@ -80,29 +80,29 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
     let mut run_with = |arguments: &[&[u8]]| command_from_parts(out, &words, arguments);
     let counter_ttl = || millis(args.counter_ttl);
     match script {
-        Script::Acquire if counter.is_empty() => run_with(&[value, ttl().as_bytes()]),
-        Script::Acquire if company.fencing_block_len > 1 => {
-            let numbers = [ttl(), counter_ttl(), number(company.fencing_block_len)];
-            let [ttl, counter_ttl, holders] = numbers.each_ref().map(Decimal::as_bytes);
-            run_with(&[value, ttl, counter_ttl, holders, run]);
+        Script::Acquire | Script::Repair if counter.is_empty() => {
+            run_with(&[value, ttl().as_bytes()])
+        }
+        Script::Acquire if fencing_block_len > 1 => {
+            let numbers = [ttl(), counter_ttl(), number(fencing_block_len)];
+            let [ttl, counter_ttl, block_len] = numbers.each_ref().map(Decimal::as_bytes);
+            run_with(&[value, ttl, counter_ttl, block_len, run]);
         }
         Script::Acquire => run_with(&[value, ttl().as_bytes(), counter_ttl().as_bytes(), run]),
         Script::AcquireShared | Script::AcquireWriting => {
             let rule = match script {
-                Script::AcquireShared => number(company.max_holders),
-                _ => millis(company.reservation_ttl),
+                Script::AcquireShared => number(max_holders),
+                _ => millis(reservation_ttl),
             };
-            let numbers = [ttl(), rule, counter_ttl()];
-            let [ttl, rule, counter_ttl] = numbers.each_ref().map(Decimal::as_bytes);
-            let count = if counter.is_empty() { 3 } else { 5 };
-            run_with(&[value, ttl, rule, counter_ttl, run][..count]);
+            let len = if counter.is_empty() { 3 } else { 5 };
+            let (ttl, counter_ttl) = (ttl(), counter_ttl());
+            run_with(&[value, ttl.as_bytes(), rule.as_bytes(), counter_ttl.as_bytes(), run][..len]);
         }
         Script::Permit => {
-            let ScriptArgs { max_holders: most, waited, reservation_ttl: wish, round, .. } =
-                company;
-            let numbers = [ttl(), number(most), millis(waited), number(round), millis(wish)];
-            let [ttl, most, waited, round, wish] = numbers.each_ref().map(Decimal::as_bytes);
-            run_with(&[value, ttl, most, waited, round, wish]);
+            let (waited, reservation) = (millis(waited), millis(reservation_ttl));
+            let numbers = [ttl(), number(max_holders), waited, number(round), reservation];
+            let [ttl, max, waited, round, reservation] = numbers.each_ref().map(Decimal::as_bytes);
+            run_with(&[value, ttl, max, waited, round, reservation]);
         }
         Script::Confirm | Script::ConfirmShared => {
             run_with(&[value, number(count).as_bytes(), run]);
@@ -110,31 +110,21 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
         Script::Extend | Script::ExtendAll | Script::ExtendListed => {
             run_with(&[token, ttl().as_bytes()]);
         }
-        Script::ExtendPermit => {
-            run_with(&[token, ttl().as_bytes(), number(company.round).as_bytes()]);
-        }
+        Script::ExtendPermit => run_with(&[token, ttl().as_bytes(), number(round).as_bytes()]),
         Script::RepairListed if kind.has_admission_rule() => {
-            run_with(&[value, ttl().as_bytes(), number(company.max_holders).as_bytes()]);
+            run_with(&[value, ttl().as_bytes(), number(max_holders).as_bytes()]);
         }
         Script::RepairListed => run_with(&[value, ttl().as_bytes()]),
-        Script::ReleaseListed if !(outlives.is_zero() && company.reservation_ttl.is_zero()) => {
-            run_with(&[
-                token,
-                millis(outlives).as_bytes(),
-                millis(company.reservation_ttl).as_bytes(),
-            ]);
+        Script::ReleaseListed if !(keep_for.is_zero() && reservation_ttl.is_zero()) => {
+            run_with(&[token, millis(keep_for).as_bytes(), millis(reservation_ttl).as_bytes()]);
         }
         Script::ReleaseAny | Script::ReleaseListed => run_with(&[token]),
-        Script::Release | Script::ReleaseAll if outlives.is_zero() => run_with(&[token]),
-        Script::Release | Script::ReleaseAll => run_with(&[token, millis(outlives).as_bytes()]),
-        Script::Repair if counter.is_empty() => run_with(&[value, ttl().as_bytes()]),
+        Script::Release | Script::ReleaseAll if keep_for.is_zero() => run_with(&[token]),
+        Script::Release | Script::ReleaseAll => run_with(&[token, millis(keep_for).as_bytes()]),
         Script::Repair => {
-            run_with(&[
-                value,
-                ttl().as_bytes(),
-                number(count).as_bytes(),
-                counter_ttl().as_bytes(),
-            ]);
+            let numbers = [ttl(), number(count), counter_ttl()];
+            let [ttl, count, counter_ttl] = numbers.each_ref().map(Decimal::as_bytes);
+            run_with(&[value, ttl, count, counter_ttl]);
         }
     }
 }
@@ -161,7 +151,8 @@ fn number(number: impl TryInto<u64>) -> Decimal {
 /// The inline capacity for a key's value, which fits a token and the longest label.
 const VALUE_LEN_MAX: usize = 128;
 
-/// The inline capacity for a command's words up to its last key. Only multi-resource locks exceed it.
+/// The inline capacity for a command's words up to its last key. Only multi-resource locks exceed
+/// it.
 const WORDS: usize = 5;
 
 #[cfg(test)]
@@ -172,7 +163,7 @@ mod tests {
     #[test]
     fn encodes_every_kind_and_verb() {
         use LockKind::{Exclusive, MultiResource, Permit, Shared, WriteIntent};
-        for (kind, verb, counter, outlives_ms, script, arguments) in [
+        for (kind, verb, counter, keep_for_ms, script, arguments) in [
             (Exclusive, Verb::AcquireFenced, "c", 0, Script::Acquire, "2 k c TOKEN 3000 60000 run"),
             (Exclusive, Verb::Confirm, "c", 0, Script::Confirm, "2 k c TOKEN 7 run"),
             (Exclusive, Verb::Adopt, "", 0, Script::Extend, "1 k TOKEN 3000"),
@@ -224,9 +215,8 @@ mod tests {
             (Permit, Verb::Release, "", 0, Script::ReleaseListed, "1 k TOKEN 0 400"),
         ] {
             let (key, counter) = (named(kind, "k"), named(kind, counter));
-            let outlives = Duration::from_millis(outlives_ms);
-            let args =
-                CommandArgs { kind, key: &key, counter: &counter, keep_for: outlives, ..args("") };
+            let keep_for = Duration::from_millis(keep_for_ms);
+            let args = CommandArgs { kind, key: &key, counter: &counter, keep_for, ..args("") };
             let arguments = arguments.replace("TOKEN", &"0".repeat(Token::LEN));
             for (by, eval, body) in [
                 (Invocation::Digest, "EVALSHA", &script.digest()[..]),
@@ -249,11 +239,11 @@ mod tests {
         if kind != LockKind::MultiResource || name.is_empty() {
             return name.into();
         }
-        let mut several = Vec::new();
+        let mut list = Vec::new();
         for number in ["1", "2"] {
-            names::push(&mut several, &[name.as_bytes(), number.as_bytes()]);
+            names::push(&mut list, &[name.as_bytes(), number.as_bytes()]);
         }
-        several
+        list
     }
 
     fn args(label: &str) -> CommandArgs<'_> {

@@ -197,27 +197,26 @@ pub fn rejects_command(text: &[u8], command: &str) -> bool {
 ///
 /// A user name in the text cannot cause a false match, because user names contain no spaces.
 fn is_about_keys(text: &[u8]) -> bool {
-    [&b" to access "[..], b" can't access "]
-        .iter()
-        .any(|phrase| text.windows(phrase.len()).any(|window| window == *phrase))
+    rfind(text, b" to access ").or_else(|| rfind(text, b" can't access ")).is_some()
+}
+
+/// Returns the index at which `phrase` last occurs in `text`.
+fn rfind(text: &[u8], phrase: &[u8]) -> Option<usize> {
+    text.windows(phrase.len()).rposition(|window| window == phrase)
 }
 
 /// Extracts the error of a command that failed inside a script. Returns other errors unchanged.
 ///
 /// Up to version 6, Redis adds a prefix: `ERR Error running script (call to f_…): @user_script:4:
-/// WRONGTYPE …` or `… @user_script:6: @user_script: 6: -MISCONF
-/// …`. Later versions append the location: `WRONGTYPE … script: 71c8…, on @user_script:5.`
+/// WRONGTYPE …` or `… @user_script:6: @user_script: 6: -MISCONF …`. Later versions append the
+/// location: `WRONGTYPE … script: 71c8…, on @user_script:5.`
 pub fn strip_script_wrapper(text: &[u8]) -> &[u8] {
     const START: &[u8] = b"ERR Error running script ";
     const LOCATION: &[u8] = b"@user_script:";
-    const END: &[u8] = b" script: ";
-    let end = text.windows(END.len()).rposition(|window| window == END);
-    if let Some(end) =
-        end.filter(|end| text[*end..].windows(LOCATION.len()).any(|at| at == LOCATION))
-    {
+    let location = rfind(text, LOCATION);
+    if let Some(end) = rfind(text, b" script: ").filter(|end| Some(*end) <= location) {
         return &text[..end];
     }
-    let location = text.windows(LOCATION.len()).rposition(|window| window == LOCATION);
     let Some(location) = location.filter(|_| text.starts_with(START)) else {
         return text;
     };

@@ -49,8 +49,8 @@ impl Endpoint {
             (master, None) if port != source.port => master.unwrap_or(source).host.clone(),
             _ => {
                 let text = format!(
-                    "{source} redirects to a server without a hostname: set cluster-announce-hostname, \
-                     or cluster-preferred-endpoint-type ip"
+                    "{source} redirects to a server without a hostname: set \
+                     cluster-announce-hostname, or cluster-preferred-endpoint-type ip"
                 );
                 return Err(NodeError::Server(text.into()));
             }

@@ -6,56 +6,47 @@
 
 use std::{io, time::Duration};
 
-use bytes::{BufMut, BytesMut};
-
 use crate::{error::NodeError, redlock::wire::server_error::sanitize};
 
-/// Appends the error reply for a command that was not sent to any server.
-pub(crate) fn encode_not_sent(out: &mut BytesMut, cause: &NodeError) {
-    encode(out, NOT_SENT, cause);
+/// The fate of a command that the router answers with its own error.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Fate {
+    /// The command was sent and may have run, but its result does not count. After
+    /// [`NodeError::Timeout`] the command may still run.
+    Sent,
+    /// The command was not sent to any server.
+    NotSent,
 }
 
-/// Appends the error reply for a command that was sent but whose result must not count. After
-/// [`NodeError::Timeout`] the command may still run.
-pub(crate) fn encode_sent(out: &mut BytesMut, cause: &NodeError) {
-    encode(out, SENT, cause);
-}
-
-fn encode(out: &mut BytesMut, prefix: &[u8], cause: &NodeError) {
-    out.put_slice(b"-");
-    out.put_slice(prefix);
+/// Returns the error reply for a command that met this `fate` because of `cause`.
+pub(crate) fn encode(fate: Fate, cause: &NodeError) -> String {
+    let prefix = match fate {
+        Fate::Sent => "DONE",
+        Fate::NotSent => "UNSENT",
+    };
     match cause {
         NodeError::Restarted { stays_away } => {
             // Round up, so that the quarantine is never understated.
             let millis = stays_away.saturating_add(Duration::from_micros(999)).as_millis();
-            out.put_slice(format!("restarted {millis}").as_bytes());
+            format!("-{prefix} restarted {millis}\r\n")
         }
-        NodeError::Config(text) => out.put_slice(format!("config {text}").as_bytes()),
-        NodeError::Timeout => out.put_slice(b"timeout -"),
-        cause => {
-            out.put_slice(format!("away {}", sanitize(cause.to_string().as_bytes())).as_bytes())
-        }
+        NodeError::Config(text) => format!("-{prefix} config {text}\r\n"),
+        NodeError::Timeout => format!("-{prefix} timeout -\r\n"),
+        cause => format!("-{prefix} away {}\r\n", sanitize(cause.to_string().as_bytes())),
     }
-    out.put_slice(b"\r\n");
-}
-
-/// An error that the cluster router returned in place of a server's reply.
-#[derive(Debug)]
-pub(crate) enum RouterError {
-    /// The command was sent and may have run, but its result does not count.
-    Sent(NodeError),
-    /// The command was not sent to any server.
-    NotSent(NodeError),
 }
 
 /// Parses the text of an error reply. Returns `None` if the router did not generate it.
-pub(crate) fn parse(text: &[u8]) -> Option<RouterError> {
-    let cause = |prefix| parse_cause(text.strip_prefix(prefix)?);
-    cause(NOT_SENT).map(RouterError::NotSent).or_else(|| cause(SENT).map(RouterError::Sent))
+pub(crate) fn parse(text: &[u8]) -> Option<(Fate, NodeError)> {
+    match std::str::from_utf8(text).ok()?.split_once(' ')? {
+        ("DONE", cause) => Some((Fate::Sent, parse_cause(cause)?)),
+        ("UNSENT", cause) => Some((Fate::NotSent, parse_cause(cause)?)),
+        _ => None,
+    }
 }
 
-fn parse_cause(text: &[u8]) -> Option<NodeError> {
-    let (kind, rest) = std::str::from_utf8(text).ok()?.split_once(' ')?;
+fn parse_cause(text: &str) -> Option<NodeError> {
+    let (kind, rest) = text.split_once(' ')?;
     Some(match kind {
         "away" => io::Error::new(io::ErrorKind::NotConnected, rest).into(),
         "config" => NodeError::Config(rest.into()),
@@ -66,9 +57,6 @@ fn parse_cause(text: &[u8]) -> Option<NodeError> {
         _ => return None,
     })
 }
-
-const SENT: &[u8] = b"DONE ";
-const NOT_SENT: &[u8] = b"UNSENT ";
 
 #[cfg(test)]
 mod tests {
@@ -83,18 +71,12 @@ mod tests {
             NodeError::Timeout,
             refused.into(),
         ] {
-            let encoders: [fn(&mut BytesMut, &NodeError); 2] = [encode_not_sent, encode_sent];
-            for (encode, is_sent) in encoders.into_iter().zip([false, true]) {
-                let mut reply = BytesMut::new();
-                encode(&mut reply, &cause);
-                let text = reply.strip_prefix(b"-").and_then(|text| text.strip_suffix(b"\r\n"));
-                let (was_sent, parsed) = match parse(text.unwrap()) {
-                    Some(RouterError::NotSent(parsed)) => (false, parsed),
-                    Some(RouterError::Sent(parsed)) => (true, parsed),
-                    other => panic!("{other:?}"),
-                };
+            for fate in [Fate::NotSent, Fate::Sent] {
+                let reply = encode(fate, &cause);
+                let text = reply.strip_prefix('-').and_then(|text| text.strip_suffix("\r\n"));
+                let (parsed_fate, parsed) = parse(text.unwrap().as_bytes()).unwrap();
                 let summary = |error: &NodeError| (error.to_string(), error.is_permanent());
-                assert_eq!((was_sent, summary(&parsed)), (is_sent, summary(&cause)));
+                assert_eq!((parsed_fate, summary(&parsed)), (fate, summary(&cause)));
             }
         }
         for text in

@@ -39,14 +39,14 @@ impl Marker {
     pub(in crate::redlock::wire) fn parse(reply: &[u8]) -> Option<Self> {
         let mut fields = std::str::from_utf8(reply).ok()?.split(' ');
         let (run, age, kind) = (fields.next()?, fields.next()?, fields.next()?);
-        let is_heir = match kind {
+        let is_successor = match kind {
             "again" => true,
             "first" => false,
             _ => return None,
         };
         let is_valid = !run.is_empty() && fields.next().is_none();
         let age = Duration::from_millis(age.parse().ok()?);
-        is_valid.then(|| Self { run: run.into(), age, is_successor: is_heir })
+        is_valid.then(|| Self { run: run.into(), age, is_successor })
     }
 }
 
@@ -60,7 +60,7 @@ mod tests {
     #[test]
     fn malformed_replies_are_rejected() {
         let age = Duration::from_millis(1500);
-        let marker = |is_heir| Some(Marker { run: "ab12".into(), age, is_successor: is_heir });
+        let marker = |is_successor| Some(Marker { run: "ab12".into(), age, is_successor });
         assert_eq!(Marker::parse(b"ab12 1500 first"), marker(false));
         assert_eq!(Marker::parse(b"ab12 1500 again"), marker(true));
         for reply in [

@@ -13,7 +13,7 @@ use crate::{
     redlock::wire::{
         handshake::{login, parse_auth_reply},
         resp::{
-            decode::{Decoder, Limits, Reply, ReplyKind},
+            decode::{Decoder, Reply, ReplyKind},
             encode::command,
         },
         server_error::{ServerError, rejects_command},
@@ -23,7 +23,7 @@ use crate::{
 
 /// The protocol state of one connection to a sentinel. It produces and consumes bytes but does no
 /// I/O.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Sentinel {
     service: Box<str>,
     credentials: Credentials,
@@ -103,16 +103,7 @@ pub type HostPort = (Box<str>, u16);
 
 impl Sentinel {
     pub fn new(service: &str, credentials: Credentials) -> Self {
-        Self {
-            service: service.into(),
-            credentials,
-            decoder: Decoder::new(Limits::default()),
-            outgoing: BytesMut::new(),
-            expected: VecDeque::new(),
-            details: Details::default(),
-            is_identity_requested: false,
-            is_state_denied: false,
-        }
+        Self { service: service.into(), credentials, ..Self::default() }
     }
 
     /// Sets the credentials for the next handshake.
@@ -127,8 +118,7 @@ impl Sentinel {
         self.expected.clear();
         self.details = Details::default();
         (self.is_identity_requested, self.is_state_denied) = (false, false);
-        let login = login(&self.credentials);
-        if !login.is_empty() {
+        if let Some(login) = login(&self.credentials) {
             command(&mut self.outgoing, &login);
             self.expected.push_back(Expected::Login);
         }
@@ -201,7 +191,9 @@ impl Sentinel {
                 Expected::Identity => self.details.read_identity(reply),
                 Expected::State => {
                     self.details.read_state(reply);
-                    self.is_state_denied = matches!(reply.kind(), ReplyKind::Error(text) if text.starts_with(b"NOPERM"));
+                    self.is_state_denied = matches!(
+                        reply.kind(), ReplyKind::Error(text) if text.starts_with(b"NOPERM")
+                    );
                 }
                 Expected::Subscription => {
                     if !matches!(reply.kind(), ReplyKind::Error(_)) {

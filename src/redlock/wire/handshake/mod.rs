@@ -151,9 +151,7 @@ impl Handshake {
     /// Appends `AUTH` with the current credentials to `out`. Returns `false`, appending nothing, if
     /// there is no password.
     pub fn encode_login(&self, out: &mut BytesMut) -> bool {
-        let before = out.len();
-        self.config.authenticate(&mut |_, args| command(out, args));
-        out.len() > before
+        login(&self.config.credentials).inspect(|args| command(out, args)).is_some()
     }
 
     /// Returns the identifier of the server's run if it is fixed for the life of the connection,
@@ -281,11 +279,8 @@ impl Handshake {
         self.is_read_denied |= step == Step::Read && error == ServerError::KeyDenied;
         let text = if step == Step::Mark { strip_script_wrapper(text) } else { text };
         let denial = if step == Step::Mark { self.marker_error(text) } else { None };
-        if let Some(refusal) =
-            denial.map(Refusal::Node).or_else(|| refusal(step, text, self.config.db))
-        {
-            self.refusal.get_or_insert(refusal);
-        }
+        let refusal = denial.map(Refusal::Node).or_else(|| refusal(step, text, self.config.db));
+        self.refusal = self.refusal.take().or(refusal);
     }
 
     /// Checks the slot map of a server in cluster mode. The server can act as a standalone node
@@ -306,6 +301,7 @@ impl Handshake {
     /// Validates a successful reply to `step` and records what it shows about the server.
     fn accept(&mut self, step: Step, kind: ReplyKind<'_>) -> Result<(), ProtocolError> {
         let found = &mut self.capabilities;
+        let delete_command = &mut found.compare_delete_support.delete_command;
         match (step, kind) {
             (Step::Auth | Step::Select, ReplyKind::Simple(b"OK"))
             | (Step::Hello, ReplyKind::Map(_) | ReplyKind::Array(_))
@@ -317,8 +313,8 @@ impl Handshake {
             | (Step::Expire, ReplyKind::Integer(0))
             | (Step::RunDigest | Step::RunSource, ReplyKind::Integer(1)) => {}
             (Step::Delete, ReplyKind::Integer(0)) => self.is_write_allowed = true,
-            (Step::DelEx, ReplyKind::Integer(0)) => found.compare_delete_support.delete_command = Some(Invocation::DelEx),
-            (Step::DelIfEq, ReplyKind::Integer(0)) => found.compare_delete_support.delete_command = Some(Invocation::DelIfEq),
+            (Step::DelEx, ReplyKind::Integer(0)) => *delete_command = Some(Invocation::DelEx),
+            (Step::DelIfEq, ReplyKind::Integer(0)) => *delete_command = Some(Invocation::DelIfEq),
             // The length check keeps a later `INFO` reply from being taken for a digest.
             (Step::Load, ReplyKind::Bulk(digest)) if digest.len() <= 40 => {}
             (Step::GetRedir, ReplyKind::Integer(_)) => self.is_direct = true,

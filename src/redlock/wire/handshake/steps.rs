@@ -117,11 +117,10 @@ impl Step {
             Self::Info => "INFO",
             Self::ClientInfo | Self::GetRedir | Self::Track => "CLIENT",
             Self::Load => "SCRIPT",
-            Self::Mark => "EVAL",
+            Self::Mark | Self::RunSource => "EVAL",
             Self::Probe(permission) => permission.command(),
             Self::Read => "GET",
             Self::RunDigest => "EVALSHA",
-            Self::RunSource => "EVAL",
             Self::Select => "SELECT",
             Self::Shards => "CLUSTER",
         }
@@ -132,8 +131,8 @@ impl HandshakeConfig {
     /// Adapts the settings to a cluster master that owns `slots`, by choosing keys in those slots.
     pub fn for_slots(self, slots: &[RangeInclusive<u16>]) -> Self {
         let in_slots = |key: Option<Box<[u8]>>| key_in_slots(slots, &key?);
-        let (nobodys_key, marker) = (in_slots(self.probe_key), in_slots(self.marker));
-        Self { is_cluster_member: true, probe_key: nobodys_key, marker, ..self }
+        let (probe_key, marker) = (in_slots(self.probe_key), in_slots(self.marker));
+        Self { is_cluster_member: true, probe_key, marker, ..self }
     }
 
     /// Passes each command of the main handshake pass to `emit`. If `use_resp2` is set, the pass
@@ -144,10 +143,10 @@ impl HandshakeConfig {
         tenure: Duration,
         emit: &mut impl FnMut(Step, &[&[u8]]),
     ) {
-        if use_resp2 {
-            self.authenticate(emit);
-        } else {
+        if !use_resp2 {
             self.hello(emit);
+        } else if let Some(login) = login(&self.credentials) {
+            emit(Step::Auth, &login);
         }
         if self.db > 0 {
             let db = Decimal::new(self.db.into());
@@ -197,10 +196,8 @@ impl HandshakeConfig {
             let millis = Decimal::new(tenure.as_millis().try_into().unwrap_or(0));
             let argument = if self.is_cluster_member { b"part" } else { millis.as_bytes() };
             let args = [b"EVAL", MARKER_SCRIPT.as_bytes(), b"1", key, argument];
-            emit(
-                Step::Mark,
-                &args[..if self.is_cluster_member || !tenure.is_zero() { 5 } else { 4 }],
-            );
+            let has_argument = self.is_cluster_member || !tenure.is_zero();
+            emit(Step::Mark, if has_argument { &args } else { &args[..4] });
         }
     }
 
@@ -248,24 +245,14 @@ impl HandshakeConfig {
         let password = password.as_bytes();
         emit(Step::Hello, &[b"HELLO", b"3", b"AUTH", user, password, b"SETNAME", name]);
     }
-
-    /// Passes `AUTH` to `emit` if the credentials have a password.
-    pub(super) fn authenticate(&self, emit: &mut impl FnMut(Step, &[&[u8]])) {
-        let login = login(&self.credentials);
-        if !login.is_empty() {
-            emit(Step::Auth, &login);
-        }
-    }
 }
 
-/// Returns the `AUTH` command for `credentials`, or an empty list if they have no password.
+/// Returns the `AUTH` command for `credentials`, or `None` if they have no password.
 ///
 /// The user name `default` is omitted, because Redis 5 accepts only a password.
-pub fn login(credentials: &Credentials) -> SmallVec<[&[u8]; 3]> {
-    let Credentials { user, password } = credentials;
-    let Some(password) = password else {
-        return SmallVec::new();
-    };
-    let user = user.as_ref().map(|user| user.as_bytes()).filter(|user| *user != b"default");
-    [Some(&b"AUTH"[..]), user, Some(password.as_bytes())].into_iter().flatten().collect()
+pub fn login(credentials: &Credentials) -> Option<SmallVec<[&[u8]; 3]>> {
+    let password = credentials.password.as_ref()?.as_bytes();
+    let user = credentials.user.as_ref().map(|user| user.as_bytes());
+    let user = user.filter(|user| *user != b"default");
+    Some([Some(&b"AUTH"[..]), user, Some(password)].into_iter().flatten().collect())
 }

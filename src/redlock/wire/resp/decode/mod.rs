@@ -23,25 +23,28 @@ pub struct Reply<'a> {
 }
 
 /// The RESP type of a reply, with its value or its number of elements.
+pub type ReplyKind<'a> = Value<&'a [u8]>;
+
+/// A decoded value. `Text` is a range of the buffer while decoding, and a slice in a [`ReplyKind`].
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum ReplyKind<'a> {
+pub enum Value<Text> {
     /// An array with this many elements, which [`Reply::children`] returns.
     Array(usize),
-    BigNumber(&'a [u8]),
+    BigNumber(Text),
     Boolean(bool),
-    Bulk(&'a [u8]),
-    BulkError(&'a [u8]),
+    Bulk(Text),
+    BulkError(Text),
     Double(f64),
-    Error(&'a [u8]),
+    Error(Text),
     Integer(i64),
     /// A map with this many pairs. Each pair is two children: the key and the value.
     Map(usize),
     Null,
     Push(usize),
     Set(usize),
-    Simple(&'a [u8]),
+    Simple(Text),
     /// The text of a verbatim string, without its format prefix.
-    Verbatim(&'a [u8]),
+    Verbatim(Text),
 }
 
 impl<'a> Reply<'a> {
@@ -96,28 +99,9 @@ impl<'a> Iterator for Children<'a> {
 /// One value in the flat list that represents a reply.
 #[derive(Clone, Copy, Debug)]
 struct Item {
-    value: Value,
+    value: Value<Span>,
     /// Number of items that this value occupies, counting itself and all nested values.
     span: usize,
-}
-
-/// A decoded value, with strings stored as ranges of the reply's bytes.
-#[derive(Clone, Copy, Debug)]
-enum Value {
-    Array(usize),
-    BigNumber(Span),
-    Boolean(bool),
-    Bulk(Span),
-    BulkError(Span),
-    Double(f64),
-    Error(Span),
-    Integer(i64),
-    Map(usize),
-    Null,
-    Push(usize),
-    Set(usize),
-    Simple(Span),
-    Verbatim(Span),
 }
 
 /// A half-open range of byte offsets in the decoder's buffer.
@@ -150,7 +134,7 @@ impl Default for Limits {
 }
 
 /// An incremental decoder for the replies on one connection.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Decoder {
     limits: Limits,
     /// The input, starting at the first byte of the current reply.
@@ -194,24 +178,13 @@ struct OpenAggregate {
 
 /// The next token in the input: a complete scalar or the header of an aggregate.
 enum Next {
-    Scalar(Value),
-    Aggregate { value: Value, elements: usize, is_skipped: bool },
+    Scalar(Value<Span>),
+    Aggregate { value: Value<Span>, elements: usize, is_skipped: bool },
 }
 
 impl Decoder {
     pub fn new(limits: Limits) -> Self {
-        Self {
-            limits,
-            buffer: BytesMut::new(),
-            position: 0,
-            scanned: 0,
-            bulk: None,
-            items: Vec::new(),
-            open: Vec::new(),
-            elements: 0,
-            complete: true,
-            error: None,
-        }
+        Self { limits, ..Self::default() }
     }
 
     /// Buffers bytes that were read from the connection.
@@ -247,15 +220,10 @@ impl Decoder {
             self.begin();
         }
         loop {
-            match self.next() {
-                Err(error) => return Err(self.fail(error)),
-                Ok(None) => return Ok(None),
-                Ok(Some(next)) => {
-                    if let Err(error) = self.push(next) {
-                        return Err(self.fail(error));
-                    }
-                }
-            }
+            let Some(next) = self.next().map_err(|error| self.fail(error))? else {
+                return Ok(None);
+            };
+            self.push(next).map_err(|error| self.fail(error))?;
             self.complete = self.open.is_empty() && !self.items.is_empty();
             if self.complete {
                 let bytes = &self.buffer[..self.position];
@@ -274,14 +242,10 @@ impl Decoder {
 
     /// Discards all input and any error, so that the decoder can serve a new connection.
     pub fn reset(&mut self) {
-        self.buffer.clear();
-        self.items.clear();
+        self.position = self.buffer.len();
+        self.begin();
         self.open.clear();
-        self.position = 0;
-        self.scanned = 0;
-        self.elements = 0;
         self.bulk = None;
-        self.complete = true;
         self.error = None;
     }
 
@@ -450,8 +414,7 @@ impl Decoder {
         let from = self.position;
         let to = from + len;
         match self.buffer.get(to..) {
-            None | Some([]) => return Ok(None),
-            Some([b'\r']) => return Ok(None),
+            None | Some([] | [b'\r']) => return Ok(None),
             Some([b'\r', b'\n', ..]) => {}
             Some(_) => return Err(ProtocolError::BadLineEnd),
         }
@@ -487,13 +450,8 @@ fn parse_integer(text: &[u8]) -> Result<i64, ProtocolError> {
 
 /// Parses the length of a bulk string or an aggregate, which must not have a sign.
 fn parse_length(text: &[u8]) -> Result<usize, ProtocolError> {
-    match parse_integer(text) {
-        Ok(len) if text[0].is_ascii_digit() => {
-            usize::try_from(len).map_err(|_| ProtocolError::BadLength)
-        }
-        Ok(_) => Err(ProtocolError::BadLength),
-        Err(error) => Err(error),
-    }
+    let len = parse_integer(text)?;
+    usize::try_from(len).ok().filter(|_| text[0].is_ascii_digit()).ok_or(ProtocolError::BadLength)
 }
 
 fn parse_boolean(text: &[u8]) -> Result<bool, ProtocolError> {

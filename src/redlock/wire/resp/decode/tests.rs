@@ -376,38 +376,34 @@ fn reset_clears_input_and_errors() {
 }
 
 fn encode(tree: &Tree, out: &mut Vec<u8>) {
-    let line = |out: &mut Vec<u8>, type_byte: char, text: &str| {
-        out.extend_from_slice(format!("{type_byte}{text}\r\n").as_bytes());
+    let raw = |out: &mut Vec<u8>, type_byte: u8, text: &[u8]| {
+        out.extend([&[type_byte], text, b"\r\n"].concat());
     };
-    let sized = |out: &mut Vec<u8>, type_byte: char, bytes: &[u8]| {
+    let line = |out: &mut Vec<u8>, type_byte: u8, text: &str| raw(out, type_byte, text.as_bytes());
+    let sized = |out: &mut Vec<u8>, type_byte: u8, bytes: &[u8]| {
         line(out, type_byte, &bytes.len().to_string());
         out.extend_from_slice(bytes);
         out.extend_from_slice(b"\r\n");
     };
-    let many = |out: &mut Vec<u8>, type_byte: char, len: usize, elements: &[Tree]| {
+    let many = |out: &mut Vec<u8>, type_byte: u8, len: usize, elements: &[Tree]| {
         line(out, type_byte, &len.to_string());
         elements.iter().for_each(|element| encode(element, out));
     };
-    let raw = |out: &mut Vec<u8>, type_byte: u8, text: &[u8]| {
-        out.push(type_byte);
-        out.extend_from_slice(text);
-        out.extend_from_slice(b"\r\n");
-    };
     match tree {
-        Tree::Array(elements) => many(out, '*', elements.len(), elements),
+        Tree::Array(elements) => many(out, b'*', elements.len(), elements),
         Tree::BigNumber(digits) => raw(out, b'(', digits),
-        Tree::Boolean(boolean) => line(out, '#', if *boolean { "t" } else { "f" }),
-        Tree::Bulk(bytes) => sized(out, '$', bytes),
-        Tree::BulkError(text) => sized(out, '!', text),
-        Tree::Double(text) => line(out, ',', text),
+        Tree::Boolean(boolean) => line(out, b'#', if *boolean { "t" } else { "f" }),
+        Tree::Bulk(bytes) => sized(out, b'$', bytes),
+        Tree::BulkError(text) => sized(out, b'!', text),
+        Tree::Double(text) => line(out, b',', text),
         Tree::Error(text) => raw(out, b'-', text),
-        Tree::Integer(integer) => line(out, ':', &integer.to_string()),
-        Tree::Map(elements) => many(out, '%', elements.len() / 2, elements),
-        Tree::Null => line(out, '_', ""),
-        Tree::Push(elements) => many(out, '>', elements.len(), elements),
-        Tree::Set(elements) => many(out, '~', elements.len(), elements),
+        Tree::Integer(integer) => line(out, b':', &integer.to_string()),
+        Tree::Map(elements) => many(out, b'%', elements.len() / 2, elements),
+        Tree::Null => line(out, b'_', ""),
+        Tree::Push(elements) => many(out, b'>', elements.len(), elements),
+        Tree::Set(elements) => many(out, b'~', elements.len(), elements),
         Tree::Simple(text) => raw(out, b'+', text),
-        Tree::Verbatim(text) => sized(out, '=', &[b"txt:", text.as_slice()].concat()),
+        Tree::Verbatim(text) => sized(out, b'=', &[b"txt:", text.as_slice()].concat()),
     }
 }
 
