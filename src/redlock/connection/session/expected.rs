@@ -9,7 +9,7 @@ use crate::{
     error::{NodeError, ProtocolError},
     redlock::{
         connection::Pending,
-        kind::{LockKind as Lock, Verb},
+        kind::{LockKind, Verb},
         util::{LeaseId, RequestId},
         wire::{
             acl::{self, Permission},
@@ -29,7 +29,7 @@ use crate::{
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Command {
     pub lease: LeaseId,
-    pub kind: Lock,
+    pub kind: LockKind,
     pub verb: Verb,
     /// A counter that distinguishes successive extensions of one lease.
     pub round: u32,
@@ -107,7 +107,8 @@ impl Expected {
             Purpose::Ttl(query) => {
                 Output::Ttl { query, remaining: notification::parse_pttl(reply)? }
             }
-            // A failed load is harmless, because the command falls back to `EVAL`.
+            // A failed load is harmless, because the command falls back to `EVAL`. Either way the
+            // output is one that requires no action.
             Purpose::ScriptLoad => match reply.kind() {
                 ReplyKind::Bulk(_) | ReplyKind::Error(_) => Output::ContentionMarkerTaken(None),
                 _ => return Err(ProtocolError::UnexpectedReply),

@@ -3,6 +3,7 @@
 //! A [`Session`] adds lock commands, reply deadlines, parked releases and key tracking to the
 //! connection state machine. It performs no I/O: the engine reports transport events to it, and it
 //! returns the bytes to write and the time of its next timeout.
+
 mod expected;
 mod parked;
 mod sending;
@@ -40,13 +41,8 @@ pub struct Session {
     connect_timeout: Duration,
     /// When the current connection attempt times out. It covers the handshake too.
     connect_deadline: Time,
-    /// Whether the deadline of the oldest unanswered command has already been extended.
-    is_deadline_extended: bool,
     /// When the last reply arrived, or when a command was delivered with no reply outstanding.
     silent_since: Time,
-    /// The end offset and send time of the command being timed. As in TCP, one sample at a time is
-    /// enough.
-    timed: Option<(u64, Time)>,
     /// The latest round-trip sample, until the engine takes it.
     round_trip: Option<Duration>,
     /// The error that ended the last connection, or `Timeout` if none has ended yet.
@@ -56,17 +52,28 @@ pub struct Session {
     /// Whether the credentials changed during the handshake, so that `AUTH` must follow it.
     needs_login: bool,
     login_error: Option<NodeError>,
+    /// Whether the node is a cluster, whose servers can fail independently.
+    is_cluster: bool,
+    /// Time of the last input.
+    input_at: Time,
+    current: PerConnection,
+}
+
+/// The part of a session's state that is discarded when a connection ends.
+#[derive(Debug, Default)]
+struct PerConnection {
+    /// Whether the deadline of the oldest unanswered command has already been extended.
+    is_deadline_extended: bool,
+    /// The end offset and send time of the command being timed. As in TCP, one sample at a time is
+    /// enough.
+    timed: Option<(u64, Time)>,
     /// The error with which the connection is closed once all outstanding replies have arrived.
     stale: Option<NodeError>,
     tracking: Tracking,
     /// The scripts loaded on this connection in addition to those of the handshake.
     loaded_scripts: Vec<Script>,
-    /// Whether the node is a cluster, whose servers can fail independently.
-    is_cluster: bool,
     /// Number of key changes that the server has failed to notify since its last notification.
     missed_notifications: u8,
-    /// Time of the last input.
-    input_at: Time,
     /// Time at which the connection is replaced, unless input arrives first.
     replace_at: Option<Time>,
     /// The number of permission probes that await a reply.
@@ -81,22 +88,15 @@ impl Session {
             parked: Parked::default(),
             connect_timeout,
             connect_deadline: now,
-            is_deadline_extended: false,
             silent_since: now,
-            timed: None,
             round_trip: None,
             last_error: NodeError::Timeout,
             has_disconnected: false,
             needs_login: false,
             login_error: None,
-            stale: None,
-            tracking: Tracking::default(),
-            loaded_scripts: Vec::new(),
             is_cluster: false,
-            missed_notifications: 0,
             input_at: now,
-            replace_at: None,
-            pending_probes: 0,
+            current: PerConnection::default(),
         }
     }
 
@@ -145,19 +145,21 @@ impl Session {
 
     /// Returns the error that ended the last connection, or `None` if none has ended yet.
     pub fn disconnect_reason(&self) -> Option<&NodeError> {
-        (self.has_disconnected).then_some(&self.last_error)
+        self.has_disconnected.then_some(&self.last_error)
     }
 
     /// Returns `true` if the node can be relied on to send key invalidation notifications.
     pub fn sends_notifications(&self) -> bool {
         let is_enabled =
-            self.connection.capabilities().supports_tracking && !self.tracking.is_refused;
-        self.is_ready() && is_enabled && self.missed_notifications < MISSED_NOTIFICATIONS_MAX
+            self.connection.capabilities().supports_tracking && !self.current.tracking.is_refused;
+        self.is_ready()
+            && is_enabled
+            && self.current.missed_notifications < MISSED_NOTIFICATIONS_MAX
     }
 
     /// Records that a tracked key changed without a notification from the server.
     pub fn record_missed_notification(&mut self) {
-        self.missed_notifications = self.missed_notifications.saturating_add(1);
+        self.current.missed_notifications = self.current.missed_notifications.saturating_add(1);
     }
 
     /// Returns the error with which the server rejected the latest credentials, if it did.
@@ -219,13 +221,14 @@ impl Session {
     /// Extends the oldest command's deadline if the client checked it late, because the command may
     /// only just have been written. Each command gets at most one extension.
     pub fn extend_missed_deadline(&mut self, now: Time) {
-        let Some(first) = self.connection.oldest_mut().filter(|_| !self.is_deadline_extended)
+        let Some(first) =
+            self.connection.oldest_mut().filter(|_| !self.current.is_deadline_extended)
         else {
             return;
         };
         if let Some(until) = first.deadline.grace_deadline(now, self.connect_timeout) {
             first.deadline = until;
-            self.is_deadline_extended = true;
+            self.current.is_deadline_extended = true;
         }
     }
 
@@ -246,16 +249,16 @@ impl Session {
         // Time spent waiting for a reply is not idle time: that connection may only be slow.
         let idle_until = self.silent_since.min(now);
         let is_idle = self.has_pending_replies() && idle_until.since(self.input_at) >= IDLE_MIN;
-        let is_earlier = self.replace_at.is_none_or(|scheduled| at < scheduled);
+        let is_earlier = self.current.replace_at.is_none_or(|scheduled| at < scheduled);
         if is_idle && is_earlier && !self.has_claim() {
-            self.replace_at = Some(at);
+            self.current.replace_at = Some(at);
         }
     }
 
     /// Returns the time at which the connection is closed unless a reply arrives first.
     fn reply_deadline(&self) -> Option<Time> {
         let deadline = self.oldest()?.deadline;
-        Some(self.replace_at.map_or(deadline, |at| at.min(deadline)))
+        Some(self.current.replace_at.map_or(deadline, |at| at.min(deadline)))
     }
 }
 
@@ -314,14 +317,8 @@ impl Session {
         self.connection.backoff_mut().record_failure();
         self.last_error = error;
         self.has_disconnected = true;
-        self.stale = None;
-        self.replace_at = None;
-        self.tracking = Tracking::default();
-        self.loaded_scripts.clear();
-        self.pending_probes = 0;
-        self.missed_notifications = 0;
+        self.current = PerConnection::default();
         self.parked.retry_at = None;
-        (self.timed, self.is_deadline_extended) = (None, false);
         let written = self.connection.written();
         (self.connection.close(retry_at), written)
     }
@@ -390,16 +387,17 @@ impl Session {
     ///
     /// After an error the caller must call [`fail`](Self::fail) before using the session again.
     pub fn next(&mut self, now: Time) -> Result<Option<Output>, NodeError> {
-        (self.input_at, self.replace_at) = (now, None);
+        (self.input_at, self.current.replace_at) = (now, None);
         if !self.has_pending_replies() {
-            self.stale.take().map_or(Ok(()), Err)?;
+            self.current.stale.take().map_or(Ok(()), Err)?;
         }
         while let Some(input) = self.connection.next(now)? {
             let output = match input {
                 Input::Push(push) => {
                     let key = notification::parse_invalidation(push);
-                    self.missed_notifications =
-                        if key.is_some() { 0 } else { self.missed_notifications };
+                    if key.is_some() {
+                        self.current.missed_notifications = 0;
+                    }
                     key.map(Output::Invalidated)
                 }
                 Input::Handshake(Progress::Waiting) => None,
@@ -425,7 +423,9 @@ impl Session {
                             self.record_probe(*permission, *is_denied);
                         }
                         Output::Login(result) => self.login_error = result.clone().err(),
-                        Output::Tracking { is_refused } => self.tracking.is_refused = *is_refused,
+                        Output::Tracking { is_refused } => {
+                            self.current.tracking.is_refused = *is_refused
+                        }
                         _ => {}
                     }
                     Some(output)
@@ -441,10 +441,10 @@ impl Session {
     /// Removes the oldest command from the queue after its reply, and updates the timers.
     fn complete_oldest(&mut self, now: Time) {
         let end = self.connection.pop().map(|first| first.end);
-        if let Some((_, sent)) = self.timed.take_if(|(timed, _)| Some(*timed) == end) {
+        if let Some((_, sent)) = self.current.timed.take_if(|(timed, _)| Some(*timed) == end) {
             self.round_trip = Some(now.since(sent));
         }
-        self.is_deadline_extended = false;
+        self.current.is_deadline_extended = false;
         self.silent_since = now;
         // The node is responsive, so the next command is not overdue just because it was queued.
         if let Some(next) = self.connection.oldest_mut() {
@@ -455,27 +455,23 @@ impl Session {
     /// Updates the connection's health from the result of a lock command. A reply alone does not
     /// show that the node works, because replicas and busy servers reply too.
     fn update_health(&mut self, now: Time, verb: Verb, ballot: &Ballot) {
-        // A node that denies releases must not grant locks. The next handshake checks that.
-        let is_stale = |error: ServerError| {
-            error.is_stale() || verb == Verb::Release && error == ServerError::Denied
-        };
+        let backoff = self.connection.backoff_mut();
         match ballot {
-            Ballot::Failed(error) if ServerError::from_node_error(error).is_some_and(is_stale) => {
-                self.stale = Some(error.clone());
-            }
-            Ballot::Failed(error)
-                if ServerError::from_node_error(error) == Some(ServerError::Denied) =>
-            {
-                self.refresh_permissions(now);
-            }
+            Ballot::Failed(cause) => match ServerError::from_node_error(cause) {
+                Some(class) if class.is_stale() => self.current.stale = Some(cause.clone()),
+                // A node that denies releases must not grant locks. The next handshake checks that.
+                Some(ServerError::Denied) if verb == Verb::Release => {
+                    self.current.stale = Some(cause.clone())
+                }
+                Some(ServerError::Denied) => self.refresh_permissions(now),
+                _ => {}
+            },
             Ballot::Granted | Ballot::Counted { .. } | Ballot::Listed { .. } => {
-                self.connection.backoff_mut().record_success()
+                backoff.record_success()
             }
             // Only a refused `SET` proves a master: a replica also refuses other commands for a
             // missing key.
-            Ballot::Refused if verb == Verb::Acquire => {
-                self.connection.backoff_mut().record_success()
-            }
+            Ballot::Refused if verb == Verb::Acquire => backoff.record_success(),
             _ => {}
         }
     }

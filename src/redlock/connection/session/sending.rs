@@ -43,7 +43,7 @@ impl Session {
         if let Err(error) = self.check_permissions(now, command.kind, command.verb) {
             return Delivery::Refused(error);
         }
-        let error = match (self.connection.state(), &self.stale) {
+        let error = match (self.connection.state(), &self.current.stale) {
             // The next loop iteration will start to connect.
             (State::Disconnected { retry_at }, _) if retry_at <= now => return self.park(command),
             (State::Disconnected { .. }, _) => self.last_error.clone(),
@@ -52,8 +52,8 @@ impl Session {
             (State::Ready, Some(error)) => error.clone(),
             (State::Ready, None) => match self.send(bytes, command, by, deadline) {
                 Ok(()) => {
-                    if self.timed.is_none() {
-                        self.timed = Some((self.connection.position(), now));
+                    if self.current.timed.is_none() {
+                        self.current.timed = Some((self.connection.position(), now));
                     }
                     return Delivery::Sent;
                 }
@@ -88,7 +88,7 @@ impl Session {
             self.load_script(Script::of(command.kind, command.verb), deadline);
         }
         if !by.is_native() && Script::of(command.kind, command.verb).is_some() {
-            let commands = self.tracking.before_script();
+            let commands = self.current.tracking.before_script();
             self.track(commands, deadline);
         }
         let is_claim = self.is_cluster && matches!(command.verb, Verb::Adopt | Verb::Confirm);
@@ -108,7 +108,7 @@ impl Session {
             return false;
         }
         if self.connection.capabilities().supports_tracking {
-            let commands = self.tracking.before_query();
+            let commands = self.current.tracking.before_query();
             self.track(commands, deadline);
         }
         self.expect(Purpose::Ttl(query), Invocation::Digest, deadline, |out| {
@@ -170,9 +170,7 @@ impl Session {
     /// Queues commands that configure key tracking.
     fn track(&mut self, commands: &[Args], deadline: Time) {
         for args in commands {
-            self.expect(Purpose::Tracking, Invocation::Digest, deadline, |out| {
-                encode::command(out, args)
-            });
+            self.send_args(Purpose::Tracking, deadline, args);
         }
     }
 
@@ -192,7 +190,7 @@ impl Session {
     /// not about to close and has no large backlog.
     fn accepts_optional_commands(&self) -> bool {
         let has_backlog = self.outgoing().len() > UNWRITTEN_BYTES_MAX;
-        self.is_ready() && self.stale.is_none() && !has_backlog
+        self.is_ready() && self.current.stale.is_none() && !has_backlog
     }
 
     /// Sends `SCRIPT LOAD` before the first call of a script that the handshake does not load.
@@ -201,30 +199,28 @@ impl Session {
         let Some(script) = script.filter(|script| !Script::LOADED.contains(script)) else {
             return;
         };
-        if !self.loaded_scripts.contains(&script) {
-            self.loaded_scripts.push(script);
+        if !self.current.loaded_scripts.contains(&script) {
+            self.current.loaded_scripts.push(script);
             let args: &[&[u8]] = &[b"SCRIPT", b"LOAD", script.source().as_bytes()];
-            self.expect(Purpose::ScriptLoad, Invocation::Digest, deadline, |out| {
-                encode::command(out, args)
-            });
+            self.send_args(Purpose::ScriptLoad, deadline, args);
         }
+    }
+
+    /// Encodes and queues a command that does not act on a lock.
+    fn send_args(&mut self, purpose: Purpose, deadline: Time, args: &[&[u8]]) {
+        self.expect(purpose, Invocation::Digest, deadline, |out| encode::command(out, args));
     }
 
     /// Queues the command that `write` encodes, together with the entry for its reply.
     fn expect(
         &mut self,
-        asked: Purpose,
+        purpose: Purpose,
         by: Invocation,
         deadline: Time,
         write: impl FnOnce(&mut BytesMut),
     ) {
-        self.connection.send(write, |Range { start, end }| Expected {
-            purpose: asked,
-            by,
-            start,
-            end,
-            deadline,
-        });
+        let entry = |Range { start, end }| Expected { purpose, by, start, end, deadline };
+        self.connection.send(write, entry);
     }
 
     /// Keeps a command until the connection can accept it.
@@ -242,7 +238,7 @@ impl Session {
     /// returns `false` for a cluster, because one server's reply does not show that the others
     /// work.
     pub fn can_send_parked(&self) -> bool {
-        !self.parked.is_empty() && self.stale.is_none() && !self.is_cluster
+        !self.parked.is_empty() && self.current.stale.is_none() && !self.is_cluster
     }
 
     /// Removes and returns all parked commands.
@@ -283,7 +279,7 @@ impl Session {
 
     /// Probes the permissions unless a probe is already in flight.
     pub(super) fn refresh_permissions(&mut self, now: Time) {
-        if self.pending_probes == 0 {
+        if self.current.pending_probes == 0 {
             self.probe_permissions(now);
         }
     }
@@ -299,16 +295,14 @@ impl Session {
             else {
                 continue;
             };
-            self.pending_probes += 1;
-            self.expect(Purpose::Permission(permission), Invocation::Digest, deadline, |out| {
-                encode::command(out, &permission.probe(&key));
-            });
+            self.current.pending_probes += 1;
+            self.send_args(Purpose::Permission(permission), deadline, &permission.probe(&key));
         }
     }
 
     /// Applies the reply to a permission probe. `is_denied` is `None` if it was inconclusive.
     pub(super) fn record_probe(&mut self, permission: Permission, is_denied: Option<bool>) {
-        self.pending_probes -= 1;
+        self.current.pending_probes -= 1;
         if let Some(is_denied) = is_denied {
             self.connection.handshake_mut().set_denied(permission, is_denied);
         }
