@@ -98,9 +98,9 @@ impl Schedule {
     /// Adopts the TTL of a manual extension. The interval is scaled so that it remains the same
     /// fraction of the validity.
     pub fn set_ttl(&mut self, ttl: Ttl, drift: Drift) {
-        let KeepAliveParams { ttl: initial, interval: every, .. } = self.initial;
+        let KeepAliveParams { ttl: initial, interval, .. } = self.initial;
         let [interval, validity, initial_validity] =
-            [every, ttl.validity(drift), initial.validity(drift)].map(|time| time.as_nanos());
+            [interval, ttl.validity(drift), initial.validity(drift)].map(|time| time.as_nanos());
         let nanos = interval * validity / initial_validity.max(1);
         self.current.ttl = ttl;
         self.current.interval = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
@@ -163,19 +163,11 @@ const RETRY_DELAY_MIN: Duration = Duration::from_millis(2);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Drift;
+    use crate::redlock::rules::test_time::{at, secs};
 
-    fn secs(secs: u64) -> Duration {
-        Duration::from_secs(secs)
-    }
-
-    fn at(seconds: u64) -> Time {
-        Time::from_nanos(0).after(secs(seconds))
-    }
-
-    fn schedule(at_most: Option<Duration>) -> Schedule {
+    fn schedule(max_hold: Option<Duration>) -> Schedule {
         let ttl = Ttl::parse(secs(9), Drift::default()).unwrap();
-        Schedule::new(KeepAliveParams { ttl, interval: secs(3), max_hold: at_most }, at(0))
+        Schedule::new(KeepAliveParams { ttl, interval: secs(3), max_hold }, at(0))
     }
 
     #[test]

@@ -56,13 +56,9 @@ impl<Address: PartialEq> MasterReports<Address> {
     ///
     /// Each report is valid for `trusted_for` after it was requested.
     pub fn master(&self, trusted_for: Duration) -> Option<(&Address, Time)> {
-        let majority = self.0.len() / 2 + 1;
-        let reports = || self.0.iter().flatten();
-        reports().filter_map(|report| report.master.as_ref()).find_map(|master| {
-            let naming = reports().filter(|report| report.master.as_ref() == Some(master));
-            let mut request_times: Vec<_> = naming.map(|report| report.requested_at).collect();
-            request_times.sort_unstable_by(|one, other| other.cmp(one));
-            Some((master, request_times.get(majority - 1)?.after(trusted_for)))
+        self.0.iter().flatten().filter_map(|report| report.master.as_ref()).find_map(|master| {
+            let request_times = self.naming(master).map(|report| report.requested_at);
+            Some((master, self.reached_by_majority(request_times)?.after(trusted_for)))
         })
     }
 
@@ -71,12 +67,21 @@ impl<Address: PartialEq> MasterReports<Address> {
     /// No client can have seen a majority for another master in that time, so it counts towards
     /// the quarantine even if no client was connected.
     pub fn tenure(&self, master: &Address, now: Time, trusted_for: Duration) -> Duration {
-        let trusted =
-            self.0.iter().flatten().filter(|report| now < report.requested_at.after(trusted_for));
-        let naming = trusted.filter(|report| report.master.as_ref() == Some(master));
-        let mut tenures: Vec<_> = naming.map(|report| report.tenure).collect();
-        tenures.sort_unstable_by(|one, other| other.cmp(one));
-        tenures.get(self.0.len() / 2).copied().unwrap_or_default()
+        let trusted = self.naming(master).filter(|it| now < it.requested_at.after(trusted_for));
+        self.reached_by_majority(trusted.map(|report| report.tenure)).unwrap_or_default()
+    }
+
+    /// Returns the reports that name `master`.
+    fn naming(&self, master: &Address) -> impl Iterator<Item = &Report<Address>> {
+        self.0.iter().flatten().filter(move |report| report.master.as_ref() == Some(master))
+    }
+
+    /// Returns the highest value that a majority of all sentinels reaches, given at most one value
+    /// per sentinel.
+    fn reached_by_majority<T: Ord>(&self, values: impl Iterator<Item = T>) -> Option<T> {
+        let mut values: Vec<_> = values.collect();
+        values.sort_unstable();
+        values.into_iter().nth_back(self.0.len() / 2)
     }
 
     /// Returns `true` if a majority of the sentinels does not know the service.
@@ -89,14 +94,7 @@ impl<Address: PartialEq> MasterReports<Address> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn secs(secs: u64) -> Duration {
-        Duration::from_secs(secs)
-    }
-
-    fn at(at: u64) -> Time {
-        Time::from_nanos(0).after(secs(at))
-    }
+    use crate::redlock::rules::test_time::{at, secs};
 
     /// Returns the agreed master and its expiry, given the name and request time in each sentinel's
     /// report.

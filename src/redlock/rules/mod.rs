@@ -15,3 +15,19 @@ pub(crate) use self::{
     quarantine::{ExtendedTtls, QuarantinePolicy},
     restart::{Restarts, STALE_MASTER_WINDOW},
 };
+
+/// Whole-second durations and timestamps for the tests of the rules.
+#[cfg(test)]
+mod test_time {
+    use std::time::Duration;
+
+    use crate::types::Time;
+
+    pub(super) fn secs(seconds: u64) -> Duration {
+        Duration::from_secs(seconds)
+    }
+
+    pub(super) fn at(seconds: u64) -> Time {
+        Time::from_nanos(0).after(secs(seconds))
+    }
+}

@@ -25,11 +25,10 @@ pub struct QuarantinePolicy {
 impl Default for QuarantinePolicy {
     /// Returns the policy to use until the actual TTLs and settings are known.
     fn default() -> Self {
-        let (longest, drift) = (Ttl::NONE, Drift::default());
         Self {
-            longest_ttl: longest,
+            longest_ttl: Ttl::NONE,
             extended_ttls: ExtendedTtls::default(),
-            drift,
+            drift: Drift::default(),
             stale_master_window: STALE_MASTER_WINDOW,
             has_other_nodes: true,
         }
@@ -89,7 +88,7 @@ const TICK: Duration = Duration::from_nanos(1);
 ///
 /// A TTL lengthens the quarantine only for restarts after that time, because an earlier restart
 /// cannot have lost a key with that TTL.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct ExtendedTtls([(Time, Ttl); 4]);
 
 impl ExtendedTtls {
@@ -101,11 +100,5 @@ impl ExtendedTtls {
             let since = if first.1 == Ttl::NONE { second.0 } else { first.0 };
             self.0 = [(since, second.1), third, longest, (now, ttl)];
         }
-    }
-}
-
-impl Default for ExtendedTtls {
-    fn default() -> Self {
-        Self([(Time::from_nanos(0), Ttl::NONE); 4])
     }
 }

@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// The restarts and failovers observed on one node, and the age of its current server.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Restarts {
     guard: RestartGuard,
     /// Whether the node's master can be replaced by a failover, as with Sentinel or a cluster.
@@ -47,15 +47,7 @@ pub struct Restarts {
 
 impl Restarts {
     pub fn new(guard: RestartGuard, now: Time) -> Self {
-        Self {
-            guard,
-            fails_over: false,
-            is_identified: false,
-            run_id: None,
-            last_reply_at: now,
-            count: 0,
-            age: None,
-        }
+        Self { guard, last_reply_at: now, ..Self::default() }
     }
 
     /// Creates the state of a master that took over `age` before `now`.
@@ -94,6 +86,7 @@ impl Restarts {
         let uptime = Duration::from_secs(identity.uptime_secs.unwrap_or(0));
         let mut age = uptime.saturating_sub(UPTIME_PRECISION);
         let silence = now.since(self.last_reply_at);
+        self.record_reply(now);
         let changed = match (&self.run_id, &identity.run_id) {
             (Some(known), Some(run_id)) => known != run_id,
             // Without a run ID on both sides, assume a restart if the process may have started
@@ -104,7 +97,6 @@ impl Restarts {
             if self.run_id.is_none() {
                 self.run_id.clone_from(&identity.run_id);
             }
-            self.record_reply(now);
             return false;
         }
         self.is_identified = true;
@@ -125,7 +117,6 @@ impl Restarts {
         self.age = needs_quarantine.then_some((age, now));
         let has_both_run_ids = self.run_id.is_some() && identity.run_id.is_some();
         self.run_id.clone_from(&identity.run_id);
-        self.record_reply(now);
         changed && (has_both_run_ids || uptime + UPTIME_PRECISION < silence)
     }
 
@@ -185,14 +176,7 @@ const UPTIME_PRECISION: Duration = Duration::from_secs(1);
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn secs(secs: u64) -> Duration {
-        Duration::from_secs(secs)
-    }
-
-    fn at(at: u64) -> Time {
-        Time::from_nanos(0).after(secs(at))
-    }
+    use crate::redlock::rules::test_time::{at, secs};
 
     fn identity(run_id: &str, uptime: u64) -> Identity {
         Identity { run_id: Some(run_id.into()), uptime_secs: Some(uptime), ..Identity::default() }
@@ -202,16 +186,23 @@ mod tests {
         Restarts::new(guard, at(0))
     }
 
+    /// Returns the quarantine that remains at second `now` if locks live for up to ten seconds.
+    fn remaining(node: &Restarts, now: u64) -> Option<u64> {
+        let left = node.quarantine_remaining(at(now), secs(10))?;
+        assert_eq!(left.subsec_nanos(), 0);
+        Some(left.as_secs())
+    }
+
     #[test]
     fn new_node_is_quarantined_only_if_configured() {
         let mut node = tracker(RestartGuard::AfterChange);
         node.record_handshake(at(0), &identity("a", 0));
-        assert_eq!((node.restart_count(), node.quarantine_remaining(at(0), secs(10))), (0, None));
+        assert_eq!((node.restart_count(), remaining(&node, 0)), (0, None));
         let mut node = tracker(RestartGuard::Always);
         node.record_handshake(at(0), &identity("a", 0));
-        assert_eq!(node.quarantine_remaining(at(0), secs(10)), Some(secs(10)));
-        assert_eq!(node.quarantine_remaining(at(9), secs(10)), Some(secs(1)));
-        assert_eq!(node.quarantine_remaining(at(10), secs(10)), None);
+        assert_eq!(remaining(&node, 0), Some(10));
+        assert_eq!(remaining(&node, 9), Some(1));
+        assert_eq!(remaining(&node, 10), None);
     }
 
     #[test]
@@ -222,12 +213,12 @@ mod tests {
         node.record_handshake(at(60), &identity("b", 4));
         assert_eq!(node.restart_count(), 1);
         // A reported uptime of four seconds guarantees only three.
-        assert_eq!(node.quarantine_remaining(at(60), secs(10)), Some(secs(7)));
-        assert_eq!(node.quarantine_remaining(at(67), secs(10)), None);
+        assert_eq!(remaining(&node, 60), Some(7));
+        assert_eq!(remaining(&node, 67), None);
         // Reconnecting to the same process does not change its age.
         node.record_handshake(at(61), &identity("b", 900));
         assert_eq!(node.restart_count(), 1);
-        assert_eq!(node.quarantine_remaining(at(61), secs(10)), Some(secs(6)));
+        assert_eq!(remaining(&node, 61), Some(6));
         // If the longest TTL grows, the quarantine grows with it.
         assert_eq!(node.quarantine_remaining(at(67), secs(20)), Some(secs(10)));
     }
@@ -264,7 +255,7 @@ mod tests {
         node.record_reply(at(50));
         // The previous process replied ten seconds ago, so an uptime of 30 seconds is impossible.
         node.record_handshake(at(60), &identity("b", 30));
-        assert_eq!(node.quarantine_remaining(at(60), secs(10)), Some(secs(10)));
+        assert_eq!(remaining(&node, 60), Some(10));
         // This process may have started right after the previous reply, so its uptime is plausible.
         node.record_handshake(at(70), &identity("c", 11));
         assert_eq!(node.quarantine_remaining(at(70), secs(15)), Some(secs(5)));
@@ -281,22 +272,19 @@ mod tests {
         // This process was already running at the latest reply, so it is the same one.
         assert!(!node.record_handshake(at(80), &with_uptime(11)));
         assert!(node.record_handshake(at(90), &with_uptime(5)));
-        assert_eq!(
-            (node.restart_count(), node.quarantine_remaining(at(90), secs(10))),
-            (1, Some(secs(6)))
-        );
-        assert_eq!(node.quarantine_remaining(at(96), secs(10)), None);
+        assert_eq!((node.restart_count(), remaining(&node, 90)), (1, Some(6)));
+        assert_eq!(remaining(&node, 96), None);
     }
 
     #[test]
     fn server_without_identity_is_not_quarantined() {
         let mut node = tracker(RestartGuard::Always);
         node.record_handshake(at(0), &Identity::default());
-        assert_eq!(node.quarantine_remaining(at(0), secs(10)), None);
+        assert_eq!(remaining(&node, 0), None);
     }
 
-    fn marker(run: &str, age: u64, is_heir: bool) -> Identity {
-        let marker = Marker { run: run.into(), age: secs(age), is_successor: is_heir };
+    fn marker(run: &str, age: u64, is_successor: bool) -> Identity {
+        let marker = Marker { run: run.into(), age: secs(age), is_successor };
         // A promoted replica has a long uptime.
         Identity { marker: Some(marker), ..identity("a", 1000) }
     }
@@ -305,41 +293,35 @@ mod tests {
     fn promoted_server_takes_its_age_from_the_marker() {
         let mut node = tracker(RestartGuard::AfterChange);
         assert!(!node.record_handshake(at(0), &marker("a", 500, false)));
-        assert_eq!(node.quarantine_remaining(at(0), secs(10)), None);
+        assert_eq!(remaining(&node, 0), None);
         assert!(node.record_handshake(at(10), &marker("b", 3, true)));
-        assert_eq!(
-            (node.restart_count(), node.quarantine_remaining(at(10), secs(10))),
-            (1, Some(secs(7)))
-        );
+        assert_eq!((node.restart_count(), remaining(&node, 10)), (1, Some(7)));
         // Reconnecting to the same run changes nothing. A failback to the first server starts a new
         // quarantine.
         assert!(!node.record_handshake(at(12), &marker("b", 5, true)));
-        assert_eq!(node.quarantine_remaining(at(12), secs(10)), Some(secs(5)));
+        assert_eq!(remaining(&node, 12), Some(5));
         assert!(node.record_handshake(at(20), &marker("a2", 0, true)));
-        assert_eq!(node.quarantine_remaining(at(20), secs(10)), Some(secs(10)));
+        assert_eq!(remaining(&node, 20), Some(10));
     }
 
     #[test]
     fn first_marker_of_a_known_process_is_not_a_restart() {
         let (process, run) = ("a".repeat(40), "a".repeat(20) + &"b".repeat(20));
-        for (is_heir, quarantine) in [(false, None), (true, Some(secs(7)))] {
+        for (is_successor, quarantine) in [(false, None), (true, Some(7))] {
             let mut node = tracker(RestartGuard::AfterChange);
             node.record_handshake(at(0), &identity(&process, 1000));
-            assert!(!node.record_handshake(at(1), &marker(&run, 3, is_heir)));
-            assert_eq!(
-                (node.restart_count(), node.quarantine_remaining(at(1), secs(10))),
-                (0, quarantine)
-            );
-            assert!(node.record_handshake(at(2), &marker(&"c".repeat(40), 0, is_heir)));
+            assert!(!node.record_handshake(at(1), &marker(&run, 3, is_successor)));
+            assert_eq!((node.restart_count(), remaining(&node, 1)), (0, quarantine));
+            assert!(node.record_handshake(at(2), &marker(&"c".repeat(40), 0, is_successor)));
         }
     }
 
     #[test]
     fn new_client_learns_of_a_failover_from_the_marker() {
-        let quarantine = |guard, is_heir| {
+        let quarantine = |guard, is_successor| {
             let mut node = tracker(guard);
-            node.record_handshake(at(0), &marker("b", 4, is_heir));
-            node.quarantine_remaining(at(0), secs(10)).map(|left| left.as_secs())
+            node.record_handshake(at(0), &marker("b", 4, is_successor));
+            remaining(&node, 0)
         };
         assert_eq!([false, true].map(|it| quarantine(RestartGuard::Off, it)), [None; 2]);
         assert_eq!(
@@ -356,15 +338,15 @@ mod tests {
         let mut node = tracker(RestartGuard::Off);
         node.record_handshake(at(0), &identity("a", 0));
         node.record_handshake(at(1), &identity("b", 0));
-        assert_eq!((node.restart_count(), node.quarantine_remaining(at(1), secs(10))), (1, None));
+        assert_eq!((node.restart_count(), remaining(&node, 1)), (1, None));
     }
 
     #[test]
     fn trust_persisted_exempts_nodes_with_an_append_only_file() {
         let mut node = tracker(RestartGuard::TrustPersisted);
         node.record_handshake(at(0), &Identity { persisted: true, ..identity("a", 0) });
-        assert_eq!(node.quarantine_remaining(at(0), secs(10)), None);
+        assert_eq!(remaining(&node, 0), None);
         node.record_handshake(at(1), &identity("b", 0));
-        assert_eq!(node.quarantine_remaining(at(1), secs(10)), Some(secs(10)));
+        assert_eq!(remaining(&node, 1), Some(10));
     }
 }

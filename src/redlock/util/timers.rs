@@ -18,7 +18,7 @@ pub struct Timers {
     slots: BySlot<Slot>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Slot {
     /// Index of this slot's deadline in the heap, if it has one.
     position: Option<usize>,
@@ -112,12 +112,6 @@ impl Timers {
     fn put(&mut self, position: usize, deadline: (Time, u32)) {
         self.heap[position] = deadline;
         self.slots.at(deadline.1).position = Some(position);
-    }
-}
-
-impl Default for Slot {
-    fn default() -> Self {
-        Self { position: None, not_before: Time::from_nanos(0) }
     }
 }
 
