@@ -56,7 +56,7 @@ struct Scenario {
 
 impl Scenario {
     fn new(piece: usize) -> Self {
-        let greeting = HandshakeConfig {
+        let handshake = HandshakeConfig {
             credentials: Credentials::default(),
             db: 0,
             client_name: "quorlock".into(),
@@ -69,7 +69,7 @@ impl Scenario {
         };
         let settings = Settings {
             seeds: vec![Endpoint::new("a", 1)],
-            handshake: greeting,
+            handshake,
             restart_guard: RestartGuard::AfterChange,
             connect_timeout: Duration::from_secs(1),
             node_timeout: Duration::from_millis(50),

@@ -50,7 +50,7 @@ fn messages<'a>(
 /// Asserts that replies match the queries in order and do not outnumber them.
 fn checked(messages: Vec<SentinelMessage>, queries: u64) -> Vec<SentinelMessage> {
     let answered = messages.iter().filter_map(|message| match message {
-        SentinelMessage::Master { requested_at: asked_at, .. } => Some(asked_at.as_nanos()),
+        SentinelMessage::Master { requested_at, .. } => Some(requested_at.as_nanos()),
         SentinelMessage::Switched => None,
     });
     assert!(answered.zip(0..queries + 1).all(|(asked, index)| asked == index && index < queries));

@@ -69,14 +69,14 @@ impl KeepAlive {
 
     /// Validates the settings for a lock with this `ttl`, and returns the extension schedule.
     pub(crate) fn parse(self, ttl: Ttl, drift: Drift) -> Result<KeepAliveParams, InvalidRequest> {
-        let every = self.every.unwrap_or_else(|| ttl.duration() / 3);
-        if every.is_zero() || every >= ttl.validity(drift) {
-            return Err(InvalidRequest::KeepAlive(every));
+        let interval = self.every.unwrap_or_else(|| ttl.duration() / 3);
+        if interval.is_zero() || interval >= ttl.validity(drift) {
+            return Err(InvalidRequest::KeepAlive(interval));
         }
         let ttl = match self.at_most {
             Some(hold) if hold < ttl.duration() => Ttl::parse(hold, drift)?,
             _ => ttl,
         };
-        Ok(KeepAliveParams { ttl, interval: every, max_hold: self.at_most })
+        Ok(KeepAliveParams { ttl, interval, max_hold: self.at_most })
     }
 }

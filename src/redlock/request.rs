@@ -45,8 +45,8 @@ pub struct Spec<'a> {
 impl Spec<'_> {
     /// Returns the time by which a request that starts at `now` ends.
     ///
-    /// This can be later than `deadline`, which limits the wait for other holders: the first attempt
-    /// always gets the time that healthy nodes need to reply.
+    /// This can be later than `deadline`, which limits the wait for other holders: the first
+    /// attempt always gets the time that healthy nodes need to reply.
     pub fn final_deadline(&self, now: Time) -> Option<Time> {
         let first = now.after(self.node_timeout.min(FIRST_ATTEMPT_MIN));
         self.deadline.map(|deadline| deadline.max(first))

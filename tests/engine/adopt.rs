@@ -214,13 +214,13 @@ fn adopted_lock_is_repaired() {
 #[test]
 fn lock_can_be_released_by_token_without_adopting_it() {
     let (mut world, token) = left();
-    let at_least = Ttl::NONE;
+    let min_hold = Ttl::NONE;
     let own = Ownership {
         kind: LockKind::Exclusive,
         resource: b"r",
         token,
         node_timeout: NODE_TIMEOUT,
-        min_hold: at_least,
+        min_hold,
     };
     let lease = world.engine.recover(world.now, own);
     world.release(lease);

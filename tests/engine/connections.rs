@@ -134,8 +134,8 @@ fn reconnection_to_replicas_backs_off_and_finds_a_new_master() {
     }
     let deadline = Some(world.now.after(secs(600)));
     for i in 0..20 {
-        let care = Supervision::Engine { keep_alive: None };
-        world.acquire(Spec { deadline, supervision: care, ..spec(&format!("r{i}")) });
+        let supervision = Supervision::Engine { keep_alive: None };
+        world.acquire(Spec { deadline, supervision, ..spec(&format!("r{i}")) });
     }
     let mut minute = || {
         greetings.set(0);

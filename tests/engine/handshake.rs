@@ -15,7 +15,7 @@ use crate::{
 fn greeting(user: Option<&str>, password: Option<&str>, db: u32) -> HandshakeConfig {
     let secret = |text: &str| Secret::new(text.as_bytes().to_vec());
     let credentials = Credentials { user: user.map(secret), password: password.map(secret) };
-    let nobodys_key = Some(b"nobody".as_slice().into());
+    let probe_key = Some(b"nobody".as_slice().into());
     HandshakeConfig {
         credentials,
         db,
@@ -24,7 +24,7 @@ fn greeting(user: Option<&str>, password: Option<&str>, db: u32) -> HandshakeCon
         tracking: false,
         persistence: false,
         is_cluster_member: false,
-        probe_key: nobodys_key,
+        probe_key,
         marker: None,
     }
 }
@@ -232,8 +232,8 @@ fn disconnect_at_hello_falls_back_to_resp2() {
 
 #[test]
 fn disconnect_at_hello_suggests_tls_only_for_plaintext_connections() {
-    for is_secured in [false, true] {
-        let greeting = HandshakeConfig { uses_tls: is_secured, ..greeting(None, None, 0) };
+    for uses_tls in [false, true] {
+        let greeting = HandshakeConfig { uses_tls, ..greeting(None, None, 0) };
         let mut world = World::with_greetings(vec![greeting]);
         world.pass(Duration::ZERO);
         let (node, now) = (world.id(0), world.now);
@@ -241,7 +241,7 @@ fn disconnect_at_hello_suggests_tls_only_for_plaintext_connections() {
         let (_, votes) = world.engine.connections();
         let said = votes[0].to_string();
         assert!(said.starts_with("hung up at HELLO and said nothing: "), "{said}");
-        assert_eq!(said.contains("TLS"), !is_secured, "{said}");
+        assert_eq!(said.contains("TLS"), !uses_tls, "{said}");
     }
 }
 

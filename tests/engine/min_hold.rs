@@ -18,14 +18,9 @@ const AT_LEAST: Duration = Duration::from_secs(30);
 
 /// Releases the lock with a minimum hold time of `AT_LEAST`, counted from its acquisition.
 fn let_go(world: &mut World, grant: &Grant) {
-    let (token, node_timeout, at_least) = (grant.token, NODE_TIMEOUT, ttl(AT_LEAST));
-    let own = Ownership {
-        kind: LockKind::Exclusive,
-        resource: b"r",
-        token,
-        node_timeout,
-        min_hold: at_least,
-    };
+    let (token, node_timeout, min_hold) = (grant.token, NODE_TIMEOUT, ttl(AT_LEAST));
+    let own =
+        Ownership { kind: LockKind::Exclusive, resource: b"r", token, node_timeout, min_hold };
     world.engine.release_owned(world.now, grant.lease, own, true);
     world.carry();
 }

@@ -8,8 +8,8 @@ use quorlock::{
 use crate::world::{TTL, World, ms, spec};
 
 /// Returns a single-attempt request for one of `most` permits.
-fn permit(most: u32) -> Spec<'static> {
-    Spec { kind: LockKind::Permit, max_holders: most, ..spec("s") }
+fn permit(max_holders: u32) -> Spec<'static> {
+    Spec { kind: LockKind::Permit, max_holders, ..spec("s") }
 }
 
 /// Returns a request that waits for one of `most` permits.

@@ -1,8 +1,10 @@
-//! Semaphore holders whose quorums move: three clients, two permits, three nodes, any number of rounds.
+//! Semaphore holders whose quorums move: three clients, two permits, three nodes, any number of
+//! rounds.
 //!
 //! A round is an acquisition, an adoption or an extension. It reads one quorum, a node at a time.
-//! The model is as hostile as the rule allows: an entry appears at the last possible moment, expires
-//! on a node as soon as its client no longer depends on it, and nodes accept any number of entries.
+//! The model is as hostile as the rule allows: an entry appears at the last possible moment,
+//! expires on a node as soon as its client no longer depends on it, and nodes accept any number of
+//! entries.
 
 use std::collections::{HashMap, HashSet};
 

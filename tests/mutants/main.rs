@@ -3,8 +3,8 @@
 //! Each mutant is a table in a `.toml` file in this directory, with a name, a description (`wrong`)
 //! and `edits`, which are pairs of old and new text. Each old text must occur exactly once in the
 //! sources, in any file, so a mutant survives file moves. If an edit no longer applies, update it
-//! to break the same rule in the new code. Mutants in `lock_kinds.toml` run against schedules with all
-//! lock kinds.
+//! to break the same rule in the new code. Mutants in `lock_kinds.toml` run against schedules with
+//! all lock kinds.
 //!
 //! `make mutants` builds and simulates each mutant. `docs/mutants.md` lists the results.
 #![allow(clippy::unwrap_used)] // helpers are test code too

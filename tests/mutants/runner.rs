@@ -47,8 +47,8 @@ impl Workshop {
         Self(Mutex::new(place))
     }
 
-    /// Builds `sources` and runs up to `schedules` schedules in search of a violation. If `all_kinds`
-    /// is set, the schedules use all lock kinds.
+    /// Builds `sources` and runs up to `schedules` schedules in search of a violation. If
+    /// `all_kinds` is set, the schedules use all lock kinds.
     pub fn hunt(
         &self,
         name: &str,

@@ -1,4 +1,5 @@
-//! Held locks of every kind under node loss, restarts, delays and full memory, with default settings.
+//! Held locks of every kind under node loss, restarts, delays and full memory, with default
+//! settings.
 
 use quorlock::{
     Builder, Fencing, KeepAlive, LockGuard, Locker,

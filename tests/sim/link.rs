@@ -58,7 +58,8 @@ pub struct Link {
     /// Whether the client has a reason to close the link at any time.
     pub excused: bool,
     /// Tokens that the node denied while commands were queued but not written, each with the end of
-    /// those commands in the stream. The client could not have known of the denial when it queued them.
+    /// those commands in the stream. The client could not have known of the denial when it queued
+    /// them.
     pub queued_before_denial: Vec<(usize, u64)>,
 }
 

@@ -25,10 +25,9 @@ impl World {
         let ttl = ms(if flags & 1 == 0 { 1_000 } else { 30 + short });
         let ttl = Ttl::parse(ttl, self.drift).expect("in range");
         let validity = ttl.validity(self.drift);
-        let every = validity / 3;
-        let at_most = Some(ms(if flags & 2 == 0 { 300 } else { short }));
-        let steps =
-            (flags & 4 != 0).then_some(KeepAliveParams { ttl, interval: every, max_hold: at_most });
+        let interval = validity / 3;
+        let max_hold = Some(ms(if flags & 2 == 0 { 300 } else { short }));
+        let steps = (flags & 4 != 0).then_some(KeepAliveParams { ttl, interval, max_hold });
         let watched = flags & 8 != 0;
         let spec = Spec {
             kind: LockKind::Exclusive,

@@ -84,8 +84,8 @@ impl World {
             }
             Event::Attempted { .. } => unreachable!("attempt events are not enabled"),
             Event::NotAcquired { request, error } => self.clients[c].not_acquired(request, &error),
-            Event::Extended { lease, is_requested: asked_for, result } => {
-                if self.clients[c].extended(now, lease, asked_for, result) {
+            Event::Extended { lease, is_requested, result } => {
+                if self.clients[c].extended(now, lease, is_requested, result) {
                     holds = Some(lease);
                 }
             }

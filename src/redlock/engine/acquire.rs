@@ -103,7 +103,8 @@ impl Engine {
         true
     }
 
-    /// Acts on the verdict on a claim or confirmation: confirms it, grants the lock, or releases it.
+    /// Acts on the verdict on a claim or confirmation: confirms it, grants the lock, or releases
+    /// it.
     pub(super) fn settle_claim(&mut self, now: Time, id: LeaseId, by: RequestId, verdict: Verdict) {
         let Some(lease) = self.leases.get_mut(id) else {
             return;

@@ -41,8 +41,8 @@ impl Backlog {
 impl Engine {
     /// Returns `true` if a quorum could take a command with `node_timeout` later, but not now.
     ///
-    /// A hung node causes no delay if the others form a quorum. If a caller waits (`is_awaited`), it
-    /// delays the command by no more than `node_timeout`.
+    /// A hung node causes no delay if the others form a quorum. If a caller waits (`is_awaited`),
+    /// it delays the command by no more than `node_timeout`.
     pub(super) fn is_congested(&self, now: Time, node_timeout: Duration, is_awaited: bool) -> bool {
         let SendWindow { bytes_per_ms, bytes_min, bytes_max } = self.settings.send_window;
         let millis = u64::try_from(node_timeout.as_millis()).unwrap_or(u64::MAX);
@@ -142,7 +142,8 @@ impl Engine {
         true
     }
 
-    /// Sends the extension or release of the first deferred lease. Returns `false` if there is none.
+    /// Sends the extension or release of the first deferred lease. Returns `false` if there is
+    /// none.
     pub(super) fn resume_deferred_lease(&mut self, now: Time) -> bool {
         let slot = self.backlog.leases.pop();
         if let Some(id) = slot.and_then(|slot| self.leases.id_at(slot)) {

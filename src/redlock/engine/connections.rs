@@ -121,8 +121,8 @@ impl Engine {
 
     /// Returns the state of the connections as one vote per node, and the verdict on those votes.
     ///
-    /// A ready node is `Granted`, and a node on its first connection attempt is `Pending`. Any other
-    /// is `Failed` with its last error. Only permanent errors count against the quorum.
+    /// A ready node is `Granted`, and a node on its first connection attempt is `Pending`. Any
+    /// other is `Failed` with its last error. Only permanent errors count against the quorum.
     pub fn connections(&self) -> (Verdict, Vec<Vote>) {
         let votes = self.sessions.iter().map(|session| match session.last_error() {
             _ if session.is_ready() => Vote::Granted,
@@ -167,7 +167,8 @@ impl Engine {
         }
     }
 
-    /// Returns `true` if a release on a new connection to `node` could overtake an unanswered acquire.
+    /// Returns `true` if a release on a new connection to `node` could overtake an unanswered
+    /// acquire.
     pub fn has_claim(&self, node: NodeId) -> bool {
         self.sessions[node.index()].has_claim()
     }

@@ -124,8 +124,8 @@ impl Engine {
         }
     }
 
-    /// Updates the lease ID of a command that was sent before a handoff. Its reply concerns the same
-    /// keys, so it counts for the new holder.
+    /// Updates the lease ID of a command that was sent before a handoff. Its reply concerns the
+    /// same keys, so it counts for the new holder.
     fn current(&self, command: Command) -> Command {
         Command { lease: self.leases.latest(command.lease).unwrap_or(command.lease), ..command }
     }
@@ -245,7 +245,8 @@ impl Engine {
             .filter(|it| !self.outlasts(now, command, it))
     }
 
-    /// Returns `true` if an extension that the only node's new master granted counts despite `doubt`.
+    /// Returns `true` if an extension that the only node's new master granted counts despite
+    /// `doubt`.
     ///
     /// The grant is in doubt while clients may still use the old master. If the lock's current
     /// validity outlasts that period, the old master refuses all of them. Counting the grant now is

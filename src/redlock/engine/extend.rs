@@ -65,7 +65,8 @@ impl Engine {
         self.spreading > 0
     }
 
-    /// Loses every lock on `resource`, as if a quorum had denied it. Returns `true` if there was one.
+    /// Loses every lock on `resource`, as if a quorum had denied it. Returns `true` if there was
+    /// one.
     #[cfg(feature = "testing")]
     pub fn lose_all(&mut self, now: Time, resource: &[u8]) -> bool {
         let key = [&self.settings.key_prefix, resource].concat();

@@ -38,7 +38,8 @@ impl Quarantines {
         self.rule
     }
 
-    /// Records the TTL of an acquire. Other clients probably used it too, before any recent restart.
+    /// Records the TTL of an acquire. Other clients probably used it too, before any recent
+    /// restart.
     pub(super) fn record_acquire(&mut self, ttl: Ttl) {
         self.rule.longest_ttl = self.rule.longest_ttl.max(ttl);
     }
@@ -53,7 +54,8 @@ impl Quarantines {
         self.nodes[node.index()].record_reply(now);
     }
 
-    /// Records a completed handshake. Returns `true` if the server has restarted since the last one.
+    /// Records a completed handshake. Returns `true` if the server has restarted since the last
+    /// one.
     pub(super) fn record_handshake(
         &mut self,
         now: Time,

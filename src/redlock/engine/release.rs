@@ -195,7 +195,8 @@ impl Engine {
         }
     }
 
-    /// Tells the local waiters that a lock has ended, and starts the next one's attempt if it is due.
+    /// Tells the local waiters that a lock has ended, and starts the next one's attempt if it is
+    /// due.
     pub(super) fn wake_successor(&mut self, now: Time, id: LeaseId) {
         let Some(successor) = self.waiting().lock_ended(now, id) else {
             return;

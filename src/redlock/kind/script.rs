@@ -50,7 +50,8 @@ impl Script {
         Self::RepairListed,
     ];
 
-    /// The scripts that the handshake loads. Any other is loaded with the first command that uses it.
+    /// The scripts that the handshake loads. Any other is loaded with the first command that uses
+    /// it.
     pub const LOADED: [Self; 5] =
         [Self::Acquire, Self::Confirm, Self::Extend, Self::Release, Self::Repair];
 

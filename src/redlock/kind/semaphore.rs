@@ -140,7 +140,8 @@ impl Admission {
         self.admitted
     }
 
-    /// Returns `true` if `limit` of the clients named in this round have waited longer than we have.
+    /// Returns `true` if `limit` of the clients named in this round have waited longer than we
+    /// have.
     pub fn yields(&self, limit: u32, waited: u64, token: &Token) -> bool {
         let ours = (waited, token.as_bytes());
         let is_before = |other: &&Rival| (other.waited, other.token.as_bytes()) > ours;

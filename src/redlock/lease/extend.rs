@@ -93,7 +93,8 @@ impl Lease {
         Ok(())
     }
 
-    /// Returns the node timeout of the extension that is due, and `true` if the holder requested it.
+    /// Returns the node timeout of the extension that is due, and `true` if the holder requested
+    /// it.
     ///
     /// Requested extensions come before scheduled ones.
     pub fn due_extension(&self, now: Time) -> Option<(Duration, bool)> {

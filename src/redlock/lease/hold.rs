@@ -16,7 +16,8 @@ use crate::{
     types::{Drift, Time, Token, Ttl, max_lifetime},
 };
 
-/// The data that a guard keeps so that it can release its lock after the engine has freed the lease.
+/// The data that a guard keeps so that it can release its lock after the engine has freed the
+/// lease.
 #[derive(Clone, Copy, Debug)]
 pub struct Ownership<'a> {
     pub kind: LockKind,

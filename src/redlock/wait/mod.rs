@@ -5,8 +5,9 @@
 //! safety: a wrong decision only delays a waiter or wastes an attempt.
 //!
 //! Waiters for one key form a local queue, and only its head makes attempts. After a refusal the
-//! head sends `PTTL` to the contended nodes, which also subscribes to changes of the key. It retries
-//! when a quorum may be free. If too few nodes send notifications, it polls with backoff instead.
+//! head sends `PTTL` to the contended nodes, which also subscribes to changes of the key. It
+//! retries when a quorum may be free. If too few nodes send notifications, it polls with backoff
+//! instead.
 
 mod availability;
 mod fairness;
@@ -106,8 +107,8 @@ impl Waiting<'_> {
             return Step::Attempt;
         };
         let Waiters { queues, by_request, .. } = &mut *self.waiters;
-        // A `LocalLocker` has one caller, so its request queues only after a refusal. A request that
-        // can share the lock queues only if others already wait.
+        // A `LocalLocker` has one caller, so its request queues only after a refusal. A request
+        // that can share the lock queues only if others already wait.
         let joins = matches!(request.spec().supervision, Supervision::Engine { .. })
             && (request.kind().is_exclusive() || queues.get(request.key()).is_some());
         let is_head = joins.then(|| queues.join(request.kind(), request.key(), id)).flatten();
@@ -170,8 +171,8 @@ impl Waiting<'_> {
 
     /// Plans the next attempt after the failed `attempt`.
     ///
-    /// Asks the `contended` nodes for the key's TTL, which subscribes to its changes. A disconnected
-    /// node is reconsidered when it reconnects.
+    /// Asks the `contended` nodes for the key's TTL, which subscribes to its changes. A
+    /// disconnected node is reconsidered when it reconnects.
     pub(super) fn plan_retry(
         &mut self,
         now: Time,
@@ -362,7 +363,7 @@ impl Waiting<'_> {
         let Some(request) = self.requests.get(id) else {
             return;
         };
-        let waiter = self.waiters.by_request.at(id.slot());
+        let (deadline, waiter) = (request.spec().deadline, self.waiters.by_request.at(id.slot()));
         let is_notified =
             waiter.availability.is_notified(self.quorum) && !waiter.must_poll(request.kind());
         let (idle_until, action) = match is_notified {
@@ -378,8 +379,7 @@ impl Waiting<'_> {
         let free_at = free_at.filter(|at| *at <= now || attempt_at(*at) <= idle_until);
         let (at, action) =
             free_at.map_or((idle_until, action), |at| (attempt_at(at), Action::Attempt));
-        let latest =
-            request.latest_retry(now).or(request.spec().deadline).filter(|last| *last < at);
+        let latest = request.latest_retry(now).or(deadline).filter(|last| *last < at);
         let (at, action) = latest.map_or((at, action), |latest| (latest, Action::Attempt));
         self.attempt_at(id, at);
         let waiter = self.waiter(id);

@@ -1,7 +1,7 @@
 //! A library client that the tests control through standard input. It is compiled once per version.
 //!
-//! The arguments are node URLs, or `--sharded` followed by pairs of a group name and a URL. The probe
-//! prints `ready` once it is connected, then answers each command with one line:
+//! The arguments are node URLs, or `--sharded` followed by pairs of a group name and a URL. The
+//! probe prints `ready` once it is connected, then answers each command with one line:
 //!
 //! | Command | Reply |
 //! | --- | --- |

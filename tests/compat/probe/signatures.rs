@@ -19,7 +19,8 @@ fn futures_are_send(guard: LockGuard, signal: &LostSignal, leader: &Leader) {
     is_send(leader.elected_async());
 }
 
-/// rustdoc lists only the declared bounds of an `impl Trait` type, but its auto traits are public too.
+/// rustdoc lists only the declared bounds of an `impl Trait` type, but its auto traits are public
+/// too.
 fn iterators_are_thread_safe(
     attempt: &Attempt,
     histogram: &Histogram,

@@ -1,7 +1,7 @@
 //! Compatibility tests against earlier releases. Run them with `scripts/compat.sh`.
 //!
-//! Most tests make the same observations of a release and of the working tree, and require that none
-//! is lost. Additions therefore pass.
+//! Most tests make the same observations of a release and of the working tree, and require that
+//! none is lost. Additions therefore pass.
 #![cfg(test)]
 
 mod api;

@@ -179,8 +179,8 @@ fn fencing_tokens_rise(release: &Build, deployment: &Deployment) {
 
 /// Alternates between the versions several times.
 ///
-/// A new counter starts from the server's clock, so a single handover would rise even if the versions
-/// used different counters.
+/// A new counter starts from the server's clock, so a single handover would rise even if the
+/// versions used different counters.
 fn assert_tokens_rise(probes: &mut [Probe; 2], locks: &[String], release: &Build) {
     let mut tokens = Vec::new();
     for lock in locks.iter().cycle().take(3 * locks.len()) {

@@ -63,7 +63,7 @@ pub(super) struct Herd {
 }
 
 impl Herd {
-    pub(super) fn new(clients: usize, nodes: usize, hand_overs: u32) -> Self {
+    pub(super) fn new(clients: usize, nodes: usize, max_handoffs: u32) -> Self {
         let now = Time::from_nanos(0);
         let node = |i| Node {
             server: Server::new(format!("{i:040}")),
@@ -74,7 +74,7 @@ impl Herd {
         };
         let engine = |client: usize| {
             let seed = std::array::from_fn(|i| client.to_le_bytes()[i % 8]);
-            let settings = Settings { max_handoffs: hand_overs, ..World::settings(nodes) };
+            let settings = Settings { max_handoffs, ..World::settings(nodes) };
             Engine::new(settings, World::greetings(nodes), seed, now)
         };
         let mut herd = Self {

@@ -96,10 +96,10 @@ fn a_waiter_gets_the_lock_once_it_is_free() {
 fn refused_for_long(change: impl FnOnce(&mut Settings)) -> World {
     let mut world = World::with_settings(World::greetings(3), change).connected();
     world.taken_until(world.now.after(LONG));
-    let (deadline, care) =
+    let (deadline, supervision) =
         (Some(world.now.after(2 * LONG)), Supervision::Engine { keep_alive: None });
     let retry = RetryPolicy::jittered(LONG, LONG);
-    world.acquire(Spec { deadline, retry, supervision: care, ..spec("r") });
+    world.acquire(Spec { deadline, retry, supervision, ..spec("r") });
     world.live(ms(100));
     assert!(world.events.is_empty(), "{:?}", world.events);
     world.take_logs();

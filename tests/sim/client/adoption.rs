@@ -10,7 +10,8 @@ use crate::{
 };
 
 impl World {
-    /// Occasionally detaches a lock of client `c` and has some client adopt it. Returns `true` if so.
+    /// Occasionally detaches a lock of client `c` and has some client adopt it. Returns `true` if
+    /// so.
     pub(super) fn hand_on(&mut self, c: usize) -> bool {
         let Some(&hold) = self.clients[c].holds.first().filter(|_| self.rng.permille(100)) else {
             return false;
@@ -46,8 +47,9 @@ impl World {
             let care = self.care(ttl);
             let spec = self.spec(lock, &resource, ttl, care);
             // An adopter need not know the number of permits.
-            let most = if self.rng.coin() { spec.max_holders } else { spec.max_holders.min(1) };
-            self.submit(to, lock, Spec { token: Some(hold.own_token), max_holders: most, ..spec });
+            let max_holders =
+                if self.rng.coin() { spec.max_holders } else { spec.max_holders.min(1) };
+            self.submit(to, lock, Spec { token: Some(hold.own_token), max_holders, ..spec });
         }
         true
     }

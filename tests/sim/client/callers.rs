@@ -96,10 +96,8 @@ impl World {
             4..6 => Supervision::Engine { keep_alive: None },
             6..8 => Supervision::Engine { keep_alive: Some(steps()) },
             _ => {
-                let at_most = Some(ttl.duration() * self.rng.between(1, 4) as u32);
-                Supervision::Engine {
-                    keep_alive: Some(KeepAliveParams { max_hold: at_most, ..steps() }),
-                }
+                let max_hold = Some(ttl.duration() * self.rng.between(1, 4) as u32);
+                Supervision::Engine { keep_alive: Some(KeepAliveParams { max_hold, ..steps() }) }
             }
         }
     }
@@ -145,7 +143,7 @@ impl World {
         lock: Lock,
         resource: &'a [u8],
         ttl: Ttl,
-        care: Supervision,
+        supervision: Supervision,
     ) -> Spec<'a> {
         Spec {
             kind: lock.kind,
@@ -158,7 +156,7 @@ impl World {
             retry: RetryPolicy::jittered(self.plan.retry.0, self.plan.retry.1),
             min_validity: Duration::ZERO,
             node_timeout: self.plan.node_timeout,
-            supervision: care,
+            supervision,
             fencing: Fencing::Off,
         }
     }
@@ -166,15 +164,15 @@ impl World {
     /// Passes a request to the engine of client `c`.
     pub(super) fn submit(&mut self, c: usize, lock: Lock, spec: Spec<'_>) {
         let now = self.clients[c].time(self.now);
-        let Spec { supervision: care, deadline, fencing, node_timeout, .. } = spec;
+        let Spec { supervision, deadline, fencing, node_timeout, .. } = spec;
         trace!(self, "c{c} acquires: {spec:?}");
         let id = self.clients[c].engine.acquire(now, spec);
         if lock == Lock::on(1) {
             self.log_in(c, now);
         }
-        let watched = matches!(care, Supervision::Engine { .. });
+        let watched = matches!(supervision, Supervision::Engine { .. });
         let kept_alive = matches!(
-            care,
+            supervision,
             Supervision::Engine { keep_alive: Some(KeepAliveParams { max_hold: None, .. }) }
         );
         let waits = deadline.is_some();
@@ -221,13 +219,13 @@ impl World {
         self.tally.released += 1;
         let now = self.clients[c].time(self.now);
         let (resource, node_timeout) = (hold.lock.names(), self.plan.node_timeout);
-        let at_least = self.at_least(hold);
+        let min_hold = self.at_least(hold);
         let own = Ownership {
             kind: hold.lock.kind,
             resource: &resource,
             token: hold.own_token,
             node_timeout,
-            min_hold: at_least,
+            min_hold,
         };
         let lease = self.clients[c].engine.release_owned(now, hold.lease, own, reported);
         if reported {
@@ -339,7 +337,7 @@ impl World {
                 self.clients[c].pending.retain(|pending| pending.id != request);
                 self.clients[c].last = Some(Err(error));
             }
-            Event::Extended { lease, is_requested: asked_for, result } => {
+            Event::Extended { lease, is_requested, result } => {
                 self.clients[c].extended(lease, result.is_ok());
                 match &result {
                     Ok(_) => self.tally.extended += 1,
@@ -347,7 +345,7 @@ impl World {
                 }
                 let of = |hold: &Hold| hold.lease == lease;
                 if let Some(i) = self.clients[c].holds.iter().position(of) {
-                    self.clients[c].holds[i].extending -= u32::from(asked_for);
+                    self.clients[c].holds[i].extending -= u32::from(is_requested);
                     let hold = self.clients[c].holds[i];
                     if !hold.watched {
                         self.check_extended(hold.token, result.is_ok());

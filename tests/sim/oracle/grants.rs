@@ -147,8 +147,8 @@ impl World {
         }
     }
 
-    /// Records a successful extension of a watched lock. The oracle does not see when that began, so
-    /// any node that has the lock by now may have joined.
+    /// Records a successful extension of a watched lock. The oracle does not see when that began,
+    /// so any node that has the lock by now may have joined.
     pub fn record_unseen_extension(&mut self, t: usize) {
         let token = &mut self.oracle.tokens[t];
         token.stands |= token.joined;

@@ -101,8 +101,8 @@ impl World {
         }
     }
 
-    /// Records the replies that a client is about to read, up to `end` in the stream. Returns `true`
-    /// if one of them must close the connection.
+    /// Records the replies that a client is about to read, up to `end` in the stream. Returns
+    /// `true` if one of them must close the connection.
     pub fn heard(&mut self, l: usize, end: usize) -> bool {
         let (n, quorum) = (self.links[l].node, self.quorum());
         let bit = 1 << n;

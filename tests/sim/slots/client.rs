@@ -76,7 +76,7 @@ enum State {
 impl Client {
     pub fn new(place: usize, random: &mut Random) -> Self {
         let seeds = [random.below(3) as usize, random.below(3) as usize];
-        let greeting = HandshakeConfig {
+        let handshake = HandshakeConfig {
             credentials: Credentials::default(),
             db: 0,
             client_name: format!("{place}").into(),
@@ -89,7 +89,7 @@ impl Client {
         };
         let settings = Settings {
             seeds: seeds.map(|seed| Endpoint::new(HOST, (PORT + seed) as u16)).into(),
-            handshake: greeting,
+            handshake,
             restart_guard: RestartGuard::AfterChange,
             connect_timeout: Duration::from_secs(1),
             node_timeout: Duration::from_millis(50),
