@@ -100,11 +100,13 @@ impl Engine {
         }
         for expected in &unanswered {
             if let Purpose::Command(command) = expected.purpose {
-                self.command_lost(now, node, command, expected.was_sent(written), &error);
+                // A command that was written may still run.
+                let vote = if expected.was_sent(written) { Vote::Unknown } else { Vote::NotSent };
+                self.command_lost(now, node, command, vote(error.clone()));
             }
         }
         for command in self.session(node).take_parked() {
-            self.command_lost(now, node, command, false, &error);
+            self.command_lost(now, node, command, Vote::NotSent(error.clone()));
         }
         self.drain_backlog(now);
     }

@@ -1,21 +1,14 @@
 //! Sends lease commands to the nodes, and turns each reply or failure into a vote.
 
-use smallvec::SmallVec;
-
 use super::Engine;
 use crate::{
     error::{NodeError, ProtocolError, Vote},
     redlock::{
-        connection::session::{Command, Delivery, Session},
-        kind::{LockKind, Verb, script::Script},
-        lease::{COUNTER_SUFFIX, Lease},
-        util::{LeaseId, NodeId, NodeSet, hash_slot::sibling_key, names},
-        wire::{
-            acl::Permission,
-            ballot::Ballot,
-            command::{CommandArgs, Invocation, encode},
-            server_error::ServerError,
-        },
+        connection::session::{Command, Delivery},
+        kind::{Verb, script::Script},
+        lease::Lease,
+        util::{LeaseId, NodeId, NodeSet},
+        wire::{acl::Permission, ballot::Ballot, command::Invocation, server_error::ServerError},
     },
     types::Time,
 };
@@ -48,8 +41,7 @@ impl Engine {
                 Invocation::Digest
             };
             if encoded.replace(by) != Some(by) || is_per_node {
-                let args = lease.command_args(now, command, &self.settings, session.run());
-                encode_for(&mut self.scratch, session, verb, by, args);
+                lease.encode(&mut self.scratch, now, command, by, session, &self.settings);
             }
             let delivery = session.deliver(now, &self.scratch, command, by, overdue);
             record_delivery(lease, node, command, delivery);
@@ -104,8 +96,7 @@ impl Engine {
             return self.settle(now, command.lease);
         };
         let session = &mut self.sessions[node.index()];
-        let args = lease.command_args(now, command, &self.settings, session.run());
-        encode_for(&mut self.scratch, session, command.verb, Invocation::Source, args);
+        lease.encode(&mut self.scratch, now, command, Invocation::Source, session, &self.settings);
         let overdue = lease.overdue(now, self.settings.connect_timeout);
         match session.send(&self.scratch, command, Invocation::Source, overdue) {
             Ok(()) => lease.command_sent(node, command.verb),
@@ -150,7 +141,9 @@ impl Engine {
         ballot: Ballot,
     ) -> Result<(), ProtocolError> {
         let command = self.current(command);
-        self.check_echo(command, &ballot)?;
+        if self.is_foreign(command, &ballot) {
+            return Err(ProtocolError::UnexpectedReply);
+        }
         let is_grant =
             matches!(ballot, Ballot::Granted | Ballot::Counted { .. } | Ballot::Listed { .. });
         let doubt = is_grant.then(|| self.doubt(now, node, command)).flatten();
@@ -158,8 +151,8 @@ impl Engine {
         let vote = match doubt.map_or(ballot, Ballot::Failed) {
             // A cluster router replaces a doubted grant with the error.
             Ballot::Failed(doubt) if self.outlasts(now, command, &doubt) => {
-                if let Some(it) = self.leases.get_mut(id) {
-                    it.record_listed(now, node, round, drift);
+                if let Some(lease) = self.leases.get_mut(id) {
+                    lease.record_listed(now, node, round, drift);
                 }
                 Vote::Granted
             }
@@ -205,37 +198,25 @@ impl Engine {
 
     /// Handles a command that was parked or unanswered when its connection closed.
     ///
-    /// A release stays pending for the next connection. Any other command may still run if it
-    /// `was_sent`.
-    pub(super) fn command_lost(
-        &mut self,
-        now: Time,
-        node: NodeId,
-        command: Command,
-        was_sent: bool,
-        error: &NodeError,
-    ) {
+    /// A release stays pending for the next connection. Any other command ends with `vote`.
+    pub(super) fn command_lost(&mut self, now: Time, node: NodeId, command: Command, vote: Vote) {
         let command = self.current(command);
         match command.verb {
             Verb::Release => self.requeue_release(now, node, command),
-            _ if was_sent => self.record_vote(now, node, command, Vote::Unknown(error.clone())),
-            _ => self.record_vote(now, node, command, Vote::NotSent(error.clone())),
+            _ => self.record_vote(now, node, command, vote),
         }
     }
 
-    /// Checks that the round and token that a script echoed are those of `command`.
-    fn check_echo(&self, command: Command, ballot: &Ballot) -> Result<(), ProtocolError> {
-        let is_foreign = match ballot {
-            Ballot::Listed { entry, .. } if entry.round != command.round => true,
+    /// Returns `true` if the round or token that a script echoed is not that of `command`.
+    fn is_foreign(&self, command: Command, ballot: &Ballot) -> bool {
+        let id = match ballot {
+            Ballot::Listed { entry, .. } if entry.round != command.round => return true,
             Ballot::Counted { id, .. }
             | Ballot::Listed { id, .. }
-            | Ballot::RefusedByScript { id, .. } => self
-                .leases
-                .get(command.lease)
-                .is_some_and(|it| !it.token().as_bytes().starts_with(id)),
-            _ => false,
+            | Ballot::RefusedByScript { id, .. } => id,
+            _ => return false,
         };
-        if is_foreign { Err(ProtocolError::UnexpectedReply) } else { Ok(()) }
+        self.leases.get(command.lease).is_some_and(|it| !it.token().as_bytes().starts_with(id))
     }
 
     /// Returns why a grant from `node` cannot be trusted after a failover, if it cannot.
@@ -314,58 +295,36 @@ impl Engine {
     /// Adds the keys, commands or remedy to a server error that does not name them itself.
     fn explain(&self, node: NodeId, command: Command, error: NodeError) -> NodeError {
         let (session, prefix) = (&self.sessions[node.index()], &self.settings.key_prefix);
-        let script = Script::of(command.kind, command.verb);
-        let detail =
-            match (ServerError::from_node_error(&error), script, self.leases.get(command.lease)) {
-                (Some(ServerError::CrossSlot), _, Some(lease)) => {
-                    return NodeError::Config(
-                        format!("{error}: {}", list_keys(session, lease)).into(),
-                    );
-                }
-                (Some(ServerError::ClusterUnavailable | ServerError::Moved), ..)
-                    if !session.identity().is_cluster_mode =>
-                {
-                    return NodeError::Config(format!("{error}: {CLUSTER_HINT}").into());
-                }
-                (Some(ServerError::KeyDenied), _, Some(lease)) => {
-                    let keys = list_keys(session, lease);
-                    match counter_in_slot(session, lease.kind(), lease.key(), lease.counter_key()) {
-                        Some(counter) if !lease.kind().first(&counter).starts_with(prefix) => {
-                            let rule = Permission::CounterKeys.rule_for(prefix);
-                            format!("{keys} (the counter needs {rule})")
-                        }
-                        _ => keys,
-                    }
-                }
-                (Some(ServerError::Denied), Some(script), _) => {
-                    format!("it takes {}", script.acl_rules())
-                }
-                _ => return error,
-            };
-        NodeError::Auth(format!("{error}: {detail}").into())
+        let Some(lease) = self.leases.get(command.lease) else {
+            return error;
+        };
+        let in_slots = lease.counter_key_in_slots(session);
+        let keys = || list_keys(lease, in_slots.as_deref().unwrap_or_else(|| lease.counter_key()));
+        let is_outside_prefix =
+            in_slots.iter().any(|it| !lease.kind().first(it).starts_with(prefix));
+        let config = |detail: &str| NodeError::Config(format!("{error}: {detail}").into());
+        let auth = |detail: &str| NodeError::Auth(format!("{error}: {detail}").into());
+        let is_cluster = session.identity().is_cluster_mode;
+        match (ServerError::from_node_error(&error), Script::of(command.kind, command.verb)) {
+            (Some(ServerError::CrossSlot), _) => config(&keys()),
+            (Some(ServerError::ClusterUnavailable | ServerError::Moved), _) if !is_cluster => {
+                config(CLUSTER_HINT)
+            }
+            (Some(ServerError::KeyDenied), _) if is_outside_prefix => {
+                let rule = Permission::CounterKeys.rule_for(prefix);
+                auth(&format!("{} (the counter needs {rule})", keys()))
+            }
+            (Some(ServerError::KeyDenied), _) => auth(&keys()),
+            (Some(ServerError::Denied), Some(script)) => {
+                auth(&format!("it takes {}", script.acl_rules()))
+            }
+            _ => error,
+        }
     }
 }
 
 /// The advice for a node that is configured as a single server but belongs to a cluster.
 const CLUSTER_HINT: &str = "one of a cluster, which is to be named as a whole by redis+cluster://";
-
-/// Replaces the contents of `out` with a command, using the counter names of `session`'s server.
-fn encode_for(
-    out: &mut Vec<u8>,
-    session: &Session,
-    verb: Verb,
-    by: Invocation,
-    args: CommandArgs<'_>,
-) {
-    let in_slot = counter_in_slot(session, args.kind, args.key, args.counter);
-    out.clear();
-    encode(
-        out,
-        verb,
-        by,
-        CommandArgs { counter: in_slot.as_deref().unwrap_or(args.counter), ..args },
-    );
-}
 
 /// Records whether a session has sent, parked or rejected a command.
 fn record_delivery(lease: &mut Lease, node: NodeId, command: Command, delivery: Delivery) {
@@ -377,32 +336,8 @@ fn record_delivery(lease: &mut Lease, node: NodeId, command: Command, delivery: 
     }
 }
 
-/// Returns counter keys in the same hash slots as the lock's keys, if the server requires that.
-///
-/// Returns `None` if `counter` can be used as it is, or if no such name exists.
-fn counter_in_slot(
-    session: &Session,
-    kind: LockKind,
-    key: &[u8],
-    counter: &[u8],
-) -> Option<SmallVec<[u8; 128]>> {
-    if counter.is_empty() || !session.identity().is_cluster_mode {
-        return None;
-    }
-    if !kind.has_many_keys() {
-        return sibling_key(key, COUNTER_SUFFIX);
-    }
-    let mut counters = Vec::new();
-    for key in kind.split(key) {
-        names::push(&mut counters, &[&sibling_key(key, COUNTER_SUFFIX)?]);
-    }
-    Some(counters.into())
-}
-
-/// Formats the keys and counter keys of a lock on `session`'s server for an error message.
-fn list_keys(session: &Session, lease: &Lease) -> String {
-    let in_slot = counter_in_slot(session, lease.kind(), lease.key(), lease.counter_key());
-    let counters = lease.kind().split(in_slot.as_deref().unwrap_or_else(|| lease.counter_key()));
-    let keys = lease.keys().chain(counters).map(|key| format!("\"{}\"", key.escape_ascii()));
-    keys.collect::<Vec<_>>().join(", ")
+/// Formats the keys of a lock and its `counters` for an error message.
+fn list_keys(lease: &Lease, counters: &[u8]) -> String {
+    let keys = lease.keys().chain(lease.kind().split(counters));
+    keys.map(|key| format!("\"{}\"", key.escape_ascii())).collect::<Vec<_>>().join(", ")
 }

@@ -2,16 +2,18 @@
 
 use std::time::Duration;
 
-use super::{Lease, Membership, Origin, Phase, nodes::NodeState};
+use smallvec::SmallVec;
+
+use super::{COUNTER_SUFFIX, Lease, Membership, Origin, Phase, nodes::NodeState};
 use crate::{
     error::{NodeError, Vote},
     redlock::{
-        connection::session::Command,
+        connection::session::{Command, Session},
         kind::{Verb, script::Script, semaphore::Listing},
         quorum::Quorum,
         settings::Settings,
-        util::{LeaseId, NodeId, NodeSet},
-        wire::command::CommandArgs,
+        util::{LeaseId, NodeId, NodeSet, hash_slot::sibling_key, names},
+        wire::command::{CommandArgs, Invocation, encode},
     },
     types::{Drift, Time, valid_until},
 };
@@ -22,27 +24,49 @@ impl Lease {
         Command { lease: id, kind: self.kind(), verb, round: self.round }
     }
 
-    /// Returns the arguments with which to encode `command` for a server with `run_id`.
-    pub fn command_args<'a>(
-        &'a self,
+    /// Replaces the contents of `out` with `command`, encoded for the server of `session`.
+    pub fn encode(
+        &self,
+        out: &mut Vec<u8>,
         now: Time,
         command: Command,
-        settings: &'a Settings,
-        run_id: &'a str,
-    ) -> CommandArgs<'a> {
-        CommandArgs {
+        by: Invocation,
+        session: &Session,
+        settings: &Settings,
+    ) {
+        let in_slots = self.counter_key_in_slots(session);
+        let args = CommandArgs {
             kind: command.kind,
             key: &self.key,
-            counter: self.counter_key(),
+            counter: in_slots.as_deref().unwrap_or_else(|| self.counter_key()),
             counter_ttl: settings.counter_ttl,
             token: self.token(),
             label: &settings.label,
             ttl: self.ttl,
             keep_for: self.keep_for(now),
             count: self.fencing.count(),
-            run_id,
+            run_id: session.run(),
             script_args: self.kind.script_args(now, command.round, self.fencing.block_len()),
+        };
+        out.clear();
+        encode(out, command.verb, by, args);
+    }
+
+    /// Returns counter keys in the same hash slots as the lock's keys, if the server requires that.
+    ///
+    /// Returns `None` if the usual counter key can be used, or if no such name exists.
+    pub fn counter_key_in_slots(&self, session: &Session) -> Option<SmallVec<[u8; 128]>> {
+        if !self.fencing.is_on() || !session.identity().is_cluster_mode {
+            return None;
         }
+        if !self.kind().has_many_keys() {
+            return sibling_key(&self.key, COUNTER_SUFFIX);
+        }
+        let mut counters = Vec::new();
+        for key in self.keys() {
+            names::push(&mut counters, &[&sibling_key(key, COUNTER_SUFFIX)?]);
+        }
+        Some(counters.into())
     }
 
     /// Returns `true` if a release deletes the key and its exact value is known, as a native

@@ -21,8 +21,8 @@ use crate::{
 
 /// The local waiter that is next in the queue for a lock that has just ended.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::redlock) struct Successor {
-    pub(in crate::redlock) request: RequestId,
+pub(crate) struct Successor {
+    pub(crate) request: RequestId,
     /// `true` if the waiter may try at once, without giving other processes a turn.
     continues_streak: bool,
     /// How long the nodes took to grant the ended lock.
@@ -35,7 +35,7 @@ impl Waiting<'_> {
     /// If this returns a successor, the engine must release that request's attempt in progress,
     /// which the nodes will refuse because it precedes the release, and then call
     /// [`resume`](Self::resume).
-    pub(in crate::redlock) fn lock_ended(&mut self, now: Time, id: LeaseId) -> Option<Successor> {
+    pub(crate) fn lock_ended(&mut self, now: Time, id: LeaseId) -> Option<Successor> {
         let lease = self.leases.get(id)?;
         let heads =
             if self.waiters.is_empty() { Default::default() } else { self.heads_for(lease) };
@@ -79,7 +79,7 @@ impl Waiting<'_> {
     }
 
     /// Lets `successor` try at once, or after a pause in which other processes can take the lock.
-    pub(in crate::redlock) fn resume(&mut self, now: Time, successor: Successor) -> Step {
+    pub(crate) fn resume(&mut self, now: Time, successor: Successor) -> Step {
         let id = successor.request;
         if successor.continues_streak {
             self.timers.clear(id.slot());

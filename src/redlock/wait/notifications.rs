@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 use super::{Waiting, availability::Availability};
 use crate::{
-    error::Vote,
+    error::{NodeError, Vote},
     redlock::{
         connection::session::{Command, Output, TtlQuery},
         kind::{LockKind, Verb},
@@ -23,7 +23,7 @@ type Heads = SmallVec<[RequestId; 1]>;
 
 impl Waiting<'_> {
     /// Handles a notification or the reply to a waiter's query. Other outputs are ignored.
-    pub(in crate::redlock) fn message_received(&mut self, now: Time, node: NodeId, output: Output) {
+    pub(crate) fn message_received(&mut self, now: Time, node: NodeId, output: Output) {
         match output {
             Output::Invalidated(key) => self.invalidated(now, node, key.as_deref()),
             Output::Ttl { query, remaining } => self.ttl_received(now, node, query, remaining),
@@ -46,7 +46,7 @@ impl Waiting<'_> {
     }
 
     /// Handles a completed handshake. Any key may have changed while the node was disconnected.
-    pub(in crate::redlock) fn node_connected(&mut self, now: Time, node: NodeId) {
+    pub(crate) fn node_connected(&mut self, now: Time, node: NodeId) {
         self.invalidated(now, node, None);
     }
 
@@ -54,12 +54,7 @@ impl Waiting<'_> {
     ///
     /// If the node `may_return`, waiters rely on [`node_connected`](Self::node_connected).
     /// Otherwise they count the node as failing.
-    pub(in crate::redlock) fn node_disconnected(
-        &mut self,
-        now: Time,
-        node: NodeId,
-        may_return: bool,
-    ) {
+    pub(crate) fn node_disconnected(&mut self, now: Time, node: NodeId, may_return: bool) {
         for head in self.heads(None) {
             let poll_at = now.after(self.backoff(head));
             let waiter = self.waiter(head);
@@ -77,13 +72,7 @@ impl Waiting<'_> {
     ///
     /// This is how waiters learn of local releases, because a server does not notify the connection
     /// that made the change.
-    pub(in crate::redlock) fn vote_received(
-        &mut self,
-        now: Time,
-        node: NodeId,
-        command: Command,
-        vote: &Vote,
-    ) {
+    pub(crate) fn vote_received(&mut self, now: Time, node: NodeId, command: Command, vote: &Vote) {
         let Some(lease) = self.leases.get(command.lease) else {
             return;
         };
@@ -148,23 +137,21 @@ impl Waiting<'_> {
         let request = self.requests.get(id).filter(|request| request.kind() == LockKind::Exclusive);
         if let Some(request) = request.filter(|request| has_missed || request.attempts() > 1) {
             let overdue = self.overdue(now, request);
-            nodes.for_each(|node| {
-                self.sessions[node.index()].probe_for_readers(request.key(), id, overdue)
-            });
+            for node in nodes {
+                self.sessions[node.index()].probe_for_readers(request.key(), id, overdue);
+            }
         }
     }
 
     /// Makes a writer that is blocked by readers retry at once with a write intent.
     fn readers_found(&mut self, now: Time, id: RequestId) {
         // If the ACL forbids the intent's script, the writer keeps waiting for a plain lock.
-        let checks = self
-            .sessions
-            .iter_mut()
-            .map(|it| it.check_permissions(now, LockKind::WriteIntent, Verb::Acquire));
-        let forbidden = checks.filter_map(Result::err).filter(|error| error.is_permanent()).count();
-        let request =
-            self.requests.get_mut(id).filter(|request| request.kind() == LockKind::Exclusive);
-        if let Some(request) = request.filter(|_| forbidden <= self.quorum.spare()) {
+        let checks = self.sessions.iter_mut().filter_map(|session| {
+            session.check_permissions(now, LockKind::WriteIntent, Verb::Acquire).err()
+        });
+        let is_allowed = checks.filter(NodeError::is_permanent).count() <= self.quorum.spare();
+        let upgrades = is_allowed && self.is(id, LockKind::Exclusive);
+        if let Some(request) = self.requests.get_mut(id).filter(|_| upgrades) {
             request.set_kind(LockKind::WriteIntent);
             self.retry_now(now, id);
         }
