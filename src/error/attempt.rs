@@ -16,8 +16,7 @@ type ContendedResources = Arc<[(usize, Box<[u8]>)]>;
 #[derive(Clone)]
 pub struct Attempt {
     pub(crate) elapsed: Duration,
-    /// The node names. A name may be followed by a space and a note for display, which identifies
-    /// the current master of a node that can fail over.
+    /// The node names for display. That of a Sentinel node ends in ` (master HOST:PORT)`.
     pub(crate) names: Arc<[Box<str>]>,
     pub(crate) number: u32,
     /// For a multi-resource lock, the resource that caused each node's refusal.
@@ -43,8 +42,7 @@ impl Attempt {
     ///
     /// The name is the node's configured address without credentials.
     pub fn votes(&self) -> impl ExactSizeIterator<Item = (&str, &Vote)> {
-        let names = self.names.iter().map(|name| name.split(' ').next().unwrap_or_default());
-        names.zip(&self.votes)
+        self.names.iter().map(|name| without_master(name)).zip(&self.votes)
     }
 
     /// Returns each node that refused a [multi-resource lock](crate::Locker::lock_all), with the
@@ -53,7 +51,7 @@ impl Attempt {
     /// The iterator is empty for other kinds of lock.
     pub fn taken(&self) -> impl Iterator<Item = (&str, &[u8])> {
         let taken = self.taken.iter().flat_map(|taken| &**taken);
-        taken.map(|(node, resource)| (&*self.names[*node], &**resource))
+        taken.map(|(node, resource)| (without_master(&self.names[*node]), &**resource))
     }
 
     /// Returns the number of nodes that granted the request.
@@ -169,4 +167,9 @@ impl fmt::Display for Vote {
             Self::Unknown(error) => write!(f, "no answer after sending: {error}"),
         }
     }
+}
+
+/// Strips the note about a Sentinel node's current master from its display name.
+fn without_master(name: &str) -> &str {
+    name.split_once(" (master ").map_or(name, |(name, _)| name)
 }

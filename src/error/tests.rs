@@ -79,6 +79,16 @@ fn multi_resource_refusal_names_the_locked_resources() {
 }
 
 #[test]
+fn votes_and_conflicts_name_a_node_without_its_master() {
+    let names = ["cluster a:1", "m (master b:2)", "/run/my redis.sock"].map(Into::into).into();
+    let taken = Some([0, 1, 2].map(|node| (node, b"r"[..].into())).into());
+    let attempt = Attempt { names, taken, ..*attempt(vec![Vote::Refused; 3]) };
+    let expected = ["cluster a:1", "m", "/run/my redis.sock"];
+    assert_eq!(attempt.votes().map(|(name, _)| name).collect::<Vec<_>>(), expected);
+    assert_eq!(attempt.taken().map(|(name, _)| name).collect::<Vec<_>>(), expected);
+}
+
+#[test]
 fn group_error_names_the_group() {
     let down = ConnectError::NoQuorum(attempt(vec![Vote::Granted, Vote::Failed(io())]));
     let down = ConnectError::Group { group: "b".into(), error: down.into() };
