@@ -322,7 +322,7 @@ pub fn polled_once(future: impl Future) -> Weak<impl Wake> {
     Arc::downgrade(&task)
 }
 
-/// Returns the paths of the additional server binaries in `.tools/bin`, and prints a `skipped:`
+/// Returns the paths of the additional server binaries in `.tools/`, and prints a `skipped:`
 /// line for each missing one.
 pub fn programs() -> Vec<PathBuf> {
     let tools = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(".tools/bin");
