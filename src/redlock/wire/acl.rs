@@ -82,7 +82,8 @@ const MULTI_RESOURCE: Feature = Feature {
     without: "Multi-resource locks are refused.",
 };
 
-/// The permissions for maintaining the failover marker.
+/// The permissions for maintaining the failover marker, the key in which clients record since when
+/// a server has been the master.
 pub const FAILOVER: Feature = Feature {
     name: "failover detection",
     scope: Scope::Failover,
@@ -92,8 +93,8 @@ pub const FAILOVER: Feature = Feature {
 
 /// The permission for following `ASK` redirections.
 ///
-/// It is reported but not enforced, because existing users lack `+asking` and their locks work as
-/// long as no slot migrates.
+/// A missing `+asking` is reported but does not cost the node its vote, because existing ACL users
+/// lack it and their locks work as long as no slot migrates.
 pub const SLOT_MIGRATION: Feature = Feature {
     name: "slot migration",
     scope: Scope::Cluster,
@@ -226,7 +227,9 @@ pub enum Permission {
     ClientSetname,
     ClientTracking,
     ClusterSlots,
-    /// The pattern of fencing counters that use their lock's key as a hash tag.
+    /// The ACL key pattern for fencing counters in cluster mode. Their names start with `{`,
+    /// because they use the lock's key as a hash tag, so the pattern for the lock keys does not
+    /// cover them.
     CounterKeys,
     Del,
     Delex,
@@ -255,11 +258,12 @@ pub enum Permission {
     Time,
 }
 
-/// Assigns each [`Permission`] its ACL rule and its probe command.
+/// Assigns each [`Permission`] its ACL rule and the command that tests whether the user has it.
 macro_rules! permissions {
     ($($name:ident $rule:literal [$($word:expr),*],)+) => {
         impl Permission {
-            /// All permissions, in probe order. Commands that a proxy may not know come last.
+            /// All permissions, in the order in which they are tested. Commands that a proxy may
+            /// not know come last.
             pub const ALL: &[Self] = &[$(Self::$name,)+];
 
             /// Returns the rule in `ACL SETUSER` syntax.
@@ -316,9 +320,9 @@ permissions! {
     SwitchMasterChannel "&+switch-master" [],
 }
 
-/// Placeholder in a probe template for the probe key.
+/// Placeholder, in a command that tests a permission, for the key on which the test runs.
 const KEY: &str = "KEY";
-/// Placeholder in a probe template for the digest of the probe script.
+/// Placeholder, in a command that tests a permission, for the SHA-1 digest of the no-op script.
 const DIGEST: &str = "DIGEST";
 
 impl Permission {
@@ -328,17 +332,20 @@ impl Permission {
         Self::ALL.iter().copied().filter(move |one| needs.iter().any(|all| all.contains(one)))
     }
 
-    /// Returns the rule, with `prefix` as the key prefix if it is a key pattern.
+    /// Returns the rule in `ACL SETUSER` syntax. If the rule is a key pattern, `prefix` is inserted
+    /// as its key prefix.
     pub fn rule_for(self, prefix: &[u8]) -> String {
         self.rule().replace("PREFIX", &prefix.escape_ascii().to_string())
     }
 
-    /// Returns the name of the probe command.
+    /// Returns the name of the command that tests this permission, or an empty string if there is
+    /// none.
     pub fn command(self) -> &'static str {
         self.probe_template().first().copied().unwrap_or_default()
     }
 
-    /// Returns a command that needs this permission. It may delete `key` but never creates it.
+    /// Returns a command that tests whether the user has this permission. The command may delete
+    /// `key` but never creates it.
     ///
     /// The command is empty for permissions that are only tested by their first use.
     pub fn probe(self, key: &[u8]) -> SmallVec<[&[u8]; 6]> {
@@ -379,8 +386,8 @@ impl Denied {
         feature.needs.iter().copied().filter(|permission| self.contains(*permission))
     }
 
-    /// Returns an error if `verb` would create a lock that the user lacks the permissions to extend
-    /// or release.
+    /// Returns an error if `verb` would acquire, adopt or restore a lock that the ACL user could
+    /// not extend or release afterwards, because a permission for that kind of lock is denied.
     pub fn refusal(&self, kind: LockKind, verb: Verb) -> Option<NodeError> {
         if self.0.is_empty() || !(verb.is_claim() || verb == Verb::Repair) {
             return None;
@@ -393,7 +400,7 @@ impl Denied {
     }
 }
 
-/// The phrase that precedes the missing rules in an error message.
+/// The phrase that precedes the missing ACL rules in an error message.
 pub const LACKS: &str = "the user lacks";
 
 /// Formats permissions as arguments of `ACL SETUSER`.
@@ -401,10 +408,12 @@ pub fn rules(permissions: impl IntoIterator<Item = Permission>) -> String {
     permissions.into_iter().map(Permission::rule).collect::<Vec<_>>().join(" ")
 }
 
-/// Returns whether the reply to a probe denies its command, or `None` if it is inconclusive.
+/// Interprets the reply to the command that tests `permission`. Returns `Some(true)` if the ACL
+/// denies the command, `Some(false)` if it does not, and `None` if the reply is inconclusive.
 ///
-/// Only `NOPERM` is a denial. A proxy may reject a command that scripts can still call, and a user
-/// may have access to the keys of its locks but not to the probe key.
+/// Only a `NOPERM` for the command itself is a denial. A proxy may reject a command that scripts
+/// can still call, and a user may have access to the keys of its locks but not to the key used for
+/// the test.
 pub fn denies(permission: Permission, reply: Reply<'_>) -> Result<Option<bool>, ProtocolError> {
     match (permission, reply.kind()) {
         (_, ReplyKind::Error(text) | ReplyKind::BulkError(text)) => {

@@ -18,19 +18,23 @@ use crate::{
 
 /// A node's parsed reply to a lock command.
 ///
-/// Where a variant has an `id`, it is the start of the token as the script echoed it. The engine
-/// compares it with the lease's token to detect a reply that belongs to another command.
+/// The `id` in some variants holds the first characters of the lock token, which the script
+/// includes in its reply. The engine compares them with the token that it sent, to detect a reply
+/// that belongs to another command.
 #[derive(Debug)]
 pub enum Ballot {
     /// The server replied with an error.
     Failed(NodeError),
     Granted,
-    /// The lock was granted or confirmed, and its fencing counter is `count` (0 if unfenced).
+    /// The node granted the lock, or accepted the fencing token proposed in the second round of the
+    /// acquire. `count` is the value of its fencing counter, or 0 for a lock without fencing
+    /// tokens.
     Counted {
         count: u64,
         id: [u8; ID_LEN],
     },
-    /// The node lists this client among the holders and candidates of a semaphore.
+    /// The node has this client on a semaphore's list of clients that hold or want a permit.
+    /// `entry` names the other clients on that list.
     Listed {
         id: [u8; ID_LEN],
         entry: Box<Listing>,
@@ -39,23 +43,26 @@ pub enum Ballot {
     /// not accept this form of the command.
     NoScript,
     Refused,
-    /// A script refused to grant or confirm the lock.
+    /// A script refused to grant the lock, or found the lock gone in the second round of an acquire
+    /// or while extending a semaphore permit.
     RefusedByScript {
         id: [u8; ID_LEN],
-        /// The detail code (see [`Conflicts`](crate::redlock::kind::Conflicts)), or 0 for none.
+        /// A code that explains the refusal, such as which of several resources is taken, or 0 for
+        /// none. See [`Conflicts`](crate::redlock::kind::Conflicts).
         detail: u16,
     },
-    /// A cluster router reports that the command reached no server.
+    /// The client's own router for a Redis Cluster node did not send the command to any server.
     Unsent(NodeError),
 }
 
-/// The number of leading token characters that a script echoes in its reply.
+/// The number of characters from the start of the lock token that a script includes in its reply,
+/// so that the client can match the reply to its command.
 pub const ID_LEN: usize = 8;
 
 /// Parses the reply to a lock command.
 ///
-/// Each verb has replies of a distinct shape. A reply meant for another command is therefore an
-/// error, which closes the connection.
+/// Different operations, such as an acquire and a release, have replies of different shapes. A
+/// reply meant for another operation is therefore an error, which closes the connection.
 pub fn ballot(
     kind: Lock,
     verb: Verb,
@@ -82,7 +89,8 @@ pub fn ballot(
     ballot.ok_or(ProtocolError::UnexpectedReply)
 }
 
-/// Returns the exact bytes of a successful reply, if the command has only one such reply.
+/// Returns the exact RESP bytes with which a node reports that `verb` succeeded, so that the caller
+/// can recognise the reply without decoding it. Returns `None` if successful replies vary.
 pub fn granted(kind: Lock, verb: Verb) -> Option<&'static [u8]> {
     match verb {
         Verb::Acquire if Script::of(kind, verb).is_none() => Some(b"+OK\r\n"),
@@ -133,7 +141,8 @@ impl<'a> Words<'a> {
         self.next()?.as_bytes().try_into().ok()
     }
 
-    /// Parses `ID [DETAIL]`. The scripts of an exclusive lock send no detail code.
+    /// Parses the rest of a script's refusal, `ID [DETAIL]`: the start of the lock token and an
+    /// optional code that explains the refusal. The scripts of an exclusive lock send no such code.
     fn refused(&mut self, kind: Lock) -> Option<Ballot> {
         let id = self.id()?;
         let detail = match kind {
@@ -143,7 +152,9 @@ impl<'a> Words<'a> {
         Some(Ballot::RefusedByScript { id, detail })
     }
 
-    /// Parses `ROUND ID [WAITED:TOKEN]...`.
+    /// Parses the rest of a semaphore script's reply, `ROUND ID [WAITED:TOKEN]...`: the request's
+    /// round number, the start of this client's lock token, and the other clients that hold or want
+    /// a permit.
     fn listed(&mut self) -> Option<Ballot> {
         let (round, id) = (self.number()?.try_into().ok()?, self.id()?);
         let others = self.0.by_ref().map(rival).collect::<Option<_>>()?;
@@ -151,7 +162,8 @@ impl<'a> Words<'a> {
     }
 }
 
-/// Parses `WAITED:TOKEN`.
+/// Parses `WAITED:TOKEN`, which describes another client of a semaphore: the milliseconds since it
+/// requested a permit, and its lock token.
 fn rival(word: &str) -> Option<Rival> {
     let (waited, token) = word.split_once(':')?;
     Some(Rival { waited: digits(waited)?, token: token.parse().ok()? })

@@ -12,25 +12,31 @@ use crate::{
     types::{Token, Ttl},
 };
 
-/// The keys and arguments of a lock command. Each verb uses only some of them.
+/// The keys and arguments of a lock command. Each operation, such as an acquire or a release, uses
+/// only some of them.
 #[derive(Clone, Copy, Debug)]
 pub struct CommandArgs<'a> {
     pub kind: LockKind,
-    /// The lock's key, or its [encoded list](LockKind::split) of keys.
+    /// The lock's key. For a multi-resource lock, the [encoded list](LockKind::split) of its keys.
     pub key: &'a [u8],
-    /// The fencing counter's key, encoded like `key`. Empty for an unfenced lock.
+    /// The key of the counter that generates fencing tokens, or an encoded list of such keys for a
+    /// multi-resource lock. Empty for a lock without fencing tokens.
     pub counter: &'a [u8],
     /// How long a fencing counter lives after its last increment.
     pub counter_ttl: Duration,
     pub token: &'a Token,
-    /// Text stored after the token to identify the holder to operators. May be empty.
+    /// Text stored in the key after the lock token, so that operators can identify the holder. May
+    /// be empty.
     pub label: &'a str,
     pub ttl: Ttl,
-    /// How long a release keeps the key instead of deleting it. Zero deletes it at once.
+    /// The TTL that a release leaves on the lock instead of deleting it, so that the lock lasts for
+    /// its minimum hold time. Zero deletes the lock at once.
     pub keep_for: Duration,
-    /// The counter value to confirm or restore. Zero for an unfenced lock.
+    /// The value to which the fencing counter is raised, by the second round of an acquire or when
+    /// the lock is restored on a node that lacks it. Zero for a lock without fencing tokens.
     pub count: u64,
-    /// The server's run ID, or empty if it is uncertain, in which case the script looks it up.
+    /// The server's run ID, by which the fencing scripts detect a restart or failover. Empty if the
+    /// client cannot be sure of the ID, in which case the script looks it up.
     pub run_id: &'a str,
     pub script_args: ScriptArgs,
 }
@@ -129,9 +135,11 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
     }
 }
 
-/// Returns the key's value for a lock with a label: the token, a space and the label.
+/// Returns the value to store in the key of a lock that has a label: the lock token, a space and
+/// the label.
 ///
-/// Scripts compare only the token, so a client with another label can extend and release the lock.
+/// Scripts compare only the lock token, so a client with another label can extend and release the
+/// lock.
 fn labelled(args: CommandArgs<'_>) -> SmallVec<[u8; VALUE_LEN_MAX]> {
     let mut value = SmallVec::from_slice(args.token.as_bytes());
     value.push(b' ');
@@ -148,11 +156,12 @@ fn number(number: impl TryInto<u64>) -> Decimal {
     Decimal::new(number.try_into().unwrap_or(u64::MAX))
 }
 
-/// The inline capacity for a key's value, which fits a token and the longest label.
+/// The size of the stack buffer for a lock key's value, which fits a lock token and the longest
+/// label.
 const VALUE_LEN_MAX: usize = 128;
 
-/// The inline capacity for a command's words up to its last key. Only multi-resource locks exceed
-/// it.
+/// The number of leading arguments of a script call that are stored without allocating: the command
+/// name, the script, the key count and the keys. Only multi-resource locks need more.
 const WORDS: usize = 5;
 
 #[cfg(test)]

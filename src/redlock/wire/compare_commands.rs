@@ -20,10 +20,11 @@ pub struct CompareDeleteSupport {
 }
 
 impl CompareDeleteSupport {
-    /// Returns the fastest way to run `verb` for a lock of this `kind` on the server.
+    /// Returns the fastest command form that the server supports for the operation `verb` on a lock
+    /// of this `kind`.
     ///
-    /// Only the release of an exclusive lock can use a native command, because those commands
-    /// handle neither holder lists nor multiple keys.
+    /// Only the release of an exclusive lock can use `DELEX` or `DELIFEQ`. Other locks store a list
+    /// of holders or use several keys, which those commands cannot handle.
     pub fn method_for(self, kind: LockKind, verb: Verb) -> Invocation {
         match (kind, verb) {
             (LockKind::Exclusive, Verb::Release) => {

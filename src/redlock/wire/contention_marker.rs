@@ -15,18 +15,19 @@ use super::resp::{
 };
 use crate::error::ProtocolError;
 
-/// Suffix that turns a lock's key into the key of its contention marker. Resource names must not
-/// end in it.
+/// Suffix that turns a lock's key into the key of its contention marker, which a waiter sets to
+/// signal that it keeps losing the race for the lock. Resource names must not end in this suffix.
 pub const CONTENTION_SUFFIX: &[u8] = b":somebody-waits";
 
-/// Appends the command that sets the contention marker for the lock `key`.
+/// Appends the command that sets the contention marker for the lock `key`. The marker is a separate
+/// key that asks a process which keeps reacquiring the lock to give other waiters a turn.
 pub fn encode_set(out: &mut impl BufMut, key: &[u8]) {
     let millis = Decimal::new(u64::try_from(MARKER_TTL.as_millis()).unwrap_or(u64::MAX));
     command(out, &[b"SET", &marker_key(key), b"1", b"NX", b"PX", millis.as_bytes()]);
 }
 
-/// Parses the reply to [`encode_set`]. Returns `true` if the command created the marker, and
-/// `false` if the marker already existed or the server returned an error.
+/// Parses the reply to the `SET NX` from [`encode_set`]. Returns `true` if the command created the
+/// contention marker key, and `false` if that key already existed or the server returned an error.
 pub fn parse_set(reply: Reply<'_>) -> Result<bool, ProtocolError> {
     match reply.kind() {
         ReplyKind::Simple(b"OK") => Ok(true),
@@ -35,12 +36,14 @@ pub fn parse_set(reply: Reply<'_>) -> Result<bool, ProtocolError> {
     }
 }
 
-/// Appends the command that checks for and deletes the contention marker for the lock `key`.
+/// Appends a `DEL` of the contention marker for the lock `key`. The reply shows whether a waiter
+/// had set the marker to ask for a turn with the lock.
 pub fn encode_take(out: &mut impl BufMut, key: &[u8]) {
     command(out, &[b"DEL", &marker_key(key)]);
 }
 
-/// Parses the reply to [`encode_take`]. Returns `true` if a contention marker existed.
+/// Parses the reply to the `DEL` from [`encode_take`]. Returns `true` if the contention marker
+/// existed, which means that a waiter has asked for a turn with the lock.
 pub fn parse_take(reply: Reply<'_>) -> Result<bool, ProtocolError> {
     match reply.kind() {
         ReplyKind::Integer(count @ (0 | 1)) => Ok(count == 1),
@@ -55,6 +58,7 @@ fn marker_key(key: &[u8]) -> SmallVec<[u8; 128]> {
     marker
 }
 
-/// Lifetime of a contention marker. The marker must still exist when the lock is released, so this
-/// exceeds the usual hold time of a lock that is reacquired repeatedly.
+/// TTL of the contention marker, the key by which a waiter asks for a turn with a lock. The marker
+/// must still exist when the holder releases the lock, so this exceeds the usual hold time of a
+/// lock that is reacquired repeatedly.
 const MARKER_TTL: Duration = Duration::from_secs(10);

@@ -31,8 +31,8 @@ pub enum RemainingTtl {
     Unknown,
 }
 
-/// The command that enables notifications for all keys that the connection reads afterwards.
-/// `NOLOOP` omits the connection's own changes, which the client already knows about.
+/// The command that enables invalidation notifications for all keys that the connection reads
+/// afterwards. `NOLOOP` omits the connection's own changes, which the client already knows about.
 pub const TRACK_READS: &[&[u8]] = &[b"CLIENT", b"TRACKING", b"ON", b"NOLOOP"];
 
 /// Appends a `PTTL` command for `key`.
@@ -40,8 +40,8 @@ pub fn encode_pttl(out: &mut impl BufMut, key: &[u8]) {
     command(out, &[b"PTTL", key]);
 }
 
-/// Appends a command that checks whether readers hold `key`. It reads only the first seven bytes,
-/// because the value could be arbitrarily large.
+/// Appends a command that checks whether `key` holds a shared (read) lock, whose value starts with
+/// `shared:`. It reads only those seven bytes, because the value could be arbitrarily large.
 pub fn encode_reader_probe(out: &mut impl BufMut, key: &[u8]) {
     command(out, &[b"GETRANGE", key, b"0", b"6"]);
 }

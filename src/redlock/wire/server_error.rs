@@ -18,7 +18,7 @@ pub enum ServerError {
     ClusterUnavailable,
     /// The key of the fencing counter holds a value that cannot be incremented.
     BadCounter,
-    /// The user may not run the command, or a script may not call it.
+    /// The ACL user may not run the command, or a script may not call the command.
     Denied,
     /// The server has reached its limit on client connections.
     TooManyClients,
@@ -33,8 +33,8 @@ pub enum ServerError {
     EvalshaRejected,
     /// The script is not in the server's cache, for example after a restart or `SCRIPT FLUSH`.
     NoScript,
-    /// The server rejects `EVAL`. A new handshake loads the scripts for `EVALSHA`, if that is
-    /// allowed.
+    /// The server rejects `EVAL`. After a reconnect, the handshake loads the scripts so that
+    /// `EVALSHA` can run them, provided that `SCRIPT LOAD` is allowed.
     EvalRejected,
     /// The key has a Redis type that no lock uses (`WRONGTYPE`).
     NotALock,
@@ -42,8 +42,8 @@ pub enum ServerError {
     NotLoggedIn,
     /// The server is in protected mode and accepts only local clients.
     Protected,
-    /// The server is a replica, possibly a demoted master. The lock keys are either still on it or
-    /// on the master that its hostname resolves to next.
+    /// The server is a replica, possibly a demoted master. The lock keys are either still on this
+    /// server, or on the master that the node's hostname resolves to after a reconnect.
     Replica,
     /// An unrecognised error, which is assumed to affect only this command.
     Unknown,
@@ -76,8 +76,9 @@ impl ServerError {
         }
     }
 
-    /// Returns the error to record in the node's vote for the error reply `text`. The variant
-    /// determines whether the error is permanent, and thus whether a waiter keeps retrying.
+    /// Converts the error reply `text` into the error that is reported for the node. The
+    /// [`NodeError`] variant determines whether the error is permanent, and thus whether a waiter
+    /// keeps retrying.
     pub fn to_node_error(self, text: &[u8]) -> NodeError {
         match self {
             _ if text.starts_with(b"NOPERM") => NodeError::Auth(sanitize(text)),
@@ -87,8 +88,8 @@ impl ServerError {
         }
     }
 
-    /// Returns `true` if a release that failed with this error stays pending, to be retried until
-    /// the node or its replacement runs it.
+    /// Returns `true` if a release that failed with this error must be retried until the server, or
+    /// the server that replaces it, runs the release.
     pub fn defers_release(self) -> bool {
         matches!(
             self,
@@ -246,8 +247,8 @@ mod tests {
 
     /// Error replies from Redis 5.0, 6.2, 7.0 and 8.2, Valkey 8.1 and 9.1, and proxies.
     ///
-    /// The three flags are: the vote's error is permanent, a release stays pending, and the
-    /// connection is replaced.
+    /// Each row has three flags for the expected effects: the node's error is permanent, a failed
+    /// release is retried, and the connection is replaced.
     const KNOWN: [(ServerError, [bool; 3], &[&str]); 19] = [
         (
             ServerError::Unavailable,

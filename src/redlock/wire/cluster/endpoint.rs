@@ -59,7 +59,8 @@ impl Endpoint {
     }
 }
 
-/// The host of a server that announces no hostname in a cluster that prefers hostnames.
+/// The placeholder that a cluster reports as a server's host if the cluster is configured to use
+/// hostnames and that server announces none.
 pub(super) const UNKNOWN_HOST: &[u8] = b"?";
 
 impl fmt::Display for Endpoint {

@@ -18,7 +18,8 @@ use crate::{
 /// that match the connection's type (TLS or plain).
 pub(crate) const SLOTS_COMMAND: &[&[u8]] = &[b"CLUSTER", b"SLOTS"];
 
-/// Decoder limits for a map with one range per slot, each with several replicas.
+/// Decoder limits that fit the largest expected `CLUSTER SLOTS` reply: one range per hash slot,
+/// each with several replicas.
 pub(crate) const LIMITS: Limits =
     Limits { depth: 32, elements: 1 << 20, bulk: 1 << 20, line: 1 << 16, buffered: 32 << 20 };
 
@@ -81,7 +82,8 @@ fn parse_range(
     (from <= to && to < SLOTS).then_some((from..=to, master))
 }
 
-/// Returns the IP address in the metadata of `[host, port, id, metadata]`.
+/// Returns the `ip` field from the metadata of a server in a `CLUSTER SLOTS` reply. `server` has
+/// the form `[host, port, id, metadata]`.
 fn ip(server: Reply<'_>) -> Option<&[u8]> {
     let mut metadata = server.children().nth(3)?.children();
     while let (Some(name), Some(value)) = (metadata.next(), metadata.next()) {

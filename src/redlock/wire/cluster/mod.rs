@@ -6,8 +6,10 @@ pub(crate) mod probe;
 pub(crate) mod router_error;
 pub(crate) mod slot_record;
 
-/// The byte that a session writes before a command that adopts a lock or confirms an acquire.
+/// A prefix byte that marks a command for the client's own cluster router. It precedes the adoption
+/// of a lock from another process, and the second round of an acquire.
 ///
-/// These commands complete a new lock but can look like an extension. The cluster router removes
-/// the byte and applies the same quarantine as for an acquire.
+/// These commands complete a new lock but can look like an extension. The router removes the byte
+/// and treats the command like an acquire, which a server may not grant during the quarantine after
+/// a restart or failover.
 pub const CLAIM: u8 = b'!';

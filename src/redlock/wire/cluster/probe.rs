@@ -18,33 +18,41 @@ use crate::{
     },
 };
 
-/// One command of the probe that checks a cluster master.
+/// One command of the probe, the pipeline that checks whether a cluster server is still a master
+/// and whether it has failed over.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Step {
     /// `INFO replication`, which reports the role and the replication IDs.
     Replication,
-    /// The script that updates and returns the failover marker.
+    /// The script that updates and returns the failover marker, the key that records since when the
+    /// server has been the master.
     Marker,
-    /// The marker script, run on the backup marker in another slot.
+    /// The failover marker script, run on a backup key in another hash slot. The backup preserves
+    /// the failover time if the main key's slot migrates.
     Backup,
-    /// `GET` of the slot record.
+    /// `GET` of the slot record, the key that lists the hash slots that clients have seen on this
+    /// master.
     Record,
     /// `TIME`, which is always the last step.
     Time,
 }
 
-/// The keys of the failover markers and the slot record that clients store on one master.
+/// The names of the keys that clients store on a cluster master to detect failovers and slot
+/// migrations.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Keys {
     pub(crate) marker: Box<[u8]>,
-    /// A second marker in another slot. It preserves the failover time if the first one migrates.
+    /// The key of a second failover marker, in another hash slot. It preserves the failover time if
+    /// the first marker's slot migrates.
     backup: Option<Box<[u8]>>,
-    /// The slot record, which shares the marker's slot.
+    /// The key that lists the hash slots that clients have seen on this master. It is in the same
+    /// slot as `marker`.
     pub(crate) record: Option<Box<[u8]>>,
 }
 
 impl Keys {
-    /// Chooses keys in `slots`, given the marker's name without a hash tag.
+    /// Chooses key names that hash to `slots`, so that the master which owns those slots stores
+    /// them. `marker` is the name of the failover marker key before a hash tag is added.
     pub(crate) fn within(slots: &[RangeInclusive<u16>], marker: &[u8]) -> Option<Self> {
         let prefix = marker.strip_suffix(MARKER_KEY).unwrap_or(marker);
         Some(Self {
@@ -55,7 +63,9 @@ impl Keys {
     }
 }
 
-/// Passes each command of a probe to `send`.
+/// Calls `send` with each command of the pipeline that checks a cluster master. The pipeline reads
+/// the role and the clock, the slot record if `keys` has one, and the failover markers in `keys` if
+/// `reads_marker` is set.
 pub(crate) fn commands(
     keys: Option<&Keys>,
     reads_marker: bool,
@@ -76,7 +86,7 @@ pub(crate) fn commands(
     send(Step::Time, &[b"TIME"]);
 }
 
-/// The results of one probe of a cluster master.
+/// The results of one check of a cluster master's role, failover history and clock.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     /// `master_replid`, which changes at every promotion and restart, and at some harmless events.
@@ -86,14 +96,15 @@ pub(crate) struct Findings {
     pub(crate) marker: Option<Marker>,
     pub(crate) record: Option<Vec<u8>>,
     pub(crate) clock_ms: i64,
-    /// Whether the marker's slot is migrating or has migrated.
+    /// Whether a command on the failover marker or slot record key was redirected, because that
+    /// key's hash slot is migrating or has migrated.
     pub(crate) was_redirected: bool,
     /// The first reason why the server cannot vote.
     pub(crate) error: Option<NodeError>,
 }
 
 impl Findings {
-    /// Records the reply to one step.
+    /// Records the reply to `step`, one command of the pipeline that checks a cluster master.
     pub(crate) fn read(
         &mut self,
         step: Step,
@@ -168,6 +179,7 @@ fn millis(reply: Reply<'_>) -> Option<i64> {
     numbers.next()??.checked_mul(1000)?.checked_add(numbers.next()?? / 1000)
 }
 
-/// How many migrating slots a client skips when it looks for a place for its own keys. Resharding
-/// tools migrate one slot at a time.
+/// The maximum number of migrating hash slots that a client skips while it looks for a slot in
+/// which to store its own keys, such as the failover marker. Resharding tools migrate one slot at a
+/// time.
 pub(crate) const MIGRATING_SLOTS_MAX: usize = 8;

@@ -8,17 +8,19 @@ use std::{io, time::Duration};
 
 use crate::{error::NodeError, redlock::wire::server_error::sanitize};
 
-/// The fate of a command that the router answers with its own error.
+/// Whether a command was sent to a server before the client's cluster router answered it with an
+/// error of its own.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Fate {
-    /// The command was sent and may have run, but its result does not count. After
-    /// [`NodeError::Timeout`] the command may still run.
+    /// The command was sent and may have run, but its result must not be used as the node's vote.
+    /// After [`NodeError::Timeout`] the command may still run.
     Sent,
     /// The command was not sent to any server.
     NotSent,
 }
 
-/// Returns the error reply for a command that met this `fate` because of `cause`.
+/// Returns the RESP error that the client's cluster router substitutes for a server's reply. It
+/// encodes whether the command was sent (`fate`) and why it failed (`cause`).
 pub(crate) fn encode(fate: Fate, cause: &NodeError) -> String {
     let prefix = match fate {
         Fate::Sent => "DONE",
@@ -36,7 +38,8 @@ pub(crate) fn encode(fate: Fate, cause: &NodeError) -> String {
     }
 }
 
-/// Parses the text of an error reply. Returns `None` if the router did not generate it.
+/// Parses an error reply that the client's cluster router generated with [`encode`]. Returns `None`
+/// for any other error, such as one from a real server.
 pub(crate) fn parse(text: &[u8]) -> Option<(Fate, NodeError)> {
     match std::str::from_utf8(text).ok()?.split_once(' ')? {
         ("DONE", cause) => Some((Fate::Sent, parse_cause(cause)?)),

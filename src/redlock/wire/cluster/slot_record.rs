@@ -9,29 +9,34 @@
 
 use std::{fmt::Write, ops::RangeInclusive};
 
-/// The contents of a slot record.
+/// The contents of a slot record: a key on each cluster master in which clients list the hash slots
+/// that they have seen there. It reveals slots that migrated in after a failover elsewhere and may
+/// therefore lack locks.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct SlotRecord {
-    /// Time of the latest known failover of any master.
+    /// Time of the latest known failover of any master in the cluster, in milliseconds on the clock
+    /// of the server that stores this record.
     pub(crate) latest_failover: Option<i64>,
     /// The record's slot ranges, sorted and disjoint.
     entries: Vec<Entry>,
 }
 
-/// A range of slots in a record.
+/// A range of hash slots that clients have seen on a cluster master.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Entry {
     from: u16,
     to: u16,
-    /// Time of the latest failover that these slots may have undergone before they arrived.
+    /// Time of the latest failover in which these slots may have lost locks before they migrated to
+    /// this master, in milliseconds on this master's clock.
     pub(crate) failover: Option<i64>,
 }
 
 impl SlotRecord {
-    /// Parses a record that was read from the server process `process` when its clock showed `now`.
+    /// Parses the stored list of a master's hash slots. `process` identifies the server process
+    /// from which `value` was read, and `now` is that server's time in milliseconds.
     ///
-    /// Discards the entries of another process's record, which arrived by migration or replication.
-    /// Caps times at `now`, in case the clock was set back.
+    /// If the record was written for another process, it arrived by migration or replication, and
+    /// its slot ranges are discarded. Times are capped at `now`, in case the clock was set back.
     pub(crate) fn parse(value: &[u8], process: &str, now: i64) -> Option<Self> {
         let time = |word: &str| match word {
             "-" => Some(None),
@@ -65,7 +70,8 @@ impl SlotRecord {
         self.entry_from(slot).filter(|entry| entry.from <= slot)
     }
 
-    /// Returns the latest failover that any listed slot has inherited.
+    /// Returns the time of the latest failover in which any listed slot may have lost locks before
+    /// it migrated to this master.
     pub(crate) fn latest_inherited(&self) -> Option<i64> {
         self.entries.iter().filter_map(|entry| entry.failover).max()
     }
@@ -75,7 +81,8 @@ impl SlotRecord {
         self.with_slots(slots, None) == *self
     }
 
-    /// Returns a record of the sorted ranges `slots`, in which new slots inherit `failover`.
+    /// Returns a copy of this record that lists exactly `slots`, which must be sorted. Slots that
+    /// were already listed keep their failover time, and new ones get `failover`.
     pub(crate) fn with_slots(&self, slots: &[RangeInclusive<u16>], failover: Option<i64>) -> Self {
         let mut record = Self { latest_failover: self.latest_failover, entries: Vec::new() };
         for range in slots {
@@ -99,8 +106,9 @@ impl SlotRecord {
         self.entries.get(self.entries.partition_point(|entry| entry.to < slot)).copied()
     }
 
-    /// Appends an entry. Each client dates a failover slightly differently, so neighbours within
-    /// the same second are merged to keep the record short.
+    /// Appends a range of slots. It is merged with an adjacent range whose failover time is in the
+    /// same second, to keep the record short although each client dates a failover slightly
+    /// differently.
     fn push(&mut self, entry: Entry) {
         let second = |entry: &Entry| entry.failover.map(|millis| millis / 1000);
         match self.entries.last_mut() {

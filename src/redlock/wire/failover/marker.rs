@@ -5,21 +5,25 @@
 
 use std::time::Duration;
 
-/// Name of the failover marker's key, without the configured key prefix.
+/// Name of the failover marker, the key in which clients record since when a server has been the
+/// master. The configured key prefix is not included.
 pub const MARKER_KEY: &[u8] = b"quorlock:run";
 
-/// Source of the Lua script that updates the failover marker and returns its contents.
+/// Source of the Lua script that updates and returns the failover marker, the key that records
+/// since when the server has been the master.
 pub const MARKER_SCRIPT: &str = include_str!("../../../../lua/mark.lua");
 
-/// The contents of a failover marker, which describe the server's current run: its uninterrupted
-/// period as the node's master.
+/// The contents of the failover marker, a key that clients maintain to detect failovers. It
+/// describes the server's current *run*: its uninterrupted period as the master.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Marker {
-    /// Name of the run, unique across all servers and all of their periods as master.
+    /// Name of the server's current period as master (its run). The name is unique across all
+    /// servers and all such periods.
     pub run: Box<str>,
-    /// A lower bound on the time since the run began.
+    /// A lower bound on how long this server process has been the master without interruption.
     pub age: Duration,
-    /// Whether the run follows an earlier one, whose locks the server may have lost.
+    /// Whether the server became the master through a failover or restart, and so may lack locks
+    /// that were granted before.
     pub is_successor: bool,
 }
 
@@ -29,13 +33,14 @@ impl Marker {
         run_id.get(..RUN_ID_PREFIX_LEN).is_some_and(|process| self.run.starts_with(process))
     }
 
-    /// Returns `true` if the marker describes `run` under the new name that a run gets when the
-    /// server clears `master_replid2`.
+    /// Returns `true` if `run` is an earlier name for the period as master that this marker
+    /// describes. The name changes without a failover when the server clears `master_replid2`.
     pub fn is_renamed_from(&self, run: &str) -> bool {
         self.belongs_to(run) && self.run.bytes().skip(RUN_ID_PREFIX_LEN).all(|digit| digit == b'0')
     }
 
-    /// Parses the reply of the marker script, `RUN AGE first` or `RUN AGE again`.
+    /// Parses the reply of the script that updates the failover marker: `RUN AGE first` or
+    /// `RUN AGE again`. Returns `None` if the reply is malformed.
     pub(in crate::redlock::wire) fn parse(reply: &[u8]) -> Option<Self> {
         let mut fields = std::str::from_utf8(reply).ok()?.split(' ');
         let (run, age, kind) = (fields.next()?, fields.next()?, fields.next()?);
@@ -50,7 +55,8 @@ impl Marker {
     }
 }
 
-/// Number of leading characters of the server's `run_id` with which the name of a run starts.
+/// Number of characters of the server's `run_id` that the failover marker stores. They form the
+/// start of [`Marker::run`] and identify the server process.
 const RUN_ID_PREFIX_LEN: usize = 20;
 
 #[cfg(test)]

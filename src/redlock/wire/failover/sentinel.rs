@@ -37,21 +37,26 @@ pub struct Sentinel {
     is_state_denied: bool,
 }
 
-/// Results of the optional commands. A field is `None` if the sentinel did not report it.
+/// Information from a sentinel's replies to the optional commands `INFO` and `SENTINEL MASTER`. A
+/// field is `None` if the sentinel did not report it.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Details {
     /// Identifier of the sentinel's process.
     pub run_id: Option<Box<str>>,
-    /// Number of sentinels that it knows for the service, including itself.
+    /// Number of sentinels that monitor the service, as known to this sentinel and including
+    /// itself.
     pub sentinels: Option<usize>,
     /// Address of the master, and the time since that address or its role last changed.
     tenure: Option<(HostPort, Duration)>,
 }
 
 impl Details {
-    /// Returns how long the sentinel has named `master` without interruption, or zero.
+    /// Returns how long the sentinel has reported `master` as the master without interruption.
+    /// Returns zero if that is unknown or if its `SENTINEL MASTER` reply describes another address.
     ///
-    /// The leader of a failover names the new master while it still describes the old one.
+    /// The addresses can differ during a failover: the sentinel that leads it already returns the
+    /// new address from `GET-MASTER-ADDR-BY-NAME`, while `SENTINEL MASTER` still describes the old
+    /// master.
     pub fn tenure_of(&self, master: &HostPort) -> Duration {
         let tenure = self.tenure.as_ref().filter(|(address, _)| address == master);
         tenure.map_or(Duration::ZERO, |(_, tenure)| *tenure)
@@ -128,7 +133,8 @@ impl Sentinel {
         self.expected.push_back(Expected::Hello);
     }
 
-    /// Sends the optional commands that update [`details`](Self::details).
+    /// Queues `INFO` (once per connection) and `SENTINEL MASTER` (unless the ACL has denied it).
+    /// Their replies update [`details`](Self::details).
     pub fn request_details(&mut self) {
         if !std::mem::replace(&mut self.is_identity_requested, true) {
             command(&mut self.outgoing, &[b"INFO", b"server"]);

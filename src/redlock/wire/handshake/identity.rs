@@ -11,11 +11,13 @@ pub struct Identity {
     /// The server's `master_replid`. Two nodes with the same ID replicate each other.
     pub replication_id: Option<Box<str>>,
     pub uptime_secs: Option<u64>,
-    /// Whether the append-only file is enabled. Read only if the restart guard needs it.
+    /// Whether the append-only file is enabled. The handshake checks this only if the client is
+    /// configured to trust restarted servers that persist their data.
     pub persisted: bool,
     /// Whether the server evicts keys when its memory is full.
     pub evicts: bool,
-    /// The failover marker, if the node can fail over from one server to another.
+    /// The contents of the failover marker, the key that records since when this server has been
+    /// the master. `None` unless the node can fail over from one server to another.
     pub marker: Option<Marker>,
     /// Whether the server is in cluster mode, in which a command's keys must share a slot.
     pub is_cluster_mode: bool,
@@ -27,7 +29,8 @@ impl Identity {
         self.run_id.is_some() || self.uptime_secs.is_some()
     }
 
-    /// Records one section of `INFO`. Returns a refusal if the server cannot be a node.
+    /// Records the fields in one section of an `INFO` reply. Returns a reason to fail the handshake
+    /// if the server cannot serve as a Redlock node.
     ///
     /// If `replica_error` is given, any replica is refused with that text. Otherwise only replicas
     /// that accept writes are refused.

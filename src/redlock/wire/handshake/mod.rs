@@ -53,34 +53,39 @@ pub struct Handshake {
     config: HandshakeConfig,
     /// Time for which sentinels have named this server as the master. Zero if unknown.
     tenure: Duration,
-    /// The outstanding steps in order, each with the number of handshake bytes that follow its
-    /// command.
+    /// The handshake commands that await a reply, in order. Each is paired with the number of bytes
+    /// that follow it in the pipeline, to detect a reply that arrives before its command is
+    /// written.
     steps: VecDeque<(Step, usize)>,
     /// Whether to use RESP2 without `HELLO`. Remembered for later connections.
     use_resp2: bool,
-    /// Whether a handshake has completed since the last interrupted one.
+    /// Whether a handshake has completed since the last interrupted one. If so, the next disconnect
+    /// is not blamed on an unsupported command, because the same commands have worked before.
     has_completed: bool,
-    /// The optional steps that the server does not support. Remembered for later connections.
+    /// The optional handshake commands that the server does not support. Later connections omit
+    /// them.
     skipped: Vec<Step>,
     /// Whether the server has ever reported its run ID or uptime.
     has_identified: bool,
-    /// Whether a handshake with a server that has never identified itself was interrupted at
-    /// `INFO`.
+    /// Whether a handshake was already interrupted at `INFO`, on a server that has never reported
+    /// its run ID or uptime. After a second such interruption, later handshakes omit `INFO`.
     was_cut_at_info: bool,
-    /// Whether the next pass is the extra one for a server in cluster mode.
+    /// Whether the next pipeline to send is the extra one that a server in cluster mode needs.
     starts_cluster_pass: bool,
-    /// Whether the current pass is the extra one for a server in cluster mode.
+    /// Whether the pipeline in progress is the extra one that a server in cluster mode needs.
     is_cluster_pass: bool,
     /// Number of replies received since the handshake started.
     replies: usize,
-    /// The first refusal that affects the outcome. It is applied after the last reply.
+    /// The first reason found to fail or repeat the handshake. It takes effect after the last reply
+    /// of the pipeline has been read.
     refusal: Option<Refusal>,
     capabilities: NodeCapabilities,
-    /// Whether the connection goes directly to one server process and closes when that exits.
+    /// Whether the connection goes directly to one server process, not through a proxy that shares
+    /// connections, and therefore closes when that process exits.
     is_direct: bool,
-    /// Whether the ACL denied reading the probe key.
+    /// Whether the ACL denied read access to the unused key on which permissions are tested.
     is_read_denied: bool,
-    /// Whether the ACL allowed deleting the probe key.
+    /// Whether the ACL allowed deleting the unused key on which permissions are tested.
     is_write_allowed: bool,
 }
 
@@ -99,7 +104,8 @@ pub struct NodeCapabilities {
 /// The state of the handshake after a reply.
 #[derive(Debug, Eq, PartialEq)]
 pub enum Progress {
-    /// Another pass must be sent, because the server lacks `HELLO` or is in cluster mode.
+    /// Another pipeline of handshake commands must be sent, because the server lacks `HELLO` or is
+    /// in cluster mode.
     Again,
     /// Every reply has been consumed and the server has accepted the handshake.
     Done,
@@ -121,7 +127,7 @@ impl Handshake {
     }
 
     /// Sets how long sentinels have named the server as the master. The next handshake passes this
-    /// to the failover marker script.
+    /// to the script that records on the server when it became the master.
     pub fn set_tenure(&mut self, tenure: Duration) {
         self.tenure = tenure;
     }
@@ -136,14 +142,16 @@ impl Handshake {
         &self.capabilities
     }
 
-    /// Adopts the results of handshakes that ran elsewhere, namely with the servers of a cluster.
+    /// Stores the capabilities of a Redis Cluster node. They come from separate handshakes with the
+    /// cluster's individual servers, not from this handshake.
     pub fn set_capabilities(&mut self, capabilities: NodeCapabilities) {
         self.capabilities = capabilities;
         (self.is_direct, self.capabilities.identity.marker) = (false, None);
     }
 
-    /// Sets the key on which the next handshake probes permissions, and the key of the failover
-    /// marker. `None` skips the corresponding steps.
+    /// Sets the keys for the next handshake: `probe_key` to test ACL permissions on, and `marker`
+    /// to record since when the server has been the master. `None` skips the commands that use that
+    /// key.
     pub fn set_keys(&mut self, probe_key: Option<Box<[u8]>>, marker: Option<Box<[u8]>>) {
         (self.config.probe_key, self.config.marker) = (probe_key, marker);
     }
@@ -154,18 +162,21 @@ impl Handshake {
         login(&self.config.credentials).inspect(|args| command(out, args)).is_some()
     }
 
-    /// Returns the identifier of the server's run if it is fixed for the life of the connection,
-    /// and otherwise an empty string.
+    /// Returns an ID that changes when the server restarts or fails over, for use by the fencing
+    /// scripts. Returns an empty string if the ID is unknown or could change while the connection
+    /// is open, as it can behind a proxy.
     ///
-    /// The failover marker's run qualifies, because a failover closes all connections to the old
-    /// and the new master.
+    /// For a node that fails over, the ID comes from the failover marker key. That ID cannot change
+    /// during a connection, because a failover closes all connections to the old and the new
+    /// master.
     pub fn run(&self) -> &str {
         let own = self.capabilities.identity.run_id.as_deref().filter(|_| self.is_direct);
         let marker = self.capabilities.identity.marker.as_ref().map(|marker| &*marker.run);
         marker.or(own).unwrap_or_default()
     }
 
-    /// Starts a pass of the handshake by appending all of its commands to `out`.
+    /// Appends the next pipeline of handshake commands to `out`, and prepares to read their
+    /// replies.
     pub fn start(&mut self, out: &mut BytesMut) {
         let starts_cluster_pass = std::mem::take(&mut self.starts_cluster_pass);
         self.is_cluster_pass = starts_cluster_pass;
@@ -261,7 +272,8 @@ impl Handshake {
         }
     }
 
-    /// Records an error reply to `step` as a missing permission, a refusal, both or neither.
+    /// Processes an error reply to the handshake command `step`. Records any missing ACL permission
+    /// that the error reveals, and any reason to fail or repeat the handshake.
     fn refused(&mut self, step: Step, text: &[u8]) {
         let error = ServerError::classify(text);
         let is_missing = match step {
@@ -336,20 +348,23 @@ impl Handshake {
 
 // Permissions.
 impl Handshake {
-    /// Records the result of a permission probe.
+    /// Records whether the server's ACL denies `permission` to the user.
     pub fn set_denied(&mut self, permission: Permission, is_denied: bool) {
         self.capabilities.denied.set(permission, is_denied);
     }
 
-    /// Returns the key on which to probe `permission`, or `None` if the peer does not support that.
+    /// Returns the unused key on which to test `permission`. Returns `None` if no such key is set,
+    /// or if the test is skipped because the server or proxy does not support its command.
     pub fn probe_key(&self, permission: Permission) -> Option<&[u8]> {
         let is_skipped = self.skipped.iter().any(|step| step.permission() == Some(permission));
         self.config.probe_key.as_deref().filter(|_| !is_skipped)
     }
 
-    /// Returns an error if no lock on this server could be extended and released.
+    /// Returns an error if the user lacks commands or permissions without which no lock on this
+    /// server could be extended and released.
     ///
-    /// A denied probe key is not an error, because the user may have access to other keys.
+    /// Having no access to the key used for the permission tests is not an error, because the user
+    /// may have access to other keys.
     pub fn unusable_reason(&self) -> Option<NodeError> {
         let denied = &self.capabilities.denied;
         let lacks = |permission| denied.contains(permission);
@@ -370,7 +385,9 @@ impl Handshake {
         Some(NodeError::Auth(text.into()))
     }
 
-    /// Names the missing permissions if the marker script failed because of the ACL.
+    /// Interprets the error reply `text` from the script that updates the failover marker key.
+    /// Returns an error that names the missing permissions if the ACL caused the failure, and
+    /// otherwise `None`.
     pub fn marker_error(&self, text: &[u8]) -> Option<NodeError> {
         let denied = &self.capabilities.denied;
         let known = rules(denied.of(&LOCKS).chain(denied.of(&FAILOVER)));
@@ -392,9 +409,9 @@ impl Handshake {
 impl Handshake {
     /// Handles a disconnect during the handshake and returns its most specific cause.
     ///
-    /// `observed` is the error that the client saw. An earlier refusal from the server takes
-    /// precedence. If the peer seems not to support a command, the next handshake avoids it if
-    /// possible.
+    /// `observed` is the error that the client saw. If the server had already rejected the
+    /// handshake, that rejection is returned instead. If the peer seems not to support a command,
+    /// the next handshake avoids that command if possible.
     pub fn interrupted(&mut self, observed: NodeError) -> NodeError {
         match self.refusal.take() {
             Some(Refusal::Node(error)) => return error,
@@ -438,7 +455,8 @@ impl Handshake {
         })
     }
 
-    /// Makes later handshakes avoid `step`, at which the peer stopped, if the step is optional.
+    /// Makes later handshakes omit the command `step` if it is optional. Called after the peer
+    /// disconnected at that command or did not reply to it.
     fn skip(&mut self, step: Step) {
         match step {
             Step::Hello => self.use_resp2 = true,

@@ -9,7 +9,7 @@ use crate::{
     },
 };
 
-/// A reason why a handshake pass cannot succeed.
+/// A reason why the current pipeline of handshake commands cannot make the connection usable.
 #[derive(Debug)]
 pub(super) enum Refusal {
     /// The connection fails with this error.
@@ -18,7 +18,8 @@ pub(super) enum Refusal {
     NoHello,
 }
 
-/// Classifies the error reply `text` to `step`. Returns `None` if the handshake can still succeed.
+/// Decides what the error reply `text` to the handshake command `step` means for the handshake.
+/// Returns `None` if the handshake can still succeed.
 pub(super) fn refusal(step: Step, text: &[u8], db: u32) -> Option<Refusal> {
     let auth = |text: &str| Some(Refusal::Node(NodeError::Auth(text.into())));
     let temporary = |what: &str| {
@@ -69,12 +70,12 @@ pub fn parse_auth_reply(reply: Reply<'_>) -> Result<Result<(), NodeError>, Proto
     }
 }
 
-/// Returns a refusal that lasts until an operator changes the configuration.
+/// Returns a handshake failure that lasts until an operator changes the configuration.
 pub(super) fn config(text: &str) -> Refusal {
     Refusal::Node(NodeError::Config(text.into()))
 }
 
-/// Returns a refusal that may be gone by the next attempt.
+/// Returns a handshake failure that may be gone by the next connection attempt.
 pub(super) fn server(text: &str) -> Refusal {
     Refusal::Node(NodeError::Server(text.into()))
 }

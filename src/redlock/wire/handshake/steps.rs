@@ -28,18 +28,19 @@ pub struct HandshakeConfig {
     pub tracking: bool,
     /// Whether to read the server's persistence settings.
     pub persistence: bool,
-    /// Whether the server belongs to a cluster that counts as one node. If not, a server in cluster
-    /// mode must be its cluster's only master.
+    /// Whether the server belongs to a Redis Cluster that as a whole acts as one Redlock node. If
+    /// this is `false`, a server in cluster mode must be its cluster's only master.
     pub is_cluster_member: bool,
-    /// An unused key on which to probe the user's permissions, or `None` to skip those probes.
+    /// An unused key on which to test the user's ACL permissions, or `None` to skip those tests.
     pub probe_key: Option<Box<[u8]>>,
-    /// The key of the failover marker, which records the master's run. `None` for a node that does
-    /// not fail over.
+    /// The name of the failover marker, the key that records since when the server has been the
+    /// master. `None` for a node that does not fail over.
     pub marker: Option<Box<[u8]>>,
 }
 
 impl HandshakeConfig {
-    /// Returns the minimal settings for `node`, with tracking, key probes and the marker disabled.
+    /// Returns the minimal settings for `node`. The handshake then does not test `CLIENT TRACKING`,
+    /// test permissions on a key, or update the failover marker key.
     pub(crate) fn for_node(node: &NodeConfig, config: &Config) -> Self {
         Self {
             credentials: node.credentials.clone(),
@@ -59,9 +60,9 @@ pub(super) enum Step {
     DelEx,
     /// A test for `DELIFEQ`, with which a release needs no script.
     DelIfEq,
-    /// A probe for `DEL`, which the scripts call on a lock's key.
+    /// A test of the permission for `DEL`, which the scripts call on a lock's key.
     Delete,
-    /// A probe for `PEXPIRE`, which the scripts call on a lock's key.
+    /// A test of the permission for `PEXPIRE`, which the scripts call on a lock's key.
     Expire,
     Hello,
     Info,
@@ -69,14 +70,15 @@ pub(super) enum Step {
     ClientInfo,
     /// `SCRIPT LOAD` for a commonly used script.
     Load,
-    /// The script that reads and updates the failover marker.
+    /// The script that reads and updates the failover marker, the key that records since when the
+    /// server has been the master.
     Mark,
-    /// A probe for a permission that only some features need.
+    /// A test of an ACL permission that only some features need.
     Probe(Permission),
-    /// A probe for `GET`, which the scripts call on a lock's key.
+    /// A test of the permission for `GET`, which the scripts call on a lock's key.
     Read,
-    /// `CLIENT GETREDIR`, used to detect a direct connection. A proxy that shares connections
-    /// between clients rejects the command or does not support RESP3.
+    /// `CLIENT GETREDIR`, which detects whether the client is connected directly to the server. A
+    /// proxy that shares connections between clients rejects the command or does not support RESP3.
     GetRedir,
     /// `EVALSHA` of a no-op script, which checks that the release script can run.
     RunDigest,
@@ -128,15 +130,17 @@ impl Step {
 }
 
 impl HandshakeConfig {
-    /// Adapts the settings to a cluster master that owns `slots`, by choosing keys in those slots.
+    /// Adapts the settings to a cluster master that owns `slots`. The keys that the handshake uses
+    /// are renamed so that they hash to those slots.
     pub fn for_slots(self, slots: &[RangeInclusive<u16>]) -> Self {
         let in_slots = |key: Option<Box<[u8]>>| key_in_slots(slots, &key?);
         let (probe_key, marker) = (in_slots(self.probe_key), in_slots(self.marker));
         Self { is_cluster_member: true, probe_key, marker, ..self }
     }
 
-    /// Passes each command of the main handshake pass to `emit`. If `use_resp2` is set, the pass
-    /// avoids `HELLO` and the commands that need RESP3.
+    /// Calls `emit` with each command of the handshake's main pipeline. If `use_resp2` is set, the
+    /// pipeline omits `HELLO` and the commands that need RESP3. `tenure` is how long sentinels have
+    /// named the server as the master, or zero if unknown.
     pub(super) fn emit_steps(
         &self,
         use_resp2: bool,
@@ -201,8 +205,9 @@ impl HandshakeConfig {
         }
     }
 
-    /// Returns the error text to use if the server turns out to be a replica although sentinels or
-    /// its cluster name it as a master. Returns `None` if the handshake keeps no failover marker.
+    /// Returns the error text for a server that is a replica although its sentinels or its cluster
+    /// name it as a master. Returns `None` if no failover marker key is configured, as for a node
+    /// that does not fail over.
     pub(super) fn replica_error(&self) -> Option<&'static str> {
         self.marker.as_ref()?;
         Some(match self.is_cluster_member {
@@ -211,15 +216,16 @@ impl HandshakeConfig {
         })
     }
 
-    /// Returns `true` if a server in cluster mode needs an extra handshake pass.
+    /// Returns `true` if the handshake must send a second pipeline after finding the server in
+    /// cluster mode, to count the cluster's masters or to repeat the script tests with a key.
     pub(super) fn needs_cluster_pass(&self) -> bool {
         !self.is_cluster_member || self.probe_key.is_some()
     }
 
-    /// Passes each command of the extra pass for a server in cluster mode to `emit`.
+    /// Calls `emit` with each command of the extra handshake pipeline for a server in cluster mode.
     ///
-    /// The script probes are repeated with a key, because some servers reject scripts without one
-    /// (ElastiCache Serverless).
+    /// The tests of `EVAL` and `EVALSHA` are repeated with a key, because some servers reject
+    /// scripts without one (ElastiCache Serverless).
     pub(super) fn emit_cluster_steps(&self, emit: &mut impl FnMut(Step, &[&[u8]])) {
         if !self.is_cluster_member {
             emit(Step::Shards, SLOTS_COMMAND);

@@ -12,7 +12,8 @@ const SHARED: &[u8] = b"shared:1\n";
 /// First line of the holder list of a semaphore.
 const PERMITS: &[u8] = b"permits:1\n";
 
-/// Returns `true` if a value that begins with `start` is a holder list.
+/// Returns `true` if `start`, the beginning of a key's value, shows that the value is the list of
+/// holders of a shared lock or a semaphore.
 pub(crate) fn is_list(start: &[u8]) -> bool {
     start.starts_with(SHARED) || start.starts_with(PERMITS)
 }
@@ -25,7 +26,7 @@ pub(crate) struct HolderList {
     entries: Vec<Entry>,
 }
 
-/// One holder or waiter in a holder list.
+/// One holder or waiter in the list that a shared lock or a semaphore stores in its key.
 #[derive(Debug, Eq, PartialEq)]
 struct Entry {
     is_waiter: bool,
@@ -38,7 +39,8 @@ struct Entry {
 }
 
 impl HolderList {
-    /// Parses the value of a key. Returns `None` if it is not a holder list.
+    /// Parses the value of a key. Returns `None` if it is not the list of holders of a shared lock
+    /// or a semaphore.
     pub(crate) fn parse(value: &[u8]) -> Option<Self> {
         if !is_list(value) {
             return None;
@@ -84,7 +86,8 @@ impl HolderList {
 }
 
 impl Entry {
-    /// Parses a line of the form `KIND END SINCE TOKEN LABEL`. The label is optional.
+    /// Parses one holder or waiter from a line of the form `KIND END SINCE TOKEN LABEL`. `END` is
+    /// its expiry time and `SINCE` its arrival time. The label is optional.
     fn parse(line: &[u8]) -> Option<Self> {
         let mut fields = line.splitn(5, |byte| *byte == b' ');
         let kind = fields.next().filter(|kind| matches!(kind, [b'a'..=b'z']))?;

@@ -31,7 +31,8 @@ pub(crate) enum Value {
     None,
     /// The holder list of a shared lock or a semaphore.
     List(HolderList),
-    /// Any other string, with non-printable bytes escaped.
+    /// A string that is not a list of holders, and is therefore taken as a lock token.
+    /// Non-printable bytes are escaped.
     Token(Box<str>),
     /// A value of another Redis type, such as a hash.
     NotAString,
@@ -93,7 +94,7 @@ fn split_label(value: &str) -> (&str, Option<&str>) {
     parts.map_or((value, None), |(token, label)| (token, Some(label)))
 }
 
-/// Returns `true` if `token` has the format of the tokens that quorlock generates.
+/// Returns `true` if `token` has the format of the lock tokens that quorlock generates.
 pub(super) fn is_quorlock_token(token: &[u8]) -> bool {
     token.len() == Token::LEN && token.iter().all(u8::is_ascii_hexdigit)
 }

@@ -21,7 +21,8 @@ use crate::{
     types::Token,
 };
 
-/// The `SCAN` cursor that starts a scan. The server also returns it to end one.
+/// The `SCAN` cursor that starts a scan. The server returns the same cursor when the scan is
+/// finished.
 pub(crate) const START: &[u8] = b"0";
 
 /// One reply to `SCAN`, which may contain no keys even if the scan is not finished.
@@ -60,8 +61,9 @@ pub(crate) fn encode_peek(out: &mut impl BufMut, key: &[u8]) {
     command(out, &[b"GETRANGE", key, b"0", b"40"]);
 }
 
-/// Parses the reply to [`encode_peek`]. Returns `true` if the key holds a quorlock token or a
-/// holder list, and `false` if it holds anything else or the user may not read it.
+/// Parses the reply to [`encode_peek`]. Returns `true` if the key holds a quorlock lock token or
+/// the holder list of a shared lock or semaphore. Returns `false` if it holds anything else or the
+/// user may not read it.
 pub(crate) fn is_lock(reply: Reply<'_>) -> Result<bool, NodeError> {
     match reply.kind() {
         ReplyKind::Bulk(start) => {

@@ -97,12 +97,14 @@ pub(crate) fn parse_time(reply: Reply<'_>) -> Option<Duration> {
     secs.checked_add(Duration::from_micros(parts.next()??))
 }
 
-/// Appends a `SET` that creates an expiring test lock on `key`, for the permission probes to use.
+/// Appends a `SET` that creates an expiring test lock on `key`, on which later commands test the
+/// user's ACL permissions.
 pub(crate) fn encode_test_lock(out: &mut impl BufMut, key: &[u8]) {
     command(out, &[b"SET", key, b"quorlock check", b"NX", b"PX", TTL_MILLIS]);
 }
 
-/// Appends a probe for each permission that applies to the server. One of them deletes `key`.
+/// Appends a test command for each ACL permission that applies to the server. One of the commands
+/// deletes `key`.
 ///
 /// Returns the permissions in the order of their replies.
 pub(crate) fn probe_permissions(
@@ -131,7 +133,8 @@ pub(crate) fn probe_permissions(
     probed
 }
 
-/// Records the result of a probe in the report. `keys` is the pattern that covers the probe key.
+/// Records the result of testing `permission` in the report `node`, including the ACL rule that is
+/// missing, if any. `keys` is the ACL key pattern to report if access to the test key was denied.
 pub(crate) fn record_probe(
     node: &mut NodeReport,
     permission: Permission,
@@ -155,8 +158,9 @@ pub(crate) fn record_probe(
     }
 }
 
-/// Converts the reply to the test lock or to a permission probe into a result. `WRONGTYPE` counts
-/// as success, because it shows that the command was allowed.
+/// Converts the reply to a command that tests an ACL permission, including the `SET` of the test
+/// lock, into a result. `WRONGTYPE` counts as success, because it shows that the command was
+/// allowed.
 pub(crate) fn parse_probe(reply: Reply<'_>) -> Result<(), NodeError> {
     match reply.kind() {
         ReplyKind::Error(text) | ReplyKind::BulkError(text) => match ServerError::classify(text) {
@@ -167,6 +171,6 @@ pub(crate) fn parse_probe(reply: Reply<'_>) -> Result<(), NodeError> {
     }
 }
 
-/// TTL of the test lock. It is far longer than two round trips, so that the key exists for all of
-/// the probes.
+/// TTL of the lock on which ACL permissions are tested. It is far longer than two round trips, so
+/// that the key exists for all of the tests.
 const TTL_MILLIS: &[u8] = b"60000";

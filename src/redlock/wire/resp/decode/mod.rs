@@ -25,7 +25,8 @@ pub struct Reply<'a> {
 /// The RESP type of a reply, with its value or its number of elements.
 pub type ReplyKind<'a> = Value<&'a [u8]>;
 
-/// A decoded value. `Text` is a range of the buffer while decoding, and a slice in a [`ReplyKind`].
+/// A decoded RESP value. The type parameter `Text` represents strings: it is a range of offsets
+/// into the buffer during decoding, and a byte slice in a [`ReplyKind`].
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Value<Text> {
     /// An array with this many elements, which [`Reply::children`] returns.
@@ -114,8 +115,8 @@ struct Span {
 /// Size limits for replies. The decoder fails before it allocates for a reply that exceeds them.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Maximum nesting depth. `COMMAND INFO` needs 6, but an unmodified server can be made to send
-    /// 8000.
+    /// Maximum nesting depth of a reply. `COMMAND INFO` needs 6 levels, but a script can make an
+    /// unmodified server send 8000.
     pub depth: usize,
     /// Maximum number of values in one reply, summed over all nesting levels.
     pub elements: usize,
@@ -176,7 +177,7 @@ struct OpenAggregate {
     is_skipped: bool,
 }
 
-/// The next token in the input: a complete scalar or the header of an aggregate.
+/// The next piece of RESP input: a complete scalar or the header of an aggregate.
 enum Next {
     Scalar(Value<Span>),
     Aggregate { value: Value<Span>, elements: usize, is_skipped: bool },
@@ -200,8 +201,8 @@ impl Decoder {
         Ok(())
     }
 
-    /// Consumes the next reply and returns `true` if its encoding is exactly `reply`. This is a
-    /// fast path that skips decoding for an expected reply.
+    /// If the next buffered reply consists of exactly the bytes `reply`, consumes it and returns
+    /// `true`. This is a fast path that skips decoding for an expected reply.
     pub fn take(&mut self, reply: &[u8]) -> bool {
         // The comparison is valid only if no part of the next reply has been decoded.
         let is_at_start = self.error.is_none() && (self.complete || self.position == 0);
@@ -273,7 +274,8 @@ impl Decoder {
         self.complete = false;
     }
 
-    /// Adds a token to the current reply and closes any aggregates that it completes.
+    /// Adds a scalar or an aggregate header to the current reply, and closes any aggregates that
+    /// are then complete.
     fn push(&mut self, next: Next) -> Result<(), ProtocolError> {
         self.elements += 1;
         if self.elements > self.limits.elements {
@@ -303,7 +305,8 @@ impl Decoder {
         }
     }
 
-    /// Closes the innermost aggregates for as long as they have all of their elements.
+    /// Pops each aggregate that has all of its elements off the stack of open aggregates, innermost
+    /// first.
     fn close(&mut self) {
         while let Some(&OpenAggregate { item, missing: 0, is_skipped }) = self.open.last() {
             self.open.pop();
@@ -316,7 +319,7 @@ impl Decoder {
         }
     }
 
-    /// Decodes the next token, or returns `None` if it is incomplete.
+    /// Decodes the next scalar or aggregate header, or returns `None` if more input is needed.
     fn next(&mut self) -> Result<Option<Next>, ProtocolError> {
         if let Some(bulk) = self.bulk {
             return self.bulk(bulk);
