@@ -3,7 +3,8 @@
 
 use crate::error::{AcquireError, ConnectError, ExtendError, LostReason, NodeError, ReleaseError};
 
-/// An error or loss reason that has a telemetry label.
+/// An error, or a reason for losing a lock, that has a short fixed name for use in traces and
+/// metrics.
 pub(crate) trait ErrorLabel {
     fn label(&self) -> &'static str;
 }

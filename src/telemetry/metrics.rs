@@ -22,7 +22,8 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct LockMetrics {
     resource: LabelSet,
-    /// The gauge that currently counts this lock (`WAITING` or `HELD`), or `None` after it ended.
+    /// The name of the gauge that currently includes this lock: `WAITING` while it is requested,
+    /// and `HELD` once it is acquired. `None` after the request has failed or the lock has ended.
     state: Option<&'static str>,
     /// The time at which the lock entered its current state.
     since: Time,
@@ -70,7 +71,7 @@ impl LockMetrics {
         self.enter(None, HOLD);
     }
 
-    /// Counts the request under `outcome`.
+    /// Increments the counter of finished lock requests, with `outcome` as a label.
     fn count_outcome(&self, outcome: &'static str) {
         let cached = OUTCOMES.iter().find(|label| label.value() == outcome);
         let outcome = cached.map_or_else(
@@ -80,7 +81,8 @@ impl LockMetrics {
         count(REQUESTS, self.resource.with_extra_labels(outcome), 1);
     }
 
-    /// Records the time spent in the current state in `histogram`, and moves the lock to `state`.
+    /// Records in `histogram` how long the lock was waited for or held. Then moves the lock from
+    /// its current gauge to the gauge named `state`, if any.
     fn enter(&mut self, state: Option<&'static str>, histogram: &'static str) {
         let now = (self.clock)();
         let since = mem::replace(&mut self.since, now);
@@ -90,14 +92,16 @@ impl LockMetrics {
         state.into_iter().for_each(|gauge| add(gauge, &self.resource, 1.0));
     }
 
-    /// Removes the lock from the gauge that currently counts it.
+    /// Decrements the gauge that currently includes this lock, which is the gauge of either waiting
+    /// requests or held locks.
     fn leave(&mut self) {
         self.state.take().into_iter().for_each(|gauge| add(gauge, &self.resource, -1.0));
     }
 }
 
 impl Drop for LockMetrics {
-    /// Removes the lock from its gauge. A request that is still waiting counts as closed.
+    /// Decrements the gauge of waiting requests or held locks that includes this lock. A request
+    /// that is still waiting is also counted as finished, with the outcome `closed`.
     fn drop(&mut self) {
         if self.state == Some(WAITING) {
             self.count_outcome(AcquireError::Closed.label());
@@ -113,11 +117,13 @@ pub(super) struct NodeMetrics {
     /// Key of the round-trip histogram, cached because every lock records to it.
     round_trips: Key,
     is_down: bool,
-    /// Label of the error that ended the last connection, until the reconnect is counted.
+    /// Label of the error that ended the last connection. It is kept until the node reconnects, and
+    /// then becomes the `reason` label of the reconnect counter.
     disconnect_reason: Option<&'static str>,
     restarts: u64,
     is_quarantined: bool,
-    /// Whether the node currently has each of the `PROBLEMS`.
+    /// One flag for each label in `PROBLEMS`, such as key eviction or a refused login. A flag is
+    /// `true` while the node has that problem.
     problems: [bool; PROBLEMS.len()],
 }
 
@@ -248,8 +254,9 @@ fn record(histogram: &Key, time: Duration) {
     call_recorder(|recorder| recorder.register_histogram(histogram, &METADATA).record(time));
 }
 
-/// Calls the recorder and contains any panic in it. Unlike trace events, the call is not deferred,
-/// because recorders are designed for hot paths.
+/// Calls the metrics recorder, and catches and ignores any panic in it. Trace events are postponed
+/// until quorlock holds no mutex, but this call is made at once, because recorders are designed for
+/// hot paths.
 fn call_recorder(call: impl FnOnce(&dyn Recorder)) {
     ignore_panic(|| with_recorder(call));
 }

@@ -37,14 +37,14 @@ pub(crate) const IS_ENABLED: bool = cfg!(any(feature = "metrics", feature = "tra
 
 /// The trace and metrics state of one lock, from its request until it ends.
 ///
-/// It is owned by the code that decides the lock's outcome. Dropping it while the request is
-/// pending records that the locker was closed.
+/// The code that decides the lock's outcome owns this value. If the value is dropped while the
+/// request is pending, the request is recorded as failed because the locker was closed.
 #[derive(Debug)]
 pub(crate) struct LockTelemetry {
     trace: traces::LockTrace,
     metrics: metrics::LockMetrics,
-    /// Number of attempts recorded so far. Prevents recording the last attempt twice when it
-    /// reappears in the final error.
+    /// Number of acquire attempts recorded so far. A failed request's error contains its last
+    /// attempt again, and this count keeps that attempt from being recorded twice.
     attempts: u32,
 }
 
@@ -90,8 +90,8 @@ impl LockTelemetry {
         self.metrics.cancelled();
     }
 
-    /// Discards the state without calling any subscriber or recorder. Used for the copy that a
-    /// child process inherits across `fork`.
+    /// Discards this value without calling the tracing subscriber or the metrics recorder. A child
+    /// process uses this for the copy that it inherits across `fork`.
     pub(crate) fn forget(self) {
         let _ = ManuallyDrop::new(self);
     }

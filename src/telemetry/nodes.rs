@@ -18,8 +18,8 @@ struct Node {
 
 #[derive(Clone, Copy, Debug)]
 enum State {
-    /// Not connected, and no attempt to connect has failed yet. This is not logged, because servers
-    /// close idle connections and the locker reconnects immediately.
+    /// Not connected, and no attempt to connect has failed yet. This state is not logged, because
+    /// servers routinely close idle connections and the locker then reconnects immediately.
     Disconnected,
     /// An attempt to connect has failed, and the outage was logged.
     Down,
@@ -27,8 +27,8 @@ enum State {
 }
 
 impl Nodes {
-    /// Creates the state for nodes that are not connected yet, and registers the metric
-    /// descriptions.
+    /// Creates the telemetry state for nodes that are not connected yet, and registers the
+    /// description of each metric with the recorder.
     pub fn new(nodes: &[NodeStats]) -> Self {
         let node = |node: &NodeStats| Node {
             state: State::Disconnected,

@@ -15,7 +15,8 @@ pub(super) struct LockTrace;
 pub(super) type LockMetrics = LockTrace;
 
 impl LockTrace {
-    /// Generic over the last argument, whose type differs between traces and metrics.
+    /// Does nothing. It replaces the `begin` functions of both traces and metrics, and is generic
+    /// because their last arguments differ in type.
     pub(super) fn begin<T>(_: &Naming, _: &[u8], _: T) -> Self {
         Self
     }

@@ -42,8 +42,8 @@ pub(super) struct LockTrace {
     /// The acquire span, or `Span::none()` after the request has finished.
     span: Span,
     attempts: u32,
-    /// The resource name for the event that reports a lost lock. `None` if the name is hidden or
-    /// warnings are disabled.
+    /// The resource name to log if the lock is lost. `None` if the application hides the name from
+    /// traces, or if the `WARN` level is disabled.
     resource: Option<String>,
 }
 
@@ -106,8 +106,8 @@ impl LockTrace {
         }
     }
 
-    /// Ends the acquire span. A deferred callback records the attempt count, runs `record`, and
-    /// then closes the span.
+    /// Ends the acquire span: records the attempt count, runs `record`, and closes the span. These
+    /// steps call the tracing subscriber, so they are postponed until quorlock holds no mutex.
     fn finish_span(&mut self, record: impl Fn(&Span) + Send + Sync + 'static) {
         let (span, attempts) = (mem::replace(&mut self.span, Span::none()), self.attempts);
         if !span.is_disabled() {
@@ -120,7 +120,8 @@ impl LockTrace {
 }
 
 impl Drop for LockTrace {
-    /// Marks a request that is still pending as failed because the locker was closed.
+    /// If the lock request is still pending, records in its span that it failed because the locker
+    /// was closed.
     fn drop(&mut self) {
         self.finish_span(|span| record_error(span, &AcquireError::Closed, true));
     }
@@ -135,7 +136,8 @@ pub(crate) struct OperationSpan(Span);
 impl std::panic::RefUnwindSafe for OperationSpan {}
 impl std::panic::UnwindSafe for OperationSpan {}
 
-/// Creates an `OperationSpan` with empty fields for an error.
+/// Creates an `OperationSpan` whose error fields are left empty, to be filled in if the operation
+/// fails.
 macro_rules! operation_span {
     ($name:literal $(, $field:literal = $value:expr)?) => {
         Self(info_span!(
@@ -211,7 +213,8 @@ pub(super) fn node_up(node: &NodeStats) {
     });
 }
 
-/// Returns the name of `resource` for traces, or `None` if it is hidden or warnings are disabled.
+/// Returns the name to show for `resource` in traces. Returns `None` if the application hides the
+/// name, or if the `WARN` level is disabled.
 fn resource_name(naming: &Naming, resource: &[u8]) -> Option<String> {
     if !enabled!(target: "quorlock", Level::WARN) {
         return None;

@@ -63,7 +63,8 @@ pub struct Cluster {
 
 /// One simulated node of a [`Cluster`].
 pub struct Node {
-    /// The socket path under which the node is registered. No such file exists.
+    /// The Unix socket path that identifies the node to lockers in this process. No such file
+    /// exists.
     path: PathBuf,
     state: Arc<Mutex<State>>,
 }
@@ -236,17 +237,20 @@ fn open_connection(state: Arc<Mutex<State>>, replies: Arc<ReplyBuffer>) -> Input
     })
 }
 
-/// The state of one simulated node: a model server whose behaviour is adjusted by an [`Outcome`].
+/// The state of one simulated node: an in-memory server, and the [`Outcome`] that the test has
+/// chosen for its lock operations.
 #[derive(Debug)]
 struct State {
     server: Server,
     outcome: Outcome,
-    /// The tracked keys, each with the connection to notify once when it changes.
+    /// The keys that clients watch through `CLIENT TRACKING`. Each is paired with the connection
+    /// that gets one invalidation when the key changes.
     trackers: Vec<(Vec<u8>, Weak<ReplyBuffer>)>,
 }
 
 impl State {
-    /// Sets the outcome, and deletes the keys that `Outcome::Contended` created.
+    /// Sets the outcome of subsequent lock operations. Also deletes the keys that
+    /// `Outcome::Contended` created to make locks appear held.
     fn set(&mut self, outcome: Outcome) {
         self.outcome = outcome;
         let others = self.server.keys.iter().filter(|(_, (token, _))| *token == OTHER_TOKEN);
@@ -329,8 +333,10 @@ fn needs_memory(command: &Command) -> bool {
 
 const NO_MEMORY: &[u8] = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n";
 
-/// The token of the simulated other client. It is well-formed, but never generated in practice.
+/// The lock token of the imaginary client that holds every free lock under `Outcome::Contended`. It
+/// is well-formed, but no locker generates it in practice.
 const OTHER_TOKEN: [u8; Token::LEN] = [b'0'; Token::LEN];
 
-/// The TTL of the keys that an outcome creates, which outlasts any test.
+/// The TTL of the keys that a node creates to simulate `Outcome::Granted` or `Outcome::Contended`.
+/// It is longer than any test runs.
 const LONG_TTL: Duration = Duration::from_secs(60 * 60);

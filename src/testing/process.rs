@@ -16,8 +16,8 @@ pub(super) struct Process {
     pub(super) pid: Pid,
 }
 
-/// Returns the command that runs `server` under a supervisor shell. The caller appends the server's
-/// arguments.
+/// Returns the command that runs `server` under a supervisor shell, which kills the server and
+/// removes `dir` if the test process dies. The caller appends the server's arguments.
 pub(super) fn supervised(server: &Path, dir: &Path) -> Command {
     let mut shell = Command::new("/bin/sh");
     shell.arg("-c").arg(SUPERVISOR).arg("quorlock-server").arg(dir).arg(server);
@@ -29,7 +29,7 @@ pub(super) fn supervised(server: &Path, dir: &Path) -> Command {
 }
 
 impl Process {
-    /// Reads the server's process ID from the supervisor's output.
+    /// Reads the server's process ID from the output of the shell that started the server.
     pub(super) fn read(shell: &mut Child) -> io::Result<Self> {
         let mut line = String::new();
         if let Some(stdout) = &mut shell.stdout {
@@ -42,8 +42,8 @@ impl Process {
 
     /// Returns `true` if the process exists and is not a zombie.
     ///
-    /// The supervisor reaps the server only on request, so a server that has exited can remain as a
-    /// zombie, which still accepts signals.
+    /// The shell that started the server reaps it only on request, so a server that has exited can
+    /// remain as a zombie, which still accepts signals.
     pub(super) fn is_alive(self) -> bool {
         if test_kill_process(self.pid).is_err() {
             return false;
@@ -57,12 +57,12 @@ impl Process {
     }
 }
 
-/// The supervisor's shell script.
+/// The shell script that runs a test server and cleans up after it, even if the test process dies.
 ///
-/// It starts the server, prints its process ID, and waits for a line or end of file on stdin. It
-/// then kills and reaps the server. The ID cannot be reused before that, so the signal cannot reach
-/// another process. After the line `reap`, it waits for a second line. Finally it removes the
-/// directory, unless the last line was `keep`.
+/// The script starts the server, prints the server's process ID, and waits for a line or end of
+/// file on stdin. It then kills and reaps the server. The ID cannot be reused before that, so the
+/// signal cannot reach another process. If the line was `reap`, the script waits for a second line.
+/// Finally it removes the server's directory, unless the last line was `keep`.
 const SUPERVISOR: &str = "
     trap '' INT TERM HUP
     dir=$1

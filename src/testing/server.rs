@@ -37,7 +37,8 @@ pub struct Server {
     port: u16,
     /// The server's process, or `None` after it was stopped.
     process: Option<Process>,
-    /// The supervisor shell, which cleans up if the test process dies. Set on the first start.
+    /// The shell that runs the server, and that kills it and removes its directory if the test
+    /// process dies. `None` until the server is first started.
     shell: Option<Child>,
 }
 
@@ -371,7 +372,8 @@ impl Server {
         self.send_to_supervisor("reap")
     }
 
-    /// Stops the supervisor shell without letting it remove the directory.
+    /// Stops the shell that runs the server, and makes that shell leave the server's directory in
+    /// place.
     fn stop_supervisor(&mut self) -> io::Result<()> {
         self.send_to_supervisor("keep")?;
         self.shell.take().map_or(Ok(()), |mut shell| shell.wait().map(drop))
@@ -443,8 +445,8 @@ fn has_ipv6() -> bool {
     TcpListener::bind("[::1]:0").is_ok()
 }
 
-/// Limit for the directory's path. A socket path has at most 104 to 108 bytes including the NUL,
-/// depending on the system.
+/// Length limit for the path of a server's directory, which contains its Unix socket. A socket path
+/// has at most 104 to 108 bytes including the NUL, depending on the system.
 const SOCKET_DIR_LEN_MAX: usize = 98;
 
 /// Number of random ports to try. Collisions are rare.

@@ -100,8 +100,9 @@ impl Cli {
 
 /// Returns the clap definition to use for `args`.
 ///
-/// If `run` gets its resources from `-r`, its first positional argument is the command and not a
-/// resource. A lenient first parse detects that case.
+/// The first positional argument of `quorlock run` is normally the resource, but it is the command
+/// to execute if `-r` names the resources. To detect that case, `args` is first parsed with errors
+/// ignored.
 fn definition(args: &[OsString]) -> clap::Command {
     let definition = Cli::command().mut_subcommands(|it| it.mut_args(normalize_variable));
     let lenient = definition.clone().ignore_errors(true);
@@ -119,7 +120,7 @@ fn definition(args: &[OsString]) -> clap::Command {
     }
 }
 
-/// Truncates overlong arguments that `message` quotes.
+/// Shortens any very long command-line argument that appears in the error `message`.
 fn truncate_args(message: String, args: &[OsString]) -> String {
     args.iter().fold(message, |message, arg| {
         let arg = String::from_utf8_lossy(arg.as_bytes());

@@ -204,8 +204,9 @@ impl Scenario {
         self.locker.lock(RESOURCE).ttl(TTL).try_acquire().map_err(unexpected)
     }
 
-    /// Acquires and releases until an attempt satisfies `is_expected` and no reply is outstanding,
-    /// then returns that guard. This gives disconnected nodes time to reconnect.
+    /// Acquires and releases the demo's lock repeatedly, to give disconnected nodes time to
+    /// reconnect. Returns the guard of the first attempt that satisfies `is_expected` and after
+    /// which all outstanding replies arrive.
     fn settle(&self, is_expected: fn(&Attempt) -> bool) -> Step<LocalGuard> {
         let deadline = Instant::now() + STEP_TIMEOUT;
         loop {
@@ -221,7 +222,8 @@ impl Scenario {
         }
     }
 
-    /// Returns the median and maximum acquire latency over [`ROUNDS`] rounds.
+    /// Acquires and releases the lock [`ROUNDS`] times, and returns the median and maximum acquire
+    /// latency.
     fn measure(&self) -> Step<(Duration, Duration)> {
         let mut took = Vec::new();
         for _ in 0..ROUNDS {

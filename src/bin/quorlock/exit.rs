@@ -31,8 +31,8 @@ pub(crate) const NOT_FOUND: u8 = 127;
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Exit {
     Code(u8),
-    /// Termination by this signal's default action. An exit code is no substitute: after Ctrl-C, a
-    /// shell only breaks out of a loop if its child died of the signal.
+    /// Termination by this signal's default action. Exiting with a code would not have the same
+    /// effect: after Ctrl-C, a shell breaks out of a loop only if its child died of the signal.
     Signal(i32),
 }
 

@@ -45,8 +45,8 @@ pub(crate) fn log_always(message: impl fmt::Display) {
     let _ = stderr.write_all(line.as_bytes());
 }
 
-/// Writes requested output to stdout. If the reader has closed the pipe (`| head`), returns a
-/// failure that silently exits by `SIGPIPE`, like other Unix tools.
+/// Writes a subcommand's output to stdout. If the reader has closed the pipe (`| head`), returns a
+/// `Failure` that makes quorlock exit silently by `SIGPIPE`, like other Unix tools.
 pub(crate) fn print(text: impl AsRef<[u8]>) -> Result<(), Failure> {
     let mut stdout = stdout();
     let written = stdout.write_all(text.as_ref()).and_then(|()| stdout.flush());
@@ -56,8 +56,9 @@ pub(crate) fn print(text: impl AsRef<[u8]>) -> Result<(), Failure> {
     })
 }
 
-/// Returns `true` if `output` does not become writable within 100 ms (`2>&1 | less`, Ctrl-S). A
-/// blocked write would keep the supervisor from terminating the command in time.
+/// Returns `true` if `output` does not become writable within 100 ms, as can happen with
+/// `2>&1 | less` or after Ctrl-S. A blocked write would keep `quorlock run` from terminating its
+/// child command in time if the lock is lost.
 fn is_full(output: impl AsFd) -> bool {
     const TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
     poll(&mut [PollFd::new(&output, PollFlags::OUT)], Some(&TIMEOUT)) == Ok(0)
@@ -74,8 +75,8 @@ pub(crate) fn truncated(text: &str) -> Cow<'_, str> {
 /// The number of characters of user input that a message quotes.
 const DISPLAY_MAX: usize = 100;
 
-/// Replaces everything after the scheme with `***` wherever `message` quotes a node URL from
-/// `args`.
+/// Hides node URLs in `message`, because they may contain passwords. Wherever the message quotes a
+/// URL from `args`, everything after the scheme is replaced with `***`.
 pub(crate) fn redact_urls(message: String, args: &[OsString]) -> String {
     args.iter().fold(message, |message, arg| {
         let arg = String::from_utf8_lossy(arg.as_bytes());
@@ -92,8 +93,8 @@ pub(crate) fn quoted(resource: &[u8]) -> String {
     format!("{:?}", OsStr::from_bytes(resource))
 }
 
-/// Returns the first eight characters of a token, or all of it if `in_full` is set. The prefix is
-/// enough to distinguish holders but not to release the lock.
+/// Returns the first eight characters of a lock token, or the whole token if `in_full` is set.
+/// Eight characters are enough to distinguish holders but not to release the lock.
 pub(crate) fn token_prefix(token: &str, in_full: bool) -> &str {
     const PREFIX_LEN: usize = 8;
     match token.char_indices().nth(PREFIX_LEN) {

@@ -23,7 +23,7 @@ pub struct Call {
     /// The fencing counter of each lock key. Empty if the lock is not fenced.
     pub counters: Vec<Vec<u8>>,
     pub token: String,
-    /// The numeric arguments after the token. Their meaning depends on the script.
+    /// The numeric arguments that follow the lock token. Their meaning depends on the script.
     pub rest: Vec<u64>,
     /// Whether the script was sent with `EVAL` instead of `EVALSHA`.
     pub by_source: bool,
@@ -209,7 +209,9 @@ impl Call {
         reply
     }
 
-    /// Returns the reply that names the other entries of a semaphore.
+    /// Returns the reply to a successful semaphore acquire or extension. It lists the other clients
+    /// that have a permit entry on this node, each with its lock token and the time since it
+    /// started waiting.
     fn permit_reply(&self, now: Time, round: u64, list: &List) -> Vec<u8> {
         let others =
             list.others().iter().filter(|other| other.kind != 'w').map(|other| {
@@ -291,7 +293,8 @@ impl Call {
 }
 
 impl Call {
-    /// Returns the prefix of the token that replies echo.
+    /// Returns the first characters of the lock token. Scripts include them in their replies, so
+    /// that the client can match a reply to its call.
     fn id(&self) -> &str {
         &self.token[..ID_LEN]
     }
@@ -300,8 +303,9 @@ impl Call {
         answer.reply(self.id().as_bytes())
     }
 
-    /// Writes a list with this client as its only entry to a key that does not exist yet. The entry
-    /// uses the short form that [`List::read`] expands.
+    /// Creates the key of a shared lock or semaphore, with the calling client as the only entry in
+    /// its holder list. The entry has no expiry time of its own: [`List::read`] derives that from
+    /// the key's expiry.
     fn write_sole_entry(
         &self,
         now: Time,
@@ -313,24 +317,27 @@ impl Call {
         server.hold(now, &self.keys[0], list.as_bytes(), self.rest[0]);
     }
 
-    /// Returns the `SINCE TOKEN` part of this client's list entry.
+    /// Returns the last two fields of the calling client's entry in a holder list: the time at
+    /// which the client started waiting (`since`), and its lock token.
     fn entry_tail(&self, since: u64) -> String {
         format!("{since} {}", self.token)
     }
 
-    /// Returns `true` if `key` is held exclusively by this call's token.
+    /// Returns `true` if `key` is an exclusive lock that stores this call's lock token.
     fn holds(&self, now: Time, server: &Server, key: &[u8]) -> bool {
         server.live(now, key).is_some_and(|(value, _)| value == self.token.as_bytes())
     }
 
-    /// Returns `true` if the key is absent or stores a list with this heading.
+    /// Returns `true` if the lock's key is absent or stores a holder list whose first line is
+    /// `heading`. That line distinguishes a shared lock from a semaphore.
     fn is_list_or_absent(&self, now: Time, server: &Server, heading: &str) -> bool {
         server.live(now, &self.keys[0]).is_none_or(|(value, _)| {
             value.strip_prefix(heading.as_bytes()).is_some_and(|rest| rest.starts_with(b"\n"))
         })
     }
 
-    /// Parses the list in the first key, and separates this client's entry from the others.
+    /// Parses the holder list that the lock's key stores, and separates the calling client's entry
+    /// from the others.
     fn list(&self, now: Time, server: &Server) -> List {
         let entry = server.live(now, &self.keys[0]);
         entry
@@ -363,7 +370,8 @@ impl Call {
         grant(server, count)
     }
 
-    /// Raises the fencing counters to the proposed value, as the confirmation scripts do.
+    /// Models the second round of a fenced acquire: raises each fencing counter to at least the
+    /// fencing token that the client proposes. Returns the encoded reply.
     fn raise(&self, server: &mut Server) -> Vec<u8> {
         let proposed = signed(self.rest[0]);
         let mut highest = proposed;

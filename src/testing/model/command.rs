@@ -8,14 +8,16 @@ use crate::{
     types::Token,
 };
 
-/// A command, classified by its purpose. In script commands, `by_source` is `true` for `EVAL` and
-/// `false` for `EVALSHA`.
+/// A parsed Redis command from a locker, classified by its purpose. In the variants for script
+/// calls, `by_source` is `true` for `EVAL` and `false` for `EVALSHA`.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Command {
     Auth,
     /// `DELEX` or `DELIFEQ`, which release a lock without a script on servers that support them.
     DeleteIf(KeyAndToken),
-    /// The script `confirm.lua`, which proposes `count` as the fencing token.
+    /// The script `confirm.lua`, which is the second round of a fenced acquire. It raises the
+    /// node's fencing counter to at least `count`, the value that the client proposes as its
+    /// fencing token.
     Confirm {
         claim: KeyAndToken,
         counter: Vec<u8>,
@@ -46,17 +48,18 @@ pub enum Command {
     Remaining {
         key: Vec<u8>,
     },
-    /// The script `repair.lua`. For a fenced lock, `fence` is the counter's key and its minimum
-    /// value.
+    /// The script `repair.lua`, which restores a held lock on a node that lacks it. For a fenced
+    /// lock, `fence` holds the key of the fencing counter and the value that the counter must at
+    /// least have.
     Repair {
         claim: KeyAndToken,
         ttl_ms: u64,
         fence: Option<(Vec<u8>, u64)>,
         by_source: bool,
     },
-    /// A script call that only tests whether scripts can run.
+    /// A script call whose only purpose is to test whether the server lets this client run scripts.
     Probe,
-    /// A harmless command that only tests an ACL permission.
+    /// A harmless command whose only purpose is to test whether the ACL user may run that command.
     PermissionProbe,
     /// `GET` or `GETRANGE`.
     Read {
@@ -74,24 +77,27 @@ pub enum Command {
         claim: KeyAndToken,
         counter: Vec<u8>,
         ttl_ms: u64,
-        /// Number of consecutive fencing tokens to reserve.
+        /// Number of consecutive fencing tokens to reserve: one for the caller, and one for each
+        /// waiter in the same process to which the lock may be handed later.
         holders: u64,
         by_source: bool,
     },
     /// A script for a shared, semaphore or multi-resource lock.
     ScriptCall(Call),
     Track(Track),
-    /// Sets the contention marker of the lock `key`, to signal that a waiter keeps losing it.
+    /// Sets the contention marker of the lock `key`. The marker is a separate key by which a waiter
+    /// signals to other processes that it keeps losing the race for the lock.
     SetContentionMarker {
         key: Vec<u8>,
     },
-    /// Deletes the contention marker of the lock `key`. The reply shows whether it was set.
+    /// Deletes the contention marker of the lock `key`. The reply shows whether the marker existed,
+    /// which means that a waiter keeps losing the race for the lock.
     TakeContentionMarker {
         key: Vec<u8>,
     },
 }
 
-/// A lock's key and the token that a command writes to it or expects in it.
+/// A lock's key, and the lock token that a command stores in that key or expects to find there.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct KeyAndToken {
     pub key: Vec<u8>,
@@ -99,14 +105,14 @@ pub struct KeyAndToken {
 }
 
 impl Command {
-    /// Parses a command, and panics if lockers never send it.
+    /// Parses a command. Panics if the command is not one that a locker sends.
     #[cfg(feature = "internals")]
     pub fn parse(args: &[&[u8]]) -> Self {
         let unknown = || panic!("an unknown command: {}", args.concat().escape_ascii());
         Self::try_parse(args).unwrap_or_else(unknown)
     }
 
-    /// Parses a command, or returns `None` if lockers never send it.
+    /// Parses a command, or returns `None` if the command is not one that a locker sends.
     pub fn try_parse(args: &[&[u8]]) -> Option<Self> {
         Some(match *args {
             [b"AUTH", _] | [b"AUTH", _, _] => Self::Auth,
@@ -205,7 +211,8 @@ impl Command {
         }
     }
 
-    /// Returns the key and token of a `SET` or script call for an exclusive lock on one resource.
+    /// Returns the key and the lock token if the command is a `SET` or script call for an exclusive
+    /// lock on one resource. Returns `None` for any other command.
     pub fn claim(&self) -> Option<&KeyAndToken> {
         match self {
             Self::Confirm { claim, .. }
@@ -246,13 +253,15 @@ impl Command {
 }
 
 impl KeyAndToken {
-    /// Extracts the token from `value`. Like the scripts, this ignores a label after the token.
+    /// Pairs `key` with the lock token at the start of `value`. Like the Lua scripts, this ignores
+    /// the holder's label, which may follow the token after a space.
     fn new(key: &[u8], value: &[u8]) -> Self {
         let token = value.split(|byte| *byte == b' ').next().unwrap_or_default();
         Self { key: key.into(), token: token.into() }
     }
 
-    /// Returns the prefix of the token that script replies echo.
+    /// Returns the first characters of the lock token. Scripts include them in their replies, so
+    /// that the client can match a reply to its call.
     pub fn id(&self) -> &[u8] {
         &self.token[..ID_LEN]
     }
@@ -309,7 +318,8 @@ fn length(bytes: &mut &[u8], sign: u8) -> Option<usize> {
     Some(usize::try_from(value).expect("a length should fit in usize"))
 }
 
-/// Returns the key of the lock to which a contention marker belongs.
+/// Returns a lock's key, given the key of its contention marker. The marker is the extra key that a
+/// waiter sets if it keeps losing the race for that lock.
 pub fn marker_lock_key(marker: &[u8]) -> Vec<u8> {
     marker.strip_suffix(CONTENTION_SUFFIX).expect("the key should be a contention marker").into()
 }
@@ -330,7 +340,8 @@ pub fn number(digits: &[u8]) -> u64 {
     digits.iter().fold(0, |number, digit| number * 10 + u64::from(digit - b'0'))
 }
 
-/// Length of the token prefix that script replies echo.
+/// Number of leading characters of the lock token that scripts include in their replies, so that
+/// the client can match a reply to its call.
 pub const ID_LEN: usize = 8;
 
 /// Maximum number of arguments in a command, including its name. A longer command panics.

@@ -8,31 +8,35 @@ use std::{fmt::Write, time::Duration};
 
 use crate::types::Time;
 
-/// The unexpired entries of a list, with the calling client's entry kept separately.
+/// The unexpired entries of the holder list that a shared lock or semaphore stores in its key. The
+/// calling client's entry is kept apart from the others.
 #[derive(Debug, Default)]
 pub struct List {
     /// The entries of all other clients.
     lines: Vec<Line>,
-    /// The calling client's entry. `written` omits it unless it is added again.
+    /// The calling client's entry. It is not written back to the key unless the caller appends it
+    /// again with `add`.
     pub own: Option<Line>,
 }
 
-/// One entry of a list.
+/// One entry in the holder list of a shared lock or semaphore.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Line {
-    /// `r` for a reader, `p` for a permit holder, or `w` for a waiter's reservation.
+    /// `r` for a reader, `p` for a permit holder, or `w` for a waiter that has reserved its turn.
     pub kind: char,
     /// The time at which the entry expires.
     pub ends: u64,
     /// The time at which the client started waiting.
     pub since: u64,
     pub token: String,
-    /// The `SINCE TOKEN LABEL` part of the line.
+    /// The unparsed end of the line: the time at which the client started waiting, its lock token
+    /// and its label, if any.
     pub rest: String,
 }
 
 impl List {
-    /// Parses the `value` of a key that expires at `until`, for the client with `token`.
+    /// Parses the holder list in `value`, which comes from a key that expires at `until`. Drops
+    /// expired entries, and stores the entry with the lock token `token` in `own`.
     pub fn read(now: Time, (value, until): (&[u8], Time), token: &str) -> Self {
         let text = String::from_utf8_lossy(value);
         let (heading, lines) = text.split_once('\n').unwrap_or_default();
@@ -46,14 +50,16 @@ impl List {
         Self { lines, own: own.into_iter().next_back() }
     }
 
-    /// Returns the token of the list's only entry, even if that entry has expired.
+    /// Returns the lock token if `value` is a holder list with exactly one entry, even if that
+    /// entry has expired.
     pub fn sole_token(value: &[u8]) -> Option<String> {
         let (heading, line) = std::str::from_utf8(value).ok()?.split_once('\n')?;
         let line = Some(line).filter(|line| is_heading(heading) && !line.contains('\n'))?;
         Line::read(line).map(|line| line.token)
     }
 
-    /// Returns `true` if `value` is a list in which every line is a reservation.
+    /// Returns `true` if `value` is a holder list without holders, in which every entry belongs to
+    /// a waiter that has reserved its turn.
     pub fn has_only_reservations(value: &[u8]) -> bool {
         String::from_utf8_lossy(value).split_once("\nw ").is_some_and(|(heading, rest)| {
             is_heading(heading)
@@ -69,7 +75,8 @@ impl List {
         self.lines.retain(is_kept);
     }
 
-    /// Returns the time at which the longest-waiting client with a reservation started waiting.
+    /// Returns the earliest time at which any waiter that has reserved its turn started waiting, or
+    /// `None` if there is no such waiter.
     pub fn earliest_reservation(&self) -> Option<u64> {
         self.lines.iter().filter(|line| line.kind == 'w').map(|line| line.since).min()
     }
@@ -79,7 +86,8 @@ impl List {
         self.lines.iter().filter(|line| line.kind != 'w').count()
     }
 
-    /// Returns the time at which the last reservation expires, or 0 if there is none.
+    /// Returns the latest expiry time among the entries by which waiters reserve their turn, or 0
+    /// if there are none.
     pub fn reserved_until(&self) -> u64 {
         self.latest_expiry(|kind| kind == 'w')
     }
@@ -90,8 +98,9 @@ impl List {
         self.lines.extend(Line::read(&line));
     }
 
-    /// Returns the key's new value and expiry, or `None` if the list is empty. The key expires with
-    /// the last holder, or with the last reservation if there are no holders.
+    /// Serializes the list and returns the key's new value and expiry, or `None` if the list is
+    /// empty. The key expires with the last holder's entry or, if there are no holders, with the
+    /// last waiter's entry.
     pub fn written(&self, heading: &str) -> Option<(Vec<u8>, Time)> {
         let ends = match self.latest_expiry(|kind| kind != 'w') {
             0 => self.reserved_until(),
@@ -111,8 +120,9 @@ impl List {
 }
 
 impl Line {
-    /// Expands the short form of a sole entry. Its `END` is 0, meaning that it expires with the key
-    /// at `until`, and its `SINCE` counts backwards from that time.
+    /// Converts an entry that was stored with relative times to absolute times. A script stores
+    /// such an entry when it creates the key: `ends` is 0, meaning that the entry expires with the
+    /// key at `until`, and `since` counts backwards from `until`.
     fn expand(self, until: Time) -> Self {
         let (ends, since) = (millis(until), millis(until).saturating_sub(self.since));
         let (_, token_and_label) = self.rest.split_once(' ').expect("an entry should have a token");

@@ -22,12 +22,13 @@ fn number(value: i64) -> Vec<u8> {
     format!(":{value}\r\n").into()
 }
 
-/// Converts a script's argument to the type of a fencing counter.
+/// Converts a script's numeric argument to `i64`, the type in which fencing counters are stored.
 fn signed(count: u64) -> i64 {
     i64::try_from(count).expect("a count should fit in i64")
 }
 
-/// Encodes the push message that a tracking connection receives when `key` changes.
+/// Encodes the invalidation message that a connection with `CLIENT TRACKING` receives when `key`
+/// changes.
 pub fn invalidation(key: &[u8]) -> Vec<u8> {
     let head = format!(">2\r\n$10\r\ninvalidate\r\n*1\r\n${}\r\n", key.len());
     [head.as_bytes(), key, b"\r\n"].concat()

@@ -4,7 +4,7 @@
 
 use super::{bulk, number};
 
-/// The state of one resource on one node: the token in its key, and its fencing counter.
+/// The state of one resource on one node: the lock token in its key, and its fencing counter.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Slot<T> {
     pub key: Option<T>,
@@ -37,24 +37,26 @@ pub enum Count {
 /// The result of a script.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Answer {
-    /// `acquire.lua` granted the lock and advanced the counter to this value.
+    /// `acquire.lua` granted the lock and advanced the fencing counter to this value.
     Set(i64),
     /// `acquire.lua` found the lock held.
     Taken,
-    /// `confirm.lua` found the lock still held by the caller, with the counter at this value.
+    /// `confirm.lua` found that the caller still holds the lock. The value is the fencing counter
+    /// after the script raised it to at least the proposed fencing token.
     Count(i64),
-    /// `confirm.lua` found that the caller does not hold the lock, or that the server has
-    /// restarted.
+    /// `confirm.lua` found that the caller does not hold the lock, or that the server has restarted
+    /// since it advanced the fencing counter.
     Gone,
     /// The status code of `extend.lua`, `release.lua` or `repair.lua`.
     Number(i64),
-    /// The counter is not a number or cannot be advanced.
+    /// The fencing counter is not a number or cannot be advanced.
     CounterError,
     WrongType,
 }
 
 impl Answer {
-    /// Encodes the result as a RESP reply. `id` is the prefix of the caller's token.
+    /// Encodes the result as a RESP reply. `id` is the start of the caller's lock token, which some
+    /// replies include so that the client can match them to its call.
     pub fn reply(self, id: &[u8]) -> Vec<u8> {
         let id = id.escape_ascii();
         match self {
@@ -90,8 +92,10 @@ impl Counter {
         }
     }
 
-    /// Returns the value from which an acquire advances the counter by `step`, or an error if it
-    /// cannot. A counter that another server process wrote last starts no lower than `time`.
+    /// Returns the value to which an acquire adds `step` to get the new count, or an error if the
+    /// counter cannot be advanced. Unless the current server process (`run`) was the last to
+    /// advance the counter, the value is at least the clock reading `time`, because a restart may
+    /// have lost counts.
     pub(super) fn base(
         self,
         step: i64,
@@ -177,7 +181,8 @@ impl<T: Copy + Eq> Slot<T> {
         }
     }
 
-    /// Models `repair.lua`. `fencing` is the lock's fencing token, if it has one.
+    /// Models `repair.lua`, which restores a held lock on a node that lacks it. `fencing` is the
+    /// lock's fencing token, if it has one.
     pub fn repair(&mut self, token: T, fencing: Option<i64>) -> Answer {
         if self.key.is_some_and(|current| current != token) {
             return Answer::Number(-4);

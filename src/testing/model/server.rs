@@ -15,7 +15,7 @@ use super::{
 };
 use crate::types::Time;
 
-/// The state of one model server.
+/// The state of one simulated Redis server.
 #[derive(Clone, Debug)]
 pub struct Server {
     /// Whether the server accepts connections.
@@ -26,9 +26,10 @@ pub struct Server {
     pub keys: BTreeMap<Vec<u8>, (Vec<u8>, Time)>,
     /// The fencing counters by key.
     pub counters: HashMap<Vec<u8>, Counter>,
-    /// The lock keys whose contention marker is set.
+    /// The keys of the locks that have a contention marker, which a waiter sets if it keeps losing
+    /// the race for a lock.
     pub contention_markers: HashSet<Vec<u8>>,
-    /// The server's clock, from which a new fencing counter starts.
+    /// The server's clock reading, which a new fencing counter takes as its starting value.
     pub clock: i64,
     /// Whether the server supports `DELEX` and `DELIFEQ`.
     pub has_compare_commands: bool,
@@ -49,13 +50,14 @@ impl Server {
         }
     }
 
-    /// Returns the highest value of any fencing counter or of the clock.
+    /// Returns the maximum of all fencing counters and the server's clock.
     #[cfg(feature = "internals")]
     pub fn highest(&self) -> i64 {
         self.counters.values().map(|counter| counter.number()).max().unwrap_or(0).max(self.clock)
     }
 
-    /// Returns the fencing counter with this key, which may be absent.
+    /// Returns the fencing counter stored under the key `name`, or `Counter::NONE` if there is
+    /// none.
     pub(super) fn counter(&self, name: &[u8]) -> Counter {
         self.counters.get(name).copied().unwrap_or(Counter::NONE)
     }
@@ -177,7 +179,8 @@ impl Server {
         self.keys.get(key).filter(|(_, until)| now <= *until)
     }
 
-    /// Returns `true` if the key is absent or lists only reservations.
+    /// Returns `true` if the lock has no holder: `key` is absent, or stores only entries by which
+    /// waiters reserve their turn.
     pub fn is_vacant(&self, now: Time, key: &[u8]) -> bool {
         self.live(now, key).is_none_or(|(value, _)| List::has_only_reservations(value))
     }
@@ -197,6 +200,7 @@ impl Server {
     }
 }
 
-/// The run ID stored in fencing counters. A constant is enough, because a restart of the model
-/// server also deletes its counters.
+/// The run ID that the simulated server stores in its fencing counters. A real server's run ID
+/// changes on restart, but a constant is enough here, because a simulated restart also deletes the
+/// counters.
 pub const RUN: u32 = 1;

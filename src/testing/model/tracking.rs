@@ -1,6 +1,6 @@
 //! A model of the `CLIENT TRACKING` state of one connection.
 
-/// A command that changes the tracking state.
+/// A command that changes the `CLIENT TRACKING` state of a connection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Track {
     /// `CLIENT TRACKING ON`, which tracks every key that the connection reads.
@@ -27,7 +27,7 @@ impl Track {
     }
 }
 
-/// The tracking state of one connection.
+/// The `CLIENT TRACKING` state of one connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tracking {
     mode: Option<Track>,

@@ -51,7 +51,8 @@ pub enum Fault {
     Silence,
 }
 
-/// A function that returns the plan for a new connection, given its index.
+/// A function that chooses the faults for a new connection, given the number of connections
+/// accepted before it.
 type Script = Box<dyn FnMut(usize) -> Plan + Send>;
 
 /// The state shared between a [`Proxy`] and its threads.
@@ -161,17 +162,18 @@ impl Proxy {
         self.shared.address.port()
     }
 
-    /// Sets the plan for new connections.
+    /// Sets the faults to apply to new connections.
     pub fn set(&self, plan: Plan) {
         self.shared.set(plan);
     }
 
-    /// Sets a function that chooses the plan for each new connection from its zero-based index.
+    /// Sets a function that chooses the faults for each new connection, given the connection's
+    /// zero-based index.
     pub fn script(&self, script: impl FnMut(usize) -> Plan + Send + 'static) {
         *lock(&self.shared.script) = Box::new(script);
     }
 
-    /// Sets the plan for both existing and new connections.
+    /// Sets the faults to apply to both existing and new connections.
     pub fn set_live(&self, plan: Plan) {
         self.shared.set_live(plan);
     }
@@ -196,7 +198,8 @@ impl Proxy {
         lock(&self.shared.connections).len()
     }
 
-    /// Returns the number of chunks read so far, over all connections and both directions.
+    /// Returns the number of socket reads that have returned data so far, over all connections and
+    /// both directions.
     pub fn chunks(&self) -> usize {
         let connections = lock(&self.shared.connections);
         connections.iter().map(|connection| connection.chunks.load(Ordering::SeqCst)).sum()
@@ -232,12 +235,12 @@ impl Proxy {
 }
 
 impl Shared {
-    /// Sets the plan for new connections.
+    /// Sets the faults to apply to new connections.
     fn set(&self, plan: Plan) {
         *lock(&self.script) = Box::new(move |_| plan.clone());
     }
 
-    /// Sets the plan for both existing and new connections.
+    /// Sets the faults to apply to both existing and new connections.
     fn set_live(&self, plan: Plan) {
         for connection in lock(&self.connections).iter() {
             *lock(&connection.plan) = plan.clone();

@@ -27,11 +27,11 @@ pub enum Accept {
 /// The faults to apply in one direction. Offsets count from the connection's first byte.
 #[derive(Clone, Debug, Default)]
 pub struct Flow {
-    /// Time for which each chunk is held back.
+    /// Time for which the proxy holds back the bytes of each read before it forwards them.
     pub delay: Duration,
     /// If set, bytes are forwarded one at a time at this interval.
     pub trickle: Option<Duration>,
-    /// Offset at which forwarding pauses until the plan is replaced.
+    /// Byte offset at which forwarding pauses until the test sets other faults for the connection.
     pub stall_after: Option<usize>,
     /// Offset at which to close the connection, and how to close it.
     pub cut_after: Option<(usize, Cut)>,
@@ -51,7 +51,8 @@ pub enum Cut {
     Rst,
 }
 
-/// Random delays, stalls and cuts, drawn independently for each chunk.
+/// Settings for random delays, long stalls and closed connections. The proxy draws them
+/// independently for each chunk of bytes that it reads.
 #[cfg(feature = "internals")]
 #[derive(Clone, Copy, Debug)]
 pub struct Chaos {
@@ -86,7 +87,8 @@ impl Plan {
         Self { down, ..Self::default() }
     }
 
-    /// Returns the flow towards the server for direction 0, and towards the client for 1.
+    /// Returns the faults for one direction: towards the server if `direction` is 0, and towards
+    /// the client if it is 1.
     pub(super) fn flow_mut(&mut self, direction: usize) -> &mut Flow {
         if direction == 0 { &mut self.up } else { &mut self.down }
     }

@@ -93,7 +93,8 @@ impl Shared {
     }
 }
 
-/// One direction of a connection, which a reader thread and a writer thread share.
+/// The state for forwarding one direction of a proxied connection. A reader thread and a writer
+/// thread each have a clone.
 #[derive(Clone)]
 struct Relay {
     shared: Arc<Shared>,
@@ -120,7 +121,8 @@ impl Relay {
         lock(&self.connection.plan).flow_mut(self.direction).clone()
     }
 
-    /// Reads chunks from `from` and queues each one with the time at which it is due.
+    /// Reads chunks of bytes from `from`, and queues each one for the writer thread with the time
+    /// at which it should be forwarded.
     fn read(&self, mut from: TcpStream, chunks: &Sender<Chunk>) {
         let mut buffer = [0; 4096];
         #[cfg(feature = "internals")]
@@ -169,8 +171,9 @@ impl Relay {
         self.connection.dead.store(true, Ordering::SeqCst);
     }
 
-    /// Writes a chunk to `to`, applying the plan's stalls, cuts and injections. `offset` counts the
-    /// bytes handled so far in this direction.
+    /// Writes a chunk to `to`. At the byte offsets that the connection's fault plan sets, this
+    /// pauses, closes the connection or inserts extra bytes. `offset` counts the bytes handled so
+    /// far in this direction.
     fn forward(&self, to: &mut TcpStream, offset: &mut usize, chunk: &Chunk) -> io::Result<()> {
         let mut rest = &chunk.bytes[..];
         if let Some((keep, _)) = chunk.cut {
@@ -226,7 +229,8 @@ impl Relay {
 struct Chunk {
     bytes: Box<[u8]>,
     due: Instant,
-    /// The plan's delay at the time of the read, which is the minimum for this chunk.
+    /// The latency that the proxy was set to add when this chunk was read. If a test later lowers
+    /// the latency below this, the chunk is forwarded without waiting until `due`.
     delay: Duration,
     /// The number of bytes after which to close the connection, and how to close it.
     cut: Option<(usize, Cut)>,
@@ -234,7 +238,8 @@ struct Chunk {
 
 #[cfg(feature = "internals")]
 impl Chaos {
-    /// Applies a random delay, stall and cut to `chunk`.
+    /// Delays `chunk` by a random time. With the configured probabilities, also adds a longer
+    /// stall, or marks the chunk so that the connection closes partway through it.
     fn disturb(&self, mut chunk: Chunk, random: &mut Random) -> Chunk {
         chunk.due += self.delay_max.mul_f64(f64::from(random.below(1000) as u32) / 1000.0);
         if random.below(1000) < self.stall.0 {

@@ -22,10 +22,12 @@ const PASSWORD: &str = "QUORLOCK_PASSWORD";
 /// Variables that may contain passwords.
 pub(crate) const SECRETS: [&str; 2] = [NODES, PASSWORD];
 
-/// Returns each variable that is set, with the settings parsed from it.
+/// Reads settings from the `QUORLOCK_*` environment variables. Returns the name of each variable
+/// that is set, with the settings parsed from it.
 ///
-/// Skips the variables that `args` overrides, so that an invalid value in one is not an error.
-/// `selects_nodes` indicates that an argument selects the nodes, directly or through a file.
+/// Skips the variables that the command-line settings `args` override, so that an invalid value in
+/// such a variable is not an error. If `selects_nodes` is `true`, an argument selects the nodes,
+/// directly or through a configuration file, so the variables that list nodes are skipped too.
 pub(super) fn settings(
     args: &Settings,
     selects_nodes: bool,
@@ -55,7 +57,8 @@ pub(super) fn password() -> Option<Vec<u8>> {
     value(PASSWORD).map(OsStringExt::into_vec)
 }
 
-/// Reads a variable without the carriage returns that a CRLF env file leaves at its end.
+/// Reads an environment variable and strips trailing carriage returns, which an env file with CRLF
+/// line endings leaves there.
 ///
 /// Returns `None` if the variable is unset or empty.
 pub(super) fn value(variable: impl AsRef<OsStr>) -> Option<OsString> {
@@ -86,8 +89,8 @@ pub(crate) fn normalize_variable(option: clap::Arg) -> clap::Arg {
     }
 }
 
-/// Warns if the key prefix variable ends in a carriage return. Older versions do not strip it and
-/// would lock different keys.
+/// Warns if `QUORLOCK_KEY_PREFIX` ends in a carriage return. This version strips that character,
+/// but older versions of quorlock keep it and would lock different keys.
 pub(super) fn warn_if_prefix_stripped() {
     if has_carriage_return("QUORLOCK_KEY_PREFIX") {
         log(
@@ -118,7 +121,8 @@ fn setting(key: &str, value: &str) -> Result<Settings, toml::de::Error> {
     })
 }
 
-/// Parses a boolean, accepting the same spellings as clap does for the variables of flags.
+/// Parses a boolean. Accepts the spellings that clap accepts in a flag's environment variable, such
+/// as `1`, `yes` and `off`.
 fn boolean(value: &str) -> Option<bool> {
     match &*value.to_ascii_lowercase() {
         "1" | "on" | "t" | "true" | "y" | "yes" => Some(true),
@@ -127,10 +131,11 @@ fn boolean(value: &str) -> Option<bool> {
     }
 }
 
-/// Rewrites a deserialization error as advice on what to write, if it names the expected type.
+/// If a deserialization error names the expected type, rewrites the error as advice to the user,
+/// such as "write true or false".
 ///
-/// Other errors are returned unchanged. They may quote the value, but none of these settings is a
-/// secret.
+/// Other errors are returned unchanged. They may quote the invalid value, which is safe because
+/// this function is not used for secret settings.
 fn reason(message: &str) -> Cow<'_, str> {
     let expected =
         message.rsplit_once(", expected ").map(|(_, expected)| describe_expected(expected));

@@ -23,8 +23,8 @@ struct File {
     group: BTreeMap<String, Settings>,
 }
 
-/// Returns the settings of the selected group and a description of their source, or `None` if no
-/// file applies.
+/// Reads the configuration file and returns the settings of the selected `[group.NAME]` table, with
+/// a description of their source. Returns `None` if no file applies.
 ///
 /// If the arguments or the environment already list nodes (`has_nodes`), the file is used only if a
 /// group is selected by name.
@@ -69,8 +69,8 @@ fn explicit_path(nodes: &NodeArgs) -> Option<PathBuf> {
     nodes.config.clone().or_else(|| value("QUORLOCK_CONFIG").map(PathBuf::from))
 }
 
-/// Warns that an explicitly named file is ignored. The file may set a key prefix, and without it
-/// the command would lock different keys.
+/// Warns that the configuration file named by `--config` or `QUORLOCK_CONFIG`, if any, is ignored.
+/// The file may set a key prefix, and without that prefix quorlock would lock different keys.
 fn warn_if_file_ignored(nodes: &NodeArgs) {
     let Some(path) = explicit_path(nodes) else {
         return;
@@ -82,8 +82,8 @@ fn warn_if_file_ignored(nodes: &NodeArgs) {
     log(format_args!("warning: {} is ignored: {reason}", path.display()));
 }
 
-/// Returns the path and contents of the explicitly named file, or else of the first file that
-/// exists in a default location.
+/// Returns the path and contents of the configuration file. That is the file named by `--config` or
+/// `QUORLOCK_CONFIG`, or else the first one that exists in a default location.
 fn find(nodes: &NodeArgs) -> Result<Option<(PathBuf, String)>, Failure> {
     let named = explicit_path(nodes);
     let is_named = named.is_some();

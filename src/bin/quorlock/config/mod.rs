@@ -27,8 +27,8 @@ use crate::{
     system::identity,
 };
 
-/// The settings from every source. Each layer carries the name of its source, and earlier layers
-/// take precedence.
+/// The settings from the arguments, the environment, the configuration file and the defaults. Each
+/// source is one layer that carries the source's name, and earlier layers take precedence.
 #[derive(Debug)]
 pub(crate) struct Config {
     layers: Vec<(String, Settings)>,
@@ -38,7 +38,8 @@ pub(crate) struct Config {
 }
 
 impl Config {
-    /// Loads all layers. `nodes` holds the arguments that select the nodes, and `args` the settings
+    /// Loads the settings from the arguments, the environment, the configuration file and the
+    /// defaults. `nodes` holds the arguments that select the nodes, and `args` holds the settings
     /// from the subcommand's other arguments.
     pub(crate) fn load(nodes: &NodeArgs, args: Settings) -> Result<Self, Failure> {
         let args = nodes.settings()?.or(args);
@@ -62,13 +63,13 @@ impl Config {
         Ok(Self { layers, key_prefix, password: environment::password() })
     }
 
-    /// Adds a layer of defaults with the lowest precedence.
+    /// Adds fallback settings, which apply only if no other source sets a value.
     pub(crate) fn or(mut self, default: Settings) -> Self {
         self.layers.push((String::from("default"), default));
         self
     }
 
-    /// Returns the effective settings, merged from all layers.
+    /// Returns the effective settings, merged from all sources in order of precedence.
     pub(crate) fn settings(&self) -> Settings {
         let layers = self.layers.iter().map(|(_, settings)| settings.clone());
         let mut settings = layers.fold(Settings::default(), Settings::or);
@@ -91,8 +92,8 @@ impl Config {
             .map_err(Failure::usage)
     }
 
-    /// Returns a builder for the nodes that are responsible for all of `resources`. Fails if the
-    /// resources belong to different groups.
+    /// Returns a builder for the nodes that are responsible for all of `resources`. Fails if
+    /// sharding assigns the resources to different groups of nodes.
     pub(crate) fn builder_for_all(&self, resources: &[OsString]) -> Result<Builder, Failure> {
         let builder =
             self.builder(resources.first().map(|it| it.as_bytes()).unwrap_or_default())?;
@@ -148,7 +149,8 @@ impl Config {
         Ok(groups.collect())
     }
 
-    /// Returns a builder with the settings that all groups share and any ungrouped nodes.
+    /// Returns a builder with the settings that are common to all groups of nodes. The builder also
+    /// has the nodes that are configured outside any group.
     fn base_builder(&self, settings: &Settings) -> Result<Builder, Failure> {
         if settings.nodes.is_empty() && settings.groups.is_empty() {
             let message = format!(
@@ -212,6 +214,6 @@ pub(crate) fn main(nodes: &NodeArgs) -> Result<Exit, Failure> {
     Ok(Exit::Code(0))
 }
 
-/// The command's default TTL. It is longer than the library's, because a script can afford to wait
-/// longer for the lock of a crashed holder.
+/// The default lock TTL of the `quorlock` command. It is longer than the library's, because a
+/// script can afford to wait longer for the lock of a crashed holder.
 const DEFAULT_TTL: Duration = Duration::from_secs(30);

@@ -95,7 +95,9 @@ pub(super) fn acquire(
     }
 }
 
-/// Suggests a `--wait` that outlasts the quarantine, if a quarantine caused the failure.
+/// Returns a hint for the user if the acquire failed while a node was quarantined, which means that
+/// the node may not vote for a time after a restart or failover. The hint suggests a `--wait` that
+/// outlasts the quarantine.
 fn quarantine_hint(error: &AcquireError) -> Option<String> {
     let votes = error.attempt().filter(|_| !error.is_contended())?.votes();
     let remaining = votes.filter_map(|(_, vote)| match vote.error()? {
@@ -109,8 +111,9 @@ fn quarantine_hint(error: &AcquireError) -> Option<String> {
     ))
 }
 
-/// Fails if an enclosing `quorlock run` holds one of the resources, because waiting for it could
-/// deadlock. That includes shared locks: a writer may be waiting between the two readers.
+/// Fails if this process runs under a `quorlock run` that holds one of the requested resources,
+/// because waiting for that resource could deadlock. This applies to shared locks too: a writer
+/// that waits for the outer reader would block the inner reader.
 pub(super) fn reject_nested_lock(
     builder: &Builder,
     lock_args: &LockArgs,
@@ -130,7 +133,8 @@ pub(super) fn reject_nested_lock(
 
 /// Returns the first resource of `target` that an enclosing `quorlock run` holds.
 ///
-/// Compares tokens on the nodes, because the two commands may name the same nodes differently.
+/// Looks for the enclosing commands' lock tokens on the nodes. Comparing node URLs would not be
+/// enough, because two commands may name the same nodes differently.
 pub(super) fn enclosing_lock<'a>(
     builder: &Builder,
     target: &'a Target,
@@ -150,8 +154,8 @@ pub(super) fn enclosing_lock<'a>(
 
 /// Returns `true` if an enclosing `quorlock run` may hold `resource`.
 ///
-/// The environment only names the resources of the innermost lock, so with deeper nesting any
-/// resource may be held.
+/// `QUORLOCK_RESOURCE` names only the resources of the innermost enclosing lock. If there are
+/// several enclosing locks, any resource may therefore be held.
 fn may_be_enclosing(resource: &OsStr) -> bool {
     let held = env::var_os(RESOURCE).unwrap_or_default();
     let mut lines = held.as_bytes().split(|byte| *byte == b'\n');
@@ -201,8 +205,9 @@ struct FailureTracker {
     /// The number of connected nodes at the last check. A waiter makes no attempts while too few
     /// nodes are connected, so `count` alone would miss an outage.
     ready: usize,
-    /// The causes that have been logged. They can alternate between attempts, because an attempt
-    /// ends as soon as enough nodes have failed to rule out a quorum.
+    /// The kinds of node error that have been logged. All are remembered because successive
+    /// attempts can report different ones: an attempt ends as soon as enough nodes have failed to
+    /// rule out a quorum.
     logged_causes: BTreeSet<String>,
 }
 
@@ -254,8 +259,9 @@ fn interrupted(signal: Signal) -> Failure {
 /// The lower bound of the connect timeout, used when the wait has almost expired.
 const CONNECT_MIN: Duration = Duration::from_millis(1);
 
-/// Extra time after the wait expires, in which a connection attempt can time out and report its
-/// error. Only nodes whose URLs set a longer timeout are still connecting after it.
+/// Extra time after the `--wait` deadline, in which a connection attempt can time out and report
+/// its error. After this time, a node can still be connecting only if its URL sets a longer connect
+/// timeout.
 const GRACE: Duration = Duration::from_millis(200);
 
 const STILL_CONNECTING: &str =

@@ -27,16 +27,18 @@ use crate::{
     system::processes::{self, Process, raw},
 };
 
-/// The variable that passes the locked resources, one per line, to the command and to any nested
-/// `quorlock`.
+/// The environment variable that passes the locked resources, one per line, to the child command
+/// and to any nested `quorlock`.
 pub(crate) const RESOURCE: &str = "QUORLOCK_RESOURCE";
-/// The variable that passes the lock's token to the command.
+/// The environment variable that passes the lock token to the child command.
 pub(crate) const TOKEN: &str = "QUORLOCK_TOKEN";
-/// The variable that passes the space-separated tokens of the locks enclosing the one in [`TOKEN`].
+/// The environment variable that passes the lock tokens of outer `quorlock run` processes to the
+/// child command, separated by spaces. The innermost lock's token is in [`TOKEN`] instead.
 pub(crate) const OUTER_TOKENS: &str = "QUORLOCK_OUTER_TOKENS";
 
-/// Returns the space-separated tokens of all locks that enclosing `quorlock run` processes hold.
-/// Returns `None` if [`TOKEN`] is unset, which is how a caller opts out of nesting detection.
+/// Returns the space-separated lock tokens of all `quorlock run` processes under which this process
+/// runs. Returns `None` if the environment variable [`TOKEN`] is unset, which is how a user turns
+/// off the detection of nested locks.
 pub(crate) fn enclosing_tokens() -> Option<String> {
     let token = env::var(TOKEN).ok()?;
     let outer = env::var(OUTER_TOKENS).ok();
@@ -56,8 +58,9 @@ pub(crate) struct Child {
 }
 
 impl Child {
-    /// Spawns `command` with the lock's details in its environment and without the `hidden`
-    /// variables. Nothing that supervision needs can fail after the spawn.
+    /// Spawns `command` with the lock's details added to its environment and the `hidden` variables
+    /// removed. No step after the spawn can fail, so an error never leaves the command running
+    /// unwatched.
     ///
     /// Must be called from the main thread: on Linux the command is killed when the thread that
     /// spawned it exits.
@@ -123,7 +126,8 @@ impl Child {
         is_permitted
     }
 
-    /// Sends a stop signal to the command and its descendants in quorlock's session.
+    /// Sends a stop signal to the command and to those of its descendants that are in the same Unix
+    /// session as quorlock.
     ///
     /// Processes on a separate pseudo-terminal are skipped. Their parent (such as `sudo`) suspends
     /// them itself and misbehaves if they are also stopped from outside.
@@ -169,9 +173,9 @@ impl Child {
     /// Returns the command and its descendants, parents first. Without `/proc`, returns only the
     /// command.
     ///
-    /// A process that has started its own session counts as daemonized and is omitted. The
-    /// exception is a session with a terminal, which `sudo` and `script` create to run part of the
-    /// job.
+    /// A process that has started its own Unix session (`setsid`) is treated as a daemon and
+    /// omitted. The exception is a session with a terminal, which `sudo` and `script` create to run
+    /// part of the job.
     fn members(&self) -> Vec<Process> {
         let all = processes::all();
         if all.is_empty() {

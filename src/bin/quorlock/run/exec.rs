@@ -23,8 +23,9 @@ const SELF_EXE: &str = "/proc/self/exe";
 /// The name of the internal subcommand: `quorlock __exec PARENT_PID COMMAND [ARG]…`.
 pub(crate) const SUBCOMMAND: &str = "__exec";
 
-/// Returns a `Command` that runs `command` through the trampoline, so that it is killed if this
-/// process dies. Without `/proc/self/exe`, it runs `command` directly.
+/// Returns a `Command` that runs `command` so that the kernel kills it if this process dies. It
+/// starts a copy of quorlock, which sets the parent-death signal and then executes `command`.
+/// Without `/proc/self/exe`, `command` is run directly and lacks this protection.
 pub(crate) fn bound_to_parent(command: &[OsString]) -> Command {
     if !Path::new(SELF_EXE).exists() {
         return plain(command);
@@ -34,8 +35,9 @@ pub(crate) fn bound_to_parent(command: &[OsString]) -> Command {
     bound
 }
 
-/// Runs the trampoline in the child process. Returns only if the parent has already exited or the
-/// command cannot be executed.
+/// Runs the internal `__exec` subcommand in the child process: sets the parent-death signal, and
+/// then executes the user's command. Returns only if the parent has already exited or the command
+/// cannot be executed.
 pub(crate) fn main(args: &[OsString]) -> Result<Exit, Failure> {
     let [parent, command @ ..] = args else {
         return Err(Failure::usage(format_args!("{SUBCOMMAND} is not for use by hand")));

@@ -196,7 +196,8 @@ pub(crate) fn release(locker: &Locker, guard: LockGuard) -> Result<(), ReleaseEr
     }
 }
 
-/// Extra wait for a release that timed out. Half of it is available for reconnecting.
+/// Extra time to wait after a release has timed out, so that the locker can resend the release on
+/// new connections. Half of this time is available for reconnecting.
 const RESEND_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn warn_about_even_count(nodes: usize) {

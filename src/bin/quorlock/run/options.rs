@@ -88,21 +88,22 @@ impl Options {
         }
     }
 
-    /// Returns the policy for supervising the command. Call this right after acquiring the lock,
-    /// because it starts the `--max-hold` clock.
+    /// Returns the settings that determine when and how the child command is terminated. Call this
+    /// right after acquiring the lock, because the `--max-hold` time counts from this call.
     pub(crate) fn policy(&self, ttl: Duration) -> HoldPolicy {
         let &Self { on_lost, kill_after, max_hold, .. } = self;
         HoldPolicy { ttl, on_lost, kill_after, hold_until: max_hold.map(after) }
     }
 
-    /// Returns the keep-alive configuration. With `--max-hold`, it limits the hold to one TTL
-    /// beyond that time, so the lock expires even if the command cannot be terminated.
+    /// Returns the configuration for extending the lock automatically. If `--max-hold` is set, the
+    /// lock is kept for at most that time plus one TTL, so it expires even if the child command
+    /// cannot be terminated.
     pub(crate) fn keep_alive(&self, ttl: Duration) -> KeepAlive {
         let forever = KeepAlive::default();
         self.max_hold.map_or(forever, |hold| forever.at_most(hold.saturating_add(ttl)))
     }
 
-    /// Loads the configuration, with these options as the top layer.
+    /// Loads the configuration. These options override the environment and the configuration file.
     pub(crate) fn config(&self) -> Result<Config, Failure> {
         let mut settings = self.lock_args.settings();
         settings.repair = self.repair.then_some(true);

@@ -25,8 +25,9 @@ pub(crate) enum OnLost {
 impl HoldPolicy {
     /// Returns the time between `TERM` and `KILL`: `--kill-after`, capped at a quarter of the TTL.
     ///
-    /// The cap leaves time to retry an extension, which is first due after a third of the TTL. If
-    /// the lock is already lost, it limits the overlap with the next holder.
+    /// The cap leaves time to retry a failed extension before `TERM` must be sent; the first
+    /// extension is due after a third of the TTL. If the lock is already lost, the cap limits how
+    /// long the command keeps running while another client may hold the lock.
     pub(crate) fn grace(self) -> Duration {
         self.kill_after.min(self.ttl / 4)
     }
@@ -37,14 +38,16 @@ impl HoldPolicy {
         (self.ttl / 10).min(MARGIN_MAX)
     }
 
-    /// Returns the remaining validity at which the command must be sent `TERM`.
+    /// Returns the lock's remaining validity at which the child command must be sent `TERM`, so
+    /// that the command is dead before the lock expires.
     pub(crate) fn term_threshold(self) -> Duration {
         self.grace() + self.margin()
     }
 
-    /// Returns the time from a scheduled extension to `TERM`, if every extension fails.
+    /// Returns how long extensions can keep failing before the child command is sent `TERM`,
+    /// counted from the time at which the first of them is due.
     ///
-    /// The drift allowance is not subtracted.
+    /// The result is slightly too high, because the allowance for clock drift is not subtracted.
     pub(crate) fn tolerated_outage(self) -> Duration {
         (self.ttl - self.ttl / 3).saturating_sub(self.term_threshold())
     }
@@ -72,6 +75,6 @@ pub(crate) fn time_until(until: Instant) -> Duration {
     until.saturating_duration_since(Instant::now())
 }
 
-/// The upper limit of the safety margin. A killed process exits within it unless it is blocked in
-/// the kernel.
+/// The upper limit of the time that is left between sending `KILL` to the child command and the
+/// lock's expiry. A killed process exits within this time unless it is blocked in the kernel.
 const MARGIN_MAX: Duration = Duration::from_secs(2);

@@ -21,7 +21,7 @@ use crate::{
     output::truncated,
 };
 
-/// The facts that are collected during a run for its report.
+/// The times, node votes and outcome that `quorlock run` collects for its `--report` file.
 #[derive(Debug)]
 pub(crate) struct RunRecord {
     started: Instant,
@@ -78,7 +78,7 @@ pub(crate) enum Loss {
     MaxHold,
     /// Extensions kept failing, so the command was terminated before the lock expired.
     NotExtended,
-    /// A quorum of nodes no longer held the lock.
+    /// The nodes' replies showed that the lock was no longer held on a quorum.
     Refused,
 }
 
@@ -185,8 +185,8 @@ const PENDING: &str = "pending";
 /// Resolves the report's path and checks that it is writable, so that a bad path is reported before
 /// waiting for the lock.
 ///
-/// The report replaces the file, so devices and quorlock's own stdout and stderr are rejected.
-/// Replacing those would lose the command's output (`--report /dev/stdout >log`).
+/// Writing the report replaces the file, so devices and quorlock's own stdout and stderr are
+/// rejected. Replacing those would lose the command's output, as in `--report /dev/stdout >log`.
 pub(crate) fn resolve_path(file: &Path) -> Result<PathBuf, Failure> {
     let invalid = |what: &dyn fmt::Display| {
         let file = file.to_string_lossy();

@@ -26,7 +26,8 @@ use crate::{
     system::{signals::Event, terminal},
 };
 
-/// Watches the command and its lock until the command exits.
+/// The event loop of `quorlock run`, which watches the child command and its lock until the command
+/// exits.
 pub(crate) struct Supervisor<'a> {
     locker: &'a Locker,
     guard: &'a LockGuard,
@@ -37,15 +38,18 @@ pub(crate) struct Supervisor<'a> {
     loss: Option<Loss>,
     outage: Outage,
     final_extension: Option<FinalExtension>,
-    /// The source of the loop's events. Its deadline applied only to acquiring the lock.
+    /// The source of signals and wake-ups for the event loop. The deadline in this `Wait` applied
+    /// only to acquiring the lock, and is ignored here.
     wait: &'a Wait,
-    /// Whether a stop signal has arrived. quorlock suspends itself once the command has stopped.
+    /// Whether a job-control stop signal, such as Ctrl-Z, has arrived. quorlock suspends itself
+    /// once the child command has stopped.
     stop_pending: bool,
     warned_cannot_signal: bool,
 }
 
-/// The locker's extension counters at the last check, and whether the current outage has been
-/// logged.
+/// The state for logging once when lock extensions start to fail and once when they recover. It
+/// holds the numbers of successful and failed extensions at the last check, and whether the current
+/// failure has been logged.
 #[derive(Clone, Copy, Debug, Default)]
 struct Outage {
     extended: u64,
@@ -53,17 +57,19 @@ struct Outage {
     is_logged: bool,
 }
 
-/// The supervisor's own attempts to extend the lock before it terminates the command.
+/// The last attempts to extend the lock, which `quorlock run` makes itself before it terminates the
+/// child command.
 ///
-/// The keep-alive's extension may be overdue without having been tried: if the whole process was
-/// stopped, the supervisor can resume before the locker's thread does.
+/// The locker's thread normally extends the lock, but may not have tried yet although an extension
+/// is overdue: if the whole process was stopped, the main thread can resume first.
 #[derive(Debug)]
 struct FinalExtension {
     /// The extension in flight, or `None` once it has completed.
     extension: Option<Extend>,
     /// The earliest time to retry after a failure.
     retry_at: Instant,
-    /// The time after which an extension in flight no longer delays termination.
+    /// The time after which quorlock stops waiting for an extension in flight and may terminate the
+    /// child command.
     until: Instant,
 }
 
@@ -71,8 +77,9 @@ struct FinalExtension {
 enum Phase {
     /// The lock is believed to be held.
     Holding,
-    /// The command was sent `TERM` and gets `KILL` at `kill_at`. `in_time` means that the lock was
-    /// still valid at `TERM`; the command is then also killed as soon as the lock is lost.
+    /// The child command was sent `TERM` and gets `KILL` at `kill_at`. If `in_time` is `true`, the
+    /// lock was still valid when `TERM` was sent, and the command gets `KILL` earlier if the lock
+    /// is lost.
     Terminating { kill_at: Instant, in_time: bool },
     /// The grace period is over and the command was sent `KILL`.
     Killing,
@@ -105,8 +112,9 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Runs until the command exits. If the supervisor terminated the command, also waits for its
-    /// descendants. Returns the exit status and, if the lock ended first, the reason.
+    /// Runs the event loop until the child command exits. If quorlock terminated the command, also
+    /// waits for the command's descendants. Returns the exit status and, if the lock ended before
+    /// the command did, the reason for that.
     pub(crate) fn supervise(mut self) -> (Exit, Option<Loss>) {
         let end = loop {
             match self.child.try_wait() {
@@ -199,11 +207,11 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Drives the final extension attempts, and returns `true` if they have failed and the command
-    /// must be terminated now.
+    /// Makes last attempts to extend a lock that is about to expire. Returns `true` if they have
+    /// failed and the child command must be terminated now.
     ///
-    /// The attempts start early enough not to shorten the command's grace period, unless the
-    /// process was stopped.
+    /// The attempts start early enough that the command keeps its full time between `TERM` and
+    /// `KILL`, unless quorlock itself was stopped.
     fn must_terminate(&mut self) -> bool {
         let margin = self.policy.margin();
         if self.time_until_term() > margin {
@@ -258,8 +266,8 @@ impl<'a> Supervisor<'a> {
         self.outage.not_extended = stats.not_extended;
     }
 
-    /// Starts terminating the command because extensions keep failing. The grace period is capped
-    /// so that the command is dead before the lock expires.
+    /// Starts terminating the child command because lock extensions keep failing. The time between
+    /// `TERM` and `KILL` is capped so that the command is dead before the lock expires.
     fn on_not_extended(&mut self) -> Phase {
         self.loss = Some(Loss::NotExtended);
         let validity = self.guard.validity();
@@ -273,8 +281,9 @@ impl<'a> Supervisor<'a> {
         phase
     }
 
-    /// Applies `--on-lost` after the lock was lost or `--max-hold` was reached. Logs the action
-    /// between `cause` and `detail`.
+    /// Terminates the child command or lets it run on, as `--on-lost` specifies, after the lock was
+    /// lost or `--max-hold` was reached. Logs one line that consists of `cause`, the action taken
+    /// and `detail`.
     fn on_lost(&mut self, loss: Loss, cause: &str, detail: &str) -> Phase {
         self.loss = Some(loss);
         let is_still_valid = loss == Loss::MaxHold;
@@ -340,7 +349,7 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Suspends quorlock until the shell resumes it. The lock is not extended meanwhile, so this
-    /// also stops the command's descendants in other process groups.
+    /// first stops the child command's descendants, including those in other process groups.
     fn suspend(&mut self) {
         self.stop_pending = false;
         let validity = self.guard.validity();
@@ -372,12 +381,14 @@ fn describe_disconnected(stats: &Stats) -> String {
 
 const MAX_HOLD_REACHED: &str = "the lock was held for as long as --max-hold allows";
 
-/// The number of final extension attempts that fit into the safety margin.
+/// Sets the pace of the last attempts to extend the lock before the child command is terminated.
+/// They start at intervals of at least [`HoldPolicy::margin`] divided by this number.
 const FINAL_ATTEMPTS: u32 = 10;
 
 /// How many times per TTL the supervisor checks whether extensions succeed.
 const CHECKS_PER_TTL: u32 = 20;
 
-/// The longest time that the event loop sleeps. Its timer stops while the machine is suspended but
-/// the lock's clock does not, so a longer sleep could miss the expiry.
+/// The longest time that the event loop sleeps. The sleep timer stops while the machine is
+/// suspended, but the lock's validity keeps running out, so a longer sleep could miss the lock's
+/// expiry.
 const SLEEP_MAX: Duration = Duration::from_secs(1);

@@ -16,8 +16,8 @@ use crate::system::{
     terminal,
 };
 
-/// The state of one wait for a lock: its deadline, its connect backoff and the channel on which
-/// signals arrive.
+/// The state of one wait for a lock: its deadline, the backoff between attempts to connect, and the
+/// channel on which signals arrive.
 pub(crate) struct Wait {
     /// A waker that sends [`Event::Woken`] to `events`.
     pub(crate) waker: Waker,
@@ -109,7 +109,8 @@ impl Wait {
     }
 }
 
-/// Handles an event during a wait, and returns its signal if the wait should end.
+/// Handles an event that arrives while quorlock is blocked in a wait. Returns the event's signal if
+/// that signal should end the wait.
 ///
 /// Stop signals suspend the process here and do not end the wait.
 fn handle_event(event: Event) -> Option<Signal> {

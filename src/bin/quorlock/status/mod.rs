@@ -89,7 +89,8 @@ fn render_nodes(resource: &[u8], nodes: &[NodeStatus], text: Renderer) -> String
     lines.chain([outcome]).chain(participants).collect()
 }
 
-/// Returns the node's name, plus the address of the master that replied if that can change.
+/// Returns the node's name. For a Sentinel or cluster node, appends the address of the master that
+/// replied.
 fn node_label(node: &NodeStatus) -> String {
     let master = node.master().map(|master| format!(" (master {master})"));
     node.name().to_owned() + &master.unwrap_or_default()

@@ -8,9 +8,10 @@ use crate::exit;
 
 /// The overall state of a lock across all nodes.
 pub(crate) enum Outcome<'a> {
-    /// An exclusive lock that `votes` nodes hold for the same token.
+    /// An exclusive lock, for which `votes` nodes store the same lock token.
     Held {
-        /// The holder's state, with the time for which a quorum of nodes will still hold it.
+        /// The holder's lock token and label, and the time for which a quorum of nodes will still
+        /// store the lock.
         state: &'a KeyState,
         votes: usize,
     },
@@ -53,8 +54,9 @@ impl<'a> Outcome<'a> {
         }
     }
 
-    /// Returns `true` if a node's state matches this outcome. For shared locks and semaphores only
-    /// the kind is compared, because votes are reported for each holder separately.
+    /// Returns `true` if one node's `state` matches this overall state. For shared locks and
+    /// semaphores, only the kind of lock is compared and not the holders, because the output shows
+    /// separately how many nodes list each holder.
     pub(crate) fn agrees_with(&self, state: &KeyState) -> bool {
         match self {
             Self::Held { state: held, .. } => has_same_token(state, held),
@@ -66,14 +68,15 @@ impl<'a> Outcome<'a> {
     }
 }
 
-/// A holder that at least one node lists.
+/// A client that at least one node reports as a holder of the lock, with the number of such nodes.
 pub(crate) struct HolderVotes {
     pub(crate) holder: Holder,
     /// The number of nodes that list the holder.
     pub(crate) votes: usize,
 }
 
-/// Returns every holder that any node lists, starting with those that have a quorum.
+/// Returns every client that any node reports as a holder. Those that hold the lock on a quorum of
+/// nodes come first.
 pub(crate) fn holders(nodes: &[NodeStatus]) -> Vec<HolderVotes> {
     let listed: Vec<_> = nodes.iter().flat_map(|node| node.state().holders()).collect();
     let mut votes = BTreeMap::new();
@@ -83,8 +86,8 @@ pub(crate) fn holders(nodes: &[NodeStatus]) -> Vec<HolderVotes> {
         .collect()
 }
 
-/// Returns the waiters that any node lists, without duplicates. Each attempt uses a new token, so a
-/// waiter is identified by its label if it has one.
+/// Returns the waiters that any node lists, without duplicates. Each acquire attempt uses a new
+/// lock token, so a waiter is identified by its label if it has one.
 pub(crate) fn waiting(nodes: &[NodeStatus]) -> Vec<&Holder> {
     let mut seen = BTreeSet::new();
     let all = nodes.iter().flat_map(|node| node.state().waiting());

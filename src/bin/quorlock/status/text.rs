@@ -11,7 +11,8 @@ use crate::output::token_prefix;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Renderer {
     full_token: bool,
-    /// The age of the node states, which is subtracted from their remaining times.
+    /// The time since the nodes reported their states. It is subtracted from the remaining TTLs
+    /// that are displayed.
     age: Duration,
 }
 
@@ -24,8 +25,8 @@ impl Renderer {
         Self { age, ..self }
     }
 
-    /// Returns a one-line summary: the outcome, any listed holders and waiters, and the nodes that
-    /// disagree.
+    /// Returns a one-line summary of a lock: its overall state, the holders and waiters if it is a
+    /// shared lock or semaphore, and the nodes that report a different state.
     pub(crate) fn line(self, nodes: &[NodeStatus]) -> String {
         let outcome = Outcome::of(nodes);
         let participants = self.participants(nodes).join("; ");
@@ -100,7 +101,7 @@ impl Renderer {
         }
     }
 
-    /// Formats a holder as its token and label.
+    /// Formats a holder as its lock token, shortened unless `--full-token` is set, and its label.
     fn name(self, token: &str, label: Option<&str>) -> String {
         let start = token_prefix(token, self.full_token);
         let dots = if start.len() < token.len() { "…" } else { "" };

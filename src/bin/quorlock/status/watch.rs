@@ -87,7 +87,7 @@ fn show(mut watch: Watch, resource: &[u8], format: Format) -> Result<u8, Failure
 /// the same, so that its remaining time counts down.
 struct Log {
     is_interactive: bool,
-    /// The tokens of the current holders, or `None` before the first line.
+    /// The lock tokens of the current holders, or `None` before the first line is printed.
     holders: Option<Vec<Box<str>>>,
     since: String,
 }

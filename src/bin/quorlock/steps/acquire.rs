@@ -21,7 +21,8 @@ use crate::{
     system::{identity, terminal},
 };
 
-/// Runs `quorlock acquire`: prints the handle and exits without releasing the lock.
+/// Runs `quorlock acquire`: takes the lock, prints the handle by which later commands refer to it,
+/// and exits without releasing it.
 pub(crate) fn acquire(options: &AcquireOptions) -> Result<Exit, Failure> {
     let mut defaults = Settings::default();
     defaults.label = Some(identity::parent_label());
@@ -31,13 +32,14 @@ pub(crate) fn acquire(options: &AcquireOptions) -> Result<Exit, Failure> {
     })
 }
 
-/// Runs `quorlock hold`: prints the handle and keeps the lock alive until the input ends.
+/// Runs `quorlock hold`: takes the lock, prints the handle by which other commands refer to it, and
+/// keeps extending the lock until standard input ends.
 pub(crate) fn hold(options: &AcquireOptions) -> Result<Exit, Failure> {
     acquire_and_print(options, Settings::default(), Some(KeepAlive::default()), hold_until_eof)
 }
 
-/// Acquires the lock, prints its handle and calls `work` with the guard. `defaults` applies to
-/// settings that are not configured elsewhere.
+/// Acquires the lock, prints the handle by which other commands refer to it, and calls `work` with
+/// the guard. `defaults` supplies the settings that are not configured elsewhere.
 fn acquire_and_print(
     AcquireOptions { lock_args, json }: &AcquireOptions,
     defaults: Settings,

@@ -41,7 +41,8 @@ struct HandleJson {
     validity_secs: f64,
 }
 
-/// Prints the lock's handle and fencing token for later steps to use.
+/// Prints the lock's handle, which a script passes to `quorlock extend` and `quorlock release`, and
+/// the fencing token if there is one.
 fn print_handle(
     guard: &LockGuard,
     target: Target,

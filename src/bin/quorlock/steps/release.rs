@@ -69,7 +69,9 @@ pub(crate) fn main(options: &Options) -> Result<Exit, Failure> {
     release(&config()?, &token, &[target])
 }
 
-/// Tries to release `token` from each candidate target in turn, until one succeeds.
+/// Releases the lock that has the lock token `token`. A token alone does not identify the kind of
+/// lock, so `candidates` may list several kinds. If the token does not hold the first, the others
+/// are tried in turn.
 fn release(config: &Config, token: &Token, candidates: &[Target]) -> Result<Exit, Failure> {
     let locker = connect(config, &candidates[0])?;
     let mut results = candidates.iter().map(|target| target.request(&locker).release(token));
@@ -90,8 +92,8 @@ fn release(config: &Config, token: &Token, candidates: &[Target]) -> Result<Exit
 /// Runs `quorlock release --force`: shows the current holders, prompts for confirmation unless
 /// `is_confirmed` is set, and releases their locks.
 ///
-/// Only the tokens that were read for display are released, so a client that acquires the lock in
-/// the meantime keeps it.
+/// Only the holders that were found at the start are released, each by its lock token. A client
+/// that acquires the lock in the meantime therefore keeps it.
 fn force(config: &Config, resource: &OsStr, is_confirmed: bool) -> Result<Exit, Failure> {
     let bytes = resource.as_bytes();
     let nodes = config.status(bytes)?;
@@ -110,7 +112,7 @@ fn force(config: &Config, resource: &OsStr, is_confirmed: bool) -> Result<Exit, 
     Ok(Exit::Code(0))
 }
 
-/// Returns the tokens of all holders on any node. The list is empty if the lock is free.
+/// Returns the lock tokens of all holders on any node. The list is empty if the lock is free.
 fn tokens(nodes: &[NodeStatus]) -> Result<Vec<Token>, Failure> {
     let held = nodes.iter().flat_map(|node| node.state().holders());
     let held: BTreeSet<_> = held.map(|holder| holder.token).collect();

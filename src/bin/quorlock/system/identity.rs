@@ -9,7 +9,8 @@ pub(crate) fn label() -> String {
     label_of(process::id())
 }
 
-/// Returns the label with the parent's PID, for a lock that outlives this process.
+/// Returns the holder label `USER@HOST:PID` with the parent process's PID, for a lock that outlives
+/// this process.
 pub(crate) fn parent_label() -> String {
     label_of(parent_id())
 }

@@ -29,8 +29,9 @@ pub(crate) fn all() -> Vec<Process> {
     reread_orphans(stats.collect(), find)
 }
 
-/// Calls `reread` for each process whose parent is missing from `all`. The parent exited during the
-/// scan, so the process has been reparented or is gone too.
+/// Corrects `all`, a scan of the process table, by calling `reread` for each process whose parent
+/// is missing from it. Such a parent exited during the scan, so the process has been reparented or
+/// is gone too.
 fn reread_orphans(all: Vec<Process>, reread: impl Fn(Pid) -> Option<Process>) -> Vec<Process> {
     let mut pids: Vec<_> = all.iter().map(|process| raw(process.pid)).collect();
     pids.sort_unstable();

@@ -23,8 +23,8 @@ pub(crate) enum Event {
     Woken,
 }
 
-/// Starts a thread that forwards `CONT` and the signals that would terminate or stop the process to
-/// `events`.
+/// Starts a thread that catches signals and sends them to `events`. It catches `CONT` and the
+/// signals that would otherwise terminate or stop the process.
 ///
 /// Uncatchable signals (`KILL`, `STOP`), fault signals (`SEGV`, `BUS`, `SYS` …) and real-time
 /// signals are not handled.

@@ -23,8 +23,8 @@ pub(crate) fn is_stop(signal: Signal) -> bool {
     matches!(signal, Signal::TSTP | Signal::TTIN | Signal::TTOU)
 }
 
-/// Returns `true` if a shell could resume this process group after a stop. Assumes so if `/proc` is
-/// not usable.
+/// Returns `true` if a shell could resume this process group after the group is stopped. Also
+/// returns `true` if `/proc` is not usable.
 pub(crate) fn has_job_control() -> bool {
     let all = processes::all();
     all.is_empty() || !processes::is_orphaned(&all, processes::own_group())
@@ -52,8 +52,8 @@ pub(crate) fn would_stop_on_write(output: impl AsFd) -> bool {
 
 /// Calls `callback` on a new thread when standard input ends, if it is a pipe, socket or terminal.
 ///
-/// For other input, `callback` is never called. A file or `/dev/null`, which cron jobs and
-/// background commands get, would end immediately.
+/// For other input, `callback` is never called, because a file or `/dev/null` would end
+/// immediately. Cron jobs and background commands get such input.
 pub(crate) fn on_stdin_eof(callback: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let input = File::from(stdin().as_fd().try_clone_to_owned()?);
     let kind = input.metadata()?.file_type();
