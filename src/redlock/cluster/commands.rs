@@ -12,14 +12,15 @@ use super::{
 };
 use crate::{redlock::wire::cluster::CLAIM, types::Time};
 
-/// The routing state of one command from the session.
+/// The routing state of one command that was written to the cluster router.
 #[derive(Debug)]
 pub(super) struct Command {
     pub(super) target: Target,
     pub(super) effect: Effect,
     pub(super) status: Status,
-    /// Whether the command is waiting or redirected instead of outstanding at its slot's owner.
-    /// Later commands for the slot wait for it, so that a release cannot overtake its acquire.
+    /// Whether the command is off its normal route: it is waiting to be sent or was redirected,
+    /// instead of being outstanding at its slot's owner. Later commands for the slot wait for it,
+    /// so that a release cannot overtake its acquire.
     pub(super) is_detoured: bool,
     /// Whether the command has followed an `ASK` redirection since its last `TRYAGAIN`.
     pub(super) followed_ask: bool,
@@ -27,11 +28,13 @@ pub(super) struct Command {
     pub(super) followed_moved: bool,
     /// Whether the command was retried after `TRYAGAIN`.
     pub(super) was_retried: bool,
-    /// The offset in the session's stream at which the command starts.
+    /// The offset at which the command starts in the stream of bytes written to the router.
     start: u64,
-    /// The offset in the session's stream at which the command ends.
+    /// The offset at which the command ends in the stream of bytes written to the router.
     end: u64,
-    /// The reply, while it awaits a verdict, other servers or the replies to earlier commands.
+    /// The command's reply while it cannot be returned yet. It may be waiting for the router's
+    /// decision to trust it, for other servers' replies to this command, or for the replies to
+    /// earlier commands.
     reply: SmallVec<[u8; 32]>,
 }
 
@@ -40,16 +43,20 @@ pub(super) struct Command {
 pub(super) enum Status {
     /// The reply is final and waits for the replies to earlier commands.
     Answered,
-    /// The command waits for an earlier, detoured command of its slot.
+    /// The command is not sent yet, because an earlier command for the same hash slot is being
+    /// delayed or redirected and must run first.
     Queued,
-    /// The reply arrived at the given time and awaits a verdict.
+    /// The reply arrived at the given time, and is held back until the router decides whether it
+    /// can be trusted as a vote.
     Held(Route, Time),
-    /// The command waits for `server` to become usable, at most until `until`. `redirected_by` is
-    /// the slot's owner if that redirected the command with `ASK`.
+    /// The command waits for `server` to become usable, at most until `until`. If the slot's owner
+    /// redirected the command to `server` with `ASK`, `redirected_by` is that owner.
     Parked { server: ServerId, redirected_by: Option<ServerId>, until: Time },
-    /// The command will be sent again at the given time.
+    /// The command got `TRYAGAIN`, or a redirection that is treated the same way, and will be sent
+    /// again at the given time.
     Paused(Time),
-    /// The command is outstanding at the last server of this route.
+    /// The command was sent along this route and awaits its reply: from the importing server after
+    /// an `ASK`, and otherwise from the slot's owner.
     Sent(Route),
     /// The command has no key and is outstanding at this number of servers.
     Broadcast(usize),
@@ -57,7 +64,8 @@ pub(super) enum Status {
     Unsent,
 }
 
-/// The servers on which the reply to a command depends.
+/// The path of one command through the cluster: its hash slot, the slot's owner and, after an `ASK`
+/// redirection, the server that is importing the slot.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct Route {
     pub(super) slot: u16,
@@ -73,13 +81,15 @@ impl Route {
         self.importer.unwrap_or(self.owner)
     }
 
-    /// Returns the owner, followed by the importing server if there is one.
+    /// Returns the slot's owner, followed by the server that is importing the slot if the command
+    /// was redirected there.
     pub(super) fn servers(self) -> impl Iterator<Item = ServerId> {
         std::iter::once(self.owner).chain(self.importer)
     }
 }
 
-/// The session's commands whose replies have not been passed back to it yet.
+/// The queue of commands that were written to the cluster router and whose replies it has not
+/// returned yet.
 #[derive(Debug, Default)]
 pub(super) struct Commands {
     /// The encoded commands, starting with the oldest in the queue. The last may be incomplete.
@@ -87,20 +97,21 @@ pub(super) struct Commands {
     commands: VecDeque<Command>,
     /// The sequence number of the oldest command in the queue.
     first_number: u64,
-    /// The offset in the session's stream at which `bytes` starts.
+    /// The offset at which `bytes` starts in the stream of all bytes written to the router.
     start: u64,
-    /// The offset in the session's stream up to which commands have been parsed.
+    /// The offset up to which the stream of bytes written to the router has been parsed.
     end: u64,
-    /// Number of detoured commands.
+    /// Number of commands that are being delayed or redirected, which have `is_detoured` set.
     detoured: usize,
-    /// Number of replies that are held until the router decides whether they count as votes.
+    /// Number of replies that are held back until the router decides whether they can be trusted as
+    /// votes.
     held: usize,
     /// Number of final replies that wait for the reply to an earlier command.
     blocked: usize,
 }
 
 impl Commands {
-    /// Appends bytes that the session has written.
+    /// Appends encoded commands to the buffer, from which [`next`](Self::next) parses them.
     pub(super) fn add(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }
@@ -133,7 +144,7 @@ impl Commands {
         (self.first_number..self.next_number()).map(CommandNumber)
     }
 
-    /// Returns a command that must still be in the queue.
+    /// Returns the command with this sequence number, which must still be in the queue.
     pub(super) fn get(&mut self, number: CommandNumber) -> &mut Command {
         let index = self.index(number);
         &mut self.commands[index]
@@ -157,7 +168,8 @@ impl Commands {
         self.blocked > 0
     }
 
-    /// Returns `true` if an unsettled command depends on this server.
+    /// Returns `true` if a command that has no final reply yet is routed to or through the server
+    /// `id`, or is waiting for that server to become usable.
     pub(super) fn involves(&self, id: ServerId) -> bool {
         self.statuses().any(|status| match status {
             Status::Held(route, _) | Status::Sent(route) => route.servers().any(|it| it == id),
@@ -168,7 +180,8 @@ impl Commands {
         })
     }
 
-    /// Stores a reply until the router has decided whether it counts as a vote.
+    /// Holds back the reply to command `number` until the router has decided whether the reply can
+    /// be trusted as a vote.
     pub(super) fn hold(&mut self, now: Time, number: CommandNumber, route: Route, reply: &[u8]) {
         self.held += 1;
         let command = self.get(number);
@@ -196,12 +209,14 @@ impl Commands {
         self.detoured = self.detoured + usize::from(is_detoured) - usize::from(was_detoured);
     }
 
-    /// Returns `true` if any command is detoured.
+    /// Returns `true` if any command is being delayed or redirected, and therefore holds up later
+    /// commands for its hash slot.
     pub(super) fn has_detoured(&self) -> bool {
         self.detoured > 0
     }
 
-    /// Returns `true` if a command for `slot` that precedes command `number` is detoured.
+    /// Returns `true` if command `number` must wait, because an earlier command for `slot` is being
+    /// delayed or redirected.
     pub(super) fn waits_for_another(&self, number: CommandNumber, slot: u16) -> bool {
         let mut earlier = self.commands.iter().take(self.index(number));
         self.has_detoured()
@@ -224,8 +239,8 @@ impl Commands {
         })
     }
 
-    /// Returns the oldest detoured command for `slot` if it was only waiting for earlier commands
-    /// and can now be sent.
+    /// Returns the next command for `slot` that was queued behind delayed or redirected commands,
+    /// if none of those is left and it can now be sent.
     pub(super) fn next_queued(&self, slot: u16) -> Option<CommandNumber> {
         let mut detoured = self
             .numbers()
@@ -256,7 +271,8 @@ impl Commands {
         }
     }
 
-    /// Forwards a push after the replies that arrived before it.
+    /// Appends a RESP3 push message to `replies`. If earlier replies are still waiting to be
+    /// returned in command order, the push is queued behind them instead.
     ///
     /// An invalidation that overtook the `PTTL` reply for its key would leave the waiter asleep.
     pub(super) fn forward_push(&mut self, push: &[u8], replies: &mut BytesMut) {
@@ -307,7 +323,8 @@ impl Commands {
         }
     }
 
-    /// Converts an offset in the session's stream to an index into `bytes`.
+    /// Converts an offset in the stream of all bytes written to the router to an index into
+    /// `bytes`.
     fn at(&self, offset: u64) -> usize {
         usize::try_from(offset - self.start).unwrap_or(usize::MAX)
     }

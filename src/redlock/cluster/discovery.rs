@@ -57,7 +57,7 @@ impl Cluster {
         }
     }
 
-    /// Returns how long to wait for a slot map before trying another seed.
+    /// Returns how long to wait for a slot map before trying the next seed address.
     fn seed_delay(&self) -> Duration {
         let others = u32::try_from(self.candidates.len()).unwrap_or(u32::MAX);
         (self.settings.connect_timeout / others.saturating_add(1)).min(SEED_DELAY_MAX)
@@ -103,7 +103,8 @@ impl Cluster {
         }
     }
 
-    /// Closes the connection to a server, if there is one, without counting a failure.
+    /// Closes the connection to a server, if there is one, without increasing its reconnect
+    /// backoff.
     pub(super) fn disconnect(&mut self, now: Time, id: ServerId) {
         let server = &mut self.servers[id.index()];
         if !server.is_disconnected() {
@@ -154,7 +155,7 @@ impl Cluster {
         }
     }
 
-    /// Closes all connections and reports a disconnect to the session.
+    /// Closes all connections and queues an [`Event::Ended`] with `error`.
     fn end(&mut self, now: Time, error: NodeError) {
         let replies = std::mem::take(&mut self.replies);
         self.close(now);
@@ -186,8 +187,8 @@ impl Cluster {
 
 // Opening the router.
 impl Cluster {
-    /// Opens the router if at least one master is ready and the others are ready, have failed or
-    /// have run out of time. A permanent error from any master closes the router instead.
+    /// Starts accepting commands if at least one master is ready and the others are ready, have
+    /// failed or have run out of time. A permanent error from any master closes the router instead.
     pub(super) fn try_open(&mut self, now: Time) {
         let Stage::Connecting { until } = self.stage else {
             return;
@@ -276,14 +277,16 @@ impl Cluster {
         self.advance(now);
     }
 
-    /// Returns when a silent server's connection is closed.
+    /// Returns when the connection to `server` times out, if it is still being set up or if the
+    /// oldest outstanding reply is one that only the router awaits.
     fn deadline(&self, server: &Server) -> Option<Time> {
         let since = server.connecting_since().or_else(|| server.awaited_since())?;
         Some(since.after(self.settings.connect_timeout))
     }
 
-    /// Does the work that the last input has made possible. Probes are sent last, so that they
-    /// follow the commands for which they vouch.
+    /// Does the work that the last input has made possible, such as returning held-back replies and
+    /// starting handshakes. Probes of each server's role are sent last, so that their results also
+    /// cover the commands queued before them.
     pub(super) fn advance(&mut self, now: Time) {
         self.servers().for_each(|id| self.continue_survey(now, id));
         self.review_held(now);
@@ -334,6 +337,6 @@ fn is_due(server: &Server, now: Time) -> bool {
 /// The push message that invalidates all tracked keys, as a server sends after `FLUSHALL`.
 const ALL_CHANGED: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
 
-/// The longest wait before trying another seed. It matches the delay between the addresses of a
-/// host name.
+/// The longest wait for a slot map before trying the next seed address. It equals the delay between
+/// connection attempts to the different addresses of one host name.
 const SEED_DELAY_MAX: Duration = Duration::from_millis(250);

@@ -16,7 +16,7 @@ use crate::{
 pub(super) struct Moment(i64);
 
 impl Moment {
-    /// Converts a time, rounding up.
+    /// Converts a time to whole milliseconds, rounding up.
     pub(super) fn at(time: Time) -> Self {
         Self(millis(time) + 1)
     }
@@ -31,36 +31,44 @@ impl Moment {
     }
 }
 
-/// The failover history of one server. It outlives connections.
+/// The known restarts and failovers of one cluster server and of the slots that migrated to it. The
+/// history is kept across reconnects.
 #[derive(Debug, Default)]
 pub(super) struct History {
-    /// When the server took over with locks possibly missing, according to its marker.
+    /// When the server became the master after a failover or restart that may have lost locks,
+    /// according to its failover marker key.
     pub(super) failover: Option<Moment>,
-    /// The time of a failover that is assumed without proof, because the server has no slot in
-    /// which to keep a marker or because the restart guard distrusts every new process.
+    /// The time of a failover that is assumed without proof. One is assumed if the server has no
+    /// slot in which to store a failover marker key, or if the restart guard distrusts every new
+    /// server process.
     pub(super) assumed_failover: Option<Moment>,
     /// Whether the server appeared in place of a master that has left the slot map.
     pub(super) is_replacement: bool,
     /// Number of restarts and replacements observed.
     pub(super) restarts: u64,
-    /// Whether the marker was read after the replication ID last changed.
+    /// Whether the server's failover marker key has been read since its replication ID last
+    /// changed.
     pub(super) has_marker: bool,
-    /// The run that the marker last named, and when clients first saw it.
+    /// The name of the server's current period as master, as last read from its failover marker
+    /// key, and when clients first saw that period.
     run: Option<(Box<str>, Moment)>,
-    /// The server's `run_id` at the last probe.
+    /// The server's `run_id` when its role was last checked.
     process: Box<str>,
-    /// The server's `master_replid` at the last probe.
+    /// The server's `master_replid` when its role was last checked.
     replication_id: Option<Box<str>>,
-    /// The slot record, including local changes that may not be stored yet.
+    /// The record of the server's slots and of the failovers that they underwent before migrating
+    /// here. It includes local changes that may not be stored on the server yet.
     record: Option<SlotRecord>,
-    /// The stored record as last read.
+    /// The encoded slot record as last read from the server.
     stored: Option<Vec<u8>>,
     /// Lower and upper bound of the server's clock minus the client's, in milliseconds.
     clock_offset: (i64, i64),
 }
 
 impl History {
-    /// Applies a probe of the server `process` that ran at some time `during` the given range.
+    /// Updates the history from `findings`, the results of checking the server's replication state,
+    /// failover marker and slot record. `process` is the server's `run_id`, and the check ran at
+    /// some time in the range `during`.
     pub(super) fn update(
         &mut self,
         findings: Findings,
@@ -91,7 +99,8 @@ impl History {
         }
     }
 
-    /// Updates the failover time and the restart count from a marker that was read at `now`.
+    /// Updates the failover time and the restart count from the server's failover marker, which was
+    /// read at `now`.
     fn apply_marker(&mut self, now: Moment, marker: Marker, is_strict: bool) {
         let mut since = now.before(marker.age);
         match &self.run {
@@ -121,28 +130,33 @@ impl History {
         self.record.as_ref().is_some_and(|record| record.lists(slots))
     }
 
-    /// Returns the failover that `slot` may have undergone before it migrated here.
+    /// Returns the time of the latest failover in which `slot` may have lost locks before it
+    /// migrated to this server.
     pub(super) fn inherited(&self, slot: u16) -> Option<Moment> {
         self.record.as_ref()?.entry(slot)?.failover.map(|time| self.client_time(time))
     }
 
-    /// Returns the latest failover that any slot of this server has inherited.
+    /// Returns the time of the latest failover in which any of this server's slots may have lost
+    /// locks before it migrated here.
     pub(super) fn latest_inherited(&self) -> Option<Moment> {
         self.record.as_ref()?.latest_inherited().map(|time| self.client_time(time))
     }
 
-    /// Returns the latest failover of any master that clients have recorded here.
+    /// Returns the time of the latest failover anywhere in the cluster, according to the slot
+    /// record that clients store on this server.
     pub(super) fn latest_recorded(&self) -> Option<Moment> {
         self.record.as_ref()?.latest_failover.map(|time| self.client_time(time))
     }
 
-    /// Makes the record list `slots`, of which the new ones inherit `failover`.
+    /// Sets the slots in this server's slot record to `slots`. Those not listed before get
+    /// `failover` as the time at which they may have lost locks.
     pub(super) fn record_slots(&mut self, slots: &[RangeInclusive<u16>], failover: Option<Moment>) {
         let failover = failover.map(|moment| self.server_time(moment));
         self.record = Some(self.record.take().unwrap_or_default().with_slots(slots, failover));
     }
 
-    /// Adds the `latest` failover to the record. Returns the value to store if it has changed.
+    /// Notes `latest`, the time of the cluster's latest known failover, in this server's slot
+    /// record. Returns the encoded record if it differs from the value last read from the server.
     pub(super) fn value_to_store(&mut self, latest: Option<Moment>) -> Option<String> {
         let latest = latest.map(|moment| self.server_time(moment));
         let record = self.record.as_mut()?;

@@ -20,11 +20,12 @@ impl ServerId {
     }
 }
 
-/// The sequence number of a command in the session's stream.
+/// The sequence number of a command among those written to the cluster router.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) struct CommandNumber(pub(super) u64);
 
-/// The source of a report that some server is a master.
+/// The origin of a slot map or redirection that names some server as a master. The router needs
+/// such reports from other servers, because a replaced master may not know that it was replaced.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Witness {
     /// The server that made the report.

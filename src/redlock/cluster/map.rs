@@ -24,8 +24,9 @@ impl Cluster {
         self.refresh_map(now);
     }
 
-    /// Requests a stale slot map if the rate limit allows. Up to three servers are queried, because
-    /// one may be silent and another cannot vouch for itself.
+    /// Requests a new slot map if the current one is stale and the rate limit allows. Up to three
+    /// servers are queried, because one may be silent and a server cannot confirm its own role as
+    /// master.
     pub(super) fn refresh_map(&mut self, now: Time) {
         if !self.is_map_stale || now.since(self.map_requested_at) < MAP_INTERVAL_MIN {
             return;
@@ -48,8 +49,8 @@ impl Cluster {
 
     /// Requests the slot map from a newly connected server while the router is opening.
     ///
-    /// This happens only if no map has arrived yet or some master lacks a witness, and if fewer
-    /// than two servers have a request outstanding.
+    /// The request is sent only if fewer than two servers have one outstanding, and either no map
+    /// has arrived yet or some master's role has not been confirmed by another server.
     pub(super) fn request_initial_map(&mut self, now: Time, id: ServerId) {
         let pending =
             self.servers.iter().filter(|server| server.map_pending_since().is_some()).count();
@@ -61,8 +62,8 @@ impl Cluster {
         }
     }
 
-    /// Returns when to request a stale slot map, or `None` if it is current or no server can be
-    /// queried.
+    /// Returns when to request a new slot map, or `None` if the current one is not stale or no
+    /// server can be queried.
     pub(super) fn next_map_request(&self) -> Option<Time> {
         let is_due = self.is_map_stale && self.servers.iter().any(Server::can_request_map);
         is_due.then(|| self.map_requested_at.after(MAP_INTERVAL_MIN))
@@ -140,7 +141,8 @@ impl Cluster {
         self.mark_detoured();
     }
 
-    /// Sets the slots of one server. A server without slots loses its state as a master.
+    /// Sets the hash slots that one server owns. If `slots` is empty, the server is no longer a
+    /// master, so its slot record and other servers' reports of its role are forgotten.
     fn set_slots(&mut self, id: ServerId, slots: &[RangeInclusive<u16>]) {
         let server = &mut self.servers[id.index()];
         if server.slots == slots {
@@ -154,8 +156,8 @@ impl Cluster {
         }
     }
 
-    /// Records that `witness` has named the server `id` as a master. A server's report about itself
-    /// is ignored.
+    /// Records that the server `witness.by` has named the server `id` as a master. A server's
+    /// report about itself is ignored.
     pub(super) fn record_witness(&mut self, id: ServerId, witness: Witness) {
         if id != witness.by {
             let server = &mut self.servers[id.index()];
@@ -188,8 +190,8 @@ impl Cluster {
         self.mark_detoured();
     }
 
-    /// Marks as detoured the commands that are outstanding at a server that does not own their
-    /// slot. They may be redirected, so later commands of the slot must wait for them.
+    /// Finds the commands that are outstanding at a server that does not own their hash slot. They
+    /// may be redirected, so later commands for the same slot are made to wait for them.
     fn mark_detoured(&mut self) {
         for number in self.commands.numbers() {
             if let Status::Sent(route) = self.commands.get(number).status {

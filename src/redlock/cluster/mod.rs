@@ -57,15 +57,18 @@ use crate::{
 pub struct Settings {
     /// The servers from which the first slot map is requested.
     pub seeds: Vec<Endpoint>,
-    /// The handshake settings for every server. Their keys get a hash tag for each master's slots.
+    /// The handshake settings for every server. For each master, the key names in them get a hash
+    /// tag that places them in one of that master's slots.
     pub handshake: HandshakeConfig,
     pub restart_guard: RestartGuard,
     pub connect_timeout: Duration,
-    /// How long a command may wait for a connection, or its reply for a verdict.
+    /// How long a command may wait for a connection, and how long its reply may wait for the router
+    /// to decide whether the reply can be trusted as a vote.
     pub node_timeout: Duration,
 }
 
-/// The router for one node that is a Redis Cluster.
+/// A router that lets a whole Redis Cluster act as one Redlock node. It sends each command to the
+/// master that owns the command's key, and returns the replies in command order.
 #[derive(Debug, Default)]
 pub struct Cluster {
     settings: Settings,
@@ -74,7 +77,8 @@ pub struct Cluster {
     servers: Vec<Server>,
     /// The owner of each hash slot, or [`ServerId::NONE`]. Empty until the first slot map arrives.
     owners: Vec<ServerId>,
-    /// The seeds not yet tried during discovery, in reverse order.
+    /// The configured seed addresses that have not been queried for a slot map yet, in reverse
+    /// order.
     candidates: Vec<Endpoint>,
     /// Whether the slot map should be requested again.
     is_map_stale: bool,
@@ -87,19 +91,24 @@ pub struct Cluster {
     commands: Commands,
     /// A `CLIENT CACHING` command that must go to the same server as the next command.
     prefix: Option<CommandNumber>,
-    /// The session's latest `CLIENT TRACKING` command, which is replayed on new connections.
+    /// The latest `CLIENT TRACKING` command written to the router, which is replayed on new
+    /// connections.
     tracking: Vec<u8>,
-    /// The parameters for the length of a quarantine, as passed to the last `write`.
+    /// The policy that determines how long a server may not vote after a restart or failover, as
+    /// passed to the last `write`.
     quarantine_policy: QuarantinePolicy,
-    /// Number of restarts observed on servers whose entries have since been reused.
+    /// Number of restarts observed on former servers, whose entries in `servers` have since been
+    /// reused for other addresses.
     restarts: u64,
-    /// The latest failover that this client has read from any marker.
+    /// The time of the latest failover that this client has read from any master's failover marker
+    /// key.
     latest_failover: Option<Moment>,
     actions: VecDeque<IoAction>,
     event: Option<Event>,
-    /// Replies and push messages that the session has yet to read.
+    /// Encoded replies and push messages that the router's caller has yet to read.
     replies: BytesMut,
-    /// The cached time of the next timeout, not counting stalls and idle connections.
+    /// The cached time of the next timeout. It excludes the deadlines for abandoning slow commands
+    /// and replacing idle connections, which `poll_timeout` computes on each call.
     due: Option<Time>,
     /// Whether `due` must be recomputed.
     is_timer_stale: bool,
@@ -111,7 +120,7 @@ enum Stage {
     /// There are no connections.
     #[default]
     Closed,
-    /// The router waits for a slot map. It tries another seed at `next_at`.
+    /// The router waits for a slot map. It tries the next seed address at `next_at`.
     Discovering { next_at: Time },
     /// The router has a slot map and connects to the masters. It waits for slow ones until `until`,
     /// which is `None` once that time has passed.
@@ -129,11 +138,13 @@ pub enum IoAction {
     Open(ServerId, Endpoint),
 }
 
-/// A change in the state of the cluster, which the session treats as one connection.
+/// A notification that the cluster as a whole has connected or disconnected. The node's session
+/// handles it like the same event on a connection to a single server.
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// The cluster accepts commands. The capabilities are those common to the connected masters,
-    /// and the identity is that of the owner of slot 0 if it is connected.
+    /// The cluster accepts commands. The value holds the capabilities that all connected masters
+    /// share. The server identity in it is that of the owner of slot 0, if that master is
+    /// connected.
     Ready(Box<NodeCapabilities>),
     /// All connections were closed because of this error.
     Ended(NodeError),
@@ -179,9 +190,10 @@ impl Cluster {
     }
 
     /// Routes the commands in `bytes`. Returns the number of bytes accepted, which is zero if the
-    /// router is not open or a server has a backlog.
+    /// router is not open or too many bytes are waiting to be written to a server.
     ///
-    /// `quarantine_policy` determines how long a server that may have lost locks is quarantined.
+    /// `quarantine_policy` determines how long a server may not vote after a restart or failover in
+    /// which it may have lost locks.
     pub fn write(&mut self, now: Time, bytes: &[u8], quarantine_policy: QuarantinePolicy) -> usize {
         if self.stage != Stage::Open || self.is_full() {
             return 0;
@@ -195,7 +207,8 @@ impl Cluster {
         bytes.len()
     }
 
-    /// Returns the replies for the session since the last [`clear_replies`](Self::clear_replies).
+    /// Returns the encoded replies that the router has produced since the last
+    /// [`clear_replies`](Self::clear_replies), in command order.
     pub fn replies(&self) -> &[u8] {
         &self.replies
     }
@@ -205,12 +218,13 @@ impl Cluster {
         self.replies.clear();
     }
 
-    /// Returns `true` if there are replies or an event for the session.
+    /// Returns `true` if the router has replies or an event that its caller has yet to read.
     pub fn has_output(&self) -> bool {
         !self.replies.is_empty() || self.event.is_some()
     }
 
-    /// Returns `true` if a server that is not stalled has too many unwritten bytes.
+    /// Returns `true` if some server has too many unwritten bytes for the router to accept more
+    /// commands. A server that is marked as stalled is ignored, so that it cannot block the others.
     fn is_full(&self) -> bool {
         self.servers.iter().any(|server| {
             !server.is_stalled && server.connection.outgoing().len() > UNWRITTEN_BYTES_MAX
@@ -220,7 +234,8 @@ impl Cluster {
 
 // Events, I/O actions and timeouts.
 impl Cluster {
-    /// Takes the pending event. The caller must pass the buffered replies to the session first.
+    /// Takes the pending connect or disconnect event. The caller must process the buffered
+    /// [`replies`](Self::replies) first.
     pub fn poll_event(&mut self) -> Option<Event> {
         self.event.take()
     }
@@ -345,6 +360,6 @@ fn id_of(index: usize) -> ServerId {
     ServerId::at(index).unwrap_or(ServerId::NONE)
 }
 
-/// The backlog at one server, a few hundred commands, above which the router accepts no more.
-/// Further commands stay in the session, which has its own limit.
+/// The number of unwritten bytes for one server, a few hundred commands, above which the router
+/// accepts no more commands. Those stay in the node's session, which has its own limit.
 const UNWRITTEN_BYTES_MAX: usize = 1 << 16;

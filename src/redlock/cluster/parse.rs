@@ -24,7 +24,8 @@ pub(super) enum Target {
     CrossSlot,
     /// Every connected server, without waiting for replies, because the command loads a script.
     ScriptCache,
-    /// The server that receives the next command, to which this `CLIENT CACHING` applies.
+    /// The same server as the next command, because this is a `CLIENT CACHING` that applies to that
+    /// command.
     WithNext,
     /// The master that owns this slot.
     Slot(u16),
@@ -35,9 +36,9 @@ pub(super) enum Target {
 pub(super) enum Effect {
     /// The caller gains a lock. That is unsafe if the server has lost another holder's lock.
     Acquires,
-    /// The caller still has its lock.
+    /// The reply confirms that the caller still has its lock, as after an extension.
     Keeps,
-    /// No holder relies on the reply: a release or a read.
+    /// The command is a release or a read, so no lock holder relies on the reply.
     None,
 }
 
@@ -113,7 +114,8 @@ impl<'a> ParsedCommand<'a> {
     }
 }
 
-/// Returns `true` if the reply is an error or a refusal, which cannot create a second holder.
+/// Returns `true` if the encoded reply is an error, or reports that the lock is taken or gone. Such
+/// a reply cannot give a lock a second holder.
 pub(super) fn is_refusal(reply: &[u8]) -> bool {
     match reply {
         [b'-' | b'_', ..] | [b':' | b'$', b'-', ..] => true,

@@ -13,39 +13,48 @@ use crate::{
     types::Time,
 };
 
-/// The state of probing on one connection.
+/// The state of the probes on one connection. A probe is a pipeline that reads a master's role,
+/// failover marker and slot record, to detect failovers while the connection stays open.
 #[derive(Debug, Default)]
 pub(super) struct Probe {
-    /// Send time and outcome of the last conclusive probe.
+    /// The send time and outcome of the last conclusive probe of the server's role and failover
+    /// history.
     pub(super) last: Option<(Time, Result<(), NodeError>)>,
-    /// The replies to the probe in flight.
+    /// The results read so far from the replies to the probe in flight.
     pub(super) findings: Findings,
-    /// Whether to write the slot record after the next probe, if it differs from the stored one.
+    /// Whether to write the record of this master's slots to the server after the next probe. The
+    /// write is skipped if the server already has the same value.
     pub(super) stores_record: bool,
-    /// Send time of the probe in flight, and the slot of its keys.
+    /// The send time of the probe in flight, and the hash slot of the failover marker key that it
+    /// uses.
     pub(super) in_flight: Option<(Time, Option<u16>)>,
-    /// The time at or after which a probe must have been sent to satisfy all requests for one.
+    /// The earliest acceptable send time for a probe of the server. If the last probe was sent
+    /// before this time, a new one is needed.
     pub(super) needed_since: Option<Time>,
-    /// The keys that probes read, or `None` if the server has no usable slot for them.
+    /// The keys of this master's failover markers and slot record, or `None` if it has no usable
+    /// hash slot for them.
     pub(super) keys: Option<Keys>,
-    /// The slots in which a probe was redirected, and which are therefore avoided for its keys.
+    /// The hash slots that appear to be migrating, because an access to the failover marker or slot
+    /// record in them was redirected. They are avoided when those keys are chosen.
     pub(super) migrating: Vec<u16>,
 }
 
 impl Probe {
-    /// Requests a probe unless one was sent at or after `since`.
+    /// Requests a probe of the server's role and failover history, unless one was sent at or after
+    /// `since`.
     pub(super) fn request_since(&mut self, since: Time) {
         self.needed_since = self.needed_since.max(Some(since));
     }
 
-    /// Chooses the keys after the server's slots have changed.
+    /// Chooses the keys of the failover markers and the slot record again after the server's slots
+    /// have changed. `marker` is the failover marker's name without a hash tag.
     pub(super) fn set_slots(&mut self, slots: &[RangeInclusive<u16>], marker: Option<&[u8]>) {
         self.migrating.clear();
         self.choose_keys(slots, marker);
     }
 
-    /// Chooses the probe's keys in slots that are not known to be migrating. New keys invalidate
-    /// the last result.
+    /// Chooses the keys of the failover markers and the slot record, in those of `slots` that are
+    /// not known to be migrating. If the keys change, the last probe's result is discarded.
     pub(super) fn choose_keys(&mut self, slots: &[RangeInclusive<u16>], marker: Option<&[u8]>) {
         let slots = self.migrating.iter().fold(slots.to_vec(), |left, slot| without(&left, *slot));
         let marker = marker.filter(|_| self.migrating.len() < MIGRATING_SLOTS_MAX);
@@ -55,12 +64,14 @@ impl Probe {
         }
     }
 
-    /// Returns `true` if a probe with the current keys has completed.
+    /// Returns `true` if a probe, which reads the server's slot record, has completed since the
+    /// record's key was last chosen.
     pub(super) fn has_read_record(&self) -> bool {
         self.keys.is_some() && self.last.is_some()
     }
 
-    /// Returns `true` if no probe is in flight and the last one is missing or too old.
+    /// Returns `true` if the server's role and failover history need a new probe: none is in
+    /// flight, and the last result is missing or older than requested.
     pub(super) fn is_due(&self) -> bool {
         let is_current = self.last.as_ref().is_some_and(|(at, _)| Some(*at) >= self.needed_since);
         self.in_flight.is_none() && !is_current
@@ -68,8 +79,9 @@ impl Probe {
 }
 
 impl Cluster {
-    /// Sends a probe to a server if one is due. A new master is probed without a request, because
-    /// its quarantine starts only when its marker is written.
+    /// Sends the pipeline that probes a server's role and failover history, if a probe is due. A
+    /// new master is probed even if no command needs the result, because its restart quarantine
+    /// starts only when a probe writes its failover marker.
     pub(super) fn send_probe(&mut self, now: Time, id: ServerId) {
         let server = &mut self.servers[id.index()];
         let is_needed = server.has_master_handshake || server.probe.needed_since.is_some();
@@ -86,7 +98,8 @@ impl Cluster {
         self.is_timer_stale = true;
     }
 
-    /// Applies the replies to a completed probe. After an inconclusive probe, another one is due.
+    /// Updates a server's failover history after all replies to a probe of that server have
+    /// arrived. If the probe was inconclusive, another one becomes due.
     pub(super) fn probed(&mut self, now: Time, id: ServerId) -> Result<(), NodeError> {
         self.is_timer_stale = true;
         let is_open = self.is_open();
@@ -125,8 +138,9 @@ impl Cluster {
         Ok(())
     }
 
-    /// Copies a newly found failover to every master's record, where clients still find it after
-    /// the promoted master has lost its last slot.
+    /// Schedules a write of the latest failover of the server `id` to every master's slot record,
+    /// if that failover is newly found. Clients can then still find it after the promoted master
+    /// has lost its last slot.
     fn publish_failover(&mut self, now: Time, id: ServerId) {
         let failover = self.servers[id.index()].history.failover;
         if failover > self.latest_failover {
@@ -138,8 +152,8 @@ impl Cluster {
         }
     }
 
-    /// Writes a master's slot record if it has changed. The reply is ignored, because other clients
-    /// survey any slot that they do not find listed.
+    /// Writes the record of a master's slots to that master, if the record has changed. The reply
+    /// is ignored: a client that finds a slot unlisted checks all masters for failovers itself.
     pub(super) fn store_record(&mut self, now: Time, id: ServerId) {
         let server = &mut self.servers[id.index()];
         let key = server.probe.keys.as_ref().and_then(|keys| keys.record.clone());

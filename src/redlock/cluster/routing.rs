@@ -28,12 +28,12 @@ use crate::{
     types::Time,
 };
 
-/// A server's response to one of the session's commands.
+/// A server's response to a command that the router forwarded to it.
 #[derive(Debug)]
 pub(super) enum Answer {
     /// A `MOVED`, `ASK` or `TRYAGAIN` error.
     Redirected(Redirection),
-    /// Any other reply, encoded for the session.
+    /// Any other reply, as the RESP bytes to return to the router's caller.
     Reply(SmallVec<[u8; 64]>),
 }
 
@@ -91,7 +91,7 @@ impl Cluster {
         }
     }
 
-    /// Settles a command for all servers with the replies received so far.
+    /// Completes a command that was meant for all servers, using the replies received so far.
     pub(super) fn end_broadcast(&mut self, now: Time, number: CommandNumber) {
         let reply = self.commands.take_reply(number);
         if !reply.is_empty() {
@@ -105,7 +105,8 @@ impl Cluster {
         }
     }
 
-    /// Loads a script on every connected server. The `EVAL` fallback covers any that misses it.
+    /// Loads a script on every connected server. If a server misses it, later calls there fall back
+    /// to `EVAL`.
     fn load_script(&mut self, now: Time, number: CommandNumber) {
         for server in self.servers.iter_mut().filter(|server| server.is_ready()) {
             server.send_encoded(now, Purpose::Discard, self.commands.bytes(number));
@@ -125,8 +126,8 @@ impl Cluster {
         }
     }
 
-    /// Sends a command along `route`. If the server is unavailable, parks the command if the server
-    /// may become available in time, and otherwise rejects it.
+    /// Sends a command along `route`. If the server is unavailable, the command waits if the server
+    /// may become available in time, and is otherwise answered with an error.
     fn send(&mut self, number: CommandNumber, route: Route) {
         let (now, to, effect) = (route.sent_at, route.server(), self.commands.get(number).effect);
         let available = self.check_available(to, effect);
@@ -153,9 +154,10 @@ impl Cluster {
         self.commands.get(number).status = Status::Sent(route);
     }
 
-    /// Checks that a command with this `effect` can be sent to a server now.
+    /// Checks that a command with this `effect` on a lock can be sent to the server `id` now.
     ///
-    /// The error holds the time until which waiting is worthwhile, if any, and the reason.
+    /// The error holds the time until which it is worth waiting for the server, if any, and the
+    /// reason why the server is unavailable.
     fn check_available(
         &self,
         id: ServerId,
@@ -192,15 +194,16 @@ impl Cluster {
         Ok(())
     }
 
-    /// Answers a held `CLIENT CACHING` command without sending it, because the command that it
-    /// applies to is not being sent now. It would otherwise apply to a different command.
+    /// Answers a pending `CLIENT CACHING` command with `OK` without sending it. The read that it
+    /// was meant for is not being sent now, so the server would apply it to the wrong command.
     fn drop_prefix(&mut self) {
         if let Some(prefix) = self.prefix.take() {
             self.commands.settle(prefix, b"+OK\r\n", &mut self.replies);
         }
     }
 
-    /// Gives a command a waiting `status` and makes later commands of its slot wait for it.
+    /// Delays a command with the given `status`, and makes later commands for the same hash slot
+    /// wait so that they cannot overtake it.
     fn detour(&mut self, number: CommandNumber, status: Status) {
         self.commands.get(number).status = status;
         self.commands.set_detoured(number, true);
@@ -215,7 +218,8 @@ impl Cluster {
 
 // Handling replies.
 impl Cluster {
-    /// Handles a server's response to one of the session's commands.
+    /// Handles a server's response to command `number`. Follows a redirection, and otherwise
+    /// returns the reply, holds it back until it can be trusted, or replaces it with an error.
     pub(super) fn answered(&mut self, now: Time, number: CommandNumber, answer: Answer) {
         let command = self.commands.get(number);
         let effect = command.effect;
@@ -257,8 +261,8 @@ impl Cluster {
         }
     }
 
-    /// Answers a command that was sent to a server with an error that explains why its result does
-    /// not count.
+    /// Answers a command with the error `reason` in place of the server's reply, which is late or
+    /// cannot be trusted. The error marks the command as sent, so it may have run.
     pub(super) fn reject(&mut self, now: Time, number: CommandNumber, reason: &NodeError) {
         self.settle(now, number, router_error::encode(Fate::Sent, reason).as_bytes());
     }
@@ -272,8 +276,9 @@ impl Cluster {
         to.resolve(self.endpoint(by), masters.map(|server| &server.endpoint))
     }
 
-    /// Follows a redirection. Each kind is followed only once per command, because a slot normally
-    /// moves only briefly. `TRYAGAIN` allows one more `ASK`.
+    /// Follows a redirection. Each of `MOVED`, `ASK` and `TRYAGAIN` is followed only once per
+    /// command, because a slot's migration is normally brief. After `TRYAGAIN`, one more `ASK` is
+    /// allowed.
     fn follow(&mut self, now: Time, route: Route, number: CommandNumber, redirection: Redirection) {
         let (by, Route { slot, sent_at, .. }) = (route.server(), route);
         let is_owner = self.owner(slot) == Some(by);
@@ -347,7 +352,8 @@ impl Cluster {
 
 // Resending waiting commands.
 impl Cluster {
-    /// Retries all parked commands, and the paused commands whose delay has passed.
+    /// Retries all commands that are waiting for a server to become usable, and those whose delay
+    /// after `TRYAGAIN` has passed.
     pub(super) fn send_waiting(&mut self, now: Time) {
         for number in self.commands.numbers() {
             if !self.commands.has_detoured() {
@@ -377,7 +383,8 @@ impl Cluster {
         self.send_queued(now, slot);
     }
 
-    /// Returns the earliest time at which a parked or paused command is due.
+    /// Returns the earliest time at which a delayed command needs attention: its wait for a server
+    /// times out, or its delay after `TRYAGAIN` ends.
     pub(super) fn next_waiting(&self) -> Option<Time> {
         let at = |status| match status {
             Status::Parked { until, .. } | Status::Paused(until) => Some(until),

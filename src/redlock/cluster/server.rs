@@ -40,11 +40,12 @@ pub(super) struct Server {
     pub(super) connection: Connection<Expected>,
     /// When the last connection ended.
     pub(super) disconnected_at: Time,
-    /// The send time of the latest request in reply to which another server named this one as a
-    /// master. A cluster's only master may name itself.
+    /// When another server last confirmed that this one is a master, measured at the sending of the
+    /// request that it answered. A cluster's only master may confirm itself.
     pub(super) witnessed_at: Option<Time>,
-    /// Whether this connection has started a handshake as a master, which probes permissions on a
-    /// key in the server's slots.
+    /// Whether a handshake has started on this connection since the server became known as a
+    /// master. Only such a handshake tests the ACL user's permissions, because that needs a key in
+    /// the server's slots.
     pub(super) has_master_handshake: bool,
     /// The error that ended the last connection. Cleared by a successful handshake and at the start
     /// of discovery.
@@ -52,28 +53,31 @@ pub(super) struct Server {
     /// Whether the server has timed out or failed twice in a row. The router does not wait for an
     /// unreachable server.
     pub(super) is_unreachable: bool,
-    /// Whether a command was abandoned and no reply has arrived since.
+    /// Whether the router has stopped waiting for an overdue reply from this server, and no reply
+    /// has arrived since.
     pub(super) is_stalled: bool,
     pub(super) history: History,
     pub(super) probe: Probe,
     pub(super) survey: Option<Survey>,
-    /// When the server's own slot map was last requested for a survey.
+    /// When the server's own slot map was last requested in order to update the stored record of
+    /// its slots.
     pub(super) surveyed_at: Option<Time>,
     /// When the server last replied to a command, or was sent one while idle.
     active_at: Time,
     /// When the last message from the server arrived.
     pub(super) replied_at: Time,
-    /// Period in which the connection is replaced if it is silent. Cleared by any reply.
+    /// The period in which the router reconnects if this server stays silent, because its idle
+    /// connection may have been dropped. Cleared by any reply.
     pub(super) replace_during: Option<Range<Time>>,
 }
 
-/// A pending update of one master's slot record. It completes once all masters have been probed for
-/// failovers.
+/// A pending update of the record that lists one master's slots. A new slot may have come from any
+/// master, so the update completes only after all masters have been checked for failovers.
 #[derive(Debug)]
 pub(super) struct Survey {
     /// The slots that the master reported as its own.
     pub(super) slots: Vec<RangeInclusive<u16>>,
-    /// All masters in the slot map that started the survey.
+    /// All servers that were masters when this update started. Each must be checked for failovers.
     pub(super) masters: Vec<ServerId>,
     pub(super) started_at: Time,
 }
@@ -81,13 +85,13 @@ pub(super) struct Survey {
 /// The reason for which a command was sent to a server, which determines how its reply is used.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Purpose {
-    /// A command from the session.
+    /// A command that was written to the router, whose reply goes back to the router's caller.
     Command(CommandNumber),
     /// A command whose reply is discarded.
     Discard,
     /// A request for the slot map, sent at the given time.
     Map(Time),
-    /// One step of a probe.
+    /// One command of the pipeline that checks the server's role and failover history.
     Probe(Step),
 }
 
@@ -159,26 +163,29 @@ impl Server {
         (!self.is_idle()).then_some(self.active_at)
     }
 
-    /// Returns the start of the server's silence if the oldest unanswered command is the router's
-    /// own or was abandoned. The session times out its other commands itself.
+    /// Returns the time since which the server has been silent, if the oldest outstanding reply is
+    /// one that only the router awaits. Those are the replies to its own commands and to commands
+    /// that it has abandoned. The node's session times out all other commands.
     pub(super) fn awaited_since(&self) -> Option<Time> {
         let is_routers = !matches!(self.purposes().next()?, Purpose::Command(_));
         is_routers.then_some(self.active_at)
     }
 
-    /// Restarts the silence timer if the driver has not fully written the oldest command yet.
+    /// Restarts the measurement of how long the server has been silent, if the oldest unanswered
+    /// command is not fully written yet. The server cannot reply before then.
     pub(super) fn restart_silence_if_unwritten(&mut self, now: Time) {
         if !self.is_idle() && self.connection.answerable().is_none() {
             self.active_at = self.active_at.max(now);
         }
     }
 
-    /// Returns `true` if one of the session's commands is outstanding or was abandoned.
+    /// Returns `true` if this server has yet to answer a command that the router forwarded to it,
+    /// even if the router has stopped waiting for that reply.
     pub(super) fn has_unanswered_command(&self) -> bool {
         self.is_stalled || self.purposes().any(|it| matches!(it, Purpose::Command(_)))
     }
 
-    /// Returns `true` if the server's reply to the session's command `number` is outstanding.
+    /// Returns `true` if the router is waiting for this server's reply to command `number`.
     pub(super) fn awaits_reply(&self, number: CommandNumber) -> bool {
         self.purposes().any(|purpose| purpose == Purpose::Command(number))
     }
@@ -263,14 +270,16 @@ impl Server {
         (self.active_at, self.is_stalled) = (now, false);
     }
 
-    /// Resets the backoff and marks the server as reachable after a successful probe.
+    /// Resets the reconnect backoff and marks the server as reachable, after it has passed the
+    /// check of its role and failover history.
     pub(super) fn succeeded(&mut self) {
         self.connection.backoff_mut().record_success();
         self.is_unreachable = false;
     }
 
-    /// Records a closed connection or a failed attempt. Returns `true` if any of the session's
-    /// commands was unanswered.
+    /// Records a closed connection or a failed connection attempt. Returns `true` if the router was
+    /// still waiting for the reply to a command that it had forwarded, which may or may not have
+    /// run.
     pub(super) fn failed(&mut self, now: Time, error: NodeError) -> bool {
         let error = self.connection.diagnose(error);
         let is_in_doubt = self.purposes().any(|it| matches!(it, Purpose::Command(_)));

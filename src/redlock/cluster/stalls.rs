@@ -11,9 +11,12 @@ use super::{
 use crate::{error::NodeError, redlock::connection::session::IDLE_MIN, types::Time};
 
 impl Cluster {
-    /// Schedules a reconnect for halfway to `deadline`, in case an idle server stays silent.
+    /// Schedules a reconnect for halfway to `deadline` for each server whose connection has been
+    /// idle, because such a connection may have been dropped silently. Any reply from the server
+    /// cancels its reconnect.
     ///
-    /// The session cannot detect a dropped connection, because other servers and the router reply.
+    /// The node's session cannot detect the dropped connection itself, because it still gets
+    /// replies from the other servers and from the router.
     pub fn replace_if_idle(&mut self, now: Time, deadline: Time) {
         let halfway = now.after(deadline.since(now) / 2);
         for server in self.servers.iter_mut().filter(|it| now.since(it.replied_at) >= IDLE_MIN) {
@@ -32,7 +35,9 @@ impl Cluster {
         due.min()
     }
 
-    /// Returns the oldest command and the time at which to abandon it, if there is such a time.
+    /// Returns the oldest command and the time at which the router stops waiting and answers it
+    /// with an error. Returns `None` unless that command blocks later replies or its own reply is
+    /// held back.
     pub(super) fn next_stall(&self) -> Option<(CommandNumber, Time)> {
         let (number, status) = self.commands.oldest()?;
         let node_timeout = self.settings.node_timeout;
@@ -56,8 +61,8 @@ impl Cluster {
         Some((number, since.after(node_timeout - node_timeout / 4)))
     }
 
-    /// Answers with an error every command that has held up later replies for too long, and every
-    /// reply that has awaited its verdict for too long.
+    /// Answers commands with an error if they have blocked later replies for too long, or if the
+    /// router has waited too long for the evidence that it needs to trust their replies.
     pub(super) fn abandon_stalled(&mut self, now: Time) {
         while let Some((number, _)) = self.next_stall().filter(|(_, due)| *due <= now) {
             self.servers.iter_mut().for_each(|server| server.abandon(number));

@@ -9,7 +9,9 @@ use super::{Cluster, history::Moment, ids::ServerId, server::Survey, trust::PROB
 use crate::types::Time;
 
 impl Cluster {
-    /// Requests a survey if a master's stored slot record disagrees with the slot map.
+    /// Compares a master's slot record, the key that lists its slots, with the router's slot map.
+    /// If they differ, requests that master's own slot map as the first step in updating the
+    /// record.
     pub(super) fn reconcile_record(&mut self, now: Time, id: ServerId) {
         let server = &self.servers[id.index()];
         if server.probe.has_read_record() && !server.history.lists_exactly(&server.slots) {
@@ -18,7 +20,9 @@ impl Cluster {
         }
     }
 
-    /// Requests a server's own slot map, unless it was requested for a survey after `since`.
+    /// Requests a server's own slot map, as the first step in updating the stored record of its
+    /// slots. Does nothing if an update is in progress, or if the map was already requested for one
+    /// at or after `since`.
     pub(super) fn request_survey(&mut self, now: Time, id: ServerId, since: Time) {
         let server = &mut self.servers[id.index()];
         if server.survey.is_none() && server.surveyed_at < Some(since) && server.can_request_map() {
@@ -28,8 +32,9 @@ impl Cluster {
         }
     }
 
-    /// Starts a survey if the slot map that the server `id` has just returned disagrees with that
-    /// server's slot record.
+    /// Starts a survey, which checks all masters for failovers that migrated slots may have
+    /// undergone. Does so only if the slot map that the master `id` has just returned differs from
+    /// the stored record of that master's slots.
     pub(super) fn start_survey(&mut self, now: Time, id: ServerId) {
         let server = &self.servers[id.index()];
         let is_current = server.history.lists_exactly(&server.slots);
@@ -40,7 +45,9 @@ impl Cluster {
         }
     }
 
-    /// Completes a server's survey if every master has been probed or found unreachable.
+    /// Advances the survey that checks all masters for failovers on behalf of the server `id`. Once
+    /// every master has been checked or found unreachable, stores the server's new list of slots,
+    /// in which each new slot inherits the latest failover found.
     pub(super) fn continue_survey(&mut self, now: Time, id: ServerId) {
         let Some(survey) = self.servers[id.index()].survey.take() else {
             return;

@@ -28,29 +28,32 @@ use crate::{
     types::Time,
 };
 
-/// The decision on whether a reply counts as a vote.
+/// The decision on whether a cluster server's reply can be trusted as the node's vote on a lock.
 pub(super) enum Verdict {
-    /// The reply is passed to the session.
+    /// The reply is trusted and is returned unchanged.
     Counts,
-    /// Evidence about this server is missing.
+    /// The reply cannot be trusted yet, because the given evidence about this server is missing.
     Pending(ServerId, Missing),
-    /// The reply is replaced with this error.
+    /// The reply is not trusted and is replaced with this error.
     Rejected(NodeError),
 }
 
-/// The kind of evidence that a verdict is waiting for.
+/// The evidence that the router still needs before it can trust a server's reply.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Missing {
-    /// A recent probe of the server.
+    /// A recent check of the server's role and failover history.
     Probe,
-    /// An entry for the slot in its owner's slot record.
+    /// An entry for the command's hash slot in the owner's slot record, which shows whether the
+    /// slot underwent a failover before it migrated there.
     SlotHistory,
     /// A recent report from another master that the server is a master.
     Witness,
 }
 
 impl Cluster {
-    /// Decides whether a reply that arrived at `answered_at` counts.
+    /// Decides whether a cluster server's reply, which arrived at `answered_at`, can be trusted as
+    /// the node's vote. It is not trusted if a server on `route` may have been replaced, or may
+    /// have lost locks in a recent restart or failover.
     pub(super) fn verdict(&self, route: Route, effect: Effect, answered_at: Time) -> Verdict {
         for id in route.servers() {
             let server = &self.servers[id.index()];
@@ -77,8 +80,9 @@ impl Cluster {
         self.quarantine(failover, effect, route.sent_at).map_or(Verdict::Counts, Verdict::Rejected)
     }
 
-    /// Renews ageing evidence for a command that is about to be sent. Fails if the command takes a
-    /// lock that is already known not to count.
+    /// Prepares to send a command along `route`, by refreshing any ageing evidence that its servers
+    /// are still masters. Fails if the command acquires a lock and a known restart or failover
+    /// already rules out trusting its reply.
     pub(super) fn prepare(&mut self, route: Route, effect: Effect) -> Result<(), NodeError> {
         if effect == Effect::None {
             return Ok(());
@@ -96,7 +100,9 @@ impl Cluster {
         self.quarantine(failover, effect, now).map_or(Ok(()), Err)
     }
 
-    /// Settles each held reply that has a verdict, and requests evidence for the others.
+    /// Reviews the replies that are held back until they can be trusted as votes. Accepts or
+    /// rejects each one for which there is now enough evidence, and requests the missing evidence
+    /// for the others.
     pub(super) fn review_held(&mut self, now: Time) {
         for number in self.commands.numbers() {
             if !self.commands.has_held() {
@@ -106,7 +112,8 @@ impl Cluster {
         }
     }
 
-    /// Settles one held reply if it has a verdict, and otherwise requests the missing evidence.
+    /// Accepts or rejects the held-back reply to command `number` if the router can now decide
+    /// whether to trust it. Otherwise requests the missing evidence.
     fn review(&mut self, now: Time, number: CommandNumber) {
         let Some(command) = self.commands.find(number) else {
             return;
@@ -130,7 +137,8 @@ impl Cluster {
         }
     }
 
-    /// Describes the evidence that did not arrive in time.
+    /// Returns the error text for a reply that could not be trusted, because the `missing` evidence
+    /// about the server `id` did not arrive in time.
     pub(super) fn describe(&self, id: ServerId, missing: Missing) -> String {
         let endpoint = &self.servers[id.index()].endpoint;
         match missing {
@@ -142,7 +150,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the longest remaining quarantine of any master or slot.
+    /// Returns the longest time for which any master or hash slot still may not grant locks after a
+    /// restart or failover, or `None` if none is in such a quarantine.
     pub fn quarantine_remaining(
         &self,
         now: Time,
@@ -157,15 +166,16 @@ impl Cluster {
         quarantine_policy.quarantine_remaining(now, &self.restart_state(failovers.max()?, now)?)
     }
 
-    /// Returns the latest confirmed failover of the route's servers or of its slot.
+    /// Returns the time of the latest recorded failover that affects `route`: a failover of one of
+    /// its servers, or one that its hash slot underwent before migrating.
     fn known_failover(&self, route: Route) -> Option<Moment> {
         let inherited = self.servers[route.owner.index()].history.inherited(route.slot);
         let own = route.servers().filter_map(|id| self.servers[id.index()].history.failover);
         own.chain(inherited).max()
     }
 
-    /// Returns an error if `failover` disqualifies a command with this `effect` that is sent `at`
-    /// the given time.
+    /// Returns an error if a command with this `effect`, sent at the time `at`, comes too soon
+    /// after `failover` for its reply to be trusted as a vote.
     fn quarantine(&self, failover: Option<Moment>, effect: Effect, at: Time) -> Option<NodeError> {
         let restarts = self.restart_state(failover, at)?;
         if effect == Effect::Keeps {
@@ -175,8 +185,8 @@ impl Cluster {
         Some(NodeError::Restarted { stays_away })
     }
 
-    /// Converts a failover to the restart state from which a quarantine is computed. Returns `None`
-    /// if there is no failover or the restart guard is off.
+    /// Converts the time of a failover to the [`Restarts`] value that determines how long a server
+    /// may not vote. Returns `None` if there is no failover or the restart guard is off.
     fn restart_state(&self, failover: Option<Moment>, at: Time) -> Option<Restarts> {
         let guard = self.settings.restart_guard;
         let failover = failover.filter(|_| guard != RestartGuard::Off)?;
@@ -184,10 +194,12 @@ impl Cluster {
     }
 }
 
-/// How long a probe covers later replies. To go unnoticed, a master would have to be replaced,
-/// resynchronized and promoted again within this time.
+/// How long after a check of a server's role and failover history its replies are trusted without a
+/// new check. To go unnoticed, a master would have to be replaced, resynchronized and promoted
+/// again within this time.
 pub(super) const PROBE_VALIDITY: Duration = Duration::from_millis(500);
 
-/// The age at which the evidence that a server is a master is renewed. It is less than half of
-/// [`STALE_MASTER_WINDOW`], so that one slot map reply may be lost.
+/// The age at which another server's report that a server is a master is renewed, by requesting the
+/// slot map. It is less than half of [`STALE_MASTER_WINDOW`], so that one slot map reply may be
+/// lost.
 const WITNESS_INTERVAL: Duration = Duration::from_secs(2);

@@ -33,7 +33,8 @@ impl Backoff {
         self.failures = 0;
     }
 
-    /// Counts a failed connection. Call this after computing the delay that follows the failure.
+    /// Records a failed connection, which lengthens later delays. Call this after computing the
+    /// delay that follows this failure.
     pub(crate) fn record_failure(&mut self) {
         self.failures += 1;
     }
@@ -45,9 +46,9 @@ impl Backoff {
 
     /// Returns the shortest and longest delay before reconnecting after `error`.
     ///
-    /// There is no delay if the server has served a command since the last failure, or if the
-    /// connection was ready for at least [`MAX`], because servers routinely close idle connections
-    /// and restart. Authentication and configuration errors always get a longer delay.
+    /// There is no delay if the server has served a command since the last failure. There is also
+    /// none if the connection was ready for at least [`MAX`], because servers routinely close idle
+    /// connections and restart. Authentication and configuration errors always get a longer delay.
     pub(super) fn delay_range(
         &mut self,
         now: Time,
@@ -67,7 +68,8 @@ impl Backoff {
         ((max / 2).saturating_sub(spent), max.saturating_sub(spent))
     }
 
-    /// Returns a delay before reconnecting, for an owner that has no random number generator.
+    /// Returns a jittered delay before reconnecting, for a caller that has no random number
+    /// generator.
     ///
     /// The jitter comes from the clock reading, so that clients do not all reconnect at once.
     pub(crate) fn jittered_delay(&self, now: Time) -> Duration {
@@ -76,7 +78,8 @@ impl Backoff {
         max / 2 + Duration::from_nanos(now.as_nanos() % nanos)
     }
 
-    /// Returns the longest delay after an ordinary failure, which is zero for the first failure.
+    /// Returns the longest reconnect delay after a failure other than an authentication or
+    /// configuration error. It is zero for the first failure.
     fn max_delay(&self) -> Duration {
         if self.has_failed() { self.grown(MIN, MAX) } else { Duration::ZERO }
     }
@@ -87,15 +90,15 @@ impl Backoff {
     }
 }
 
-/// The base of the delay after an ordinary failure.
+/// The base of the exponential reconnect delay after an ordinary failure, such as a network error.
 const MIN: Duration = Duration::from_millis(25);
-/// The longest delay after an ordinary failure. A recovered node should vote again within a second,
-/// and one connection attempt per second is a negligible load.
+/// The longest reconnect delay after an ordinary failure, such as a network error. A recovered node
+/// should vote again within a second, and one connection attempt per second is a negligible load.
 const MAX: Duration = Duration::from_millis(900);
 
-/// The base of the delay after an error that an operator must fix. Servers log refused logins and
-/// some ban the client. The delay still starts short, because a fix may be under way while locks
-/// are held.
+/// The base of the exponential reconnect delay after an authentication or configuration error. It
+/// is longer than usual because servers log refused logins and some ban the client. It is still
+/// short, because an operator may be fixing the error while locks are held.
 const REFUSED_MIN: Duration = Duration::from_secs(1);
-/// The longest delay after an error that an operator must fix.
+/// The longest reconnect delay after an authentication or configuration error.
 const REFUSED_MAX: Duration = Duration::from_secs(30);

@@ -29,7 +29,8 @@ use crate::{
 
 /// The protocol state of a connection to one server. It is reused across reconnects.
 ///
-/// `E` is the entry that the owner queues with each command to identify the command's reply.
+/// `E` is the entry that the caller queues with each command, to identify that command's reply
+/// later.
 #[derive(Debug)]
 pub(crate) struct Connection<E> {
     state: State,
@@ -69,12 +70,15 @@ pub(crate) enum Input<'a, E> {
     Handshake(Progress),
     /// A RESP3 push message, which answers no command.
     Push(Reply<'a>),
-    /// A reply to a command. The owner calls [`Connection::pop`] once it has accepted the reply.
+    /// A reply to a command. After accepting the reply, the caller removes the command's entry with
+    /// [`Connection::pop`].
     Reply {
         reply: Reply<'a>,
-        /// The command being answered, or `None` if no fully written command awaits a reply.
+        /// The queue entry of the command being answered, or `None` if no fully written command
+        /// awaits a reply.
         entry: Option<&'a E>,
-        /// The handshake's results, which the owner cannot borrow while it holds `reply`.
+        /// The handshake's results. They are included because `reply` borrows the connection, so
+        /// the caller cannot get them from there.
         handshake: &'a Handshake,
     },
 }
@@ -121,8 +125,8 @@ impl<E: Pending> Connection<E> {
 
     /// Returns the most specific cause of a disconnect that the transport reported as `error`.
     ///
-    /// Call this before [`close`](Self::close). An interrupted handshake also adjusts the commands
-    /// that it sends on the next attempt.
+    /// Call this before [`close`](Self::close). If the disconnect interrupted the handshake, this
+    /// also adjusts the commands that the next handshake sends.
     pub(crate) fn diagnose(&mut self, error: NodeError) -> NodeError {
         match self.state {
             State::Handshaking { .. } => self.handshake.interrupted(error),
@@ -213,7 +217,7 @@ impl<E: Pending> Connection<E> {
 
     /// Decodes the next message, or returns `None` if more bytes are needed.
     ///
-    /// After an error the owner must [`close`](Self::close) the connection.
+    /// After an error the caller must [`close`](Self::close) the connection.
     #[inline]
     pub(crate) fn next(&mut self, now: Time) -> Result<Option<Input<'_, E>>, NodeError> {
         let Some(reply) = self.decoder.decode()? else {
@@ -273,12 +277,14 @@ impl<E: Pending> Connection<E> {
     }
 }
 
-/// Returns the oldest entry, unless the server cannot have received all of its command yet.
+/// Returns the entry of the oldest unanswered command, unless that command is not fully written and
+/// so cannot have a reply yet.
 fn answerable<'a, E: Pending>(pending: &'a VecDeque<E>, outbox: &Outbox) -> Option<&'a E> {
     pending.front().filter(|entry| entry.end() <= outbox.written())
 }
 
-/// A connection that queues no entries, because its owner blocks on each reply in turn.
+/// A connection that keeps no queue of unanswered commands, because its caller blocks on each reply
+/// in turn.
 pub(crate) type Untracked = Connection<Infallible>;
 
 impl Pending for Infallible {

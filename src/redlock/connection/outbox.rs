@@ -64,8 +64,9 @@ fn len(bytes: usize) -> u64 {
     u64::try_from(bytes).unwrap_or(u64::MAX)
 }
 
-/// The largest burst after which the buffer's allocation is kept. A busy loop iteration writes
-/// about 30 KiB, so only a node that stopped reading causes a larger one.
+/// The most bytes that may pass through the write buffer, between two times at which it is empty,
+/// for its allocation to be kept. A busy event loop iteration writes about 30 KiB, so only a node
+/// that stopped reading causes more.
 const KEPT_BYTES_MAX: u64 = 1 << 18;
 
 #[cfg(test)]

@@ -25,13 +25,15 @@ use crate::{
     types::Time,
 };
 
-/// The identity of a lock command, used to apply its reply to the right lease.
+/// The identity of a lock command, used to apply its reply to the lock or acquire attempt that sent
+/// it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Command {
     pub lease: LeaseId,
     pub kind: LockKind,
     pub verb: Verb,
-    /// A counter that distinguishes successive extensions of one lease.
+    /// A sequence number that distinguishes successive commands for one lock, such as its
+    /// extensions, so that a late reply is not mistaken for the reply to a newer command.
     pub round: u32,
 }
 
@@ -42,23 +44,28 @@ pub enum Purpose {
     Command(Command),
     /// `AUTH` with new credentials on a connection that is already ready.
     Login,
-    /// A permission probe.
+    /// A command that tests whether the ACL user has this permission.
     Permission(Permission),
-    /// `PTTL` for the key that blocks a waiter.
+    /// `PTTL` for the key of a lock that a caller is waiting for.
     Ttl(TtlQuery),
     /// `SCRIPT LOAD` for the script that the next command calls.
     ScriptLoad,
-    /// `CLIENT TRACKING` or `CLIENT CACHING`, which make a TTL query subscribe to its key.
+    /// `CLIENT TRACKING` or `CLIENT CACHING`, which make the server notify the client when a key
+    /// that it queried with `PTTL` changes.
     Tracking,
-    /// Deletion of a lock's contention marker. The number identifies the lock.
+    /// Deletion of a lock's contention marker, the key that shows that another client is waiting.
+    /// The number is a hash of the lock's key.
     TakeContentionMarker(u64),
-    /// A read that checks whether readers hold the key that blocks this request.
+    /// A read that checks whether the lock that this request waits for is held as a shared (read)
+    /// lock.
     ReaderProbe(RequestId),
-    /// Creation of the contention marker on behalf of this request.
+    /// Creation of a lock's contention marker, the key that shows the holder that this request is
+    /// waiting.
     SetContentionMarker(RequestId),
 }
 
-/// The request that sent a TTL query, and the attempt after which it did.
+/// The origin of a `PTTL` query: the waiting lock request, and the number of the failed acquire
+/// attempt that led to the query.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct TtlQuery {
     pub request: RequestId,
@@ -70,7 +77,8 @@ pub struct TtlQuery {
 pub struct Expected {
     /// The reason for which the command was sent.
     pub purpose: Purpose,
-    /// The form in which the command was sent. `EVAL` is the last fallback.
+    /// The form in which the command was sent: as a native command, `EVALSHA` or `EVAL`. The other
+    /// forms can fall back to `EVAL`, which has no fallback itself.
     pub by: Invocation,
     /// The offset in the outgoing stream at which the command starts.
     pub(super) start: u64,
@@ -129,7 +137,7 @@ impl Expected {
     }
 }
 
-/// An event that a session produces from the server's input.
+/// An event that results from a node's replies or push messages.
 #[derive(Debug)]
 pub enum Output {
     /// The reply to a lock command.
@@ -138,24 +146,28 @@ pub enum Output {
     Invalidated(Option<Box<[u8]>>),
     /// The result of logging in with new credentials.
     Login(Result<(), NodeError>),
-    /// The result of a permission probe; `is_denied` is `None` if it was inconclusive.
+    /// The result of testing one ACL permission. `is_denied` is `None` if the test was
+    /// inconclusive.
     Permission { permission: Permission, is_denied: Option<bool> },
-    /// The result of a reader probe: the request, if readers hold the key that blocks it.
+    /// The result of checking whether a lock is held as a shared (read) lock. Contains the waiting
+    /// request if it is, and otherwise `None`.
     BlockedByReaders(Option<RequestId>),
     /// The handshake has completed.
     Ready,
-    /// The reply to a TTL query.
+    /// The reply to a `PTTL` query for a lock that a caller is waiting for.
     Ttl {
-        /// The request and attempt that sent the query.
+        /// The waiting lock request that sent the query, and the acquire attempt that led to it.
         query: TtlQuery,
         remaining: RemainingTtl,
     },
     /// The reply to a command that configures key tracking.
     Tracking { is_refused: bool },
-    /// The identifier of a lock whose contention marker was set, which shows that another client
-    /// waits for it. `None` requires no action.
+    /// The result of deleting a lock's contention marker, the key that shows that another client is
+    /// waiting. Contains the hash of the lock's key if the marker existed. `None` requires no
+    /// action.
     ContentionMarkerTaken(Option<u64>),
-    /// The request that has set a contention marker, or `None` if the marker existed already or
+    /// The result of setting a lock's contention marker, the key that shows the holder that a
+    /// client is waiting. Contains the request that set it, or `None` if it existed already or
     /// could not be set.
     ContentionMarkerSet(Option<RequestId>),
 }

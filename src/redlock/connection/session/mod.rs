@@ -33,7 +33,8 @@ use crate::{
     types::Time,
 };
 
-/// The protocol state of one node, which persists across reconnects.
+/// The client's protocol state for one node: its connection, unanswered commands and commands that
+/// wait to be sent. It persists across reconnects.
 #[derive(Debug)]
 pub struct Session {
     connection: Connection<Expected>,
@@ -41,9 +42,10 @@ pub struct Session {
     connect_timeout: Duration,
     /// When the current connection attempt times out. It covers the handshake too.
     connect_deadline: Time,
-    /// When the last reply arrived, or when a command was delivered with no reply outstanding.
+    /// The start of the node's current silence: when the last reply arrived, or when a lock command
+    /// was submitted while no reply was outstanding.
     silent_since: Time,
-    /// The latest round-trip sample, until the engine takes it.
+    /// The latest measured round-trip time, until `take_round_trip` returns it.
     round_trip: Option<Duration>,
     /// The error that ended the last connection, or `Timeout` if none has ended yet.
     last_error: NodeError,
@@ -54,7 +56,7 @@ pub struct Session {
     login_error: Option<NodeError>,
     /// Whether the node is a cluster, whose servers can fail independently.
     is_cluster: bool,
-    /// Time of the last input.
+    /// When input from the node was last processed.
     input_at: Time,
     current: PerConnection,
 }
@@ -64,19 +66,22 @@ pub struct Session {
 struct PerConnection {
     /// Whether the deadline of the oldest unanswered command has already been extended.
     is_deadline_extended: bool,
-    /// The end offset and send time of the command being timed. As in TCP, one sample at a time is
-    /// enough.
+    /// The command whose round-trip time is being measured: its end offset in the outgoing stream,
+    /// and its send time. As in TCP, one sample at a time is enough.
     timed: Option<(u64, Time)>,
-    /// The error with which the connection is closed once all outstanding replies have arrived.
+    /// A server error that calls for a reconnect. The connection is closed with this error once all
+    /// outstanding replies have arrived.
     stale: Option<NodeError>,
     tracking: Tracking,
-    /// The scripts loaded on this connection in addition to those of the handshake.
+    /// The Lua scripts loaded on this connection in addition to those that the handshake loads.
     loaded_scripts: Vec<Script>,
-    /// Number of key changes that the server has failed to notify since its last notification.
+    /// Number of times that a tracked key has changed without an invalidation message, since the
+    /// server last sent one.
     missed_notifications: u8,
-    /// Time at which the connection is replaced, unless input arrives first.
+    /// When to reconnect because the idle connection may have been dropped silently. Any input
+    /// cancels this.
     replace_at: Option<Time>,
-    /// The number of permission probes that await a reply.
+    /// The number of unanswered commands that test the ACL user's permissions.
     pending_probes: usize,
 }
 
@@ -110,8 +115,8 @@ impl Session {
         self.connection.is_disconnected()
     }
 
-    /// Returns `true` if at least `bytes` of commands are unanswered. If the connection is not
-    /// ready, returns `true` if the queue of parked commands is full.
+    /// Returns `true` if the unanswered commands add up to at least `bytes` bytes. If the
+    /// connection is not ready, returns `true` if the queue of commands that wait for it is full.
     pub fn is_full(&self, bytes: u64) -> bool {
         if !self.is_ready() {
             return self.parked.is_full();
@@ -172,8 +177,9 @@ impl Session {
         &self.connection.capabilities().identity
     }
 
-    /// Returns the identifier of the server run that this connection reaches. It is empty if
-    /// unknown, or if the server behind the connection can change, as with a proxy.
+    /// Returns an identifier of the server's current run: its process or, for a node that can fail
+    /// over, its period as master. It is empty if unknown, or if the server behind the connection
+    /// can change, as with a proxy.
     pub fn run(&self) -> &str {
         self.connection.handshake().run()
     }
@@ -195,7 +201,7 @@ impl Session {
 // Timeouts.
 impl Session {
     /// Returns the next time at which the session needs attention without any input: to reconnect,
-    /// to time out, or to resend parked commands.
+    /// to time out, or to resend commands that the node rejected temporarily.
     pub fn timeout(&self) -> Option<Time> {
         match self.connection.state() {
             State::Disconnected { retry_at } => Some(retry_at),
@@ -212,14 +218,16 @@ impl Session {
         self.timeout().is_some_and(|at| at <= now)
     }
 
-    /// Returns `true` if the connection is ready and no reply is overdue. A due timeout then only
-    /// means that parked commands should be resent.
+    /// Returns `true` if the connection is ready and no reply is overdue. If
+    /// [`timeout`](Self::timeout) has passed even so, it only means that temporarily rejected
+    /// commands should be resent.
     pub fn is_responsive(&self, now: Time) -> bool {
         self.is_ready() && self.reply_deadline().is_none_or(|at| at > now)
     }
 
-    /// Extends the oldest command's deadline if the client checked it late, because the command may
-    /// only just have been written. Each command gets at most one extension.
+    /// Extends the reply deadline of the oldest unanswered command if this process noticed the
+    /// deadline late. The process may have stalled, so the command may only just have been written.
+    /// Each deadline is extended at most once.
     pub fn extend_missed_deadline(&mut self, now: Time) {
         let Some(first) =
             self.connection.oldest_mut().filter(|_| !self.current.is_deadline_extended)
@@ -232,7 +240,8 @@ impl Session {
         }
     }
 
-    /// Returns `true` if an acquire, adoption or repair is unanswered.
+    /// Returns `true` if the node has yet to answer a command that takes a lock: an acquire, the
+    /// adoption of a detached lock, or a repair that sets a held lock's missing key.
     pub fn has_claim(&self) -> bool {
         self.connection.pending().iter().any(|it| match it.purpose {
             Purpose::Command(sent) => sent.verb.is_claim() || sent.verb == Verb::Repair,
@@ -240,7 +249,8 @@ impl Session {
         })
     }
 
-    /// Brings the reply deadline forward to `at` if the connection has been idle.
+    /// Schedules a reconnect at `at` if a reply is outstanding on a connection that had been idle.
+    /// Any input before then cancels the reconnect.
     ///
     /// A firewall or NAT may have dropped an idle connection without notifying either end. A
     /// connection with an unanswered acquire is kept: a paused server could run that acquire after
@@ -286,7 +296,8 @@ impl Session {
         self.connection.handshake_mut().forget_server();
     }
 
-    /// Sets how long sentinels have named the server as the master, for the next handshake.
+    /// Sets how long the sentinels have named the server as the master. The next handshake passes
+    /// this to the script that records the time of the server's last failover.
     pub fn set_tenure(&mut self, tenure: Duration) {
         self.connection.handshake_mut().set_tenure(tenure);
     }
@@ -302,8 +313,8 @@ impl Session {
         }
     }
 
-    /// Makes the session ready as a cluster node. The cluster router has already run the handshakes
-    /// and passes their combined results.
+    /// Makes the session ready for a node that is a Redis Cluster. The cluster router has already
+    /// run the handshake with each server, and `capabilities` combines the results.
     pub fn cluster_connected(&mut self, now: Time, capabilities: NodeCapabilities) {
         self.connection.handshake_mut().set_capabilities(capabilities);
         self.connection.skip_handshake(now);
@@ -452,8 +463,9 @@ impl Session {
         }
     }
 
-    /// Updates the connection's health from the result of a lock command. A reply alone does not
-    /// show that the node works, because replicas and busy servers reply too.
+    /// Resets the reconnect backoff, schedules a reconnect or rechecks the ACL permissions,
+    /// depending on the result of a lock command. A reply alone does not show that the node works,
+    /// because replicas and busy servers reply too.
     fn update_health(&mut self, now: Time, verb: Verb, ballot: &Ballot) {
         let backoff = self.connection.backoff_mut();
         match ballot {
@@ -477,8 +489,8 @@ impl Session {
     }
 }
 
-/// The number of missed notifications after which the node's notifications are no longer relied on.
-/// One miss is tolerated, because `SWAPDB` changes keys without notifying.
+/// The number of missed key invalidation messages after which the client stops relying on a node to
+/// send them. One miss is tolerated, because `SWAPDB` changes keys without notifying.
 const MISSED_NOTIFICATIONS_MAX: u8 = 2;
 
 /// The time without input after which a connection counts as idle. A connection with more recent

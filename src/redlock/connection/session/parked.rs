@@ -5,7 +5,7 @@ use std::{collections::VecDeque, time::Duration};
 use super::expected::Command;
 use crate::{error::NodeError, redlock::kind::Verb, types::Time};
 
-/// The result of handing a command to a session.
+/// The outcome of an attempt to send a lock command to one node.
 #[derive(Debug)]
 pub enum Delivery {
     /// The command is queued for writing.
@@ -13,7 +13,7 @@ pub enum Delivery {
     /// The command is a release that is kept for later, because the node is unavailable for the
     /// given reason.
     Deferred(NodeError),
-    /// The command is kept until the connection is ready.
+    /// The command is not sent yet. It waits in a queue until the connection is ready.
     Parked,
     /// The command was not sent and will not be.
     Refused(NodeError),
@@ -28,7 +28,8 @@ pub(super) struct Parked {
 }
 
 impl Parked {
-    /// Returns `true` if the queue has room only for releases.
+    /// Returns `true` if the queue has reached its limit for ordinary commands. Releases have a
+    /// higher limit and may still fit.
     pub(super) fn is_full(&self) -> bool {
         self.commands.len() >= COMMANDS_MAX
     }
@@ -51,7 +52,7 @@ impl Parked {
         Delivery::Parked
     }
 
-    /// Schedules a resend after [`RETRY_DELAY`].
+    /// Schedules a resend of the waiting commands after [`RETRY_DELAY`].
     pub(super) fn schedule_retry(&mut self, now: Time) {
         self.retry_at = Some(now.after(RETRY_DELAY));
     }
@@ -69,8 +70,8 @@ impl Parked {
     }
 }
 
-/// The queue length at which commands are refused. Releases are refused at twice this length, and
-/// their keys are then left to expire.
+/// The number of commands waiting for one node at which further commands are refused. Releases are
+/// refused only at twice this number, and their keys are then left to expire.
 const COMMANDS_MAX: usize = 4096;
 
 /// The delay before resending a release that the node rejected temporarily. It is short compared

@@ -25,9 +25,10 @@ use crate::{
 };
 
 impl Session {
-    /// Sends a lock command if the connection is ready, and otherwise parks or refuses it.
+    /// Sends a lock command if the connection is ready. If a connection attempt is due or in
+    /// progress, the command waits for it in a queue.
     ///
-    /// If the node is unavailable, a release is parked for later and any other command is refused.
+    /// If the node is unavailable, a release is kept for later and any other command is refused.
     /// `deadline` is the time by which the reply must arrive.
     pub fn deliver(
         &mut self,
@@ -117,21 +118,24 @@ impl Session {
         true
     }
 
-    /// Sends a read that checks whether readers hold `key`, if the node accepts optional commands.
+    /// Sends a read that checks whether `key` is held as a shared (read) lock. Does nothing if the
+    /// connection is not ready, is about to close or has a large backlog.
     pub fn probe_for_readers(&mut self, key: &[u8], request: RequestId, deadline: Time) {
         let purpose = Purpose::ReaderProbe(request);
         self.send_optional(purpose, deadline, |out| notification::encode_reader_probe(out, key));
     }
 
-    /// Sets the contention marker for `key`, which shows the holder that `request` waits for the
-    /// lock. Does nothing unless the node accepts optional commands.
+    /// Sets the contention marker for `key`, a separate key that shows the lock's holder that
+    /// `request` is waiting. Does nothing if the connection is not ready, is about to close or has
+    /// a large backlog.
     pub fn set_contention_marker(&mut self, key: &[u8], request: RequestId, deadline: Time) {
         let purpose = Purpose::SetContentionMarker(request);
         self.send_optional(purpose, deadline, |out| contention_marker::encode_set(out, key));
     }
 
-    /// Deletes the contention marker for `key` to learn whether it was set. `lock` identifies the
-    /// lock in the output. Does nothing unless the node accepts optional commands.
+    /// Deletes the contention marker for `key`, a separate key that waiting clients set, to learn
+    /// whether any client is waiting. `lock` identifies the lock in the resulting event. Does
+    /// nothing if the connection is not ready, is about to close or has a large backlog.
     pub fn take_contention_marker(&mut self, key: &[u8], lock: u64, deadline: Time) {
         let purpose = Purpose::TakeContentionMarker(lock);
         self.send_optional(purpose, deadline, |out| contention_marker::encode_take(out, key));
@@ -154,8 +158,8 @@ impl Session {
         }
     }
 
-    /// Sends `AUTH` with the current credentials, if they have a password, and probes the new
-    /// user's permissions.
+    /// Sends `AUTH` with the current credentials, if they have a password, and then tests the new
+    /// user's ACL permissions.
     pub(super) fn log_in(&mut self, now: Time) {
         let mut command = BytesMut::new();
         if self.connection.handshake().encode_login(&mut command) {
@@ -174,7 +178,8 @@ impl Session {
         }
     }
 
-    /// Queues a command that no lock depends on, if the node accepts such commands.
+    /// Queues a command that no lock depends on. Does nothing if the connection is not ready, is
+    /// about to close or has a large backlog.
     fn send_optional(
         &mut self,
         purpose: Purpose,
@@ -228,26 +233,26 @@ impl Session {
         self.parked.push(command)
     }
 
-    /// Schedules a resend of the parked commands. The node has rejected one temporarily and will
-    /// not signal when it recovers.
+    /// Schedules a resend of the commands that are waiting for this node. A timer is needed because
+    /// the node has rejected one of them temporarily and will not signal when it recovers.
     pub fn schedule_retry(&mut self, now: Time) {
         self.parked.schedule_retry(now);
     }
 
-    /// Returns `true` if parked commands should be sent now that the node has replied. Always
-    /// returns `false` for a cluster, because one server's reply does not show that the others
-    /// work.
+    /// Returns `true` if there are commands waiting for this node that should be sent now that it
+    /// has replied. Always returns `false` for a cluster, because one server's reply does not show
+    /// that the others work.
     pub fn can_send_parked(&self) -> bool {
         !self.parked.is_empty() && self.current.stale.is_none() && !self.is_cluster
     }
 
-    /// Removes and returns all parked commands.
+    /// Removes and returns all commands that are waiting until the node can accept them.
     pub fn take_parked(&mut self) -> VecDeque<Command> {
         self.parked.take()
     }
 
-    /// Removes and returns the oldest parked command, which is enough to test whether the node has
-    /// recovered.
+    /// Removes and returns the oldest command that is waiting until the node can accept it.
+    /// Resending that one command is enough to test whether the node has recovered.
     pub fn take_first_parked(&mut self) -> Option<Command> {
         self.parked.take_first()
     }
@@ -256,7 +261,7 @@ impl Session {
 // Permissions. The handshake probes them first. The session probes again after a refused lock, a
 // denied command or a login, so an ACL change takes effect without a reconnect.
 impl Session {
-    /// Returns an error if the user lacks a permission that this kind of lock needs.
+    /// Returns an error if the ACL user lacks a permission that this kind of lock needs.
     pub fn check_permissions(
         &mut self,
         now: Time,
@@ -272,19 +277,19 @@ impl Session {
         }
     }
 
-    /// Returns the permissions that the probes found missing.
+    /// Returns the ACL permissions that the user was found to lack on this node.
     pub fn denied_permissions(&self) -> impl Iterator<Item = Permission> {
         self.connection.capabilities().denied.iter()
     }
 
-    /// Probes the permissions unless a probe is already in flight.
+    /// Tests the ACL user's permissions again, unless a test is already in flight.
     pub(super) fn refresh_permissions(&mut self, now: Time) {
         if self.current.pending_probes == 0 {
             self.probe_permissions(now);
         }
     }
 
-    /// Sends a probe for each permission that only some kinds of lock need.
+    /// Sends a test command for each ACL permission that only some kinds of lock need.
     fn probe_permissions(&mut self, now: Time) {
         if !self.accepts_optional_commands() {
             return;
@@ -300,7 +305,8 @@ impl Session {
         }
     }
 
-    /// Applies the reply to a permission probe. `is_denied` is `None` if it was inconclusive.
+    /// Records the result of testing one ACL permission. `is_denied` is `None` if the test was
+    /// inconclusive.
     pub(super) fn record_probe(&mut self, permission: Permission, is_denied: Option<bool>) {
         self.current.pending_probes -= 1;
         if let Some(is_denied) = is_denied {

@@ -19,20 +19,22 @@ pub(super) struct Tracking {
     pub(super) is_refused: bool,
 }
 
-/// The reads that the server tracks.
+/// The `CLIENT TRACKING` mode, which determines the reads whose keys the server watches for
+/// changes.
 #[derive(Clone, Copy, Debug, Default)]
 enum Reads {
     /// Tracking is off.
     #[default]
     None,
-    /// All reads are tracked. `scripts` counts the script calls since the last TTL query.
+    /// All reads are tracked. `scripts` counts the script calls since the last `PTTL` query.
     All { scripts: u8 },
     /// Only reads that follow `CLIENT CACHING YES` are tracked.
     OptIn,
 }
 
 impl Tracking {
-    /// Returns the commands to send before a TTL query so that the server tracks its key.
+    /// Returns the commands to send before a `PTTL` query, so that the server notifies the client
+    /// when the queried key changes.
     pub(super) fn before_query(&mut self) -> &'static [Args] {
         let (reads, commands): (_, &[Args]) = match self.reads {
             _ if self.is_refused => (Reads::All { scripts: 0 }, &[OFF, TRACK_READS]),
@@ -44,8 +46,9 @@ impl Tracking {
         commands
     }
 
-    /// Returns the commands to send before a script call. Switching to `OPTIN` mode does not cancel
-    /// the notifications for keys that are already tracked.
+    /// Returns the commands to send before a script call. They switch `CLIENT TRACKING` to `OPTIN`
+    /// mode if scripts have become frequent, because tracking their reads slows the server. The
+    /// switch does not cancel the notifications for keys that are already tracked.
     pub(super) fn before_script(&mut self) -> &'static [Args] {
         match &mut self.reads {
             Reads::All { scripts } if *scripts < SCRIPTS_MAX => *scripts += 1,
@@ -62,10 +65,11 @@ impl Tracking {
 /// The command that turns tracking off, which servers require before a change of mode.
 const OFF: Args = &[b"CLIENT", b"TRACKING", b"OFF"];
 
-/// The number of script calls allowed between two TTL queries before switching to `OPTIN` mode.
+/// The number of script calls allowed between two `PTTL` queries before `CLIENT TRACKING` switches
+/// to `OPTIN` mode.
 ///
-/// A client that only waits calls one script between queries, to release a refused attempt. It
-/// calls that script twice if the server has not cached it.
+/// A client that only waits for a lock calls one script between queries, to clean up after a
+/// refused acquire. It calls that script twice if the server has not cached it.
 const SCRIPTS_MAX: u8 = 2;
 
 #[cfg(test)]
