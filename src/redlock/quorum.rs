@@ -23,8 +23,8 @@ pub struct Tally {
 pub enum Verdict {
     /// A quorum granted the operation.
     Won,
-    /// Too few nodes can still grant the operation, although enough nodes for a quorum have not
-    /// failed. For an acquire, this means that another client holds or is acquiring the lock.
+    /// Refusals and failures together prevent a quorum of grants, but the failures alone would not.
+    /// For an acquire, this means that another client holds or is acquiring the lock.
     Contended,
     /// So many nodes have failed that the others cannot form a quorum.
     NoQuorum,
@@ -54,11 +54,11 @@ impl Quorum {
         usize::from(self.nodes - self.needed())
     }
 
-    /// Returns the outcome for `tally`, which is decided as soon as a quorum is reached or
-    /// impossible.
+    /// Returns the outcome of the votes in `tally`. It is decided as soon as a quorum of grants is
+    /// reached or has become impossible.
     ///
-    /// As in RedLock.net, a loss counts as contention unless the failed nodes alone prevent a
-    /// quorum.
+    /// As in RedLock.net, a missed quorum is reported as contention unless the failed nodes alone
+    /// prevent a quorum.
     pub fn verdict(self, tally: Tally) -> Verdict {
         let spare = self.nodes - self.needed();
         debug_assert!(tally.granted + tally.refused + tally.failed <= self.nodes);
@@ -75,9 +75,10 @@ impl Quorum {
 
     /// Returns the outcome of a release for `tally`.
     ///
-    /// Unlike [`verdict`](Self::verdict), an unsuccessful release stays open while the missing
-    /// votes could still show that a quorum did not hold the lock. In that case the caller has
-    /// worked without the lock, and must learn of it regardless of the order of the replies.
+    /// Unlike with [`verdict`](Self::verdict), an unsuccessful release stays undecided while the
+    /// missing votes could still show that a quorum of nodes did not have the lock. In that case
+    /// the caller has worked without the lock, and must learn of that regardless of the order of
+    /// the replies.
     pub fn verdict_on_release(self, tally: Tally) -> Verdict {
         let max_refusals = self.nodes - tally.granted - tally.failed;
         match self.verdict(tally) {

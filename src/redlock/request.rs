@@ -20,33 +20,39 @@ use crate::{
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Spec<'a> {
     pub kind: LockKind,
-    /// The resource name, or an [encoded list](LockKind::split) of names, without the key prefix.
+    /// The resource name without the key prefix. For a multi-resource or slot request, this is an
+    /// [encoded list](LockKind::split) of such names.
     pub resource: &'a [u8],
-    /// The token of an existing lock to adopt, or `None` to acquire a new lock.
+    /// The lock token of an already held lock that this request takes over (adopts), or `None` to
+    /// acquire a new lock.
     pub token: Option<Token>,
     pub ttl: Ttl,
     /// When to stop retrying. `None` allows a single attempt.
     pub deadline: Option<Time>,
     /// The delay before the first attempt of a request that has a deadline.
     pub initial_delay: Duration,
-    /// The backoff between attempts if the nodes send no notifications.
+    /// The backoff between attempts, used if the nodes do not notify the client of changes to the
+    /// key.
     pub retry: RetryPolicy,
     /// An attempt fails if less validity than this remains when a quorum has replied.
     pub min_validity: Duration,
     /// How long each attempt waits for a node's reply.
     pub node_timeout: Duration,
-    /// Determines if the engine reports the loss of the held lock and keeps it alive.
+    /// Determines whether the engine, once the lock is held, reports its loss and extends it
+    /// automatically.
     pub supervision: Supervision,
     pub fencing: Fencing,
-    /// The number of permits, or the limit on readers. Other kinds ignore it.
+    /// The number of permits of a semaphore, or the maximum number of readers of a shared lock.
+    /// Other lock kinds ignore it.
     pub max_holders: u32,
 }
 
 impl Spec<'_> {
-    /// Returns the time by which a request that starts at `now` ends.
+    /// Returns the time by which a request that starts at `now` must end, or `None` if it makes
+    /// only a single attempt.
     ///
-    /// This can be later than `deadline`, which limits the wait for other holders: the first
-    /// attempt always gets the time that healthy nodes need to reply.
+    /// This can be later than the caller's `deadline`, which only limits the wait for other
+    /// holders. The first attempt always gets the time that healthy nodes need to reply.
     pub fn final_deadline(&self, now: Time) -> Option<Time> {
         let first = now.after(self.node_timeout.min(FIRST_ATTEMPT_MIN));
         self.deadline.map(|deadline| deadline.max(first))
@@ -56,7 +62,8 @@ impl Spec<'_> {
 /// The state of a request from its start until it is granted, fails or is cancelled.
 #[derive(Debug, Default)]
 pub struct Request {
-    /// The caller's parameters. The resource is empty, because `key` replaces it.
+    /// The caller's parameters. Their `resource` is left empty, because the `key` field stores the
+    /// name instead.
     spec: Spec<'static>,
     key: Vec<u8>,
     slots: SlotCursor,
@@ -64,11 +71,13 @@ pub struct Request {
     final_deadline: Option<Time>,
     /// The number of attempts started so far.
     attempts: u32,
-    /// The lease of the attempt in progress.
+    /// The ID of the lease that tracks the lock token and the votes of the attempt in progress.
     lease: Option<LeaseId>,
-    /// `true` while the next attempt waits in the engine's backlog.
+    /// `true` while the engine postpones the next attempt because too many commands to the nodes
+    /// are unanswered.
     is_deferred: bool,
-    /// The votes of the latest failed attempt, for the error at the deadline.
+    /// The votes of the latest failed attempt, kept so that the error can include them if the
+    /// deadline passes.
     last_failure: Option<Box<Attempt>>,
     /// The duration of the latest failed attempt.
     elapsed: Duration,
@@ -93,12 +102,14 @@ impl Request {
         self.spec.kind
     }
 
-    /// Changes the kind of all later attempts.
+    /// Changes the lock kind that all later attempts request, such as when a writer finds readers
+    /// and starts to block new ones.
     pub fn set_kind(&mut self, kind: LockKind) {
         self.spec.kind = kind;
     }
 
-    /// Returns the key with its prefix, or the encoded list of keys.
+    /// Returns the lock's Redis key, including the key prefix. For a multi-resource or slot
+    /// request, returns the encoded list of keys.
     pub fn key(&self) -> &[u8] {
         &self.key
     }
@@ -107,7 +118,8 @@ impl Request {
         &self.slots
     }
 
-    /// Returns the kind and key of the lock that the current attempt is for.
+    /// Returns the lock kind and key that the current attempt tries to acquire. For a request for
+    /// any one of several slots, this is the slot that is being tried.
     pub fn target(&self) -> (LockKind, &[u8]) {
         slots::select(self.kind(), &self.key, self.slots.current())
     }
@@ -135,22 +147,26 @@ impl Request {
         self.final_deadline.is_some_and(|deadline| deadline <= now)
     }
 
-    /// Returns `true` if no attempt is in progress or in the backlog.
+    /// Returns `true` if the request has no attempt in progress, and none that the engine has
+    /// postponed because the nodes are congested.
     pub fn is_idle(&self) -> bool {
         self.lease.is_none() && !self.is_deferred
     }
 
-    /// Returns `true` while the next attempt waits in the engine's backlog.
+    /// Returns `true` while the engine postpones the next attempt because too many commands to the
+    /// nodes are unanswered.
     pub fn is_deferred(&self) -> bool {
         self.is_deferred
     }
 
-    /// Marks the request as in or out of the backlog. Returns `true` if that changed its state.
+    /// Records whether the engine postpones the next attempt because the nodes are congested.
+    /// Returns `true` if the flag changed.
     pub fn set_deferred(&mut self, is_deferred: bool) -> bool {
         std::mem::replace(&mut self.is_deferred, is_deferred) != is_deferred
     }
 
-    /// Starts the next attempt with `lease`. A slot request uses `random` to pick its slot.
+    /// Records the start of the next attempt, whose votes `lease` tracks. A request for any one of
+    /// several slots uses `random` to pick the slot to try.
     pub fn begin_attempt(&mut self, lease: LeaseId, random: impl FnOnce() -> usize) {
         self.slots.advance(random);
         self.attempts += 1;
@@ -162,7 +178,8 @@ impl Request {
         (self.lease, self.elapsed) = (None, elapsed);
     }
 
-    /// Abandons the attempt in progress, if any, and returns its lease for the caller to release.
+    /// Abandons the attempt in progress, if any. Returns the ID of its lease, so that the caller
+    /// can release whatever the nodes have granted.
     pub fn take_lease(&mut self) -> Option<LeaseId> {
         self.lease.take()
     }
@@ -172,7 +189,9 @@ impl Request {
         std::mem::replace(&mut self.last_failure, attempt)
     }
 
-    /// Returns how long a refusal of the current attempt may reserve the lock: three retry delays.
+    /// Returns how long a node that refuses the current attempt may keep newcomers out, so that
+    /// this waiting writer or semaphore client is not starved. This is three retry delays, or zero
+    /// if the request does not retry.
     ///
     /// The attempt must have [begun](Self::begin_attempt).
     pub fn reservation_ttl(&self) -> Duration {
@@ -186,10 +205,11 @@ impl Request {
         self.final_deadline.map_or(deadline, |last| last.min(deadline))
     }
 
-    /// Returns the latest useful start of another attempt, or `None` if it is too late for one.
+    /// Returns the latest time at which another attempt can start and still finish by the request's
+    /// deadline, or `None` if it is too late for one.
     ///
-    /// This is one node timeout before the deadline. Once that has passed, it is just early enough
-    /// for an attempt as fast as the previous one.
+    /// This is one node timeout before the deadline. Once that time has passed, it is a later time
+    /// that leaves just enough for an attempt as fast as the previous one.
     pub fn latest_retry(&self, now: Time) -> Option<Time> {
         let (deadline, node_timeout) = (self.spec.deadline?, self.spec.node_timeout);
         let short = (self.elapsed * 2).max(LAST_ATTEMPT_MIN).min(node_timeout);
@@ -221,15 +241,19 @@ impl Request {
     }
 }
 
-/// The longest retry delay of a waiter that holds a reservation.
+/// The longest retry delay of a waiting writer or semaphore client for which the nodes keep
+/// newcomers out.
 ///
-/// A reservation lasts three delays, so this bounds how long an abandoned one blocks others.
+/// Each attempt renews that reservation for three retry delays, so this bounds how long a client
+/// that has stopped waiting still blocks others.
 pub const RESERVATION_RETRY_MAX: Duration = Duration::from_millis(250);
 
-/// The time granted to a first attempt despite a shorter deadline: the default node timeout.
+/// The time that a request's first attempt gets even if the caller's deadline is earlier. It equals
+/// the default node timeout.
 const FIRST_ATTEMPT_MIN: Duration = Duration::from_millis(50);
 
-/// The least time kept for the final attempt, which a busy machine may need.
+/// The least time that is left between a request's final attempt and its deadline, because a busy
+/// machine may need that long for the attempt.
 const LAST_ATTEMPT_MIN: Duration = Duration::from_millis(10);
 
 #[cfg(test)]

@@ -13,37 +13,43 @@ pub struct Settings {
     /// The name of each node, as errors report it.
     pub names: Arc<[Box<str>]>,
     pub key_prefix: Box<[u8]>,
-    /// Text stored after the token in each key. At most 64 bytes.
+    /// Text that describes the holder, stored after the lock token in each key's value. At most 64
+    /// bytes.
     pub label: Box<str>,
     pub connect_timeout: Duration,
     pub drift: Drift,
-    /// How long a waiter first relies on notifications before it rechecks the key's TTL.
+    /// The initial interval at which a waiting request rereads the key's TTL, in case a change
+    /// notification was missed.
     pub recheck: Duration,
     /// How long a fencing counter lives after its last increment.
     pub counter_ttl: Duration,
-    /// The number of consecutive local handoffs after which other processes get a chance to take
-    /// the lock. Zero disables handoffs.
+    /// The number of times in a row that a lock may pass between holders in this process before
+    /// other processes get a chance to take it. Zero disables such handoffs.
     pub max_handoffs: u32,
     pub restart_guard: RestartGuard,
     /// The longest time for which clients may still use a node's old master after a failover.
     pub failover_window: Duration,
-    /// The longest TTL that any client is assumed to use. It sets the restart quarantine.
+    /// The longest TTL that any client is assumed to use. It determines how long a restarted node
+    /// is asked for no new locks (the restart quarantine).
     pub longest_ttl: Ttl,
     /// `true` if held locks are restored on nodes that lack them.
     pub repair: bool,
     pub send_window: SendWindow,
 }
 
-/// The number of unanswered bytes per node above which new commands are deferred.
+/// The flow-control limit: how many bytes of commands may be unanswered on one node before the
+/// engine postpones new commands.
 #[derive(Clone, Copy, Debug)]
 pub struct SendWindow {
-    /// Bytes allowed per millisecond of node timeout. The default is about twelve commands, which a
-    /// server with a tenth of a core handles in that time.
+    /// The unanswered bytes allowed per millisecond of node timeout. The default is about twelve
+    /// commands, which a server with a tenth of a CPU core handles in a millisecond.
     pub bytes_per_ms: u64,
-    /// The smallest window, used for short timeouts. It keeps a nearby server busy.
+    /// The lower bound on the allowed unanswered bytes, which applies to short node timeouts. It is
+    /// enough to keep a nearby server busy.
     pub bytes_min: u64,
-    /// The largest window. It keeps a distant server busy, and must stay below the capacity of a
-    /// session's outbox, which rejects commands when it is full.
+    /// The upper bound on the allowed unanswered bytes, which is enough to keep a distant server
+    /// busy. It must stay below the capacity of a node's write buffer, which rejects commands when
+    /// it is full.
     pub bytes_max: u64,
 }
 

@@ -21,13 +21,15 @@ pub use self::{
 };
 use crate::redlock::util::names;
 
-/// The kind of lock that a request or lease is for.
+/// The kind of a requested or held lock, which determines how the nodes store it and who else can
+/// hold it.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub enum LockKind {
-    /// A standard Redlock lock: one key whose value is the holder's token.
+    /// A standard Redlock lock: one key whose value is the holder's lock token.
     #[default]
     Exclusive,
-    /// An exclusive lock whose waiter has found readers, and asks the nodes to admit no new ones.
+    /// An exclusive lock requested by a writer that has found readers. Its attempts also ask the
+    /// nodes to admit no new readers.
     WriteIntent,
     /// An exclusive lock on several resources, which each node grants together or not at all.
     MultiResource,
@@ -41,7 +43,8 @@ pub enum LockKind {
 
 /// The scripts and fixed properties of one lock kind.
 struct Profile {
-    /// The script that acquires an unfenced lock, or `None` for a plain `SET NX PX`.
+    /// The script that acquires the lock without a fencing token, or `None` if a plain `SET NX PX`
+    /// does that.
     acquire: Option<Script>,
     acquire_fenced: Script,
     confirm: Script,
@@ -50,11 +53,13 @@ struct Profile {
     repair: Script,
     /// `true` if a holder excludes all other holders.
     is_exclusive: bool,
-    /// `true` if a lock's name is a list of names, encoded by [`names`].
+    /// `true` if the lock's name is a list of resource names, encoded by [`names`].
     has_many_keys: bool,
-    /// `true` if `acquire_fenced` can reserve several fencing tokens, for local handoffs.
+    /// `true` if the `acquire_fenced` script can reserve several fencing tokens, for later holders
+    /// in this process that take over the lock directly.
     reserves_tokens: bool,
-    /// `true` if a quorum of grants must also pass the rule in [`semaphore`].
+    /// `true` if a quorum of grants is not enough: the granting nodes must also list few enough
+    /// other holders, as [`semaphore`] describes.
     has_admission_rule: bool,
 }
 
@@ -80,22 +85,27 @@ impl LockKind {
         self.profile().has_many_keys
     }
 
-    /// Returns `true` if a held lock is one key with one token, as other Redlock clients store it.
+    /// Returns `true` if a held lock is one key with one lock token, as other Redlock clients store
+    /// it.
     pub fn is_plain(self) -> bool {
         self.is_exclusive() && !self.has_many_keys()
     }
 
-    /// Returns `true` if one acquire can reserve fencing tokens for later local handoffs.
+    /// Returns `true` if one acquire can reserve several fencing tokens, for later holders in this
+    /// process that take over the lock directly.
     pub fn reserves_tokens(self) -> bool {
         self.profile().reserves_tokens
     }
 
-    /// Returns `true` if a quorum of grants is not enough, but must also pass an admission rule.
+    /// Returns `true` if a quorum of grants is not enough to hold the lock. This is the case for a
+    /// semaphore, whose granting nodes must together list fewer other clients than there are
+    /// permits.
     pub fn has_admission_rule(self) -> bool {
         self.profile().has_admission_rule
     }
 
-    /// Replaces the contents of `into` with `name`, adding `prefix` and `suffix` to each resource.
+    /// Builds the Redis keys for `name` in `into`, replacing its contents. `name` is one resource
+    /// name or an encoded list of them, and each gets `prefix` and `suffix`.
     pub fn write_keys(self, into: &mut Vec<u8>, prefix: &[u8], name: &[u8], suffix: &[u8]) {
         into.clear();
         if self.has_many_keys() {

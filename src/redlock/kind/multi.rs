@@ -16,7 +16,7 @@ pub(super) const PROFILE: Profile = Profile {
 };
 
 impl LockKind {
-    /// Returns the list `name` without `resource`.
+    /// Returns `name`, an encoded list of resource names, with `resource` removed.
     ///
     /// Returns `None` if `resource` is not in the list or is its only entry.
     pub fn remove_resource(self, name: &[u8], resource: &[u8]) -> Option<Vec<u8>> {
@@ -24,7 +24,8 @@ impl LockKind {
         (self.split(name).count() > 1).then(|| self.remove_at(name, index))
     }
 
-    /// Returns the list `name` without its entry at `index`. A single name is returned unchanged.
+    /// Returns `name`, an encoded list of resource names, with the entry at `index` removed. If
+    /// this lock kind has a single key, `name` is returned unchanged.
     pub fn remove_at(self, name: &[u8], index: usize) -> Vec<u8> {
         if !self.has_many_keys() {
             return name.into();

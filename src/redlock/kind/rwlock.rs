@@ -11,7 +11,7 @@
 
 use super::{LockKind, Profile, Script, exclusive};
 
-/// The kind of a read lock, and so of an exclusive lock after a downgrade.
+/// The lock kind of a read lock. An exclusive lock changes to this kind when it is downgraded.
 pub const READER: LockKind = LockKind::Shared;
 
 pub(super) const READER_PROFILE: Profile = Profile {

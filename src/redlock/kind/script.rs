@@ -60,7 +60,8 @@ impl Script {
         matches!(self, Self::Extend | Self::ExtendAll | Self::ExtendListed | Self::ExtendPermit)
     }
 
-    /// Returns `true` if a fenced lock passes its counter keys to this script.
+    /// Returns `true` if this script takes the keys of the fencing counters when the lock has a
+    /// fencing token.
     pub fn takes_counter_keys(self) -> bool {
         matches!(
             self,
@@ -121,8 +122,8 @@ impl Script {
         Self::ALL.into_iter().find(is_meant)
     }
 
-    /// Returns `true` if the script can create a lock, and so is unsafe to count on a server that
-    /// may have forgotten another holder.
+    /// Returns `true` if the script can create a lock. Its success must not count as a vote on a
+    /// server that may have lost another holder's key.
     pub fn takes_locks(self) -> bool {
         match self {
             Self::Acquire

@@ -49,23 +49,25 @@ pub(super) const PROFILE: Profile = Profile {
     ..rwlock::READER_PROFILE
 };
 
-/// Returns the limit on confirmation rounds in one attempt.
+/// Returns how many extra round trips one attempt may use to check whether a semaphore permit is
+/// available.
 ///
-/// After a few rounds a later arrival has probably won, so the client backs off. An adoption gets
-/// more rounds, because it does not yield to candidates and is not retried.
+/// After a few of them, a client that arrived later has probably taken the permit, so this client
+/// backs off. A client that `adopts` (takes over) an existing permit gets more, because it does not
+/// give way to competing clients and its attempt is not retried.
 pub(super) fn max_rounds(adopts: bool) -> u32 {
     if adopts { 16 } else { 4 }
 }
 
-/// A node's reply that it lists this client, with the other clients on that list.
+/// A node's reply that this client is on the semaphore's list, with the other clients on that list.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Listing {
-    /// The lease round that the reply answers.
+    /// The sequence number of the round of commands that this reply answers.
     pub round: u32,
     pub others: SmallVec<[Rival; 4]>,
 }
 
-/// Another client that holds or wants a permit.
+/// Another client that holds or wants a permit of the same semaphore.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Rival {
     /// The milliseconds since that client requested its permit.
@@ -73,14 +75,18 @@ pub struct Rival {
     pub token: Token,
 }
 
-/// One client's admission state for a semaphore.
+/// The state from which one semaphore client decides which nodes may count towards its permit's
+/// quorum. A node's grant alone is not enough, because each holder may use a different quorum.
 #[derive(Clone, Debug, Default)]
 pub struct Admission {
-    /// The nodes known to have our entry, each with the earliest time at which it can expire.
+    /// The nodes known to have this client on the semaphore's list, each with the earliest time at
+    /// which that list entry can expire.
     entries: Vec<(NodeId, Time)>,
-    /// The nodes that have had our entry since before the current round.
+    /// The nodes that have had this client on the semaphore's list since before the current round
+    /// of commands was sent.
     prior: NodeSet,
-    /// The replies to the current round.
+    /// Each node's reply to the current round of commands, which lists the semaphore's other
+    /// clients.
     answers: Vec<(NodeId, Listing)>,
     admitted: NodeSet,
 }
@@ -93,14 +99,17 @@ impl Admission {
         (self.prior, self.admitted) = Default::default();
     }
 
-    /// Starts a later round, whose command makes the entries expire at `until` or later.
+    /// Starts another round of commands for the permit: the second round of an acquire, or an
+    /// extension. Its command makes this client's entries in the nodes' lists expire no earlier
+    /// than `until`.
     pub fn begin_round(&mut self, until: Time) {
         self.answers.clear();
         self.entries.iter_mut().for_each(|(_, end)| *end = until.min(*end));
         self.prior = self.entries.iter().map(|(node, _)| *node).collect();
     }
 
-    /// Records that `node` has our entry and keeps it at least until `until`.
+    /// Records that `node` has this client on the semaphore's list, and keeps it there at least
+    /// until `until`.
     pub fn record_entry(&mut self, now: Time, node: NodeId, until: Time) {
         match self.entries.iter_mut().find(|(of, end)| *of == node && now < *end) {
             Some((_, end)) => *end = until,
@@ -112,7 +121,7 @@ impl Admission {
         }
     }
 
-    /// Records that `node` has lost our entry.
+    /// Records that `node` no longer has this client on the semaphore's list.
     pub fn forget(&mut self, node: NodeId) {
         self.entries.retain(|(of, _)| *of != node);
         self.answers.retain(|(of, _)| *of != node);
@@ -120,8 +129,11 @@ impl Admission {
         self.admitted.remove(node);
     }
 
-    /// Records a reply to the current round, for a semaphore of `limit` permits. Replaces the
-    /// admitted set if the replies so far admit a node outside it.
+    /// Records the other clients that `node` listed in the current round of commands, for a
+    /// semaphore of `limit` permits.
+    ///
+    /// If the replies so far show that a permit is available on a quorum, and that quorum includes
+    /// a node that does not count yet, it replaces the set of nodes that count towards the permit.
     pub fn record_reply(&mut self, node: NodeId, entry: Listing, limit: u32, quorum: Quorum) {
         self.answers.push((node, entry));
         if self.answers.iter().all(|(node, _)| self.admitted.contains(*node)) {
@@ -135,13 +147,14 @@ impl Admission {
         }
     }
 
-    /// Returns the nodes whose grants count.
+    /// Returns the nodes whose grants may count towards the permit's quorum, because their replies
+    /// showed that a permit is available.
     pub fn admitted(&self) -> NodeSet {
         self.admitted
     }
 
-    /// Returns `true` if `limit` of the clients named in this round have waited longer than we
-    /// have.
+    /// Returns `true` if this client should give way, because the nodes' latest replies list at
+    /// least `limit` other clients that have waited longer for a permit. Lock tokens break ties.
     pub fn yields(&self, limit: u32, waited: u64, token: &Token) -> bool {
         let ours = (waited, token.as_bytes());
         let is_before = |other: &&Rival| (other.waited, other.token.as_bytes()) > ours;
@@ -154,7 +167,8 @@ impl Admission {
         alone.map(|(node, _)| *node).collect()
     }
 
-    /// Picks nodes, shortest list first, that together name fewer than `limit` other clients.
+    /// Picks nodes whose replies together list fewer than `limit` other clients, which leaves a
+    /// permit for this client. Nodes with shorter lists are tried first.
     fn collected(&self, limit: u32, quorum: Quorum) -> NodeSet {
         let is_eligible = |node: &NodeId| self.prior.contains(*node) || quorum.spare() == 0;
         let mut set = NodeSet::default();
@@ -169,7 +183,8 @@ impl Admission {
     }
 }
 
-/// Returns `true` if `others` has fewer than `limit` distinct tokens.
+/// Returns `true` if `others` contains fewer than `limit` distinct clients, as identified by their
+/// lock tokens.
 fn are_fewer_than<'a>(limit: u32, others: impl Iterator<Item = &'a Rival>) -> bool {
     let mut tokens: SmallVec<[&[u8]; 16]> = others.map(|other| other.token.as_bytes()).collect();
     tokens.sort_unstable();
@@ -187,7 +202,8 @@ mod tests {
 
     const END: Time = Time::from_nanos(100);
 
-    /// Feeds the replies of one round on three nodes, and returns the admitted nodes.
+    /// Simulates one round of replies from up to three nodes, where `named` has the other clients
+    /// that each node lists. Returns the nodes that then count towards the permit's quorum.
     fn round(permits: &mut Admission, limit: u32, named: &[&[u8]]) -> Vec<usize> {
         permits.begin_round(END);
         for (node, named) in NodeId::all(3).zip(named) {

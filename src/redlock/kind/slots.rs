@@ -13,12 +13,13 @@ pub(super) const PROFILE: Profile = Profile {
     ..exclusive::PROFILE
 };
 
-/// The position of a request in its list of slots. It is empty for all other kinds of request.
+/// The progress of a request for any one of several exclusive locks (slots) through its list of
+/// candidates. It is empty for all other kinds of request.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SlotCursor {
     count: u16,
     current: u16,
-    /// The number of slots tried in the current pass.
+    /// The number of slots tried in the current pass through the list.
     tried: u16,
 }
 
@@ -31,7 +32,8 @@ impl SlotCursor {
 
     /// Moves to the slot for the next attempt.
     ///
-    /// Each pass starts at a random slot, so that clients that arrive together do not collide.
+    /// Each pass through the list starts at a random slot, so that clients that arrive together do
+    /// not collide.
     pub fn advance(&mut self, random: impl FnOnce() -> usize) {
         if self.count > 0 {
             let (start, is_new_pass) = (random(), self.tried == 0 || self.tried == self.count);
@@ -51,15 +53,17 @@ impl SlotCursor {
         self.count.max(1).into()
     }
 
-    /// Returns `true` if the current pass has slots left to try.
+    /// Returns `true` if the current pass through the request's candidate locks has some left to
+    /// try.
     pub fn has_more(&self) -> bool {
         self.tried < self.count
     }
 }
 
-/// Returns the kind and name of the one lock that `slot` selects from a request's `name`.
+/// Returns the kind and name of the lock that one attempt tries to acquire. If `slot` is given,
+/// that is the exclusive lock at this index in the encoded list `name`.
 ///
-/// Without a slot, the request's own kind and name are returned.
+/// Otherwise `kind` and `name` are returned unchanged.
 pub fn select(kind: LockKind, name: &[u8], slot: Option<usize>) -> (LockKind, &[u8]) {
     match slot {
         Some(slot) => {

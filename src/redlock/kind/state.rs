@@ -16,9 +16,10 @@ use crate::{
     types::{Time, Token},
 };
 
-/// The kind of one lease, with its script arguments and admission state.
+/// The state of one attempted or held lock that depends on its lock kind: the kind itself, the
+/// extra script arguments and, for a semaphore, which nodes may count towards the quorum.
 ///
-/// For a kind without an admission rule, every granting node is admitted.
+/// For all other kinds, every node that grants the lock may count.
 #[derive(Debug, Default)]
 pub struct KindState {
     kind: LockKind,
@@ -29,22 +30,24 @@ pub struct KindState {
     admission: Admission,
 }
 
-/// The arguments that only some scripts take.
+/// The Lua script arguments that only some lock kinds and operations need.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ScriptArgs {
-    /// The number of permits, or the limit on readers.
+    /// The number of permits of a semaphore, or the maximum number of readers of a shared lock.
     pub max_holders: u32,
-    /// How long the client has been waiting. The longest waiter gets the next permit.
+    /// How long the client has been waiting. The longest waiter gets the next semaphore permit.
     pub waited: Duration,
-    /// How long the nodes reserve the lock for a refused writer or semaphore waiter.
+    /// How long the nodes keep newcomers out after refusing a writer or semaphore client, so that
+    /// it is not starved.
     pub reservation_ttl: Duration,
-    /// The lease's round number, which semaphore replies echo.
+    /// The sequence number of this round of commands for the lock. Semaphore scripts include it in
+    /// their replies, so that replies to an earlier round can be recognized.
     pub round: u32,
     /// The number of fencing tokens to reserve. Zero is treated as one.
     pub fencing_block_len: u32,
 }
 
-/// The detail codes that nodes sent when they refused an attempt.
+/// The numeric codes that nodes sent to explain why they refused an attempt.
 ///
 /// For a multi-resource lock, a code is the 1-based index of the taken resource. For a reader or
 /// writer, 1 means that the key is a reader list. For a permit, 1 means that the next free permit
@@ -53,7 +56,7 @@ pub struct ScriptArgs {
 pub struct Conflicts(SmallVec<[(NodeId, u16); 0]>);
 
 impl Conflicts {
-    /// Returns `true` if no node sent a detail code.
+    /// Returns `true` if no node sent a code that explains its refusal.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -105,12 +108,14 @@ impl KindState {
         }
     }
 
-    /// Stops later commands from leaving a reservation on the nodes.
+    /// Stops later commands from asking the nodes to keep newcomers out on behalf of this waiting
+    /// client.
     pub fn cancel_reservation(&mut self) {
         self.reservation_ttl = Duration::ZERO;
     }
 
-    /// Records the detail code of a refusal. Code 0 means that the reply had none.
+    /// Records the code with which `node` explained its refusal of an attempt. Code 0 means that
+    /// the reply had none.
     pub fn record_conflict(&mut self, node: NodeId, code: u16) {
         self.conflicts.0.extend((code > 0).then_some((node, code)));
     }
@@ -119,30 +124,38 @@ impl KindState {
         &self.conflicts
     }
 
-    /// Returns those of `nodes` whose grants the admission rule accepts.
+    /// Returns those of `nodes` whose grants may count towards the lock's quorum. For a semaphore,
+    /// these are nodes whose replies showed that a permit is available. For other kinds, all may
+    /// count.
     pub fn admitted(&self, nodes: NodeSet) -> NodeSet {
         if self.kind.has_admission_rule() { nodes.within(self.admission.admitted()) } else { nodes }
     }
 
-    /// Returns the admission state, which stays empty for a kind without an admission rule.
+    /// Returns the state that decides which nodes may count towards a semaphore permit's quorum. It
+    /// has no effect for other lock kinds.
     pub fn admission(&mut self) -> &mut Admission {
         &mut self.admission
     }
 
-    /// Raises the holder limit to fit `entry`, for an adopted lock whose limit may be unknown.
+    /// Raises the assumed number of semaphore permits to the number of clients that a node lists in
+    /// `entry`. This is for a permit taken over from another process, whose limit may be unknown.
     ///
     /// This is safe because no node lists more entries than there are permits.
     pub fn infer_max_holders(&mut self, entry: &Listing) {
         self.max_holders = self.max_holders.max(u32::try_from(entry.others.len() + 1).unwrap_or(0));
     }
 
-    /// Passes the other holders that `node` listed in the current round to the admission rule.
+    /// Records the other semaphore clients that `node` listed in its reply to the current round of
+    /// commands, and updates which nodes may count towards the permit's quorum.
     pub fn record_holders(&mut self, node: NodeId, entry: Listing, quorum: Quorum) {
         self.admission.record_reply(node, entry, self.max_holders, quorum);
     }
 
-    /// Returns `true` if a client that was not admitted in `round` should start another round at
-    /// once, because its rivals have waited less and are expected to withdraw.
+    /// Returns `true` if a semaphore client that got no permit in `round`, because the nodes listed
+    /// too many other clients, should query the nodes again at once.
+    ///
+    /// It does so for a limited number of rounds, if enough of those clients have waited less and
+    /// are expected to withdraw, or if it `adopts` (takes over) an existing permit.
     pub fn retries_admission(&self, now: Time, round: u32, token: &Token, adopts: bool) -> bool {
         let waited = now.since(self.requested_at).as_millis().try_into().unwrap_or(u64::MAX);
         let yields = || !adopts && self.admission.yields(self.max_holders, waited, token);

@@ -7,9 +7,10 @@ pub enum Verb {
     Acquire,
     /// Acquires the lock and increments its fencing counter.
     AcquireFenced,
-    /// Takes over a lock that another process acquired, by extending it with that lock's token.
+    /// Takes over a lock that another process acquired, by extending it with the same lock token.
     Adopt,
-    /// Runs the second round of an acquire, which confirms a fencing token or a permit.
+    /// Runs the second round trip of an acquire, in which the granting nodes confirm a fencing
+    /// token or a semaphore permit.
     Confirm,
     Extend,
     Release,
@@ -29,12 +30,14 @@ impl Verb {
         Self::Adopt,
     ];
 
-    /// Returns `true` for the first command of a lease: an acquire or an adoption.
+    /// Returns `true` for an operation by which a client first obtains a lock: an acquire, or the
+    /// takeover of another process's lock.
     pub fn is_claim(self) -> bool {
         matches!(self, Self::Acquire | Self::AcquireFenced | Self::Adopt)
     }
 
-    /// Returns `true` if the command includes the server's run ID, so it is encoded per node.
+    /// Returns `true` if the command includes the server's run ID, and so must be encoded
+    /// separately for each node.
     pub fn includes_run_id(self) -> bool {
         matches!(self, Self::AcquireFenced | Self::Confirm)
     }

@@ -36,12 +36,14 @@ use crate::{
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Fence {
     mode: Fencing,
-    /// The counter value that each node returned with its grant, or zero if it has not granted.
+    /// The value of the fencing counter that each node returned with its grant, or zero if the node
+    /// has not granted the lock.
     counts: SmallVec<[u64; 7]>,
-    /// The token proposed in the second round, or zero before that round.
+    /// The fencing token that the second round of the acquire asks the nodes to confirm, or zero
+    /// before that round.
     proposed: u64,
-    /// The nodes that had granted the lock before the second round. Only they can confirm the
-    /// token.
+    /// The nodes that had granted the lock before the second round of the acquire began. Only they
+    /// can confirm the fencing token.
     members: NodeSet,
 }
 
@@ -66,14 +68,16 @@ impl Fence {
         self.mode
     }
 
-    /// Records that `node` granted the lock with its counter at `count`, which is at least 1.
+    /// Records that `node` granted the lock with its fencing counter at `count`, which is at least
+    /// 1.
     pub fn record_grant(&mut self, node: NodeId, count: u64) {
         if let Some(slot) = self.counts.get_mut(node.index()) {
             *slot = count;
         }
     }
 
-    /// Returns the fencing token and the nodes that returned it, if no second round is needed.
+    /// Returns the fencing token and the nodes whose counters have that value, if the token can be
+    /// issued without a second round trip to confirm it.
     ///
     /// This requires [`Fencing::OneRoundTrip`], and a quorum within `granted` that agrees on the
     /// highest counter value. `granted` contains the nodes whose grants are valid.
@@ -90,8 +94,9 @@ impl Fence {
         quorum.is_met_by(agreeing).then_some((FencingToken::new(highest), agreeing))
     }
 
-    /// Starts or retries the second round, which proposes the highest counter value among the nodes
-    /// that have `granted` the lock so far.
+    /// Starts or retries the second round of an acquire, which asks the nodes to confirm a fencing
+    /// token. The proposed token is the highest counter value among the nodes that have `granted`
+    /// the lock so far.
     ///
     /// A retry never proposes less than the previous round, which may have raised counters already.
     pub fn propose(&mut self, granted: NodeSet) {
@@ -99,29 +104,30 @@ impl Fence {
         self.proposed = self.highest(granted).unwrap_or(0).max(self.proposed);
     }
 
-    /// Returns the token proposed in the second round.
+    /// Returns the fencing token that the second round of the acquire asks the nodes to confirm.
     pub fn proposed(&self) -> u64 {
         self.proposed
     }
 
-    /// Returns the nodes to which the second round is sent.
+    /// Returns the nodes that are asked to confirm the fencing token: those that had granted the
+    /// lock before the second round of the acquire began.
     pub fn members(&self) -> NodeSet {
         self.members
     }
 
-    /// Returns `true` if `node`, which still holds the lock and has its counter at `count`,
-    /// confirms the proposed token.
+    /// Returns `true` if a reply from `node` confirms the proposed fencing token. The reply shows
+    /// that the node still holds the lock, and that its fencing counter is at `count`.
     ///
-    /// For an exclusive lock, `count` must equal the proposal, because a higher value was counted
-    /// for another attempt. For a shared lock a higher value is accepted, because concurrent
-    /// readers increase the same counter.
+    /// For an exclusive lock, `count` must equal the proposed token, because a higher value means
+    /// that the counter was increased for another attempt. For a shared lock a higher value is
+    /// accepted, because concurrent readers increase the same counter.
     pub fn is_confirmed_by(&self, node: NodeId, count: u64, is_exclusive: bool) -> bool {
         let is_confirmed =
             if is_exclusive { count == self.proposed } else { count >= self.proposed };
         self.members.contains(node) && is_confirmed
     }
 
-    /// Returns the proposed token if the nodes that confirmed it, `by`, form a quorum.
+    /// Returns the proposed fencing token if the nodes that confirmed it, `by`, form a quorum.
     pub fn confirmed(&self, by: NodeSet, quorum: Quorum) -> Option<FencingToken> {
         quorum.is_met_by(by).then_some(FencingToken::new(self.proposed))
     }
@@ -137,12 +143,12 @@ impl Fence {
 
 /// A range of consecutive fencing tokens that one attempt has reserved.
 ///
-/// Each holder that receives the lock by a local handoff takes the next token, so that the
-/// protected resource can distinguish the holders.
+/// If the lock passes directly to another holder in this process, that holder takes the next
+/// fencing token, so that the protected resource can distinguish the holders.
 ///
-/// Rule R (see the module documentation) holds for the last token of the range. Each grant
-/// increases the node's counter by the length of the range, so no earlier or later attempt can take
-/// any of the other tokens.
+/// A quorum of nodes had their fencing counters at exactly the last token of the range (rule R in
+/// the module documentation). Each grant increases the node's counter by the length of the range,
+/// so no earlier or later attempt can take any of the other tokens.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TokenBlock {
     next: u64,
@@ -150,19 +156,19 @@ pub struct TokenBlock {
 }
 
 impl TokenBlock {
-    /// The maximum number of tokens that one attempt reserves.
+    /// The maximum number of fencing tokens that one attempt reserves.
     ///
-    /// A node that lost its counter resumes from its clock in microseconds, so a counter must grow
-    /// by less than one per microsecond. This holds because no node is asked to grant and release
-    /// one resource every 8 µs.
+    /// A node that has lost its fencing counter restarts it from its clock in microseconds. To stay
+    /// below that clock, a counter must grow by less than one per microsecond. It does, because no
+    /// node is asked to grant and release one resource every 8 µs.
     pub const LEN_MAX: u32 = 8;
 
-    /// Creates a block of `count` tokens that ends with `last`.
+    /// Creates a block of `count` consecutive fencing tokens that ends with `last`.
     pub fn up_to(last: FencingToken, count: u32) -> Self {
         Self { next: last.get() + 1 - u64::from(count), last: last.get() }
     }
 
-    /// Returns the highest token in the block.
+    /// Returns the highest fencing token in the block.
     pub fn last(self) -> u64 {
         self.last
     }
@@ -171,7 +177,7 @@ impl TokenBlock {
         self.next > self.last
     }
 
-    /// Returns the next unused token, or `None` if the block is used up.
+    /// Returns the next unused fencing token, or `None` if the block is used up.
     pub fn take(&mut self) -> Option<FencingToken> {
         let next = (!self.is_used_up()).then(|| FencingToken::new(self.next));
         self.next += 1;

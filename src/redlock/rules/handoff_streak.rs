@@ -9,32 +9,37 @@ use std::time::Duration;
 
 use crate::types::{Time, Ttl};
 
-/// The recent history of a lock that passes from holder to holder within this process.
+/// The recent history of a lock that passes from holder to holder within this process. It decides
+/// when the process must pause so that other processes can take the lock.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct HandoffStreak {
-    /// Start of the attempt that acquired the lock from the nodes and began this streak.
+    /// Start of the attempt that acquired the lock from the nodes, before it began to pass between
+    /// holders in this process.
     began: Time,
-    /// Number of handoffs in this streak.
+    /// Number of times in a row that the lock has passed to another holder in this process.
     handoffs: u32,
-    /// Number of consecutive times that this process yielded the lock and no other process took it.
+    /// Number of consecutive times that this process released the lock and paused for other
+    /// processes, but none of them took it.
     unused_yields: u32,
 }
 
 impl HandoffStreak {
-    /// An empty history, with no handoffs and no yields.
+    /// An empty history, with no handoff between holders in this process and no pause that other
+    /// processes left unused.
     pub const NONE: Self = Self { began: Time::from_nanos(0), handoffs: 0, unused_yields: 0 };
 
-    /// Records that an attempt starts at `now`. This starts the streak's clock, unless the streak
-    /// already has handoffs.
+    /// Records that an attempt to acquire the lock starts at `now`. The time limit on consecutive
+    /// handoffs within this process runs from then, unless there has already been a handoff.
     pub fn begin(self, now: Time) -> Self {
         if self.handoffs == 0 { Self { began: now, ..self } } else { self }
     }
 
-    /// Returns `true` if the lock may pass to one more holder in this process before it is yielded.
+    /// Returns `true` if the lock may pass to one more holder in this process before other
+    /// processes must get a chance to take it.
     ///
-    /// A streak allows `limit` handoffs. The limit doubles with each yield that no other process
-    /// used, but the extra handoffs must occur within `EXTENDED_STREAK_MAX` of the streak's
-    /// start. Every streak ends after one `ttl`.
+    /// Up to `limit` consecutive handoffs are allowed. The limit doubles each time no other process
+    /// uses its chance, but the extra handoffs must occur within `EXTENDED_STREAK_MAX` of the first
+    /// acquire. No handoff is allowed later than one `ttl` after that acquire.
     pub fn may_continue(self, now: Time, ttl: Ttl, limit: u32) -> bool {
         let length = now.since(self.began);
         let extended_limit = limit.saturating_mul(1 << self.unused_yields.min(u32::BITS - 1));
@@ -43,28 +48,30 @@ impl HandoffStreak {
         is_within_limit && length <= ttl.duration()
     }
 
-    /// Returns `true` if the current holder is the first in this process since other processes had
-    /// the lock, so that there has been no handoff and no unused yield.
+    /// Returns `true` if the current holder is the first in this process since another process had
+    /// the lock. There has then been no handoff, and no pause that other processes left unused.
     pub fn is_first(self) -> bool {
         (self.handoffs, self.unused_yields) == (0, 0)
     }
 
-    /// Returns the streak after one more handoff.
+    /// Returns the history after the lock has passed to one more holder in this process.
     pub fn next(self) -> Self {
         Self { handoffs: self.handoffs.saturating_add(1), ..self }
     }
 
-    /// Returns the state after yielding the lock, assuming that no other process takes it. If one
-    /// does, the caller must start again from [`NONE`](Self::NONE).
+    /// Returns the history after this process has released the lock and paused for other processes,
+    /// assuming that none of them takes it. If one does, the caller must start again from
+    /// [`NONE`](Self::NONE).
     pub fn after_yield(self) -> Self {
         Self { unused_yields: self.unused_yields.saturating_add(1), ..Self::NONE }
     }
 }
 
-/// Time limit for a streak that exceeds the configured number of handoffs.
+/// The longest time for which a lock may keep passing between holders in this process if that takes
+/// more than the configured number of handoffs.
 ///
-/// This is ten times the pause of a yield, and no longer than other waiters may back off between
-/// two attempts anyway.
+/// This is ten times the pause in which other processes can take the lock, and no longer than their
+/// waiters may back off between two attempts anyway.
 const EXTENDED_STREAK_MAX: Duration = Duration::from_millis(50);
 
 #[cfg(test)]
@@ -72,7 +79,8 @@ mod tests {
     use super::*;
     use crate::types::Drift;
 
-    /// Returns the number of consecutive holders in a streak if each keeps the lock for `each`.
+    /// Returns how many holders in this process get the lock in a row before other processes get a
+    /// chance, if every holder keeps it for `each`.
     fn holders(streak: HandoffStreak, each: Duration) -> usize {
         let ttl = Ttl::parse(Duration::from_secs(10), Drift::default()).unwrap();
         let mut now = Time::from_nanos(7);

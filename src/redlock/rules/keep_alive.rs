@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::types::{Drift, Time, Ttl};
 
-/// The party that monitors a held lock.
+/// The party that watches a held lock for expiry: its holder or the engine.
 #[derive(Clone, Copy, Debug, Default)]
 pub enum Supervision {
     /// The holder checks the lock's validity against its own clock. The engine does not monitor it.
@@ -31,14 +31,15 @@ pub struct KeepAliveParams {
 pub struct Schedule {
     /// The parameters with which the lock was acquired.
     initial: KeepAliveParams,
-    /// The TTL that the holder requested most recently, and the interval scaled to it.
+    /// The parameters in effect: the TTL that the holder requested most recently, and the interval
+    /// between extensions scaled to that TTL.
     current: KeepAliveParams,
     /// End of the maximum hold time. No automatic extension reaches beyond it.
     end: Option<Time>,
     /// Time of the next extension, or `None` if there will be no more.
     next: Option<Time>,
-    /// Whether the next extension was moved forward so that a node that acquired the lock late can
-    /// start to count towards the quorum.
+    /// Whether the next extension was moved forward for a node that granted the lock late. Such a
+    /// node counts towards the lock's quorum only after an extension has succeeded.
     is_early: bool,
 }
 
@@ -58,7 +59,8 @@ impl Schedule {
     /// Returns how long an automatic extension waits for replies.
     ///
     /// The timeout is generous so that slow nodes do not fail the extension. No caller is waiting
-    /// for it, and a retry would only queue after it on the same connections.
+    /// for the result, and a retry would only queue after the slow extension on the same
+    /// connections.
     pub fn node_timeout(&self) -> Duration {
         self.current.interval / 2
     }
@@ -79,13 +81,14 @@ impl Schedule {
         }
     }
 
-    /// Returns `true` if the next extension was [advanced](Self::advance).
+    /// Returns `true` if the next extension was moved ahead of its regular time by
+    /// [`advance`](Self::advance).
     pub fn is_early(&self) -> bool {
         self.is_early
     }
 
-    /// Returns `true` if the extension that is starting was [advanced](Self::advance), and clears
-    /// that flag.
+    /// Returns `true` if the extension that is starting was moved ahead of its regular time by
+    /// [`advance`](Self::advance), and clears that flag.
     pub fn take_early(&mut self) -> bool {
         std::mem::take(&mut self.is_early)
     }
@@ -95,8 +98,8 @@ impl Schedule {
         self.next = None;
     }
 
-    /// Adopts the TTL of a manual extension. The interval is scaled so that it remains the same
-    /// fraction of the validity.
+    /// Makes later automatic extensions use `ttl`, which the holder has set in a manual extension.
+    /// The interval between them is scaled so that it remains the same fraction of the validity.
     pub fn set_ttl(&mut self, ttl: Ttl, drift: Drift) {
         let KeepAliveParams { ttl: initial, interval, .. } = self.initial;
         let [interval, validity, initial_validity] =
@@ -106,8 +109,8 @@ impl Schedule {
         self.current.interval = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
     }
 
-    /// Schedules the next extension after the one that started at `at` has succeeded. If that one
-    /// reached the maximum hold time, it was the last.
+    /// Records that the extension that started at `at` has succeeded, and schedules the next. None
+    /// is scheduled if the lock now lasts until the end of the maximum hold time.
     pub fn extended(&mut self, at: Time) {
         let more = self.end.is_none_or(|end| at.after(self.current.ttl.duration()) < end);
         self.next = more.then(|| at.after(self.current.interval));
@@ -121,7 +124,8 @@ impl Schedule {
     }
 }
 
-/// Backoff for the repairs that a kept-alive lock sends between its scheduled extensions.
+/// Backoff for repairs, which restore an automatically extended lock on nodes that lack it, between
+/// its scheduled extensions.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RepairTimer {
     due: Option<Time>,
@@ -129,13 +133,15 @@ pub struct RepairTimer {
 }
 
 impl RepairTimer {
-    /// Returns the time of the next try, if one is planned.
+    /// Returns the time of the next try to restore the lock on nodes that lack it, if one is
+    /// planned.
     pub fn due(&self) -> Option<Time> {
         self.due
     }
 
-    /// Returns `true` if a try is due, and counts it. The first is due at once. Later ones wait for
-    /// one `round_trip`, then two, four and so on.
+    /// Returns `true` if it is time for another try to restore the lock on nodes that lack it, and
+    /// counts that try. The first is due at once. Later ones wait for one `round_trip`, then two,
+    /// four and so on.
     pub fn fire(&mut self, now: Time, round_trip: Duration) -> bool {
         let delay = round_trip.max(RETRY_DELAY_MIN).saturating_mul((1 << self.tries) / 2);
         let is_due = *self.due.get_or_insert_with(|| now.after(delay)) <= now;
@@ -145,7 +151,8 @@ impl RepairTimer {
         is_due
     }
 
-    /// Cancels the planned try, but keeps the backoff.
+    /// Cancels the planned try to restore the lock, without resetting the growing delay between
+    /// tries.
     pub fn cancel(&mut self) {
         self.due = None;
     }

@@ -29,7 +29,8 @@ struct Report<Address> {
     master: Option<Address>,
     /// Time at which the query was sent.
     requested_at: Time,
-    /// Time for which the sentinel had named this master without interruption. Zero if unknown.
+    /// How long the sentinel had been naming this server as the master without interruption. Zero
+    /// if unknown.
     tenure: Duration,
 }
 
@@ -51,8 +52,8 @@ impl<Address: PartialEq> MasterReports<Address> {
         self.0[sentinel] = Some(Report { master, requested_at, tenure });
     }
 
-    /// Returns the master that a majority of all sentinels names, and the time at which that
-    /// majority expires unless newer reports arrive.
+    /// Returns the master that a majority of all sentinels names, and the time until which the
+    /// client may rely on that without newer reports.
     ///
     /// Each report is valid for `trusted_for` after it was requested.
     pub fn master(&self, trusted_for: Duration) -> Option<(&Address, Time)> {
@@ -62,10 +63,12 @@ impl<Address: PartialEq> MasterReports<Address> {
         })
     }
 
-    /// Returns how long a majority has named `master`, counting only still-trusted reports.
+    /// Returns how long a majority of the sentinels has been naming `master`. Reports that were
+    /// requested `trusted_for` ago or earlier are ignored.
     ///
-    /// No client can have seen a majority for another master in that time, so it counts towards
-    /// the quarantine even if no client was connected.
+    /// No client can have seen a majority for another master in that time. It is therefore deducted
+    /// from the time for which a new master must not vote after a failover, even if no client was
+    /// connected.
     pub fn tenure(&self, master: &Address, now: Time, trusted_for: Duration) -> Duration {
         let trusted = self.naming(master).filter(|it| now < it.requested_at.after(trusted_for));
         self.reached_by_majority(trusted.map(|report| report.tenure)).unwrap_or_default()
@@ -76,8 +79,8 @@ impl<Address: PartialEq> MasterReports<Address> {
         self.0.iter().flatten().filter(move |report| report.master.as_ref() == Some(master))
     }
 
-    /// Returns the highest value that a majority of all sentinels reaches, given at most one value
-    /// per sentinel.
+    /// Returns the highest value that a majority of all sentinels equals or exceeds. `values` has
+    /// at most one value per sentinel. Returns `None` if fewer than a majority have one.
     fn reached_by_majority<T: Ord>(&self, values: impl Iterator<Item = T>) -> Option<T> {
         let mut values: Vec<_> = values.collect();
         values.sort_unstable();
@@ -96,8 +99,8 @@ mod tests {
     use super::*;
     use crate::redlock::rules::test_time::{at, secs};
 
-    /// Returns the agreed master and its expiry, given the name and request time in each sentinel's
-    /// report.
+    /// Returns the master that a majority names, and the time until which that is trusted. Each
+    /// entry of `reports` is one sentinel's answer and the second at which it was requested.
     fn named<'a>(reports: &[Option<(&'a str, u64)>]) -> Option<(&'a str, Time)> {
         let mut state = MasterReports::new(reports.len());
         for (sentinel, report) in reports.iter().enumerate() {

@@ -8,12 +8,14 @@ use crate::{
     types::{Drift, Time, Ttl, max_lifetime},
 };
 
-/// The parameters that bound how long a client can rely on a lock that a node has lost.
+/// The parameters that determine how long a node is asked for no new locks after a restart or
+/// failover. That quarantine must outlast every lock that the node may have lost.
 #[derive(Clone, Copy, Debug)]
 pub struct QuarantinePolicy {
     /// The longest TTL that any client is currently known to use.
     pub longest_ttl: Ttl,
-    /// The longest TTLs that this client has set on locks that it already held.
+    /// The longest TTLs that this client has set on locks that it already held, for example by
+    /// extending them.
     pub extended_ttls: ExtendedTtls,
     pub drift: Drift,
     /// The longest time for which clients may keep using a master after a failover has replaced it.
@@ -36,19 +38,20 @@ impl Default for QuarantinePolicy {
 }
 
 impl QuarantinePolicy {
-    /// Returns how much longer the node must not be sent new acquires, or `None` if it is not
-    /// quarantined.
+    /// Returns how much longer the node must not be sent new acquires because it may have lost
+    /// locks in a restart or failover. Returns `None` if it may be sent them now.
     pub fn quarantine_remaining(&self, now: Time, restarts: &Restarts) -> Option<Duration> {
         self.remaining(now, restarts, true)
     }
 
-    /// Returns an error if a recent failover means that the node's vote to extend or confirm an
-    /// existing lock must not count.
+    /// Returns an error if the node has failed over so recently that its vote must not count
+    /// towards the quorum for an extension, or for the second round of an acquire.
     ///
     /// The new master may have a stale copy of this client's key. The key may have expired on the
     /// old master, which may then have granted the lock to another client that had not switched
-    /// yet. That client can rely on the grant, together with the vote of another node, for as long
-    /// as any lock lives. The new master's vote is therefore rejected for the whole quarantine.
+    /// masters yet. That client can rely on the grant, together with the vote of another node, for
+    /// as long as any lock lives. The new master's vote is therefore rejected until all such locks
+    /// have expired.
     ///
     /// If there is no other node, this client's lock had already ended when the old master granted
     /// it again. The vote is then rejected only while clients may still use the old master.
@@ -60,8 +63,9 @@ impl QuarantinePolicy {
         Some(NodeError::Restarted { stays_away })
     }
 
-    /// Returns the time until no client can use the previous master or, if `includes_ttl` is set,
-    /// until every lock that the previous server granted has expired as well.
+    /// Returns the time until no client can still be using the node's previous master. If
+    /// `includes_ttl` is set, returns the time until every lock that the previous server granted
+    /// has expired as well. Returns `None` if no time remains.
     fn remaining(&self, now: Time, restarts: &Restarts, includes_ttl: bool) -> Option<Duration> {
         if !restarts.is_subject_to_quarantine() {
             return None;
@@ -80,14 +84,17 @@ impl QuarantinePolicy {
     }
 }
 
-/// One clock tick, added so that a restart at the same instant as an extension counts as later.
+/// One clock tick. It is added in a comparison so that a restart at the same instant as an
+/// extension is treated as happening after the extension.
 const TICK: Duration = Duration::from_nanos(1);
 
-/// The longest TTLs that extensions and minimum holds have set, each with the time of its first
-/// use.
+/// The longest TTLs that this client has set on locks that it already held, each with the time of
+/// its first use. Such a TTL comes from an extension, or from a release that leaves the key in
+/// place for a minimum hold time.
 ///
-/// A TTL lengthens the quarantine only for restarts after that time, because an earlier restart
-/// cannot have lost a key with that TTL.
+/// A restarted node is asked for no new locks until those that it lost have expired. A TTL
+/// lengthens that wait only for restarts after its first use, because an earlier restart cannot
+/// have lost a key with that TTL.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ExtendedTtls([(Time, Ttl); 4]);
 

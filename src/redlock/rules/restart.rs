@@ -32,16 +32,18 @@ pub struct Restarts {
     guard: RestartGuard,
     /// Whether the node's master can be replaced by a failover, as with Sentinel or a cluster.
     fails_over: bool,
-    /// Whether any handshake has reported a run ID, an uptime or a failover marker.
+    /// Whether any handshake has reported something from which a restart can be detected: a run ID,
+    /// an uptime, or the failover marker (the key that records since when a server is the master).
     is_identified: bool,
-    /// The `run_id` of the current process, or the run name in its failover marker.
+    /// The `run_id` of the current server process. For a node that can fail over, this is instead
+    /// the name that the failover marker key gives to the server's current period as master.
     run_id: Option<Box<str>>,
     /// Time of the node's latest reply.
     last_reply_at: Time,
     /// Number of restarts and failovers observed.
     count: u64,
-    /// A lower bound on the server's age, and the time at which it had that age. `None` if the
-    /// server is exempt from quarantine.
+    /// A lower bound on the time since the server started or became the master, and the time at
+    /// which that was measured. `None` if the server may grant locks however recently it started.
     age: Option<(Duration, Time)>,
 }
 
@@ -50,7 +52,7 @@ impl Restarts {
         Self { guard, last_reply_at: now, ..Self::default() }
     }
 
-    /// Creates the state of a master that took over `age` before `now`.
+    /// Creates the state for a server that became the master in a failover, `age` before `now`.
     pub fn after_failover(guard: RestartGuard, age: Duration, now: Time) -> Self {
         Self { fails_over: true, age: Some((age, now)), ..Self::new(guard, now) }
     }
@@ -70,11 +72,13 @@ impl Restarts {
         self.last_reply_at = now;
     }
 
-    /// Records the identity that the server reported in the handshake of a new connection.
+    /// Records the run ID, uptime or failover information that the server reported in the handshake
+    /// of a new connection.
     ///
     /// Returns `true` only if the server has certainly restarted or been replaced. A server that
-    /// may have restarted is still subject to quarantine, but the result is `false`, because it may
-    /// be the old process and may still run commands from the previous connection.
+    /// only may have restarted is still subject to the restart quarantine. The result is then
+    /// `false`, because it may be the old process and may still run commands from the previous
+    /// connection.
     pub fn record_handshake(&mut self, now: Time, identity: &Identity) -> bool {
         if let Some(marker) = &identity.marker {
             return self.record_marker(now, marker);
@@ -120,8 +124,8 @@ impl Restarts {
         changed && (has_both_run_ids || uptime + UPTIME_PRECISION < silence)
     }
 
-    /// Records the failover marker from a handshake. Returns `true` if the master has restarted or
-    /// been replaced.
+    /// Records the failover marker that a handshake read: the key that shows since when the server
+    /// has been the master. Returns `true` if the master has restarted or been replaced.
     fn record_marker(&mut self, now: Time, marker: &Marker) -> bool {
         self.record_reply(now);
         self.is_identified = true;
@@ -148,14 +152,16 @@ impl Restarts {
         restarted
     }
 
-    /// Returns `true` if the current server is subject to quarantine, even if that has already
-    /// ended.
+    /// Returns `true` if the restart quarantine applies to the current server, even if it has
+    /// already ended. During the quarantine, a recently started or promoted server is asked for no
+    /// new locks.
     pub fn is_subject_to_quarantine(&self) -> bool {
         self.age.is_some()
     }
 
-    /// Returns the remaining quarantine, given that a lost lock can live for up to `longest`.
-    /// Returns `None` if the node is not quarantined.
+    /// Returns how much longer the node must be asked for no new locks after a restart or failover,
+    /// or `None` if it may be asked now. `longest` is how long a lock that the node has lost can
+    /// stay valid.
     pub fn quarantine_remaining(&self, now: Time, longest: Duration) -> Option<Duration> {
         let (age, then) = self.age?;
         let left = longest.checked_sub(age)?.checked_sub(now.since(then))?;
@@ -186,7 +192,8 @@ mod tests {
         Restarts::new(guard, at(0))
     }
 
-    /// Returns the quarantine that remains at second `now` if locks live for up to ten seconds.
+    /// Returns the seconds of restart quarantine that remain at second `now`, if locks live for up
+    /// to ten seconds.
     fn remaining(node: &Restarts, now: u64) -> Option<u64> {
         let left = node.quarantine_remaining(at(now), secs(10))?;
         assert_eq!(left.subsec_nanos(), 0);
@@ -224,8 +231,8 @@ mod tests {
     }
 
     /// Uptimes are whole seconds, so a restart can be possible but not certain. The node is then
-    /// quarantined, but the restart is not reported, because the old process may still run commands
-    /// that it received earlier.
+    /// asked for no new locks, as after a restart. But `record_handshake` returns `false`, because
+    /// the old process may still run commands that it received earlier.
     #[test]
     fn uncertain_restart_is_quarantined_but_not_reported() {
         let unnamed = |uptime| Identity { run_id: None, ..identity("", uptime) };

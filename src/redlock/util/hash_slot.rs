@@ -64,7 +64,7 @@ pub fn is_in(slots: &[RangeInclusive<u16>], key: &[u8]) -> bool {
     slots.iter().any(|slots| slots.contains(&slot))
 }
 
-/// Returns `slots` with one slot removed.
+/// Returns the hash slot ranges `slots` with `slot` removed.
 pub fn without(slots: &[RangeInclusive<u16>], slot: u16) -> Vec<RangeInclusive<u16>> {
     let split = |range: &RangeInclusive<u16>| {
         let (start, end) = (*range.start(), *range.end() + 1);
@@ -74,8 +74,8 @@ pub fn without(slots: &[RangeInclusive<u16>], slot: u16) -> Vec<RangeInclusive<u
     parts.map(|part| part.start..=part.end - 1).collect()
 }
 
-/// Number of hash tags to try when searching for a key in given slots. Even for a master with a
-/// single slot, the search fails only about once in a thousand.
+/// Number of hash tags to try when searching for a key that hashes to one of a master's slots. Even
+/// for a master with a single slot, the search fails only about once in a thousand.
 const TRIES_MAX: u32 = 7 * 16384;
 
 /// Returns the hash tag of `key`: the bytes between the first `{` and the next `}`, if not empty.

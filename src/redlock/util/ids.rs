@@ -11,7 +11,8 @@ pub struct Id<Tag> {
     tag: PhantomData<fn() -> Tag>,
 }
 
-/// Type tag for the ID of a lease, which tracks one lock token on the nodes.
+/// Type tag for the ID of a lease: the state of one lock token on all nodes, from its acquire to
+/// its release.
 #[derive(Debug)]
 pub enum LeaseTag {}
 

@@ -2,8 +2,8 @@
 
 /// The index of a node in the configuration.
 ///
-/// Indices after the last configured node identify the individual servers that a node consists of,
-/// such as the masters of a cluster.
+/// A configured node can consist of several servers, such as the masters of a cluster. Indices
+/// after the last configured node identify those individual servers.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct NodeId(u16);
 

@@ -18,7 +18,8 @@ pub struct Slab<T, Tag = T> {
 #[derive(Default)]
 struct Slot<T> {
     generation: u32,
-    /// Generation at which the current value was claimed, before any [`Slab::renew`].
+    /// The slot's generation when its current value was allocated, before [`Slab::renew`] gave the
+    /// value any new ID.
     first_generation: u32,
     used: bool,
     value: T,
@@ -63,7 +64,8 @@ impl<T: Default, Tag> Slab<T, Tag> {
         Id::new(id.slot(), slot.generation)
     }
 
-    /// Returns the current ID of a value, given any ID that the value has had since it was claimed.
+    /// Returns the current ID of a value, given any ID that it has had since its slot was
+    /// allocated, including one that `renew` has replaced. Returns `None` if the value was freed.
     pub fn latest(&self, id: Id<Tag>) -> Option<Id<Tag>> {
         let slot = self.slots.get(index_of(id.slot())).filter(|slot| slot.used)?;
         let age = |generation: u32| generation.wrapping_sub(slot.first_generation);

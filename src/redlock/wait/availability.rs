@@ -12,21 +12,24 @@ use crate::{
     types::Time,
 };
 
-/// What one waiter knows about its key on each node.
+/// One waiting request's knowledge of its key on each node, used to estimate when the lock may be
+/// free.
 #[derive(Debug, Default)]
 pub(super) struct Availability {
     nodes: SmallVec<[NodeView; 7]>,
-    /// The time of the latest notification, and the TTL that the key had left then.
+    /// The time of the latest notification that the key changed, and the TTL that the key had left
+    /// then.
     changed: Option<(Time, Duration)>,
-    /// The remaining TTL at which the holder appears to extend the key, if that was observed.
+    /// The TTL that the key had left when its holder last appeared to extend it. A later
+    /// notification at the same remaining TTL is taken to be another extension.
     extends_at: Option<Duration>,
-    /// When the key's expiry was last seen to move, and the new expiry.
+    /// The time at which the key's expiry was last seen to change, and the new expiry.
     moved: Option<(Time, Time)>,
-    /// The number of attempts refused since the expiry last moved.
+    /// The number of attempts that were refused since the key's expiry last changed.
     refusals: u32,
 }
 
-/// A waiter's view of one node.
+/// The reason, as far as a waiting request knows, why one node would or would not grant the lock.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 enum NodeView {
     /// Nothing is known that would stop the node from granting the lock.
@@ -52,14 +55,16 @@ enum Tracking {
 }
 
 impl Availability {
-    /// Forgets everything, for a new request or a new holder.
+    /// Discards all knowledge of the key, because a new request starts or the lock has a new
+    /// holder.
     pub(super) fn reset(&mut self) {
         self.nodes.clear();
         (self.changed, self.extends_at, self.moved) = (None, None, None);
         self.refusals = 0;
     }
 
-    /// Marks all nodes as open, before the votes of another failed attempt are recorded.
+    /// Marks all nodes as able to grant the lock, and counts one more refused attempt. The caller
+    /// then records that attempt's votes.
     pub(super) fn begin(&mut self, nodes: usize) {
         self.nodes.clear();
         self.nodes.resize(nodes, NodeView::Open);
@@ -89,7 +94,7 @@ impl Availability {
         }
     }
 
-    /// Records that this process has deleted its own key on `node`.
+    /// Records that this process has released its own lock on the awaited key on `node`.
     pub(super) fn deleted(&mut self, node: NodeId) {
         if matches!(self.view(node), NodeView::Taken { .. }) {
             self.set(node, NodeView::Open);
@@ -119,7 +124,8 @@ impl Availability {
         self.set(node, NodeView::Taken { until, tracking });
     }
 
-    /// Infers from a newly read expiry whether the last notification was for an extension.
+    /// Infers from the key's newly read expiry, `until`, whether the latest notification was caused
+    /// by an extension, so that later extensions can be recognized by their timing.
     fn learn_timing(&mut self, now: Time, until: Time) {
         if let Some((at, left)) = self.changed {
             // A key that still had nearly its whole TTL changed holders; it was not extended.
@@ -134,10 +140,12 @@ impl Availability {
         }
     }
 
-    /// Handles a notification, which does not say whether the key was deleted or extended.
+    /// Handles a notification from `node` that the key has changed. The notification does not say
+    /// whether the key was deleted or extended.
     ///
-    /// A kept-alive lock is always extended at the same remaining TTL. If the timing matches, this
-    /// returns that TTL. Otherwise the node is assumed to be free.
+    /// An automatically extended lock is always extended at the same remaining TTL. If the key's
+    /// remaining TTL matches the one at the previous extension, this returns that TTL. Otherwise it
+    /// assumes that the key is free on `node`, and returns `None`.
     pub(super) fn changed(&mut self, now: Time, node: NodeId) -> Option<Duration> {
         // Without an active subscription, a newer reply is on its way or the node is unreliable.
         let NodeView::Taken { until, tracking: Tracking::Active } = self.view(node) else {
@@ -162,7 +170,8 @@ impl Availability {
         }
     }
 
-    /// Returns `true` if `node` should have sent a notification for a key that is gone at `now`.
+    /// Returns `true` if `node`, on which the key was found to be gone at `now`, failed to send a
+    /// notification: the waiter was subscribed, and the key was not yet due to expire.
     pub(super) fn missed_notification(&self, now: Time, node: NodeId) -> bool {
         matches!(
             self.view(node),
@@ -170,8 +179,9 @@ impl Availability {
         )
     }
 
-    /// Returns the nodes to send `PTTL` to: the open ones, and those that have notified of an
-    /// extension. If none has, all nodes where the key is taken are included instead.
+    /// Returns the nodes to ask for the key's TTL again: those on which the key seems free, and
+    /// those that have notified of an extension. If no node has notified of one, all nodes on which
+    /// the key is taken are included as well.
     pub(super) fn nodes_to_query(&mut self) -> NodeSet {
         let (mut known, mut fired, mut open) = Default::default();
         for node in self.all() {
@@ -192,7 +202,8 @@ impl Availability {
         asked.chain(open).collect()
     }
 
-    /// Returns when a quorum may be free: a past time if it may be now, or `None` if unknown.
+    /// Returns the earliest time at which the key may be free on a quorum of nodes. This is a past
+    /// time if it may be free now, and `None` if the time is unknown.
     pub(super) fn free_at(&self, quorum: Quorum) -> Option<Time> {
         let closed = self.nodes.iter().filter(|view| **view != NodeView::Open).count();
         // This many more nodes must become free.
@@ -213,7 +224,8 @@ impl Availability {
         ends.get(too_many - 1).copied()
     }
 
-    /// Returns `true` if a quorum cannot become free early without the waiter being informed.
+    /// Returns `true` if the waiter can rely on notifications instead of polling: the key cannot
+    /// become free on a quorum earlier than expected without the waiter being informed.
     pub(super) fn is_notified(&self, quorum: Quorum) -> bool {
         let is_watched = |view: &&NodeView| match view {
             NodeView::Disconnected | NodeView::Quarantined { .. } => true,
@@ -241,9 +253,10 @@ impl Availability {
 /// The tolerance for comparing expiry times, which servers report in whole milliseconds.
 const PRECISION: Duration = Duration::from_millis(2);
 
-/// The number of refusals without a change of expiry after which notifications are distrusted.
+/// The number of refused attempts, with no change in the key's expiry, after which a waiter treats
+/// the nodes' notifications as spurious and polls instead.
 ///
-/// A lock cannot change holders this often without its expiry moving visibly.
+/// A lock cannot really change holders this often without a visible change in its expiry.
 const REFUSALS_MAX: u32 = 16;
 
 #[cfg(test)]
@@ -321,7 +334,8 @@ mod tests {
         assert_eq!(availability.free_at(Quorum::of(1)), Some(at(0)));
     }
 
-    /// Successive holders each keep the lock for the same short time.
+    /// Successive holders each keep the lock for the same short time, so the notifications are as
+    /// regular as those of automatic extensions. They must not be mistaken for extensions.
     #[test]
     fn regular_changes_of_holder_are_not_extensions() {
         let (mut availability, nodes) = availability(1);

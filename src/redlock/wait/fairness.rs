@@ -19,22 +19,25 @@ use crate::{
     types::Time,
 };
 
-/// The local waiter that is next in the queue for a lock that has just ended.
+/// The request in this process that is first in the wait queue for a lock that has just been
+/// released, lost or detached.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Successor {
     pub(crate) request: RequestId,
-    /// `true` if the waiter may try at once, without giving other processes a turn.
+    /// `true` if the request may try at once, without first pausing so that other processes can
+    /// take the lock.
     continues_streak: bool,
-    /// How long the nodes took to grant the ended lock.
+    /// How long the nodes took to grant the lock to its previous holder.
     round_trip: Duration,
 }
 
 impl Waiting<'_> {
-    /// Handles the release, loss or detachment of a local lock.
+    /// Updates the waiting requests after a lock of this process is released, lost or detached.
+    /// Returns the request that should try for the lock next, if any.
     ///
-    /// If this returns a successor, the engine must release that request's attempt in progress,
-    /// which the nodes will refuse because it precedes the release, and then call
-    /// [`resume`](Self::resume).
+    /// The engine must then abandon and release any attempt that this request has in progress, and
+    /// call [`resume`](Self::resume). The nodes will refuse such an attempt, because it was sent
+    /// before the lock's release.
     pub(crate) fn lock_ended(&mut self, now: Time, id: LeaseId) -> Option<Successor> {
         let lease = self.leases.get(id)?;
         let heads =
@@ -78,7 +81,8 @@ impl Waiting<'_> {
         Some(Successor { request, continues_streak, round_trip: lease.round_trip() })
     }
 
-    /// Lets `successor` try at once, or after a pause in which other processes can take the lock.
+    /// Lets `successor`, the next request in the queue for a lock that has just ended, try at once
+    /// or after a pause in which other processes can take the lock.
     pub(crate) fn resume(&mut self, now: Time, successor: Successor) -> Step {
         let id = successor.request;
         if successor.continues_streak {
@@ -101,7 +105,8 @@ impl Waiting<'_> {
         Step::Wait
     }
 
-    /// Returns how long a new request must leave a just-released lock to other processes.
+    /// Returns how long a new request must delay its first attempt, so that waiters in other
+    /// processes can take a lock that this process has just released.
     pub(super) fn fairness_delay(&mut self, now: Time, id: RequestId) -> Duration {
         let hash = self.requests.get(id).map_or(0, |request| hash_key(request.key()));
         let entry = self.waiters.recent.entry(hash);
@@ -116,7 +121,8 @@ impl Waiting<'_> {
         }
     }
 
-    /// Sets the contention marker on `nodes` if they refused a request despite a notification.
+    /// Sets the contention marker on `nodes`, which tells the holding process that another process
+    /// is waiting. Does so only if the request was refused although the lock seemed to be free.
     pub(super) fn set_contention_marker(&mut self, now: Time, id: RequestId, nodes: NodeSet) {
         // The other kinds get their turn by a reservation, or can hold the lock together.
         let request = self.requests.get(id);
@@ -134,12 +140,14 @@ impl Waiting<'_> {
         }
     }
 
-    /// Draws a pause long enough for other processes to be notified, try and get their replies.
+    /// Returns a random pause that is long enough for other processes to be notified of a release,
+    /// try to acquire the lock and get their replies.
     fn turn_length(&mut self, round_trip: Duration) -> Duration {
         self.random.delay(TURN_MIN.max(round_trip * 4), TURN_MAX.max(round_trip * 16))
     }
 }
 
-/// The range of the pause on a fast network: above a round trip, and below the retry backoff.
+/// The range, on a fast network, of the pause in which other processes can take a released lock. It
+/// is longer than a round trip and shorter than the retry backoff.
 const TURN_MIN: Duration = Duration::from_millis(1);
 const TURN_MAX: Duration = Duration::from_millis(5);

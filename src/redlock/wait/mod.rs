@@ -48,8 +48,8 @@ use crate::{
 pub(super) struct Waiters {
     queues: Queues,
     recent: RecentReleases,
-    /// The wait state of each request, indexed by its slot. It is reset, and meaningful, only for a
-    /// request that has a deadline.
+    /// The wait state of each request, indexed by the request's slab slot. An entry is initialized
+    /// and meaningful only for a request that has a deadline, because other requests never wait.
     by_request: BySlot<Waiter>,
 }
 
@@ -64,7 +64,8 @@ impl Waiters {
         self.queues.get(key).map(|queue| queue.head())
     }
 
-    /// Returns the first request that waits for exactly the resources of `lease`.
+    /// Returns the first queued request for exactly the keys that `lease` holds. That request is
+    /// the candidate to take over the lock within this process.
     pub(super) fn next_holder(&self, lease: &Lease) -> Option<RequestId> {
         self.queues
             .get(lease.key())
@@ -73,13 +74,14 @@ impl Waiters {
     }
 }
 
-/// The waiters, borrowed together with the parts of the engine that they use.
+/// A temporary view of the engine that schedules retries: the state of the waiting requests,
+/// borrowed together with the other engine fields that they need.
 pub(super) struct Waiting<'a> {
     pub(super) waiters: &'a mut Waiters,
     pub(super) requests: &'a mut Slab<Request, RequestTag>,
     pub(super) leases: &'a Slab<Lease, LeaseTag>,
     pub(super) sessions: &'a mut [Session],
-    /// The timers of the requests, indexed by slot.
+    /// The timer of each request, indexed by the request's slab slot.
     pub(super) timers: &'a mut Timers,
     pub(super) random: &'a mut TokenSource,
     pub(super) stats: &'a mut Stats,
@@ -87,19 +89,21 @@ pub(super) struct Waiting<'a> {
     pub(super) quorum: Quorum,
 }
 
-/// What the engine has to do for a request.
+/// The action that the engine must take next for a lock request.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Step {
-    /// Nothing until the request's timer fires.
+    /// Do nothing until the request's timer fires.
     Wait,
-    /// Start an attempt.
+    /// Start an attempt to acquire the lock.
     Attempt,
-    /// Fail the request, because its deadline passed while other requests were ahead of it.
+    /// Fail the request, because its deadline passed while other requests were ahead of it in the
+    /// local wait queue.
     TimeOut,
 }
 
 impl Waiting<'_> {
-    /// Handles a new request.
+    /// Decides whether a new request makes its first attempt now or waits, and adds it to the local
+    /// wait queue for its key if necessary.
     pub(super) fn request_started(&mut self, now: Time, id: RequestId) -> Step {
         let request = self.requests.get(id);
         let Some((request, deadline)) = request.and_then(|it| Some((it, it.spec().deadline?)))
@@ -125,7 +129,10 @@ impl Waiting<'_> {
         Step::Wait
     }
 
-    /// Handles the timer of a request that is not in the engine's backlog.
+    /// Decides what a request does when its timer fires: make an attempt, time out, or reread the
+    /// key's TTL and keep waiting.
+    ///
+    /// The engine does not call this for a request that it has postponed because of congestion.
     pub(super) fn timer_fired(&mut self, now: Time, id: RequestId) -> Step {
         let Some(request) = self.requests.get(id) else {
             return Step::Wait;
@@ -143,7 +150,8 @@ impl Waiting<'_> {
         Step::Attempt
     }
 
-    /// Handles the start of an attempt, and returns the handoff streak that its lock continues.
+    /// Records that a request starts an attempt. Returns the history of consecutive handoffs within
+    /// this process that the lock inherits if the attempt succeeds.
     pub(super) fn attempt_started(&mut self, id: RequestId) -> HandoffStreak {
         if self.requests.get(id).is_none_or(|request| request.spec().deadline.is_none()) {
             return HandoffStreak::NONE;
@@ -154,9 +162,11 @@ impl Waiting<'_> {
         std::mem::replace(&mut waiter.streak, HandoffStreak::NONE)
     }
 
-    /// Handles a failed attempt before its `lease` is released.
+    /// Records why the nodes refused an attempt. Must be called before the attempt's `lease` is
+    /// released.
     ///
-    /// Returns `true` if that release should leave a reservation for the request's next attempt.
+    /// Returns `true` if the release should leave a reservation on the nodes, which keeps newcomers
+    /// out until this request tries again.
     pub(super) fn attempt_failed(&mut self, now: Time, id: RequestId, lease: LeaseId) -> bool {
         let (Some(request), Some(lease)) = (self.requests.get(id), self.leases.get(lease)) else {
             return false;
@@ -171,8 +181,8 @@ impl Waiting<'_> {
 
     /// Plans the next attempt after the failed `attempt`.
     ///
-    /// Asks the `contended` nodes for the key's TTL, which subscribes to its changes. A
-    /// disconnected node is reconsidered when it reconnects.
+    /// Asks the `contended` nodes, on which the key is taken, for its TTL. Reading the key also
+    /// subscribes to its next change. A disconnected node is reconsidered when it reconnects.
     pub(super) fn plan_retry(
         &mut self,
         now: Time,
@@ -214,9 +224,10 @@ impl Waiting<'_> {
         self.plan(now, id, if has_room { Some(now) } else { free_at });
     }
 
-    /// Handles the end of a request, and schedules the request that is next in its queue.
+    /// Removes a finished request from its wait queue, and schedules an attempt for the request
+    /// that becomes the head of that queue.
     ///
-    /// `granted` is the lease that the request got, if any.
+    /// `granted` identifies the lock that the finished request acquired, if any.
     pub(super) fn request_ended(&mut self, now: Time, id: RequestId, granted: Option<LeaseId>) {
         let is_exclusive = self.requests.get(id).is_some_and(|it| it.kind().is_exclusive());
         let delay = match granted.and_then(|lease| self.leases.get(lease)).filter(|_| is_exclusive)
@@ -240,7 +251,8 @@ impl Waiting<'_> {
         }
     }
 
-    /// Makes an idle waiter try again now, because what it knows about the key is out of date.
+    /// Makes a request that is between attempts try again now, because its information about the
+    /// key is out of date.
     pub(super) fn retry_now(&mut self, now: Time, id: RequestId) {
         if self.requests.get(id).is_some_and(Request::is_idle) {
             self.attempt_at(id, now);
@@ -257,7 +269,8 @@ impl Waiting<'_> {
         self.waiters.by_request.at(id.slot())
     }
 
-    /// Draws the delay before the next attempt of a waiter that polls.
+    /// Returns a random delay from the request's retry policy, for use if the request must poll
+    /// instead of waiting for a notification.
     fn backoff(&mut self, id: RequestId) -> Duration {
         self.requests.get(id).map_or(Duration::ZERO, |request| {
             let retry = &request.spec().retry;
@@ -265,7 +278,8 @@ impl Waiting<'_> {
         })
     }
 
-    /// Schedules an attempt for `at` or the deadline, regardless of notifications until then.
+    /// Schedules the request's next attempt for `at`, or for its deadline if that is earlier. Key
+    /// change notifications do not move this attempt.
     fn attempt_at(&mut self, id: RequestId, at: Time) {
         if let Some(request) = self.requests.get(id) {
             self.timers.set(id.slot(), request.spec().deadline.map_or(at, |last| last.min(at)));
@@ -274,7 +288,8 @@ impl Waiting<'_> {
         }
     }
 
-    /// Derives each node's availability from its vote. Returns the nodes where the key is taken.
+    /// Records, from the votes on the failed `attempt`, whether each node could grant the lock to
+    /// this request. Returns the nodes on which the key is taken.
     fn record_votes(
         &mut self,
         now: Time,
@@ -327,7 +342,8 @@ impl Waiting<'_> {
         }
     }
 
-    /// Rereads the key's TTL after an extension, or after a long time without a notification.
+    /// Rereads the TTL of the key that a request waits for. This is done after the holder appears
+    /// to have extended the lock, or after a long time without a notification.
     fn check_ttl(&mut self, now: Time, id: RequestId) {
         let node_timeout = self.requests.get(id).map(|request| request.spec().node_timeout);
         // The nodes get their whole timeout to reply before the waiter falls back to an attempt.
@@ -341,12 +357,14 @@ impl Waiting<'_> {
         self.replan(now, id);
     }
 
-    /// Returns `true` if the request is between attempts and reacts to news about the key.
+    /// Returns `true` if the request is between attempts, and notifications or replies about its
+    /// key may reschedule the next attempt.
     fn is_listening(&mut self, id: RequestId) -> bool {
         self.requests.get(id).is_some_and(Request::is_idle) && self.waiter(id).is_listening
     }
 
-    /// Updates the plan of a waiter whose knowledge of the nodes has changed.
+    /// Reschedules a waiting request's next attempt or TTL check, after new information about its
+    /// key or about a node has arrived.
     fn replan(&mut self, now: Time, id: RequestId) {
         if self.is_listening(id) {
             let waiter = self.waiters.by_request.at(id.slot());
@@ -358,7 +376,8 @@ impl Waiting<'_> {
         }
     }
 
-    /// Chooses a waiter's next action and its time, given that a quorum may be free at `free_at`.
+    /// Chooses whether a waiting request next makes an attempt or rereads the key's TTL, and sets
+    /// its timer. `free_at` is the time at which the key may be free on a quorum, if known.
     fn plan(&mut self, now: Time, id: RequestId, free_at: Option<Time>) {
         let Some(request) = self.requests.get(id) else {
             return;
@@ -387,8 +406,10 @@ impl Waiting<'_> {
     }
 }
 
-/// The least jitter for an attempt at a key's expiry, which all waiters know to the millisecond.
+/// The smallest range of the random delay before an attempt that is timed for a key's expiry. All
+/// waiters know that expiry to the millisecond, and would otherwise collide.
 const EXPIRY_JITTER: Duration = Duration::from_millis(5);
 
-/// The factor by which the recheck interval can grow while the lock stays taken.
+/// The largest factor by which the interval between a waiter's TTL checks grows while the lock
+/// stays taken.
 const RECHECK_GROWTH: u32 = 6;

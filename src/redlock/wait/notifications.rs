@@ -18,11 +18,12 @@ use crate::{
     types::Time,
 };
 
-/// The heads of one or more queues.
+/// The first request of each of one or more wait queues.
 type Heads = SmallVec<[RequestId; 1]>;
 
 impl Waiting<'_> {
-    /// Handles a notification or the reply to a waiter's query. Other outputs are ignored.
+    /// Updates the waiting requests from a key change notification, or from the reply to a query
+    /// that one of them sent to `node`. Any other `output` is ignored.
     pub(crate) fn message_received(&mut self, now: Time, node: NodeId, output: Output) {
         match output {
             Output::Invalidated(key) => self.invalidated(now, node, key.as_deref()),
@@ -45,15 +46,17 @@ impl Waiting<'_> {
         }
     }
 
-    /// Handles a completed handshake. Any key may have changed while the node was disconnected.
+    /// Updates the waiting requests after `node` has connected. Any key may have changed while the
+    /// node was disconnected.
     pub(crate) fn node_connected(&mut self, now: Time, node: NodeId) {
         self.invalidated(now, node, None);
     }
 
-    /// Handles the loss of a connection and of its subscriptions.
+    /// Updates the waiting requests after the connection to `node` is lost, and with it the
+    /// subscriptions to key changes.
     ///
-    /// If the node `may_return`, waiters rely on [`node_connected`](Self::node_connected).
-    /// Otherwise they count the node as failing.
+    /// If `may_return` is set, the requests wait for [`node_connected`](Self::node_connected) to
+    /// report the reconnect. Otherwise they treat the node as one that replies with errors.
     pub(crate) fn node_disconnected(&mut self, now: Time, node: NodeId, may_return: bool) {
         for head in self.heads(None) {
             let poll_at = now.after(self.backoff(head));
@@ -68,10 +71,11 @@ impl Waiting<'_> {
         }
     }
 
-    /// Handles a vote on any local lease, which may concern a key that has waiters.
+    /// Updates the requests that wait for a key after `node` has replied to one of this process's
+    /// own lock commands on that key.
     ///
-    /// This is how waiters learn of local releases, because a server does not notify the connection
-    /// that made the change.
+    /// This is how waiters learn of releases within this process, because a server does not notify
+    /// the connection that made the change.
     pub(crate) fn vote_received(&mut self, now: Time, node: NodeId, command: Command, vote: &Vote) {
         let Some(lease) = self.leases.get(command.lease) else {
             return;
@@ -130,8 +134,11 @@ impl Waiting<'_> {
         self.replan(now, query.request);
     }
 
-    /// Asks `nodes` if the key is a reader list, once an exclusive request has been refused twice
-    /// or after a notification. Overlapping readers could otherwise starve it.
+    /// Asks `nodes` whether readers hold the key, so that an exclusive request can start to block
+    /// new readers. Overlapping readers could otherwise starve it.
+    ///
+    /// The query is sent only once the request has been refused twice, or refused after a
+    /// notification.
     pub(super) fn probe_for_readers(&mut self, now: Time, id: RequestId, nodes: NodeSet) {
         let has_missed = self.waiter(id).misses > 0;
         let request = self.requests.get(id).filter(|request| request.kind() == LockKind::Exclusive);
@@ -143,7 +150,8 @@ impl Waiting<'_> {
         }
     }
 
-    /// Makes a writer that is blocked by readers retry at once with a write intent.
+    /// Makes an exclusive request that is blocked by readers retry at once, this time asking the
+    /// nodes to admit no new readers.
     fn readers_found(&mut self, now: Time, id: RequestId) {
         // If the ACL forbids the intent's script, the writer keeps waiting for a plain lock.
         let checks = self.sessions.iter_mut().filter_map(|session| {
@@ -181,7 +189,8 @@ impl Waiting<'_> {
         }
     }
 
-    /// Plans an immediate attempt, because one of several holders may have left.
+    /// Schedules a prompt attempt for `head`, the first request in a wait queue, because a reader,
+    /// permit holder or slot holder may have made room for it.
     pub(super) fn holder_departed(&mut self, now: Time, head: RequestId) {
         self.waiter(head).holder_departed = true;
         // Repeated news must not postpone an attempt that is about to start.
@@ -195,12 +204,13 @@ impl Waiting<'_> {
         self.requests.get(id).is_some_and(|request| request.kind() == kind)
     }
 
-    /// Returns the heads of all queues that include a key of `lease`.
+    /// Returns the first request of each wait queue that waits for any of the keys of `lease`.
     pub(super) fn heads_for(&self, lease: &Lease) -> Heads {
         lease.keys().flat_map(|key| self.heads(Some(key))).collect()
     }
 
-    /// Returns the heads of the queues that include `key`, or of all queues if it is `None`.
+    /// Returns the first request of each wait queue that waits for `key`, or of every queue if
+    /// `key` is `None`.
     fn heads(&self, key: Option<&[u8]>) -> Heads {
         let Some(key) = key else {
             return self.waiters.queues.heads().collect();

@@ -10,15 +10,17 @@ use crate::redlock::{
     util::{BySlot, RequestId},
 };
 
-/// All wait queues, by key. Each is a doubly linked list, so leaving one never requires a search.
+/// The queues of this process's waiting lock requests, by key. Each is a doubly linked list, so
+/// that a request can be removed without a search.
 #[derive(Debug, Default)]
 pub(super) struct Queues {
     by_key: BTreeMap<Vec<u8>, Queue>,
     /// Key buffers of removed queues, kept so that creating a queue usually needs no new buffer.
     buffers: Vec<Vec<u8>>,
-    /// The number of queues whose key is a list of keys.
+    /// The number of queues for multi-resource or slot requests, which are stored under an encoded
+    /// list of keys.
     multi_key_count: usize,
-    /// The list links of each queued request, indexed by its slot.
+    /// The previous and next request of each queued request, indexed by the request's slab slot.
     links: BySlot<Links>,
 }
 
@@ -39,7 +41,8 @@ struct Links {
 impl Queues {
     /// Appends a request to the queue for `key`, and returns whether it is the head.
     ///
-    /// Returns `None` without queueing it if that queue [is for](Queue::is_for) another kind.
+    /// Returns `None` without queueing the request if the existing queue [is for](Queue::is_for) a
+    /// lock kind that interprets the bytes of `key` differently.
     pub(super) fn join(&mut self, kind: LockKind, key: &[u8], id: RequestId) -> Option<bool> {
         let Some(queue) = self.by_key.get_mut(key) else {
             self.multi_key_count += usize::from(kind.has_many_keys());
@@ -93,7 +96,8 @@ impl Queues {
         self.by_key.get(key)
     }
 
-    /// Iterates over the heads of the queues for multi-resource locks and slots.
+    /// Iterates over the first request of each queue that waits on several keys: those for
+    /// multi-resource locks and for slots.
     pub(super) fn multi_key_heads(&self) -> impl Iterator<Item = RequestId> {
         let queues = Some(&self.by_key).filter(|_| self.multi_key_count > 0).into_iter().flatten();
         queues.filter(|(_, queue)| queue.kind.has_many_keys()).map(|(_, queue)| queue.head())
@@ -113,9 +117,11 @@ impl Queue {
         self.head
     }
 
-    /// Returns `true` if the queue's key means the same to a request of `kind`.
+    /// Returns `true` if a request of `kind` interprets the bytes of the queue's key as the queued
+    /// requests do, and so can join them.
     ///
-    /// The same bytes can be one key, a list of keys that are all needed, or a list of slots.
+    /// The same bytes can be one key, a list of keys that are all needed, or a list of keys of
+    /// which any one is enough (slots).
     pub(super) fn is_for(&self, kind: LockKind) -> bool {
         let encoding = |kind| match kind {
             LockKind::MultiResource => 1,
@@ -134,7 +140,8 @@ mod tests {
     use super::*;
     use crate::redlock::util::{RequestTag, Slab, ids::COMPARISONS};
 
-    /// Many requests can share a deadline and then leave from any position.
+    /// Many requests can time out together, wherever they are in the queue, so removing one must
+    /// not take a search.
     #[test]
     fn leaving_does_not_search_the_queue() {
         let mut slab = Slab::<(), RequestTag>::new();

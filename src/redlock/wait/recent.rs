@@ -12,11 +12,13 @@ use crate::{redlock::rules::HandoffStreak, types::Time};
 
 /// A fixed-size cache of recent releases, indexed by key hash.
 ///
-/// Colliding keys evict each other, which can cost another process a turn but never affects safety.
+/// It detects a process that keeps reacquiring a lock ahead of the waiters in other processes.
+/// Colliding keys evict each other, which can cost another process a chance at the lock but never
+/// affects safety.
 #[derive(Debug)]
 pub(super) struct RecentReleases([RecentRelease; CAPACITY]);
 
-/// The latest local release of one lock.
+/// A record of the latest release of one lock by this process.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RecentRelease {
     key_hash: u64,
@@ -24,7 +26,8 @@ pub(super) struct RecentRelease {
     pub(super) streak: HandoffStreak,
     /// How long the nodes took to grant the lock.
     pub(super) round_trip: Duration,
-    /// `true` if a node has reported a contention marker since other processes last had a turn.
+    /// `true` if a node has reported that another process waits for the lock, and this process has
+    /// not yet paused to let it in.
     pub(super) is_contended: bool,
 }
 
@@ -51,7 +54,8 @@ pub(super) fn hash_key(key: &[u8]) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(key)
 }
 
-/// The number of cache entries, which is more locks than a process normally reacquires in a loop.
+/// The number of recent releases that are remembered. A process normally reacquires fewer distinct
+/// locks than this in a loop.
 const CAPACITY: usize = 64;
 
 #[cfg(test)]

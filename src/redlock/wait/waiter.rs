@@ -13,19 +13,23 @@ use crate::{
     types::Time,
 };
 
-/// What a request has learned from its refusals, and what it plans to do next.
+/// The state of one waiting lock request: what it has learned from refused attempts, and what it
+/// plans to do next.
 #[derive(Debug, Default)]
 pub(super) struct Waiter {
     /// `true` if the request is in the local queue for its key.
     pub(super) is_queued: bool,
     /// The action to take when the request's timer fires.
     pub(super) next: Action,
-    /// `true` if a notification or reply may change that plan.
+    /// `true` if a notification or reply about the key may change the request's next action or its
+    /// time.
     pub(super) is_listening: bool,
     pub(super) availability: Availability,
-    /// The detail codes of the latest refusals.
+    /// The reasons that nodes gave for refusing the latest attempt, such as that readers hold the
+    /// key.
     pub(super) conflicts: Conflicts,
-    /// `true` if one of several holders may have left since the latest attempt began.
+    /// `true` if a reader, permit holder or slot holder may have released its lock since this
+    /// request's latest attempt began.
     pub(super) holder_departed: bool,
     /// The time of the next attempt if the waiter cannot rely on notifications.
     pub(super) poll_at: Time,
@@ -33,22 +37,26 @@ pub(super) struct Waiter {
     pub(super) recheck_at: Time,
     /// The current interval between TTL checks.
     pub(super) recheck: Duration,
-    /// The time at which a quorum may be free, if the next attempt is planned for that reason.
+    /// The time at which the key may be free on a quorum. Set only if the next attempt was
+    /// scheduled because of that time.
     pub(super) free_at: Option<Time>,
-    /// The number of consecutive attempts that failed although a quorum seemed free.
+    /// The number of consecutive attempts that failed although the key seemed to be free on a
+    /// quorum.
     pub(super) misses: u32,
-    /// `true` if this waiter was the first to set the contention marker on some node.
+    /// `true` if, on some node, this waiter was the first to set the contention marker: the key
+    /// that tells the holding process that another process is waiting.
     pub(super) owns_marker: bool,
-    /// The handoff streak that the lock continues if the next attempt succeeds.
+    /// The history of consecutive handoffs within this process that the lock inherits if the next
+    /// attempt succeeds.
     pub(super) streak: HandoffStreak,
 }
 
-/// The action that an idle waiter takes when its timer fires.
+/// The action that a request takes when its timer fires between attempts.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) enum Action {
     #[default]
     Attempt,
-    /// Read the key's TTL again, without an attempt.
+    /// Read the key's TTL again, without trying to acquire the lock.
     CheckTtl,
 }
 
@@ -63,28 +71,31 @@ impl Waiter {
             (Duration::ZERO, None, 0, HandoffStreak::NONE);
     }
 
-    /// Returns `true` if several holders block the request, so that one of them can make room
-    /// without the key being deleted.
+    /// Returns `true` if the request waits for a place among several holders (slots, permits or
+    /// readers). Any one of them can then make room without the key being deleted.
     pub(super) fn is_blocked_by_group(&self, kind: LockKind) -> bool {
         matches!(kind, LockKind::AnySlot | LockKind::Permit)
             || kind == LockKind::Shared && !self.conflicts.is_empty()
     }
 
-    /// Returns `true` if notifications are not enough for this waiter.
+    /// Returns `true` if this waiter must retry periodically, even if the nodes notify it of
+    /// changes to the key.
     ///
-    /// A reservation must be renewed by attempts, and expires without a notification. Servers also
-    /// do not notify a connection of its own changes, such as another local permit's release.
+    /// A reservation, by which the nodes keep newcomers out for a waiter, must be renewed by
+    /// attempts and expires without a notification. Servers also do not notify a connection of its
+    /// own changes, such as the release of another permit in this process.
     pub(super) fn must_poll(&self, kind: LockKind) -> bool {
         kind == LockKind::Permit || kind != LockKind::MultiResource && !self.conflicts.is_empty()
     }
 
-    /// Returns `true` if the nodes reserve the lock for this waiter: it is a writer blocked by
-    /// readers, or the longest waiter for a permit.
+    /// Returns `true` if the nodes keep newcomers out for this waiter. They do so for a writer that
+    /// is blocked by readers, and for the client that has waited longest for a semaphore permit.
     pub(super) fn has_reservation(&self, kind: LockKind) -> bool {
         matches!(kind, LockKind::WriteIntent | LockKind::Permit) && !self.conflicts.is_empty()
     }
 
-    /// Returns the keys to watch on `node`: the one it refused, or all of them for a slot request.
+    /// Returns the keys whose changes the request should watch on `node`: the key that made the
+    /// node refuse, or all keys if the request is for any one of several slots.
     pub(super) fn contended_keys<'a>(
         &self,
         request: &'a Request,
@@ -96,9 +107,10 @@ impl Waiter {
 
     /// Returns the longest random delay between a notification and the attempt that follows it.
     ///
-    /// Waiters that are notified together would otherwise split the votes repeatedly. The delay is
-    /// zero at first and grows fourfold with each miss. It returns to zero periodically, so that
-    /// newcomers do not always win. It stays short for a waiter whose turn is next.
+    /// Without it, waiters that are notified together would split the votes repeatedly. The delay
+    /// is zero at first and grows fourfold with each attempt that fails despite a notification. It
+    /// returns to zero periodically, so that newcomers do not always win. It stays short for a
+    /// waiter that is due to get the lock next.
     pub(super) fn max_jitter(&self, request: &Request) -> Duration {
         let round_trip = request.elapsed().clamp(JITTER_MIN, JITTER_MAX);
         let has_permit_reserved = request.kind() == LockKind::Permit && !self.conflicts.is_empty();
@@ -110,11 +122,14 @@ impl Waiter {
     }
 }
 
-/// The bounds on the round-trip time from which jitter is derived.
+/// The bounds on the measured round-trip time from which the random delay before a retry is
+/// derived.
 const JITTER_MIN: Duration = Duration::from_micros(100);
 const JITTER_MAX: Duration = Duration::from_millis(10);
 
-/// The number of misses after which jitter returns to zero.
+/// The number of consecutive lost races for a freed lock after which a waiter's random retry delay
+/// returns to zero.
 ///
-/// Of a hundred waiters, about twelve then race at once: few enough for one to win a quorum.
+/// Of a hundred waiters, about twelve then retry without delay, which is few enough for one of them
+/// to win a quorum.
 const JITTER_CYCLE: u32 = 8;
