@@ -14,7 +14,8 @@ use crate::{
 };
 
 impl Engine {
-    /// Starts a request, which ends in [`Event::Acquired`] or [`Event::NotAcquired`].
+    /// Starts a request to acquire a lock. The outcome is reported as [`Event::Acquired`] or
+    /// [`Event::NotAcquired`].
     pub fn acquire(&mut self, now: Time, spec: Spec<'_>) -> RequestId {
         self.quarantines.record_acquire(spec.ttl);
         let (id, request) = self.requests.claim();
@@ -24,10 +25,11 @@ impl Engine {
         id
     }
 
-    /// Cancels a request without an event, and releases whatever its attempt acquired.
+    /// Cancels a request for a lock without emitting an event, and releases any keys that its
+    /// current attempt has set.
     ///
-    /// If the request has already ended, its event is still delivered. The receiver must then
-    /// [`decline`](Self::decline) a grant.
+    /// If the request has already ended, its event is still delivered. If that event grants the
+    /// lock, the receiver must pass the grant to [`decline`](Self::decline).
     pub fn cancel(&mut self, now: Time, id: RequestId) {
         let Some(request) = self.requests.get_mut(id) else {
             return;
@@ -40,7 +42,8 @@ impl Engine {
         }
     }
 
-    /// Returns `true` if a new exclusive request for `resource` would queue after a local waiter.
+    /// Returns `true` if a new request for an exclusive lock on `resource` would have to queue
+    /// behind another waiter in this process.
     pub fn has_queue(&mut self, kind: LockKind, resource: &[u8]) -> bool {
         if self.waiters.is_empty() || !kind.is_exclusive() {
             return false;
@@ -49,7 +52,8 @@ impl Engine {
         self.waiters.head(&self.scratch).is_some()
     }
 
-    /// Handles the timer of a request.
+    /// Handles the timer of a request that is waiting for a lock, which may start its next attempt
+    /// or time it out.
     pub(super) fn request_timeout(&mut self, now: Time, id: RequestId) {
         if self.requests.get(id).is_some_and(|request| request.is_deferred()) {
             return self.recheck_deferred_request(now, id);
@@ -66,7 +70,8 @@ impl Engine {
         }
     }
 
-    /// Starts an attempt: sends the claim to every node that is not quarantined.
+    /// Starts one attempt to get the lock for request `id`. Sends the command to every node, except
+    /// those that are barred from voting after a recent restart or failover.
     pub(super) fn begin_attempt(&mut self, now: Time, id: RequestId) {
         if self.requests.get(id).is_some_and(|request| request.is_over(now)) {
             return self.time_out(now, id);
@@ -91,7 +96,8 @@ impl Engine {
         self.settle(now, lease_id);
     }
 
-    /// Starts a confirmation round for lease `id`. Returns `false` if no time is left for one.
+    /// Starts the second round of the acquire of lease `id`, which confirms a fencing token or a
+    /// semaphore permit. Returns `false` if request `by` has no time left for that round.
     pub(super) fn begin_confirmation(&mut self, now: Time, id: LeaseId, by: RequestId) -> bool {
         let (Some(lease), Some(request)) = (self.leases.get_mut(id), self.requests.get(by)) else {
             return false;
@@ -103,8 +109,9 @@ impl Engine {
         true
     }
 
-    /// Acts on the verdict on a claim or confirmation: confirms it, grants the lock, or releases
-    /// it.
+    /// Acts on the `verdict` of the nodes' vote on an acquire. Either starts another round to
+    /// confirm a fencing token or semaphore permit, or grants the lock to request `by`, or releases
+    /// the keys of the failed attempt and then retries or fails the request.
     pub(super) fn settle_claim(&mut self, now: Time, id: LeaseId, by: RequestId, verdict: Verdict) {
         let Some(lease) = self.leases.get_mut(id) else {
             return;
@@ -147,7 +154,8 @@ impl Engine {
         self.retry_or_fail(now, by, verdict, attempt, contended);
     }
 
-    /// Gives lease `id` to request `by`, and ends that request.
+    /// Reports to the caller that request `by` has acquired the lock with lease `id`, and ends that
+    /// request.
     pub(super) fn grant(&mut self, now: Time, id: LeaseId, by: RequestId, attempt: Attempt) {
         let (Some(lease), Some(request)) = (self.leases.get(id), self.requests.get(by)) else {
             return;
@@ -168,7 +176,8 @@ impl Engine {
         self.end_request(now, by, Some(id));
     }
 
-    /// Continues a request after a failed attempt, or ends it with an error.
+    /// Schedules another attempt for a request whose attempt has failed, or ends the request with
+    /// an error if it cannot retry.
     fn retry_or_fail(
         &mut self,
         now: Time,
@@ -201,7 +210,8 @@ impl Engine {
         self.end_request(now, id, None);
     }
 
-    /// Fails a request that has no time for another attempt, and reports its latest votes.
+    /// Fails a request that has no time left for another attempt. The error includes the nodes'
+    /// votes on its last failed attempt, if there was one.
     pub(super) fn time_out(&mut self, now: Time, id: RequestId) {
         let last = self.requests.get_mut(id).and_then(|request| request.replace_failure(None));
         self.stats.timed_out += 1;
@@ -209,7 +219,8 @@ impl Engine {
         self.end_request(now, id, None);
     }
 
-    /// Takes a request out of its queue and frees it. `granted` is the lease it got, if any.
+    /// Removes a request from the local queue of waiters for its lock, and frees the request.
+    /// `granted` is the lease of the lock that it acquired, if any.
     fn end_request(&mut self, now: Time, id: RequestId, granted: Option<LeaseId>) {
         self.waiting().request_ended(now, id, granted);
         self.request_timers.reset(id.slot());

@@ -15,12 +15,14 @@ use crate::{
     types::Time,
 };
 
-/// The work that waits for room in the nodes' send windows.
+/// The acquires, extensions and releases that are postponed until the nodes have fewer unanswered
+/// commands.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// The leases with a deferred extension or release, ordered by the end of their validity.
+    /// The locks whose extension or release is postponed, ordered by the end of their validity.
     leases: Timers,
-    /// The requests with a deferred attempt, oldest first. Some may have ended or started since.
+    /// The requests whose next acquire attempt is postponed, oldest first. An entry can be stale,
+    /// if its request has since ended or started the attempt.
     requests: VecDeque<RequestId>,
 }
 
@@ -39,10 +41,12 @@ impl Backlog {
 }
 
 impl Engine {
-    /// Returns `true` if a quorum could take a command with `node_timeout` later, but not now.
+    /// Returns `true` if a new command should be postponed: enough nodes for a quorum are connected
+    /// or connecting, but too few of them have room for more unanswered commands. The room that a
+    /// node has grows with the command's `node_timeout`.
     ///
-    /// A hung node causes no delay if the others form a quorum. If a caller waits (`is_awaited`),
-    /// it delays the command by no more than `node_timeout`.
+    /// A hung node causes no delay if the others form a quorum. If a caller waits for the outcome
+    /// (`is_awaited`), a hung node delays the command by no more than `node_timeout`.
     pub(super) fn is_congested(&self, now: Time, node_timeout: Duration, is_awaited: bool) -> bool {
         let SendWindow { bytes_per_ms, bytes_min, bytes_max } = self.settings.send_window;
         let millis = u64::try_from(node_timeout.as_millis()).unwrap_or(u64::MAX);
@@ -56,7 +60,8 @@ impl Engine {
         free < needed && free + full >= needed
     }
 
-    /// Starts the next attempt of a request, or appends the request to the backlog.
+    /// Starts the next acquire attempt of a request, or postpones it if the nodes are congested or
+    /// other postponed work is ahead of it.
     pub(super) fn attempt_or_defer(&mut self, now: Time, id: RequestId) {
         let Some(request) = self.requests.get(id) else {
             return;
@@ -81,7 +86,10 @@ impl Engine {
         self.request_timers.set(id.slot(), request.attempt_deadline(now));
     }
 
-    /// Handles the timer of a deferred request: it is over, or the nodes may have gone silent.
+    /// Handles the timer of a request whose attempt was postponed because the nodes were congested.
+    ///
+    /// Fails the request if its time is up. Otherwise starts the attempt if the nodes now have room
+    /// or have stopped replying, or else postpones it again.
     pub(super) fn recheck_deferred_request(&mut self, now: Time, id: RequestId) {
         let Some(request) = self.requests.get(id) else {
             return;
@@ -95,7 +103,8 @@ impl Engine {
         }
     }
 
-    /// Adds a lease to the backlog, to send its extension or release later.
+    /// Postpones the extension or release of a lock until the nodes are less congested.
+    /// `is_awaited` is `true` if a caller waits for the outcome.
     pub(super) fn defer_lease(
         &mut self,
         now: Time,
@@ -110,9 +119,11 @@ impl Engine {
         }
     }
 
-    /// Starts all deferred work that there is room for. Returns `true` if there was any.
+    /// Starts as many postponed commands as the nodes now have room for. Returns `true` if any left
+    /// the backlog.
     ///
-    /// Leases and requests alternate, so that neither can starve the other.
+    /// Extensions and releases alternate with new acquires, so that neither group can starve the
+    /// other.
     pub(super) fn drain_backlog(&mut self, now: Time) -> bool {
         let mut has_started = false;
         while !self.backlog.is_empty() && self.drain_lease(now) | self.drain_request(now) {
@@ -142,8 +153,8 @@ impl Engine {
         true
     }
 
-    /// Sends the extension or release of the first deferred lease. Returns `false` if there is
-    /// none.
+    /// Resumes the postponed extension or release of the lock that expires first. Returns `false`
+    /// if none is postponed.
     pub(super) fn resume_deferred_lease(&mut self, now: Time) -> bool {
         let slot = self.backlog.leases.pop();
         if let Some(id) = slot.and_then(|slot| self.leases.id_at(slot)) {

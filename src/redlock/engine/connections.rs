@@ -32,7 +32,8 @@ impl Engine {
         self.settings.names.clone()
     }
 
-    /// Records the address of a Sentinel node's new master, which errors and statistics then name.
+    /// Records the address of the new master of a Sentinel-managed node, so that errors and
+    /// statistics can show it.
     pub fn set_master(&mut self, node: NodeId, master: &str) {
         self.session(node).forget_server();
         let stats = &mut self.stats.nodes[node.index()];
@@ -42,12 +43,14 @@ impl Engine {
         self.settings.names = names.into();
     }
 
-    /// Records how long the sentinels have named the node's master, for the next handshake.
+    /// Records for how long the sentinels have reported the node's current master. The next
+    /// handshake uses this to detect a recent failover.
     pub fn set_tenure(&mut self, node: NodeId, tenure: Duration) {
         self.session(node).set_tenure(tenure);
     }
 
-    /// Reports progress in connecting: the host name was resolved, or the node's files were read.
+    /// Reports progress in connecting to `node`: its host name was resolved, or the files that it
+    /// needs, such as credentials, were read.
     pub fn handle_resolved(&mut self, now: Time, node: NodeId) {
         self.session(node).record_connect_progress(now);
     }
@@ -57,7 +60,8 @@ impl Engine {
         self.session(node).connected(now);
     }
 
-    /// Reports that the router of a cluster node has completed the handshakes with its servers.
+    /// Reports that `node`, which is a whole Redis Cluster, is ready for commands because the
+    /// handshakes with its servers are complete.
     pub fn handle_cluster_ready(
         &mut self,
         now: Time,
@@ -71,7 +75,8 @@ impl Engine {
         self.drain_backlog(now);
     }
 
-    /// Processes bytes received from `node`. `now` must have been read after the bytes were.
+    /// Processes bytes received from `node`. The caller must read the clock for `now` after it has
+    /// read the bytes.
     pub fn handle_input(&mut self, now: Time, node: NodeId, bytes: &[u8]) {
         if self.sessions[node.index()].is_ready() {
             self.quarantines.record_input(now, node);
@@ -111,7 +116,8 @@ impl Engine {
         self.drain_backlog(now);
     }
 
-    /// Replaces the timeout error of a silent node with a cause that only the driver knows.
+    /// Sets the error to report in place of a plain timeout if `node` does not respond. The I/O
+    /// driver calls this if it knows a more specific `cause`.
     pub fn explain_silence(&mut self, node: NodeId, cause: NodeError) {
         self.session(node).set_timeout_reason(cause);
     }
@@ -150,15 +156,18 @@ impl Engine {
         self.quarantines.remaining(now, node)
     }
 
-    /// Returns the current quarantine rule, which cluster routers apply to their own servers.
+    /// Returns the current rule for how long a restarted server is barred from voting. The router
+    /// of a Redis Cluster node applies it to each server in that cluster.
     pub fn quarantine_rule(&self) -> QuarantinePolicy {
         self.quarantines.rule()
     }
 
-    /// Prepares for a caller that waits until `deadline` for pending releases and may then exit.
+    /// Helps pending releases to finish by `deadline`, for a caller that waits for them until then
+    /// and may exit afterwards.
     ///
-    /// An idle connection that stays silent for half of that time, and for the node timeout, is
-    /// replaced. That leaves the other half to resend its releases.
+    /// A connection that has been idle may have been dropped unnoticed. It is replaced if it gives
+    /// no reply for half of the remaining time, and for at least the node timeout. That leaves the
+    /// other half to resend its releases.
     pub fn expedite_releases(&mut self, now: Time, deadline: Time) {
         let halfway = now.after(deadline.since(now) / 2);
         for (nodes, timeout) in self.leases.iter_mut().map(|lease| lease.unanswered_release()) {
@@ -169,8 +178,9 @@ impl Engine {
         }
     }
 
-    /// Returns `true` if a release on a new connection to `node` could overtake an unanswered
-    /// acquire.
+    /// Returns `true` if a command that may create a lock's key is unanswered on the connection to
+    /// `node`. The connection should then be kept, because a release on a new one could overtake
+    /// that command.
     pub fn has_claim(&self, node: NodeId) -> bool {
         self.sessions[node.index()].has_claim()
     }
@@ -180,7 +190,8 @@ impl Engine {
         self.sessions.iter().any(|session| !session.is_ready() && !session.is_disconnected())
     }
 
-    /// Handles the timer of a session: resends a release, closes a silent connection or reconnects.
+    /// Handles the timer of the connection to `node`: resends a release, closes the connection if
+    /// it has stopped replying, or reconnects.
     pub(super) fn session_timeout(&mut self, now: Time, node: NodeId) {
         self.session(node).extend_missed_deadline(now);
         if !self.session(node).is_due(now) {
@@ -199,7 +210,8 @@ impl Engine {
         }
     }
 
-    /// Closes a connection from this side.
+    /// Has the I/O driver close the connection to `node`, and handles that as a disconnect with
+    /// `error`.
     fn disconnect(&mut self, now: Time, node: NodeId, error: NodeError) {
         self.output.closes.insert(node);
         self.handle_disconnected(now, node, error);
@@ -224,7 +236,8 @@ impl Engine {
         }
     }
 
-    /// Puts a node into service after its handshake, unless it duplicates or replicates another.
+    /// Starts to use a node whose handshake is complete. Fails if the node is the same server as
+    /// another node or replicates with one, because their votes would not be independent.
     fn node_ready(&mut self, now: Time, node: NodeId) -> Result<(), NodeError> {
         if let Some(twin) = self.twin(node, |identity| identity.run_id.as_deref()) {
             return Err(NodeError::Config(format!("the same server as {twin}").into()));
@@ -250,7 +263,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Returns the name of another ready node that has the same value for `field`, if any.
+    /// Returns the name of another connected node whose server reported the same identifier as that
+    /// of `node`, if any. `field` selects the identifier, such as the run ID.
     fn twin(&self, node: NodeId, field: fn(&Identity) -> Option<&str>) -> Option<&str> {
         let value_of = |node: NodeId| field(self.sessions[node.index()].identity());
         let own = value_of(node)?;

@@ -15,9 +15,11 @@ use crate::{
 
 // Sending.
 impl Engine {
-    /// Sends one command of lease `id` to `targets`, encoding it only once where possible.
+    /// Sends the command `verb` for the lock with lease `id` to the nodes in `targets`. The command
+    /// is encoded only once if it is the same for all of them.
     ///
-    /// This can cast votes, so the caller must [`settle`](Self::settle) the lease afterwards.
+    /// A node that cannot be sent the command may be recorded at once as a failed vote, so the
+    /// caller must [`settle`](Self::settle) the lease afterwards to act on the outcome.
     pub(super) fn broadcast(&mut self, now: Time, id: LeaseId, verb: Verb, targets: NodeSet) {
         if let Some(lease) = self.leases.get(id) {
             self.send(now, lease.command(id, verb), targets);
@@ -48,16 +50,18 @@ impl Engine {
         }
     }
 
-    /// Sends the commands that were parked while `node` could not take them.
+    /// Sends the commands that were held back while `node` was connecting or otherwise unavailable.
     pub(super) fn send_parked(&mut self, now: Time, node: NodeId) {
         for command in self.session(node).take_parked() {
             self.resend(now, node, command);
         }
     }
 
-    /// Sends one parked command to test whether `node` has recovered.
+    /// Sends one of the commands that were held back while `node` was unavailable, to test whether
+    /// the node has recovered.
     ///
-    /// A cluster gets all of them, because one reply says nothing about its other servers.
+    /// If the node is a Redis Cluster, all of those commands are sent, because a reply from one of
+    /// its servers says nothing about the others.
     pub(super) fn retry_parked(&mut self, now: Time, node: NodeId) {
         if self.sessions[node.index()].is_cluster() {
             return self.send_parked(now, node);
@@ -69,7 +73,8 @@ impl Engine {
         }
     }
 
-    /// Sends a parked command if its lease still wants it, and returns `true` in that case.
+    /// Sends a command that was held back while `node` was unavailable, if the command is still
+    /// needed. Returns `true` in that case.
     fn resend(&mut self, now: Time, node: NodeId, command: Command) -> bool {
         let command = self.current(command);
         if let Some(error) = self.quarantines.error(now, node).filter(|_| command.verb.is_claim()) {
@@ -85,7 +90,8 @@ impl Engine {
         is_wanted
     }
 
-    /// Resends a command with `EVAL` after `NOSCRIPT`, within the deadline of the original.
+    /// Resends a script call with `EVAL` after the node replied `NOSCRIPT`. The deadline for the
+    /// node's vote stays that of the original call.
     fn send_source(&mut self, now: Time, node: NodeId, command: Command) {
         let mut lease = self.leases.get_mut(command.lease);
         if let Some(lease) = &mut lease {
@@ -104,7 +110,8 @@ impl Engine {
         }
     }
 
-    /// Parks a release until `node` can take it, unless the acquire never reached that node.
+    /// Keeps a release to send when `node` is available again. If the acquire never reached that
+    /// node, drops the release instead, because there is no key to delete.
     fn requeue_release(&mut self, now: Time, node: NodeId, command: Command) {
         match self.leases.get_mut(command.lease) {
             Some(lease) if lease.has_reached(node) => {
@@ -115,8 +122,9 @@ impl Engine {
         }
     }
 
-    /// Updates the lease ID of a command that was sent before a handoff. Its reply concerns the
-    /// same keys, so it counts for the new holder.
+    /// Returns `command` with the current ID of its lease, which changes when the lock is handed to
+    /// a local waiter. A reply to a command from before the handoff concerns the same keys, so it
+    /// applies to the new holder.
     fn current(&self, command: Command) -> Command {
         Command { lease: self.leases.latest(command.lease).unwrap_or(command.lease), ..command }
     }
@@ -124,14 +132,16 @@ impl Engine {
 
 // Receiving.
 impl Engine {
-    /// Handles a successful reply that needed no decoding.
+    /// Handles the plain success reply of `node` to `command`, which was recognized by its bytes
+    /// without being decoded.
     pub(super) fn handle_grant(&mut self, now: Time, node: NodeId, command: Command) {
         let command = self.current(command);
         let vote = self.doubt(now, node, command).map_or(Vote::Granted, Vote::Failed);
         self.handle_vote(now, node, command, vote);
     }
 
-    /// Handles a decoded reply. Fails if it has the right shape but belongs to another command.
+    /// Turns the decoded reply of `node` to `command` into a vote. Fails if the reply has the right
+    /// shape but belongs to another command.
     pub(super) fn handle_reply(
         &mut self,
         now: Time,
@@ -196,9 +206,10 @@ impl Engine {
         Ok(())
     }
 
-    /// Handles a command that was parked or unanswered when its connection closed.
+    /// Handles a command that was still unsent or unanswered when the connection to `node` closed.
     ///
-    /// A release stays pending for the next connection. Any other command ends with `vote`.
+    /// A release is kept and sent on the next connection. For any other command, `vote` is recorded
+    /// as the node's vote.
     pub(super) fn command_lost(&mut self, now: Time, node: NodeId, command: Command, vote: Vote) {
         let command = self.current(command);
         match command.verb {
@@ -207,7 +218,9 @@ impl Engine {
         }
     }
 
-    /// Returns `true` if the round or token that a script echoed is not that of `command`.
+    /// Returns `true` if the reply `ballot` belongs to a command other than `command`. Scripts
+    /// include the start of the lock token in their replies, and some also the round number, for
+    /// this check.
     fn is_foreign(&self, command: Command, ballot: &Ballot) -> bool {
         let id = match ballot {
             Ballot::Listed { entry, .. } if entry.round != command.round => return true,
@@ -219,19 +232,21 @@ impl Engine {
         self.leases.get(command.lease).is_some_and(|it| !it.token().as_bytes().starts_with(id))
     }
 
-    /// Returns why a grant from `node` cannot be trusted after a failover, if it cannot.
+    /// Returns the error to record in place of a grant from `node`, if the node failed over so
+    /// recently that its old master may have given the lock to another client. Otherwise returns
+    /// `None`.
     fn doubt(&self, now: Time, node: NodeId, command: Command) -> Option<NodeError> {
         self.quarantines
             .doubt(now, node, command.verb)
             .filter(|it| !self.outlasts(now, command, it))
     }
 
-    /// Returns `true` if an extension that the only node's new master granted counts despite
-    /// `doubt`.
+    /// Returns `true` if an extension can be accepted even though the master that granted it was
+    /// promoted only recently. This is possible only if the locker has a single node.
     ///
-    /// The grant is in doubt while clients may still use the old master. If the lock's current
-    /// validity outlasts that period, the old master refuses all of them. Counting the grant now is
-    /// then equivalent to reading it at the end of the period.
+    /// `doubt` says how much longer clients may still use the old master. If the lock's current
+    /// validity outlasts that period, the old master refuses the lock to all of them. Accepting the
+    /// grant now is then equivalent to reading it at the end of the period.
     fn outlasts(&self, now: Time, command: Command, doubt: &NodeError) -> bool {
         let NodeError::Restarted { stays_away } = doubt else {
             return false;
@@ -241,7 +256,8 @@ impl Engine {
             && now.after(*stays_away) < self.valid_until(command.lease)
     }
 
-    /// Handles the vote in a node's reply. A release that the node could not run stays pending.
+    /// Handles the vote that `node` gave in its reply to `command`. If the node could not run a
+    /// release for now, the release is kept and sent again later.
     fn handle_vote(&mut self, now: Time, node: NodeId, command: Command, vote: Vote) {
         if !self.waiters.is_empty() {
             self.waiting().vote_received(now, node, command, &vote);
@@ -281,7 +297,8 @@ impl Engine {
         }
     }
 
-    /// Passes the outcome of a command to its lease, and acts on the result.
+    /// Records the vote of `node` on `command` in the lock's lease, and acts on the outcome if that
+    /// vote decides it.
     fn record_vote(&mut self, now: Time, node: NodeId, command: Command, vote: Vote) {
         if let Some(lease) = self.leases.get_mut(command.lease) {
             let is_upkeep =
@@ -292,7 +309,8 @@ impl Engine {
         }
     }
 
-    /// Adds the keys, commands or remedy to a server error that does not name them itself.
+    /// Makes a server error easier to act on, by adding what the server's message omits: the keys
+    /// involved, the ACL permissions needed or the configuration to change.
     fn explain(&self, node: NodeId, command: Command, error: NodeError) -> NodeError {
         let (session, prefix) = (&self.sessions[node.index()], &self.settings.key_prefix);
         let Some(lease) = self.leases.get(command.lease) else {
@@ -326,7 +344,8 @@ impl Engine {
 /// The advice for a node that is configured as a single server but belongs to a cluster.
 const CLUSTER_HINT: &str = "one of a cluster, which is to be named as a whole by redis+cluster://";
 
-/// Records whether a session has sent, parked or rejected a command.
+/// Records in `lease` what the connection to `node` did with `command`: queued it for writing, held
+/// it back for later, or rejected it.
 fn record_delivery(lease: &mut Lease, node: NodeId, command: Command, delivery: Delivery) {
     match delivery {
         Delivery::Sent => lease.command_sent(node, command.verb),
@@ -336,7 +355,7 @@ fn record_delivery(lease: &mut Lease, node: NodeId, command: Command, delivery: 
     }
 }
 
-/// Formats the keys of a lock and its `counters` for an error message.
+/// Formats the keys of a lock and its fencing counter keys, `counters`, for an error message.
 fn list_keys(lease: &Lease, counters: &[u8]) -> String {
     let keys = lease.keys().chain(lease.kind().split(counters));
     keys.map(|key| format!("\"{}\"", key.escape_ascii())).collect::<Vec<_>>().join(", ")

@@ -9,7 +9,7 @@ use crate::{
     types::{FencingToken, Time, Token},
 };
 
-/// The outcome of a request, or a change to a held lock.
+/// The outcome of a request for a lock, or a change to a held lock.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant)] // Boxing the grant would cost every lock an allocation.
 pub enum Event {
@@ -34,8 +34,9 @@ pub enum Event {
         request: RequestId,
         error: AcquireError,
     },
-    /// A supervised lock was lost. The engine frees the lease, so the holder must release any
-    /// remaining keys with [`release_owned`](super::Engine::release_owned).
+    /// A lock that the engine monitors for its holder was lost. The engine discards its record of
+    /// the lock, so the holder must release any remaining keys with
+    /// [`release_owned`](super::Engine::release_owned).
     Lost {
         lease: LeaseId,
         reason: LostReason,
@@ -44,8 +45,8 @@ pub enum Event {
         lease: LeaseId,
         result: Result<(), ReleaseError>,
     },
-    /// An extension with a shorter TTL is about to be sent. The lock is valid only `until` then,
-    /// whether or not the nodes reply.
+    /// An extension that shortens the lock is about to be sent. The lock's validity now ends at
+    /// `until`, whether or not the nodes reply.
     Shortened {
         lease: LeaseId,
         until: Time,
@@ -57,10 +58,11 @@ pub enum Event {
 pub struct Grant {
     pub lease: LeaseId,
     pub kind: LockKind,
-    /// The index of the granted slot, if the request was for any of several slots.
+    /// The index of the slot that was locked, if the request was for any one of several numbered
+    /// locks (slots).
     pub slot: Option<usize>,
     pub token: Token,
-    /// `true` if another process acquired the lock.
+    /// `true` if the request took over a lock that another process had acquired.
     pub adopted: bool,
     pub valid_until: Time,
     pub fencing_token: Option<FencingToken>,
@@ -68,7 +70,8 @@ pub struct Grant {
 }
 
 impl Grant {
-    /// Returns the name of the locked resource, given the name or list of slots that was requested.
+    /// Returns the name of the locked resource. `requested` is the name in the request, or the
+    /// encoded list of names if the request was for any one of several locks.
     pub fn resource<'a>(&self, requested: &'a [u8]) -> &'a [u8] {
         slots::select(self.kind, requested, self.slot).1
     }

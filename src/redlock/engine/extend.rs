@@ -17,7 +17,7 @@ use crate::{
 impl Engine {
     /// Extends a lock to `ttl` from now, after any extension that is already in progress.
     ///
-    /// Unless this returns an error, it ends in an [`Event::Extended`].
+    /// Unless this call returns an error, the outcome is reported as an [`Event::Extended`].
     pub fn extend(
         &mut self,
         now: Time,
@@ -35,7 +35,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Downgrades an exclusive lock to a read lock, effective with the extension that must follow.
+    /// Downgrades an exclusive lock to a read lock. The caller must then extend the lock, because
+    /// the nodes convert it only when they run an extension.
     ///
     /// Each node converts the key in one step, so the lock is never free in between. Fails, and
     /// leaves the lock exclusive, if the ACL user could not keep and release a read lock.
@@ -59,14 +60,15 @@ impl Engine {
         Ok(())
     }
 
-    /// Returns `true` if a kept-alive lock has a step to take as soon as the driver runs or a reply
-    /// arrives. Any delay widens the window in which a minority of nodes can cost that lock.
+    /// Returns `true` if an automatically extended lock is being brought to more nodes, and the
+    /// next step is due as soon as the event loop runs or a reply arrives. Until that is done, the
+    /// failure of a minority of nodes can lose the lock, so the step should not be delayed.
     pub fn is_spreading(&self) -> bool {
         self.spreading > 0
     }
 
-    /// Loses every lock on `resource`, as if a quorum had denied it. Returns `true` if there was
-    /// one.
+    /// Marks every held lock on `resource` as lost, as if a quorum of nodes had replied that they
+    /// do not have it. Returns `true` if there was such a lock.
     #[cfg(feature = "testing")]
     pub fn lose_all(&mut self, now: Time, resource: &[u8]) -> bool {
         let key = [&self.settings.key_prefix, resource].concat();
@@ -76,7 +78,8 @@ impl Engine {
         !held.is_empty()
     }
 
-    /// Starts the extension that is due, if any, or defers it until the nodes have room for it.
+    /// Starts the lock's next extension if one is due, or postpones it while the nodes are
+    /// congested.
     pub(super) fn next_extension(&mut self, now: Time, id: LeaseId) {
         let Some(lease) = self.leases.get_mut(id) else {
             return;
@@ -111,7 +114,8 @@ impl Engine {
         }
     }
 
-    /// Reports the outcome of an extension, and then loses the lock or starts its next extension.
+    /// Reports the outcome of an extension. Then marks the lock as lost if the outcome shows that
+    /// it is, and otherwise starts the next extension if one is due.
     pub(super) fn settle_extension(
         &mut self,
         now: Time,
@@ -136,7 +140,9 @@ impl Engine {
         }
     }
 
-    /// Takes the next step towards a kept-alive lock that counts on every connected node.
+    /// Works towards having every connected node hold an automatically extended lock and vote on
+    /// its extensions. Writes the lock to the nodes that lack it, or schedules an early extension,
+    /// after which the new nodes may vote.
     pub(super) fn spread(&mut self, now: Time, id: LeaseId) {
         let missing = self.repair_targets(id);
         let can_vote = |node| {
@@ -148,7 +154,8 @@ impl Engine {
         }
     }
 
-    /// Returns the connected nodes that should be sent a repair.
+    /// Returns the connected nodes that lack the held lock `id` and should be sent a repair
+    /// command, which writes the lock there.
     fn repair_targets(&self, id: LeaseId) -> NodeSet {
         let lease =
             self.leases.get(id).filter(|it| self.settings.repair && it.can_repair(self.quorum));

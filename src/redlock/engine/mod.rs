@@ -47,7 +47,8 @@ use crate::{
     types::{Stats, Time},
 };
 
-/// The protocol state of one locker: all of its requests, leases and node sessions.
+/// The Redlock state machine of one client: its acquire requests, its locks and the state of its
+/// connection to each node. It does no I/O itself.
 #[derive(Debug)]
 pub struct Engine {
     settings: Settings,
@@ -58,13 +59,15 @@ pub struct Engine {
     request_timers: Timers,
     leases: Slab<Lease, LeaseTag>,
     lease_timers: Timers,
-    /// The number of leases that are released or detached and still wait for replies.
+    /// The number of locks that were released or left to another process, and still wait for
+    /// replies from nodes.
     releasing: usize,
-    /// The number of leases that are spreading to more nodes.
+    /// The number of held locks that need an early extension, now or after a reply in flight, so
+    /// that a node that got the lock late can vote.
     spreading: usize,
     waiters: Waiters,
     backlog: Backlog,
-    /// The source of tokens and of all random delays.
+    /// The source of lock tokens and of all random delays.
     random: TokenSource,
     output: Output,
     stats: Stats,
@@ -72,7 +75,7 @@ pub struct Engine {
     scratch: Vec<u8>,
 }
 
-/// The work that the driver has yet to poll for.
+/// The events and connection actions that the engine has queued for the I/O driver to collect.
 #[derive(Debug, Default)]
 struct Output {
     events: VecDeque<Event>,
@@ -124,7 +127,7 @@ impl Engine {
 
     /// Fails all requests and releases all locks, because the locker is closing.
     ///
-    /// Each held lock ends in an [`Event::Released`], in case its holder asks for the outcome.
+    /// Each held lock produces an [`Event::Released`], in case its holder asks for the outcome.
     pub fn close(&mut self, now: Time) {
         for id in self.requests.ids().collect::<Vec<_>>() {
             self.cancel(now, id);
@@ -197,7 +200,7 @@ impl Engine {
         NodeId::all(u8::try_from(self.sessions.len()).unwrap_or(u8::MAX))
     }
 
-    /// Returns the counters together with the current state of each connection.
+    /// Returns the engine's statistics, including the current state of each connection.
     pub fn stats(&self) -> Stats {
         let mut stats = self.stats.clone();
         for ((id, session), node) in self.nodes().zip(&self.sessions).zip(&mut stats.nodes) {
@@ -213,12 +216,13 @@ impl Engine {
         stats
     }
 
-    /// Returns the counters, without the state of the connections.
+    /// Returns the engine's statistics counters, without the state of the connections.
     pub fn counts(&self) -> &Stats {
         &self.stats
     }
 
-    /// Returns the end of a lock's validity, which is in the past for an unknown lease.
+    /// Returns the end of a lock's validity, or a time in the past if the engine does not know
+    /// `id`.
     pub fn valid_until(&self, id: LeaseId) -> Time {
         self.leases.get(id).map(Lease::valid_until).unwrap_or_default()
     }
@@ -234,7 +238,8 @@ impl Engine {
         !self.output.events.is_empty()
     }
 
-    /// Returns `true` if a command is in the backlog or not yet written.
+    /// Returns `true` if a command is postponed by flow control, or queued but not yet written to a
+    /// node.
     #[cfg(feature = "internals")]
     pub fn is_sending(&self) -> bool {
         !self.backlog.is_empty() || self.sessions.iter().any(|it| !it.outgoing().is_empty())

@@ -14,7 +14,9 @@ use crate::{
     types::{Time, Ttl},
 };
 
-/// The restart history of every node, and the lock lifetimes that a quarantine must outlast.
+/// The state that decides which nodes are barred from voting (quarantined) after a restart or
+/// failover. It holds each node's restart history, and the TTLs of the locks that a node may have
+/// forgotten, which must expire before it votes again.
 #[derive(Debug)]
 pub(super) struct Quarantines {
     rule: QuarantinePolicy,
@@ -38,13 +40,16 @@ impl Quarantines {
         self.rule
     }
 
-    /// Records the TTL of an acquire. Other clients probably used it too, before any recent
-    /// restart.
+    /// Records the TTL of an acquire, so that a restarted node is barred from voting for at least
+    /// that long. This also applies to past restarts, because other clients probably used the same
+    /// TTL before them.
     pub(super) fn record_acquire(&mut self, ttl: Ttl) {
         self.rule.longest_ttl = self.rule.longest_ttl.max(ttl);
     }
 
-    /// Records the TTL of an extension or minimum hold, which only a later restart can have lost.
+    /// Records the TTL of an extension, or the time for which a released lock must stay in place. A
+    /// node that restarts after `now` may forget that lock, and is barred from voting until it
+    /// would have expired. Earlier restarts are not affected.
     pub(super) fn record_extension(&mut self, now: Time, ttl: Ttl) {
         self.rule.extended_ttls.record(now, ttl);
     }
@@ -54,8 +59,8 @@ impl Quarantines {
         self.nodes[node.index()].record_reply(now);
     }
 
-    /// Records a completed handshake. Returns `true` if the server has restarted since the last
-    /// one.
+    /// Records a completed handshake with `node`. Returns `true` if its server has restarted since
+    /// the previous handshake.
     pub(super) fn record_handshake(
         &mut self,
         now: Time,
@@ -69,18 +74,21 @@ impl Quarantines {
         self.nodes[node.index()].restart_count()
     }
 
-    /// Returns the time until `node` may grant new locks again, or `None` if it may now.
+    /// Returns how much longer `node` is barred from granting new locks after a restart or
+    /// failover, or `None` if it may grant them now.
     pub(super) fn remaining(&self, now: Time, node: NodeId) -> Option<Duration> {
         self.rule.quarantine_remaining(now, &self.nodes[node.index()])
     }
 
-    /// Returns the error to report in place of a vote, if `node` is quarantined.
+    /// Returns the error to report in place of the vote of `node`, if the node is barred from
+    /// voting after a recent restart or failover.
     pub(super) fn error(&self, now: Time, node: NodeId) -> Option<NodeError> {
         self.remaining(now, node).map(|stays_away| NodeError::Restarted { stays_away })
     }
 
-    /// Returns why a confirmation or extension that `node` granted cannot be trusted, if it has
-    /// failed over: the old master may have given the lock to another client.
+    /// Returns the error to record in place of a grant from `node`, if the node failed over so
+    /// recently that its old master may have given the lock to another client. This applies only to
+    /// extensions and to the second round of an acquire.
     pub(super) fn doubt(&self, now: Time, node: NodeId, verb: Verb) -> Option<NodeError> {
         let keeps_lock = matches!(verb, Verb::Confirm | Verb::Extend);
         keeps_lock.then(|| self.rule.failover_error(now, &self.nodes[node.index()]))?

@@ -12,10 +12,11 @@ use crate::{
 };
 
 impl Engine {
-    /// Hands a lock to a local waiter, or deletes its keys.
+    /// Releases a lock: hands it directly to a waiter in this process if possible, and otherwise
+    /// deletes its keys on the nodes.
     ///
-    /// If `reported`, this ends in an [`Event::Released`]. In either case the lease remains until
-    /// every node has replied.
+    /// If `reported` is `true`, the outcome is emitted as an [`Event::Released`]. In either case
+    /// the engine keeps the lock's lease until every node has replied.
     pub fn release(&mut self, now: Time, id: LeaseId, reported: bool) {
         if let Some(successor) = self.handoff_target(now, id) {
             return self.hand_off(now, id, successor, reported);
@@ -24,9 +25,10 @@ impl Engine {
         self.settle(now, id);
     }
 
-    /// Releases a guard's lock, even if the engine has freed its lease because it was lost.
+    /// Releases a guard's lock. If the lock was lost and the engine no longer has a record of it,
+    /// the release uses the data in `owner`.
     ///
-    /// Returns the lease that [`Event::Released`] will name.
+    /// Returns the lease ID under which [`Event::Released`] will report the outcome.
     pub fn release_owned(
         &mut self,
         now: Time,
@@ -52,7 +54,8 @@ impl Engine {
         id
     }
 
-    /// Releases the one resource named in `owner` from a multi-resource lock, which stays held.
+    /// Releases one resource of a multi-resource lock, the one named in `owner`. The other
+    /// resources stay locked.
     pub fn release_one(&mut self, now: Time, id: LeaseId, owner: Ownership<'_>) {
         self.quarantines.record_extension(now, owner.min_hold);
         // A lease of its own keeps the release pending on nodes that do not reply.
@@ -74,9 +77,9 @@ impl Engine {
         }
     }
 
-    /// Stops extending a lock without releasing it, so that another process can adopt it.
+    /// Stops extending a lock without releasing it, so that another process can take it over.
     ///
-    /// Its acquire is still sent to nodes that are slow to connect.
+    /// The lock's acquire command is still sent to nodes that are slow to connect.
     pub fn detach(&mut self, now: Time, id: LeaseId) {
         let Some(lease) = self.leases.get_mut(id).filter(|lease| lease.phase().is_held()) else {
             return;
@@ -89,7 +92,8 @@ impl Engine {
         self.settle(now, id);
     }
 
-    /// Disposes of a grant whose caller has gone. An adopted lock stays with its previous holder.
+    /// Releases a lock that was granted after its caller stopped waiting. If the request took over
+    /// another process's lock, the lock is instead left on the nodes for that process.
     pub fn decline(&mut self, now: Time, grant: &Grant) {
         if grant.adopted {
             self.detach(now, grant.lease);
@@ -103,17 +107,20 @@ impl Engine {
         self.handoff_target(now, id).is_some()
     }
 
-    /// Iterates over the released and detached leases that still wait for replies.
+    /// Iterates over the locks that were released or left to another process, and still wait for
+    /// replies from nodes.
     pub fn releases(&self) -> impl Iterator<Item = LeaseId> {
         self.select_leases(|lease| lease.phase().is_given_up())
     }
 
-    /// Returns the number of released and detached leases that still wait for replies.
+    /// Returns the number of locks that were released or left to another process, and still wait
+    /// for replies from nodes.
     pub fn releasing(&self) -> usize {
         self.releasing
     }
 
-    /// Returns the nodes whose replies a released or detached lease is waiting for.
+    /// Returns the nodes whose replies are still awaited for a lock that was released or left to
+    /// another process.
     pub fn pending_nodes(&self, id: LeaseId) -> NodeSet {
         self.leases.get(id).map(Lease::pending_nodes).unwrap_or_default()
     }
@@ -124,7 +131,8 @@ impl Engine {
         self.releases().any(|id| !self.pending_nodes(id).without(disconnected).is_empty())
     }
 
-    /// Gives up a lease, and sends its release to every node that the acquire may have reached.
+    /// Starts to release a lock, or the keys of a failed attempt, on every node that the acquire
+    /// may have reached. `reported` is `true` if a caller waits for the outcome.
     pub(super) fn begin_release(&mut self, now: Time, id: LeaseId, reported: bool) {
         let Some(lease) = self.leases.get_mut(id) else {
             return;
@@ -152,7 +160,8 @@ impl Engine {
         }
     }
 
-    /// Releases the lease of an attempt whose request will not retry, leaving no reservation.
+    /// Releases the keys of an acquire attempt whose request will not retry. The release does not
+    /// ask the nodes to reserve the lock for a retry, as it can for a client that keeps waiting.
     pub(super) fn abandon_attempt(&mut self, now: Time, id: LeaseId) {
         if let Some(lease) = self.leases.get_mut(id) {
             lease.cancel_reservation();
@@ -161,10 +170,12 @@ impl Engine {
         self.settle(now, id);
     }
 
-    /// Sends a release, unless it is `reported` and the nodes are congested.
+    /// Sends a release, or postpones it if the nodes are congested and a caller waits for the
+    /// outcome (`reported`).
     ///
-    /// The timeout of a reported release starts when it is sent. An unreported one has no timeout,
-    /// so it can wait in the outboxes.
+    /// If a caller waits, the release has a timeout that starts when it is sent, so it must not
+    /// queue behind many other commands. Otherwise it has no timeout and can wait in the write
+    /// buffers.
     pub(super) fn send_or_defer_release(&mut self, now: Time, id: LeaseId, reported: bool) {
         let node_timeout = self.leases.get(id).map(Lease::node_timeout).unwrap_or_default();
         self.backlog.remove_lease(id);
@@ -195,8 +206,8 @@ impl Engine {
         }
     }
 
-    /// Tells the local waiters that a lock has ended, and starts the next one's attempt if it is
-    /// due.
+    /// Notifies the waiters in this process that a lock is no longer held here, and starts the next
+    /// waiter's acquire attempt if that attempt is due.
     pub(super) fn wake_successor(&mut self, now: Time, id: LeaseId) {
         let Some(successor) = self.waiting().lock_ended(now, id) else {
             return;
@@ -210,7 +221,8 @@ impl Engine {
         self.take_step(now, successor.request, step);
     }
 
-    /// Returns the local waiter that can take over the lock as it is, if any.
+    /// Returns the waiter in this process that the lock can be handed to without contacting any
+    /// node, if there is one.
     fn handoff_target(&self, now: Time, id: LeaseId) -> Option<RequestId> {
         let lease = self.leases.get(id)?;
         let successor = self.waiters.next_holder(lease)?;
@@ -218,7 +230,7 @@ impl Engine {
         lease.can_hand_off(now, request.spec(), &self.settings).then_some(successor)
     }
 
-    /// Passes a lock to `successor` without contacting any node.
+    /// Hands a lock to `successor`, a waiter in this process, without contacting any node.
     ///
     /// The lease gets a new ID, so the previous holder can no longer extend or release it.
     fn hand_off(&mut self, now: Time, previous: LeaseId, successor: RequestId, reported: bool) {

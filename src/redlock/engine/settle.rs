@@ -8,7 +8,9 @@ use crate::{
 };
 
 impl Engine {
-    /// Acts on every verdict that a lease has reached, and then resets its timer or frees it.
+    /// Checks whether the nodes' votes have decided the acquire, extension or release of a lock,
+    /// and acts on each outcome. Then resets the timer of the lock's lease, or frees the lease if
+    /// it is finished.
     ///
     /// This is the only place where a round of voting ends.
     pub(super) fn settle(&mut self, now: Time, id: LeaseId) {
@@ -47,7 +49,8 @@ impl Engine {
         self.rearm(id);
     }
 
-    /// Handles the timer of a lease.
+    /// Handles the timer of a lock's lease: times out the nodes that have not replied, starts an
+    /// extension, retries a release, or marks an expired lock as lost.
     pub(super) fn lease_timeout(&mut self, now: Time, id: LeaseId) {
         let Some(lease) = self.leases.get_mut(id) else {
             return;
@@ -72,7 +75,8 @@ impl Engine {
         self.settle(now, id);
     }
 
-    /// Sets the timer of a lease, or frees the lease if no caller and no node is left to wait for.
+    /// Sets the timer of a lock's lease. Frees the lease instead if the lock is lost, or if it was
+    /// given up and neither a caller nor a node's reply is still pending.
     fn rearm(&mut self, id: LeaseId) {
         let Some(lease) = self.leases.get_mut(id) else {
             return;

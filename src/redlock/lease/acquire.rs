@@ -19,22 +19,26 @@ use crate::{
 /// The suffix that turns a lock's key into the key of its fencing counter.
 pub const COUNTER_SUFFIX: &[u8] = b":fencing-counter";
 
-/// The least time that a confirmation round waits for a node, which a busy machine may need.
+/// The minimum wait for replies before the second round of an acquire is repeated with other nodes.
+/// A busy machine may need this long even if all nodes are healthy.
 const CONFIRM_PATIENCE_MIN: Duration = Duration::from_millis(1);
 
-/// The fencing token of a lease, and the progress of the rounds that choose it.
+/// The fencing token of a lock, and the state of the exchange with the nodes that chooses it.
 #[derive(Debug, Default)]
 pub(super) struct FencingState {
     fence: Fence,
-    /// The counter's key, or the encoded list of them. Empty for an unfenced lock.
+    /// The Redis key of the fencing counter, or the encoded list of such keys for a multi-resource
+    /// lock. Empty for a lock without fencing.
     counter_key: Vec<u8>,
-    /// The token of the current holder.
+    /// The fencing token of the current holder.
     token: Option<FencingToken>,
-    /// The number of tokens that the acquire reserves: one per holder in a series of handoffs.
+    /// The number of fencing tokens that the acquire reserves: one for the first holder, and one
+    /// for each local waiter that the lock may then be handed to.
     block_len: u32,
-    /// The reserved tokens that later holders will get.
+    /// The reserved fencing tokens for the local waiters that the lock may be handed to.
     block: TokenBlock,
-    /// How long a confirmation round waits for its nodes if it could be repeated with others.
+    /// How long the second round of the acquire waits for replies before it is repeated to include
+    /// nodes that have granted the lock since it began.
     patience: Duration,
 }
 
@@ -55,7 +59,8 @@ impl FencingState {
         }
     }
 
-    /// Creates the state of a lock that already has some token.
+    /// Creates the state of a lock that already has an arbitrary fencing token, for the model
+    /// checker.
     #[cfg(feature = "internals")]
     pub(super) fn with_token() -> Self {
         Self { token: Some(FencingToken::new(1)), ..Self::default() }
@@ -69,22 +74,28 @@ impl FencingState {
         self.block_len
     }
 
-    /// Returns the counter value that a confirmation proposes or a repair restores.
+    /// Returns the fencing counter value to send to the nodes. During the acquire this is the
+    /// proposed fencing token. Afterwards it is the highest reserved token, which a repair writes
+    /// to a node that lacks the lock.
     pub(super) fn count(&self) -> u64 {
         self.token.map_or_else(|| self.fence.proposed(), |_| self.block.last())
     }
 
-    /// Returns `true` if a next holder that wants `mode` can be given a token of its own.
+    /// Returns `true` if the lock can be handed to a local waiter that requests fencing `mode`: the
+    /// modes must match and, if fencing is on, a reserved fencing token must be left for that
+    /// waiter.
     pub(super) fn can_serve(&self, mode: Fencing) -> bool {
         self.fence.mode() == mode && (mode == Fencing::Off || !self.block.is_used_up())
     }
 
-    /// Gives the next holder the next reserved token.
+    /// Moves on to the next reserved fencing token, because the lock is being handed to a local
+    /// waiter.
     pub(super) fn advance(&mut self) {
         self.token = self.token.and_then(|_| self.block.take());
     }
 
-    /// Replaces the list of counter keys after a resource has left the lock.
+    /// Replaces the list of fencing counter keys after one resource of a multi-resource lock has
+    /// been released.
     pub(super) fn set_counter_key(&mut self, counter_key: Vec<u8>) {
         self.counter_key = counter_key;
     }
@@ -100,7 +111,8 @@ impl Lease {
         self.fencing.token
     }
 
-    /// Returns the verb of the lease's first command.
+    /// Returns the operation that obtains the lock: a plain acquire, an acquire with a fencing
+    /// token, or the takeover (adoption) of a lock that another process acquired.
     pub fn claim_verb(&self) -> Verb {
         match self.fencing.is_on() {
             _ if self.is_adopted() => Verb::Adopt,
@@ -109,7 +121,8 @@ impl Lease {
         }
     }
 
-    /// Records a vote on the claim. A grant that arrives after the quorum still joins the lock.
+    /// Records the vote of `node` on the acquire or adoption. A node whose grant arrives after the
+    /// quorum was reached is still recorded as having the lock.
     pub(super) fn record_claim(&mut self, node: NodeId, vote: Vote) {
         match vote {
             Vote::Granted => self.nodes[node].claim_granted(self.fencing.token.is_some()),
@@ -120,7 +133,10 @@ impl Lease {
         self.claim.cast(node, vote);
     }
 
-    /// Records that `node` has the lock and its fencing counter is `count`, and returns its vote.
+    /// Handles a reply in which `node` has the lock and reports its fencing counter as `count`.
+    ///
+    /// Returns the node's vote. This is a refusal if the reply answers the current second round of
+    /// the acquire but does not confirm the proposed fencing token, and otherwise a grant.
     pub fn record_count(&mut self, node: NodeId, verb: Verb, round: u32, count: u64) -> Vote {
         let is_exclusive = self.kind().is_exclusive();
         let fence = &mut self.fencing.fence;
@@ -133,10 +149,12 @@ impl Lease {
         Vote::Granted
     }
 
-    /// Starts a confirmation round, which proposes the highest count to the granting nodes.
+    /// Starts or repeats the second round of an acquire, for the nodes that have granted the lock.
+    /// The round proposes their highest counter value as the fencing token, or rechecks the holders
+    /// of a semaphore.
     ///
-    /// Returns the nodes to send it to, or `None` if no time is left. Repeated rounds keep the
-    /// deadline of the first.
+    /// Returns the nodes to send the command to, or `None` if no time is left. A repeated round
+    /// keeps the deadline of the round that it repeats.
     pub fn begin_confirmation(
         &mut self,
         now: Time,
@@ -160,7 +178,8 @@ impl Lease {
         Some(self.begin_round(now, deadline, self.fencing.fence.members()))
     }
 
-    /// Records a vote on a confirmation. A node that does not confirm loses its vote on the claim.
+    /// Records the vote of `node` in the second round of an acquire. If the node fails or refuses
+    /// in the current round, its grant from the first round is revoked too.
     pub(super) fn record_confirmation(&mut self, node: NodeId, round: u32, vote: Vote) {
         let vote = match vote {
             // The node granted the claim, so the key may exist there.
@@ -180,27 +199,33 @@ impl Lease {
         }
     }
 
-    /// Returns when to repeat an undecided confirmation with the nodes that granted the claim late.
+    /// Returns when to repeat the second round of an acquire, so that it includes the nodes that
+    /// have granted the lock since it began. Returns `None` if there are none or the round is
+    /// decided.
     pub fn reconfirm_at(&self, quorum: Quorum) -> Option<Time> {
         let is_open = self.change.verdict(quorum) == Verdict::Open;
         (is_open && self.has_late_grants())
             .then(|| self.change.started().after(self.fencing.patience))
     }
 
-    /// Returns `true` if a node has granted the claim since the current confirmation round began.
+    /// Returns `true` if a node has granted the lock too late to be included in the current second
+    /// round of the acquire.
     pub(super) fn has_late_grants(&self) -> bool {
         !self.claim.granted().without(self.fencing.fence.members()).is_empty()
     }
 
-    /// Returns `true` if a confirmation that did not admit the client should be repeated at once.
+    /// Returns `true` if the second round of a semaphore acquire, having failed to win a permit,
+    /// should be repeated at once because the competing clients are expected to withdraw.
     pub fn retries_admission(&self, now: Time) -> bool {
         matches!(self.phase, Phase::Confirming { .. })
             && self.kind.retries_admission(now, self.round, self.token(), self.is_adopted())
     }
 
-    /// Completes a claim that a quorum has granted, and takes its fencing token if it needs one.
+    /// Tries to complete an acquire that a quorum has granted, and chooses the fencing token if the
+    /// lock needs one.
     ///
-    /// Returns `false` if a confirmation round is needed first.
+    /// Returns `false` if another round is needed first, to agree on the fencing token or to check
+    /// that a semaphore does not have too many holders.
     pub fn try_complete(&mut self, quorum: Quorum) -> bool {
         if self.kind().has_admission_rule() {
             return quorum.is_met_by(self.kind.admitted(self.claim.granted()));
@@ -225,7 +250,8 @@ impl Lease {
         true
     }
 
-    /// Returns the votes on a claim that ended with `verdict`, as attempt `number` of its request.
+    /// Returns the nodes' votes on an acquire or adoption that ended with `verdict`, as a report
+    /// for the caller. `number` says which attempt of the request this was.
     pub fn end_claim(
         &mut self,
         now: Time,
@@ -241,7 +267,8 @@ impl Lease {
         self.claim.record(now, number, &settings.names)
     }
 
-    /// Moves a completed claim, which took `elapsed`, to [`Phase::Held`].
+    /// Moves the lease to [`Phase::Held`] after a successful acquire or adoption, which took
+    /// `elapsed`.
     pub fn acquired(&mut self, now: Time, elapsed: Duration) {
         let validity = self.valid_until.since(now);
         assert!(validity <= self.ttl.duration(), "more validity than was requested");
@@ -253,12 +280,15 @@ impl Lease {
         }
     }
 
-    /// Stops the release of a failed attempt from leaving a reservation for its request.
+    /// Stops this lease's later commands from reserving the lock for its request. Otherwise the
+    /// release of a failed attempt can ask the nodes to keep a place for the waiting client's
+    /// retry.
     pub fn cancel_reservation(&mut self) {
         self.kind.cancel_reservation();
     }
 
-    /// Adds to `attempt` the resource that each refusing node found taken, if the lock has several.
+    /// For a multi-resource lock, records in `attempt` which resource was already locked on each
+    /// node that refused the acquire.
     pub fn name_conflicts(&self, attempt: &mut Attempt, settings: &Settings) {
         let refused =
             self.nodes.ids().filter(|node| matches!(self.claim.vote(*node), Vote::Refused));
@@ -269,9 +299,11 @@ impl Lease {
         attempt.taken = self.kind().has_many_keys().then(|| refused.filter_map(name).collect());
     }
 
-    /// Returns the nodes on which another client may be in the way of this failed claim.
+    /// Returns the nodes on which another client may be blocking this failed acquire: those that
+    /// refused it or have not answered it.
     ///
-    /// Under an admission rule that includes the granting nodes, which list the other holders.
+    /// For a semaphore the granting nodes are included too, because they may list other permit
+    /// holders.
     pub fn contended_nodes(&self) -> NodeSet {
         let is_contended = |node: &NodeId| match self.claim.vote(*node) {
             Vote::Refused | Vote::Pending | Vote::Unknown(_) => true,

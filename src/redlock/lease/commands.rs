@@ -19,7 +19,8 @@ use crate::{
 };
 
 impl Lease {
-    /// Returns the identity of a command of the current round. `id` is this lease's ID.
+    /// Returns the record that links a node's reply back to this lease, the operation `verb` and
+    /// the current voting round. `id` is this lease's ID.
     pub fn command(&self, id: LeaseId, verb: Verb) -> Command {
         Command { lease: id, kind: self.kind(), verb, round: self.round }
     }
@@ -52,9 +53,11 @@ impl Lease {
         encode(out, command.verb, by, args);
     }
 
-    /// Returns counter keys in the same hash slots as the lock's keys, if the server requires that.
+    /// Returns names for the fencing counter keys that hash to the same slots as the lock's keys,
+    /// as a server in cluster mode requires.
     ///
-    /// Returns `None` if the usual counter key can be used, or if no such name exists.
+    /// Returns `None` if the lock has no fencing, the server is not in cluster mode, or no such
+    /// name exists.
     pub fn counter_key_in_slots(&self, session: &Session) -> Option<SmallVec<[u8; 128]>> {
         if !self.fencing.is_on() || !session.identity().is_cluster_mode {
             return None;
@@ -69,13 +72,14 @@ impl Lease {
         Some(counters.into())
     }
 
-    /// Returns `true` if a release deletes the key and its exact value is known, as a native
-    /// compare-and-delete command requires.
+    /// Returns `true` if the release can use the server's native compare-and-delete command. The
+    /// key's exact value must be known, and no minimum hold time may require the key to stay.
     pub fn knows_value(&self, now: Time) -> bool {
         self.owner.origin == Origin::Acquired && self.keep_for(now).is_zero()
     }
 
-    /// Returns the time at which a node that has not answered a command sent `now` counts as dead.
+    /// Returns the time at which to close a node's connection as dead if the node has not answered
+    /// a command that is sent at `now`.
     ///
     /// The connection must outlast the attempt: an acquire in the server's buffer still runs, so
     /// its release has to be written after it on the same connection.
@@ -84,9 +88,11 @@ impl Lease {
         now.after(connect_timeout.max(self.node_timeout.saturating_mul(rounds + 1)))
     }
 
-    /// Starts a confirmation, extension or release, and returns the nodes to send it to.
+    /// Starts a new vote among the nodes: the second round of the acquire, an extension or the
+    /// release. Returns the nodes to send the command to.
     ///
-    /// These are the `candidates` that the acquire may have reached. All other nodes vote at once.
+    /// These are the `candidates` that the acquire may have reached. Every other node is recorded
+    /// at once as having refused or failed.
     pub fn begin_round(&mut self, now: Time, deadline: Time, candidates: NodeSet) -> NodeSet {
         self.round += 1;
         self.strays.begin_round(self.round, self.ttl);
@@ -129,7 +135,8 @@ impl Lease {
         }
     }
 
-    /// Returns `true` if the reply to `command` can still affect an outcome.
+    /// Returns `true` if the reply to `command` still matters, because the lease has not moved past
+    /// the step that sent the command.
     pub fn awaits(&self, command: Command) -> bool {
         match command.verb {
             Verb::Acquire | Verb::AcquireFenced | Verb::Adopt | Verb::Repair => {
@@ -153,7 +160,8 @@ impl Lease {
 
     /// Records the outcome of `command` on `node`, whether it arrives in time or late.
     ///
-    /// `quarantine` is set if the node granted an extension or repair during a restart quarantine.
+    /// `quarantine` is set if the node granted an extension or repair while it was barred from
+    /// voting because of a recent restart.
     pub fn record_vote(
         &mut self,
         node: NodeId,
@@ -182,18 +190,21 @@ impl Lease {
         }
     }
 
-    /// Records that `node` lacks the lock, which also ends its admission.
+    /// Records that `node` lacks the lock. For a semaphore, this also removes the node from those
+    /// that may count towards the permit's quorum.
     pub(super) fn deny(&mut self, node: NodeId) {
         self.nodes[node].deny();
         self.kind.admission().forget(node);
     }
 
-    /// Records the detail code with which `node` refused the lock.
+    /// Records the code that `node` sent to explain why it refused the lock, for example which of
+    /// several resources was taken.
     pub fn record_conflict(&mut self, node: NodeId, code: u16) {
         self.kind.record_conflict(node, code);
     }
 
-    /// Records that `node` listed this client as a holder when it ran the command of `round`.
+    /// Records that `node` had this client in a semaphore's list of holders when it ran the command
+    /// of `round`, and the earliest time at which that entry can expire.
     pub fn record_listed(&mut self, now: Time, node: NodeId, round: u32, drift: Drift) {
         let started = match round {
             0 => self.claim.started(),
@@ -206,7 +217,8 @@ impl Lease {
         }
     }
 
-    /// Passes the other holders that `node` listed to the admission rule.
+    /// Records the other semaphore holders that `node` listed in its reply. They decide whether
+    /// this client is within the limit on permits.
     pub fn record_holders(&mut self, node: NodeId, entry: Listing, quorum: Quorum) {
         if self.is_adopted() {
             self.kind.infer_max_holders(&entry);
@@ -218,12 +230,14 @@ impl Lease {
         }
     }
 
-    /// Records that the server of `node` has restarted, so no lost command can run there any more.
+    /// Records that the server of `node` has restarted, so extensions that it never answered can no
+    /// longer run there.
     pub fn record_restart(&mut self, node: NodeId) {
         self.strays.remove(node);
     }
 
-    /// Handles the deadline of the current round: counts every node that has not replied as failed.
+    /// Handles the deadline for replies to the current acquire, extension or release: records a
+    /// failed vote for every node that has not replied.
     pub fn expire(&mut self, now: Time) {
         let reached = self.nodes.select(NodeState::is_reached);
         match self.phase {

@@ -18,13 +18,15 @@ use crate::{
 /// The planned extensions of a lease, and the state of the current one.
 #[derive(Debug, Default)]
 pub(super) struct Extensions {
-    /// The keep-alive schedule, if the lock is kept alive.
+    /// The schedule of automatic extensions, if the holder requested keep-alive.
     schedule: Option<Schedule>,
     /// The TTL and node timeout of each extension that the holder requested and that has not begun.
     queue: VecDeque<(Ttl, Duration)>,
-    /// `true` if the holder requested the current extension, `false` if the schedule started it.
+    /// `true` if the holder requested the current extension, `false` if it is an automatic
+    /// (keep-alive) one.
     is_requested: bool,
-    /// `true` if the current extension also counts nodes that assure less than its TTL.
+    /// `true` if the quorum of the current extension may include nodes on which an earlier,
+    /// unanswered extension could still run and shorten the key's TTL.
     accepts_shorter: bool,
     /// `true` if the latest finished extension found no quorum.
     has_failed: bool,
@@ -36,7 +38,8 @@ impl Extensions {
         self.has_failed = false;
     }
 
-    /// Starts or removes the keep-alive schedule of a holder that gets the lock at `now`.
+    /// Starts the schedule of automatic extensions for a holder that gets the lock at `now`, or
+    /// removes the schedule if `steps` is `None`.
     pub(super) fn set_schedule(&mut self, now: Time, steps: Option<KeepAliveParams>) {
         self.schedule = steps.map(|steps| Schedule::new(steps, now));
     }
@@ -65,14 +68,16 @@ impl Extensions {
     }
 }
 
-/// An extension that has just begun.
+/// The information that the engine needs to send a lock extension that has just begun.
 #[derive(Debug)]
 pub struct Extension {
-    /// The nodes to send it to.
+    /// The nodes to send the extension to.
     pub targets: NodeSet,
-    /// The new end of the lock's validity, if the extension moves it earlier.
+    /// The new end of the lock's validity, if the extension's TTL makes the lock end earlier than
+    /// before.
     pub shortened_to: Option<Time>,
-    /// `true` if the extension was moved forward to let a node join.
+    /// `true` if the extension runs ahead of schedule, so that a node that got the lock late can
+    /// start to vote sooner.
     pub is_early: bool,
 }
 
@@ -93,10 +98,11 @@ impl Lease {
         Ok(())
     }
 
-    /// Returns the node timeout of the extension that is due, and `true` if the holder requested
-    /// it.
+    /// Returns the per-node timeout of the extension that should start now, or `None` if none is
+    /// due. The flag is `true` if the holder requested the extension, and `false` if it is
+    /// automatic.
     ///
-    /// Requested extensions come before scheduled ones.
+    /// Extensions that the holder requested take priority over automatic ones.
     pub fn due_extension(&self, now: Time) -> Option<(Duration, bool)> {
         if let Some((_, node_timeout)) = self.extensions.queue.front() {
             return Some((*node_timeout, true));
@@ -107,8 +113,8 @@ impl Lease {
 
     /// Starts the [due extension](Self::due_extension).
     ///
-    /// Returns `None` and ends the schedule if a scheduled extension would shorten the lock, which
-    /// happens at the end of its maximum hold time.
+    /// Returns `None` and stops the automatic extensions if the next one would shorten the lock.
+    /// This happens when the lock nears the maximum hold time that its holder configured.
     pub fn begin_extension(
         &mut self,
         now: Time,
@@ -149,7 +155,8 @@ impl Lease {
         Some(Extension { targets, shortened_to, is_early })
     }
 
-    /// Records a vote on the extension of `round`. A denial takes effect however late it arrives.
+    /// Records the vote of `node` on the extension that was sent in `round`. A reply that the node
+    /// lacks the lock takes effect even if that extension has already ended.
     pub(super) fn record_extension(
         &mut self,
         node: NodeId,
@@ -179,9 +186,11 @@ impl Lease {
         }
     }
 
-    /// Ends the extension to `until` with `verdict`, and plans the next keep-alive extension.
+    /// Ends the current extension with the nodes' `verdict`, and schedules the next automatic one.
+    /// `until` is the end of validity that the extension aimed for.
     ///
-    /// Returns the new end of validity or the error, and `true` if the holder requested it.
+    /// Returns the new end of validity or the error, and `true` if the holder requested the
+    /// extension.
     pub fn end_extension(
         &mut self,
         now: Time,
@@ -227,7 +236,8 @@ impl Lease {
         (result, *is_requested)
     }
 
-    /// Lets the nodes vote that had the lock before the extension that has just succeeded.
+    /// Gives a vote to the nodes that got the lock late, but before the extension that has just
+    /// succeeded began. That success proves that the lock was held throughout.
     pub fn admit_joining(&mut self) {
         self.nodes.iter_mut().for_each(NodeState::join);
     }

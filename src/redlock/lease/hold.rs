@@ -16,8 +16,8 @@ use crate::{
     types::{Drift, Time, Token, Ttl, max_lifetime},
 };
 
-/// The data that a guard keeps so that it can release its lock after the engine has freed the
-/// lease.
+/// The data that a lock guard keeps so that it can still release its lock after the engine has
+/// discarded its own record, as it does when a lock is lost.
 #[derive(Clone, Copy, Debug)]
 pub struct Ownership<'a> {
     pub kind: LockKind,
@@ -28,14 +28,17 @@ pub struct Ownership<'a> {
     pub min_hold: Ttl,
 }
 
-/// The state that belongs to the current holder of a lease.
+/// The state that belongs to the current holder of a lock. It is started afresh when the lock is
+/// handed to a local waiter.
 #[derive(Debug, Default)]
 pub(super) struct Hold {
-    /// When the holder got the lock: the start of the attempt, or the time of the handoff.
+    /// When the holder got the lock: the start of the acquire attempt, or the time at which another
+    /// holder in this process handed it over.
     since: Time,
-    /// The end of the minimum hold time. An earlier release leaves the keys to expire then.
+    /// The time until which the lock must keep other clients out. A release before this time makes
+    /// the keys expire at this time instead of deleting them.
     keep_until: Time,
-    /// `true` if the engine reports the loss of the lock.
+    /// `true` if the engine notifies the holder when the lock is lost.
     is_supervised: bool,
     streak: HandoffStreak,
     /// How long the nodes took to grant the lock.
@@ -55,7 +58,8 @@ impl Hold {
 }
 
 impl Lease {
-    /// Starts a holder's tenure at `now`, with the supervision that it requested.
+    /// Resets the per-holder state for a holder that gets the lock at `now`. `supervision` says
+    /// whether the engine reports the loss of the lock and extends it automatically.
     pub(super) fn begin_hold(
         &mut self,
         now: Time,
@@ -72,8 +76,8 @@ impl Lease {
         self.extensions.set_schedule(now, keep_alive);
     }
 
-    /// Resets the lease to stand for a lock of which only `owner` is known, so that it can be
-    /// released on every node.
+    /// Sets up the lease from only the resource, lock token and other data in `owner`, so that a
+    /// lock that the engine has no record of can be released on every node.
     pub fn recover(&mut self, now: Time, owner: Ownership<'_>, settings: &Settings) {
         *self = Self::default();
         self.kind.begin(owner.kind, 0, Time::default(), Duration::ZERO);
@@ -91,7 +95,7 @@ impl Lease {
         self.hold.since
     }
 
-    /// Returns `true` if the engine has to report the loss of the lock.
+    /// Returns `true` if the engine has to notify the holder when the lock is lost.
     pub fn is_supervised(&self) -> bool {
         self.hold.is_supervised
     }
@@ -105,18 +109,21 @@ impl Lease {
         self.hold.streak
     }
 
-    /// Returns `true` if the lock may have another local holder before other processes get a turn.
+    /// Returns `true` if another waiter in this process may get the lock next. Consecutive local
+    /// holders are limited, so that other processes get a chance.
     pub fn continues_streak(&self, now: Time, settings: &Settings) -> bool {
         let limit = if settings.max_handoffs == 0 { REACQUIRES_MAX } else { settings.max_handoffs };
         self.hold.streak.may_continue(now, self.ttl, limit)
     }
 
-    /// Returns the rest of the minimum hold time, for which a release leaves the keys in place.
+    /// Returns how long the keys must remain on the nodes if the lock is released at `now`. This is
+    /// zero unless the holder requested a minimum hold time that has not yet passed.
     pub fn keep_for(&self, now: Time) -> Duration {
         self.hold.keep_until.since(now)
     }
 
-    /// Makes the keys outlive an early release, until `min_hold` after `since`.
+    /// Sets a minimum hold time: even if the lock is released earlier, its keys stay on the nodes
+    /// until `min_hold` after `since`.
     ///
     /// Does nothing if the lock is past `valid_until`, because another client may have it by now.
     pub fn keep_at_least(&mut self, now: Time, (since, valid_until): (Time, Time), min_hold: Ttl) {
@@ -140,10 +147,11 @@ impl Lease {
         }
     }
 
-    /// Returns `true` if the lock, as it is, satisfies a local waiter's request `spec`.
+    /// Returns `true` if the lock can be handed to a waiter in this process, whose request is
+    /// `spec`, without contacting any node.
     ///
-    /// Its validity must be no more than a new acquire would give, and at least seven eighths of
-    /// that, or half if the waiter keeps the lock alive.
+    /// The lock's remaining validity must be no more than a new acquire would give. It must also be
+    /// at least seven eighths of that amount, or half of it if the waiter uses automatic extension.
     pub fn can_hand_off(&self, now: Time, spec: &Spec<'_>, settings: &Settings) -> bool {
         // Another process that knows an adopted token could release the next holder's lock.
         let is_free = !self.is_adopted() && self.keep_for(now).is_zero();
@@ -170,7 +178,8 @@ impl Lease {
             && self.continues_streak(now, settings)
     }
 
-    /// Passes the lock to the waiter with `spec`, and returns the votes to report to it.
+    /// Hands the lock to a waiter in this process, whose request is `spec`. Returns the votes on
+    /// the original acquire, to report to that waiter.
     ///
     /// The keys and the validity stay as they are.
     pub fn hand_off(&mut self, now: Time, spec: &Spec<'_>, settings: &Settings) -> Attempt {
@@ -189,7 +198,8 @@ impl Lease {
         self.phase = Phase::Detached;
     }
 
-    /// Marks the lock as lost, and returns the number of requested extensions that this fails.
+    /// Marks the lock as lost. Returns the number of extensions that the holder is still waiting
+    /// for, which must now be reported as failed.
     pub fn lose(&mut self, now: Time) -> usize {
         let awaited = self.extensions.awaited(self.phase);
         (self.phase, self.valid_until) = (Phase::Lost, self.valid_until.min(now));
@@ -202,14 +212,16 @@ impl Lease {
         self.phase = Phase::Releasing { reported };
     }
 
-    /// Starts the release round, and returns every node that the acquire may have reached.
+    /// Starts the release, and returns the nodes to send it to: every node that the acquire may
+    /// have reached.
     pub fn begin_release(&mut self, now: Time) -> NodeSet {
         self.deferred = None;
         let targets = self.nodes.update(NodeState::begin_release);
         self.begin_round(now, now.after(self.node_timeout), targets)
     }
 
-    /// Returns the outcome of a reported release. The lease still waits for the remaining nodes.
+    /// Returns the result of a release for the caller that waits for it, given the `verdict` on the
+    /// nodes' votes. The lease remains until the other nodes have replied too.
     pub fn end_release(
         &mut self,
         now: Time,
@@ -227,10 +239,11 @@ impl Lease {
         })
     }
 
-    /// Returns the nodes whose replies a released or detached lease is waiting for.
+    /// Returns the nodes whose replies are still awaited after the lock was released, or detached
+    /// for another process to take over.
     ///
-    /// A detached lease waits for its acquire, repairs and last extension, because they could
-    /// overwrite the TTL that the next process sets.
+    /// A detached lock waits for the replies to its acquire, repairs and last extension, because
+    /// those commands could overwrite the TTL that the other process sets.
     pub fn pending_nodes(&self) -> NodeSet {
         match (self.phase, self.deferred) {
             (Phase::Detached, _) => {
@@ -242,7 +255,8 @@ impl Lease {
         }
     }
 
-    /// Returns `true` if the lock was given up, and no caller and no node is left to wait for.
+    /// Returns `true` if the lease can be freed: the lock was released or left to another process,
+    /// no caller waits for the result, and no node's reply is awaited.
     pub fn is_finished(&self) -> bool {
         match self.phase {
             Phase::Releasing { reported: false } => !self.nodes.any(NodeState::is_release_pending),
@@ -251,7 +265,7 @@ impl Lease {
         }
     }
 
-    /// Returns the nodes that have not answered a release that was sent, and its deadline.
+    /// Returns the nodes that have not yet answered the release, and the time by which they should.
     pub fn unanswered_release(&self) -> (NodeSet, Time) {
         let deadline = self.change.started().after(self.node_timeout);
         (self.nodes.select(NodeState::is_release_pending), deadline)
@@ -262,7 +276,8 @@ impl Lease {
         self.nodes[node].is_reached()
     }
 
-    /// Returns `true` unless `node` rejected the acquire with an error and got no key since.
+    /// Returns `true` if `node` may have the lock's key. This is ruled out only if the node
+    /// answered the acquire with an error and has not been given the key since.
     pub fn may_be_on(&self, node: NodeId) -> bool {
         let was_rejected = match self.claim.vote(node) {
             // A cluster router reports these errors for a grant that it does not trust.
@@ -272,12 +287,14 @@ impl Lease {
         !was_rejected || self.is_adopted() || self.nodes[node].may_have_key()
     }
 
-    /// Counts `vote` towards the reported outcome of the release, which stays pending on `node`.
+    /// Records `vote` for a release that `node` could not run yet, so that the caller's result does
+    /// not wait for that node. The release stays pending there and is sent again later.
     pub fn release_delayed(&mut self, node: NodeId, vote: Vote) {
         self.change.cast(node, vote);
     }
 
-    /// Plans to resend a release that the ACL of `node` rejected, because an operator may fix it.
+    /// Schedules a retry of a release that the ACL of `node` rejected, because an operator may fix
+    /// the ACL.
     ///
     /// Servers log each rejection, so the delay doubles. Returns `false` if there will be no retry:
     /// the node lacks the lock, or the key expires first.
@@ -300,7 +317,8 @@ impl Lease {
     }
 }
 
-/// The number of times in a row that a process may reacquire a lock at once if handoffs are off.
+/// The number of times in a row that this process may reacquire a lock at once, before it pauses to
+/// give other processes a chance. Used only if handing locks directly to local waiters is disabled.
 const REACQUIRES_MAX: u32 = 16;
 
 /// The bounds of the delay before resending a release that an ACL has rejected.

@@ -41,7 +41,8 @@ use crate::{
     types::{Time, Token, Ttl, valid_until},
 };
 
-/// The engine's record of one token: an attempt in progress, a held lock or a pending release.
+/// The engine's record of one lock token, which is unique to one attempt to acquire a lock. The
+/// record covers the attempt, then the held lock, and finally the pending release.
 #[derive(Debug, Default)]
 pub struct Lease {
     phase: Phase,
@@ -56,13 +57,17 @@ pub struct Lease {
     valid_until: Time,
     nodes: NodeStates,
     strays: Strays,
-    /// The votes on the acquire or adoption.
+    /// The nodes' votes on the first command: the acquire, or the takeover (adoption) of a lock
+    /// that another process acquired.
     claim: Round,
-    /// The votes on the latest confirmation, extension or release.
+    /// The nodes' votes on the latest command after the first: the second round of the acquire, an
+    /// extension or the release.
     change: Round,
-    /// The number of changes started so far. It tells late replies from those to `change`.
+    /// The number of voting rounds started after the first. Each command records this number, so
+    /// that a late reply to an earlier round is not mistaken for a vote in the current one.
     round: u32,
-    /// Set while an extension or release waits in the engine's backlog.
+    /// Set while an extension or release is postponed because the nodes have too many unanswered
+    /// commands.
     deferred: Option<DeferredSend>,
     fencing: FencingState,
     extensions: Extensions,
@@ -70,26 +75,30 @@ pub struct Lease {
     hold: Hold,
 }
 
-/// The stage that a lease has reached.
+/// The stage that a lock has reached between the start of its acquire and the end of its release.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Phase {
-    /// The lease is collecting votes on its acquire or adoption.
+    /// The nodes are voting on the acquire, or on the takeover (adoption) of a lock that another
+    /// process acquired.
     Claiming {
         request: RequestId,
     },
-    /// A quorum has granted the lock, and a second round is confirming its fencing token or permit.
+    /// A quorum has granted the lock. A second round now makes the nodes agree on the fencing
+    /// token, or checks that a semaphore does not have too many holders.
     Confirming {
         request: RequestId,
     },
     Held,
-    /// The lock is held, and an extension that would make it valid `until` then is in progress.
+    /// The lock is held, and an extension is in progress. If the extension succeeds, the lock's
+    /// validity ends at `until`.
     Extending {
         until: Time,
     },
-    /// The lock was left to another process. The lease remains until its commands are answered.
+    /// The lock was left on the nodes for another process to take over. The lease remains until the
+    /// nodes have answered the commands that were already sent.
     Detached,
-    /// The lock must not be relied on, and the lease is about to be freed. A later release
-    /// [recovers](Lease::recover) a new lease, which starts in this phase.
+    /// The lock must not be relied on, and the engine is about to free the lease. If the holder
+    /// releases the lock later, [`Lease::recover`] sets up a new lease, which starts in this phase.
     #[default]
     Lost,
     /// The keys are being deleted. `reported` is `true` while a caller waits for the outcome.
@@ -104,13 +113,14 @@ impl Phase {
         matches!(self, Self::Held | Self::Extending { .. })
     }
 
-    /// Returns `true` if the lock was released or detached, and only replies are outstanding.
+    /// Returns `true` if the lock was released or left to another process, so that the lease only
+    /// waits for the nodes' replies.
     pub fn is_given_up(self) -> bool {
         matches!(self, Self::Detached | Self::Releasing { .. })
     }
 }
 
-/// A lease's token, and how this engine came by it.
+/// The lock token of a lease, and how this engine obtained it.
 #[derive(Debug)]
 struct Owner {
     token: Token,
@@ -119,11 +129,13 @@ struct Owner {
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Origin {
-    /// This engine generated the token, so the keys carry its label.
+    /// This engine generated the lock token, so the value of each key is known: the token with this
+    /// engine's configured label.
     Acquired,
-    /// Another process acquired the lock. It knows the token, and any node may have the key.
+    /// Another process acquired the lock, and this engine took it over. That process still knows
+    /// the lock token, and any node may have the key.
     Adopted,
-    /// A caller supplied the token only to release the lock.
+    /// A caller supplied the lock token only in order to release the lock.
     Recovered,
 }
 
@@ -133,20 +145,22 @@ impl Default for Owner {
     }
 }
 
-/// An extension or release that waits for room in the nodes' send windows.
+/// An extension or release that is postponed until the nodes have fewer unanswered commands.
 #[derive(Clone, Copy, Debug)]
 pub struct DeferredSend {
-    /// The time that the nodes will get to reply.
+    /// How long each node will have to reply once the command is sent.
     pub node_timeout: Duration,
-    /// When to check again if the nodes have gone silent. `None` if no caller is waiting.
+    /// The time at which to check whether the nodes have stopped replying, in which case the
+    /// command is sent anyway. `None` if no caller waits for the outcome.
     pub recheck_at: Option<Time>,
 }
 
 impl Lease {
     /// Resets the lease for the current attempt of `request`, reusing its buffers.
     ///
-    /// `token` is used unless the request adopts a lock. Validity is counted from `now`, which must
-    /// be earlier than the first write.
+    /// `token` becomes the lock token, unless the request takes over an existing lock and supplies
+    /// its own. Validity is counted from `now`, which must be earlier than the first write to a
+    /// node.
     pub fn begin(
         &mut self,
         now: Time,
@@ -211,7 +225,8 @@ impl Lease {
         self.valid_until
     }
 
-    /// Returns the detail codes with which nodes refused the acquire.
+    /// Returns the codes that refusing nodes sent to explain why they refused the acquire, for
+    /// example which of several resources was taken.
     pub fn conflicts(&self) -> &Conflicts {
         self.kind.conflicts()
     }
@@ -220,19 +235,22 @@ impl Lease {
         self.deferred
     }
 
-    /// Marks the next extension or the release as deferred or not. Returns `true` if it was before.
+    /// Marks the next extension or the release as postponed by flow control, or clears that mark if
+    /// `deferred` is `None`. Returns `true` if the mark was set before the call.
     pub fn set_deferred(&mut self, deferred: Option<DeferredSend>) -> bool {
         std::mem::replace(&mut self.deferred, deferred).is_some()
     }
 
-    /// Returns the votes on the acquire, and those on the latest later round if there was one.
+    /// Returns the nodes' votes on the acquire, and their votes on the latest command after it,
+    /// such as an extension, if there was one.
     #[cfg(feature = "internals")]
     pub fn votes(&self, now: Time, settings: &Settings) -> Votes {
         let change = (self.round > 0).then(|| self.change.record(now, 1, &settings.names));
         (self.claim.record(now, 1, &settings.names), change)
     }
 
-    /// Returns the verdict on the round in progress, or `None` if there is none or it is undecided.
+    /// Returns the outcome of the nodes' vote on the current acquire, extension or release. Returns
+    /// `None` if no vote is in progress or it is still undecided.
     pub fn verdict(&self, quorum: Quorum) -> Option<Verdict> {
         let verdict = match self.phase {
             Phase::Claiming { .. } => self.claim.verdict(quorum),
@@ -256,7 +274,11 @@ impl Lease {
         (verdict != Verdict::Open).then_some(verdict)
     }
 
-    /// Applies the kind's admission rule to a confirmation or extension that a quorum has granted.
+    /// Decides the second round of an acquire, or an extension, after a quorum has granted it.
+    ///
+    /// A semaphore permit also needs a quorum of *admitted* nodes: nodes whose replies together
+    /// show that the number of holders is within the limit. Other lock kinds admit every granting
+    /// node.
     fn admission_verdict(&self, quorum: Quorum) -> Verdict {
         match self.phase {
             _ if quorum.is_met_by(self.kind.admitted(self.change.granted())) => Verdict::Won,
@@ -272,7 +294,8 @@ impl Lease {
         self.nodes.has_quorum(Membership::Denied, quorum)
     }
 
-    /// Returns the time at which the lease needs attention if no reply arrives first.
+    /// Returns the time at which the lease's timer must fire, for example to time out a command,
+    /// extend the lock or detect its expiry. Returns `None` if no timer is needed.
     pub fn due(&self, quorum: Quorum) -> Option<Time> {
         let earliest =
             |time: Time, other: Option<Time>| other.map_or(time, |other| other.min(time));
@@ -296,7 +319,8 @@ impl Lease {
         }
     }
 
-    /// Moves the current round's deadline, once, if the driver was not running when it passed.
+    /// Gives the nodes more time to reply if this process was stalled when their deadline passed.
+    /// This happens at most once for each acquire, extension or release.
     ///
     /// An acquire is not prolonged beyond `request_deadline`. Returns `true` if the deadline moved.
     pub fn excuse(&mut self, now: Time, request_deadline: Option<Time>) -> bool {
@@ -311,16 +335,20 @@ impl Lease {
     }
 }
 
-/// The votes on a lock's acquire, and those on its latest later round if there was one.
+/// The nodes' votes on a lock's acquire, and their votes on the latest command after it, such as an
+/// extension, if there was one.
 #[cfg(feature = "internals")]
 pub type Votes = (crate::error::Attempt, Option<crate::error::Attempt>);
 
-/// Entry points for `tests/fencing_model`, which stores its own compact state between steps.
+/// Entry points for the model checker in `tests/fencing_model`, which stores its own compact state
+/// between steps.
 #[cfg(feature = "internals")]
 impl Lease {
-    /// Creates a fenced lock with an extension in progress, whose acquires have all timed out.
+    /// Creates a lease for the model checker. The lock has a fencing token and an extension in
+    /// progress, and no node's reply to the acquire is awaited any longer.
     ///
-    /// Each of `nodes` is a membership, and `true` if an acquire or repair may still run there.
+    /// `nodes` has one pair per node: its [`Membership`], and `true` if a command that creates the
+    /// key (an acquire or repair) may still run there.
     pub fn extending(nodes: &[(Membership, bool)]) -> Self {
         let start = Time::default();
         let mut lease = Self { phase: Phase::Extending { until: start }, ..Self::default() };
@@ -335,7 +363,8 @@ impl Lease {
         lease
     }
 
-    /// Returns the membership of `node`, and `true` if it has voted for the current extension.
+    /// Returns the [`Membership`] of `node`, and `true` if the node has granted the current
+    /// extension.
     pub fn standing(&self, node: super::util::nodes::NodeId) -> (Membership, bool) {
         (self.nodes[node].membership(), self.change.granted().contains(node))
     }

@@ -26,30 +26,37 @@ use crate::{
     },
 };
 
-/// A node's standing in one lease: whether it has the lock, and whether it may vote on extensions.
+/// The status of one node for one lock: whether the node has the lock, and whether it may vote on
+/// extensions.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Membership {
     /// The node has neither granted nor refused the lock.
     #[default]
     Absent,
-    /// The node replied that it lacks this token. Only a repair can bring it back.
+    /// The node replied that it does not have this client's lock token. It gets the lock only if a
+    /// repair command writes the key there.
     Denied,
-    /// The node got the lock by a repair, or after the fencing token was chosen. It does not vote.
+    /// The node got the lock late: from a repair command, or after the fencing token was chosen. It
+    /// cannot vote on extensions yet, because another client may have held the lock there
+    /// meanwhile.
     Late,
-    /// The node was `Late` when the current round began. It votes once that extension succeeds.
+    /// The node got the lock late, but before the current extension began. It may vote on later
+    /// extensions once the other nodes have made this one succeed.
     Joining,
     /// The node has held the lock without a gap, so its replies count towards a quorum.
     Voting,
 }
 
-/// The repair history of a node.
+/// Whether a node was sent a repair, which is the command that writes a held lock to a node that
+/// lacks it.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 enum Repair {
     #[default]
     Never,
     Sent,
-    /// Granted during the node's restart quarantine. The repair may have replaced a forgotten grant
-    /// that another client still counts, so the node cannot vote until the quarantine ends.
+    /// The node accepted the repair while it was quarantined after a restart. Before the restart it
+    /// may have granted the lock to another client, which still relies on that grant. The node
+    /// therefore cannot vote until the quarantine ends.
     InQuarantine,
 }
 
@@ -70,18 +77,21 @@ pub(super) struct NodeState {
     membership: Membership,
     /// `true` if a command that creates the key has run or may still run, so a release is needed.
     is_reached: bool,
-    /// `true` while an acquire or repair is unanswered on the current connection.
+    /// `true` while a command that creates the key (an acquire or repair) is unanswered on the
+    /// current connection.
     is_setting: bool,
-    /// `true` while the current round's confirmation, extension or release is unanswered.
+    /// `true` while the node has not answered the latest command that acts on the existing key: the
+    /// second round of the acquire, an extension or the release.
     is_changing: bool,
-    /// `true` if the node voted for the latest extension with its whole TTL, in time or late.
+    /// `true` if the node granted the latest extension, even after the deadline, and no delayed
+    /// command can cut the key's TTL there to less than that extension set.
     is_fully_extended: bool,
     repair: Repair,
     release: Release,
 }
 
 impl NodeState {
-    /// Creates a state that the model checker has reached.
+    /// Creates a node state from the values that the model checker in `tests/fencing_model` stores.
     #[cfg(feature = "internals")]
     pub(super) fn new(membership: Membership, is_setting: bool) -> Self {
         Self { membership, is_setting, ..Self::default() }
@@ -118,7 +128,8 @@ impl NodeState {
 
     /// Returns `true` if the node may have the key even if its acquire failed with an error.
     ///
-    /// That includes a denial: it may have concerned only one of several keys.
+    /// This includes a node that has replied that it lacks the lock, because it may lack only one
+    /// of the lock's several keys.
     pub(super) fn may_have_key(self) -> bool {
         self.membership != Membership::Absent || self.is_setting || self.repair != Repair::Never
     }
@@ -146,12 +157,14 @@ impl NodeState {
         }
     }
 
-    /// Records whether the key may exist on the node, when that is known by other means.
+    /// Records whether the key may exist on the node, if the commands sent do not show that. For
+    /// example, any node may have a lock that another process acquired.
     pub(super) fn set_reached(&mut self, is_reached: bool) {
         self.is_reached = is_reached;
     }
 
-    /// Applies a granted acquire or adoption. It `is_late` if the fencing token is already chosen.
+    /// Records that the node granted the acquire, or the takeover of another process's lock.
+    /// `is_late` means that the fencing token was already chosen, so the node cannot vote yet.
     pub(super) fn claim_granted(&mut self, is_late: bool) {
         // A denied node stays denied: an extension overtook a claim that had to be sent again.
         if matches!(self.membership, Membership::Absent | Membership::Voting) {
@@ -159,19 +172,21 @@ impl NodeState {
         }
     }
 
-    /// Withdraws the vote of a node that has the lock but did not vouch for its fencing token.
+    /// Stops a node that has the lock from voting on extensions for now, because it is not among
+    /// the nodes that agreed on the fencing token.
     pub(super) fn demote(&mut self) {
         if self.holds() {
             self.membership = Membership::Late;
         }
     }
 
-    /// Records that the node does not have this token.
+    /// Records that the node has replied that it does not have this client's lock token.
     pub(super) fn deny(&mut self) {
         self.membership = Membership::Denied;
     }
 
-    /// Applies a granted repair.
+    /// Records that a repair command has written the lock to the node. `is_quarantined` is `true`
+    /// if the node was then barred from voting because of a recent restart.
     pub(super) fn repair_granted(&mut self, is_quarantined: bool) {
         self.repair = if is_quarantined { Repair::InQuarantine } else { Repair::Sent };
         if !self.holds() {
@@ -179,7 +194,8 @@ impl NodeState {
         }
     }
 
-    /// Starts a confirmation, extension or release.
+    /// Prepares the node's state for a new vote: the second round of the acquire, an extension or
+    /// the release. A node that got the lock late becomes [`Membership::Joining`].
     pub(super) fn begin_round(&mut self) {
         self.is_changing = false;
         if self.membership == Membership::Late {
@@ -187,7 +203,8 @@ impl NodeState {
         }
     }
 
-    /// Decides if the node's grant of an extension counts, and returns the resulting vote.
+    /// Returns the vote to record for a node that has granted an extension. The grant counts
+    /// towards the quorum only if the node is known to have held the lock without a gap.
     ///
     /// `quarantine` is set while the node is quarantined after a restart. `is_adopted` is `true` if
     /// another process acquired the lock.
@@ -210,20 +227,21 @@ impl NodeState {
         }
     }
 
-    /// Records whether the node has voted for the whole TTL of the latest extension, and returns
-    /// the previous value.
+    /// Records whether the node has granted the latest extension and is sure to keep the key for
+    /// that extension's whole TTL. Returns the previous value.
     pub(super) fn set_fully_extended(&mut self, is_fully_extended: bool) -> bool {
         std::mem::replace(&mut self.is_fully_extended, is_fully_extended)
     }
 
-    /// Lets a joining node vote, because the current extension has succeeded.
+    /// Lets the node vote from now on if it got the lock late but before the current extension
+    /// began. Called when that extension succeeds, which proves that the lock was held throughout.
     pub(super) fn join(&mut self) {
         if self.membership == Membership::Joining {
             self.membership = Membership::Voting;
         }
     }
 
-    /// Marks the release as pending if the key may exist on the node. Returns `true` if it is.
+    /// Marks the release as pending if the key may exist on the node. Returns `true` in that case.
     pub(super) fn begin_release(&mut self) -> bool {
         self.release = if self.is_reached { Release::Pending } else { Release::NotPending };
         self.is_reached
@@ -233,7 +251,8 @@ impl NodeState {
         self.release = Release::Forbidden;
     }
 
-    /// Returns `true`, once, if a release that the ACL rejected has to be sent again.
+    /// Returns `true` if the node's ACL rejected the release, which must now be sent again. Clears
+    /// the record of the rejection, so that each one causes only one retry.
     pub(super) fn retry_release(&mut self) -> bool {
         let is_forbidden = self.release == Release::Forbidden;
         if is_forbidden {
@@ -252,7 +271,7 @@ impl NodeState {
 pub(super) struct NodeStates(SmallVec<[NodeState; 15]>);
 
 impl NodeStates {
-    /// Resets the state of `count` nodes.
+    /// Resets the list to `count` nodes, each in its initial state.
     pub(super) fn begin(&mut self, count: usize) {
         self.0.resize(count, NodeState::default());
         self.0.fill(NodeState::default());
@@ -277,7 +296,8 @@ impl NodeStates {
             >= quorum.needed().into()
     }
 
-    /// Applies a transition to every node, and returns the nodes for which it returned `true`.
+    /// Calls `apply` on the state of every node, and returns the nodes for which it returned
+    /// `true`.
     pub(super) fn update(&mut self, apply: impl Fn(&mut NodeState) -> bool) -> NodeSet {
         self.ids().zip(&mut self.0).filter_map(|(id, state)| apply(state).then_some(id)).collect()
     }

@@ -15,11 +15,12 @@ use crate::{
     types::Time,
 };
 
-/// The repair state of a lease.
+/// The state of the repairs of one lock. A repair writes a held lock to a node that lacks it.
 #[derive(Debug, Default)]
 pub(super) struct Repairs {
     timer: RepairTimer,
-    /// The value that [`Lease::update_spreading`] last computed.
+    /// `true` if the lock needed an early extension to let more nodes vote, when
+    /// [`Lease::update_spreading`] last checked.
     was_spreading: bool,
 }
 
@@ -34,7 +35,8 @@ impl Repairs {
 }
 
 impl Lease {
-    /// Returns those of `nodes` that lack the lock and have no acquire or repair in flight.
+    /// Returns those of `nodes` that lack the lock and are not about to get it from a command in
+    /// flight.
     pub fn missing(&self, nodes: impl Iterator<Item = NodeId>) -> NodeSet {
         let is_missing = |node: &NodeId| {
             let may_come = self.nodes[*node].is_setting() || self.claim.is_pending(*node);
@@ -43,20 +45,25 @@ impl Lease {
         nodes.filter(is_missing).collect()
     }
 
-    /// Returns `true` if an extension is likely to succeed, which a repaired node needs to join.
+    /// Returns `true` if the lock may be written to the nodes that lack it (repaired). This
+    /// requires that the next extension is likely to succeed, because a repaired node can vote only
+    /// after one has.
     ///
-    /// Otherwise the lock may have been deleted on purpose, and repairs must not stop the denials
-    /// that are still in flight from ending it.
+    /// If extensions are failing, the lock may have been deleted on purpose. Repairs must not then
+    /// keep it alive while more nodes are about to reply that they lack it.
     pub fn can_repair(&self, quorum: Quorum) -> bool {
         !self.extensions.has_failed() && self.nodes.has_quorum(Membership::Voting, quorum)
     }
 
-    /// Returns `true` if the lock is kept alive and has no extension in progress or in the backlog.
+    /// Returns `true` if the engine may now work on bringing the lock to more nodes: the lock is
+    /// extended automatically, and no extension is in progress or postponed.
     pub fn can_spread(&self) -> bool {
         self.phase == Phase::Held && self.deferred.is_none() && self.extensions.next().is_some()
     }
 
-    /// Returns the nodes that have the lock but are not admitted by its kind's admission rule.
+    /// Returns the nodes that have this client's semaphore permit but may not count towards its
+    /// quorum, because no check of the number of holders has included them. Empty for other lock
+    /// kinds.
     fn unadmitted(&self) -> NodeSet {
         if !self.kind().has_admission_rule() {
             return NodeSet::default();
@@ -65,10 +72,12 @@ impl Lease {
         holders.without(self.kind.admitted(holders))
     }
 
-    /// Plans the next step of spreading, and returns `true` if `missing` should be repaired now.
+    /// Plans the next step towards having every connected node hold the lock and vote on its
+    /// extensions. Returns `true` if the lock should now be written to the `missing` nodes.
     ///
-    /// Moves the next extension forward if a node is ready to join, or if one for which `can_vote`
-    /// returns `true` could be admitted by it.
+    /// Also schedules the next extension early if it would give another node a vote. That is a node
+    /// that got the lock late, or a node that passes `can_vote` and has a semaphore permit that
+    /// does not count towards the quorum yet.
     pub fn spread(
         &mut self,
         now: Time,
@@ -91,15 +100,18 @@ impl Lease {
         is_due
     }
 
-    /// Resets the repair backoff if every node that has the lock is admitted.
+    /// Resets the delay between repairs once no node is left to write the lock to. The delay is
+    /// kept if some node has this client's semaphore permit but does not count towards its quorum
+    /// yet.
     pub fn repairs_done(&mut self) {
         if self.unadmitted().is_empty() {
             self.repairs.reset_backoff();
         }
     }
 
-    /// Resets the repair backoff if the lock is kept alive and the newly connected `node` lacks it.
-    /// Returns `true` in that case.
+    /// Returns `true` if the lock is extended automatically and the newly connected `node` lacks
+    /// it. In that case it also resets the retry delay, so that the lock is written to that node
+    /// promptly.
     pub fn node_connected(&mut self, node: NodeId) -> bool {
         let lacks_lock = self.extensions.schedule().is_some() && !self.nodes[node].holds();
         if lacks_lock {
@@ -108,8 +120,9 @@ impl Lease {
         lacks_lock
     }
 
-    /// Recomputes whether the lock needs an early extension, now or after a reply that is in
-    /// flight. Returns the previous and the new value.
+    /// Recomputes whether the lock needs an early extension so that a node that got it late can
+    /// vote. The need may exist now, or arise from a reply that is in flight. Returns the previous
+    /// and the new answer.
     pub fn update_spreading(&mut self) -> (bool, bool) {
         let schedule = self.extensions.schedule().filter(|schedule| schedule.next().is_some());
         let is_spreading = schedule.filter(|_| self.phase.is_held()).is_some_and(|schedule| {

@@ -14,12 +14,13 @@ use crate::{
     types::Time,
 };
 
-/// The votes on one command, with its deadline. Only the first vote of each node counts.
+/// The nodes' votes on one command, and the deadline for those votes. Only the first vote of each
+/// node is recorded.
 #[derive(Debug, Default)]
 pub(super) struct Round {
     started: Time,
     deadline: Time,
-    /// `true` if the deadline was moved because the driver was not running when it passed.
+    /// `true` if the deadline was postponed because this process was stalled when it passed.
     excused: bool,
     votes: SmallVec<[Vote; 7]>,
     /// The totals of `votes`, without those that are `Pending`.
@@ -45,8 +46,11 @@ impl Round {
         self.deadline
     }
 
-    /// Moves a deadline that passed while the driver was not running, by at most `longest` and not
-    /// beyond `last`. Returns `true` if it moved, which happens at most once.
+    /// Postpones the deadline if this process was stalled when it passed, because the nodes are
+    /// then not at fault. The new deadline is at most `longest` after `now`, and not later than
+    /// `last`.
+    ///
+    /// Returns `true` if the deadline moved, which happens at most once per round.
     pub(super) fn excuse(&mut self, now: Time, longest: Duration, last: Option<Time>) -> bool {
         let until = self
             .deadline
@@ -74,7 +78,8 @@ impl Round {
         *slot = vote;
     }
 
-    /// Replaces the grant of `node` with `vote`. Any other vote stays unchanged.
+    /// Replaces the vote of `node` with `vote` if the node had voted `Granted`. Otherwise does
+    /// nothing.
     pub(super) fn revoke(&mut self, node: NodeId, vote: Vote) {
         let slot = self.votes.get_mut(node.index());
         if let Some(slot) = slot.filter(|slot| matches!(slot, Vote::Granted)) {
@@ -107,7 +112,8 @@ impl Round {
         &self.votes[node.index()]
     }
 
-    /// Revokes the grants of the nodes that the admission rule of `kind` does not accept.
+    /// Turns grants of a semaphore permit into failed votes if the check on the number of holders
+    /// has not accepted those nodes. Does nothing for other lock kinds.
     pub(super) fn revoke_unadmitted(&mut self, kind: &KindState) {
         let granted = self.granted();
         for node in granted.without(kind.admitted(granted)) {
@@ -136,7 +142,8 @@ impl Round {
         quorum.verdict_on_release(self.tally)
     }
 
-    /// Returns a snapshot of the votes for the caller, as attempt `number` of its request.
+    /// Returns a snapshot of the votes to report to the caller. `number` says which attempt of the
+    /// request this is.
     pub(super) fn record(&self, now: Time, number: u32, names: &Arc<[Box<str>]>) -> error::Attempt {
         error::Attempt {
             elapsed: now.since(self.started),

@@ -5,15 +5,18 @@
 
 use crate::{redlock::util::NodeId, types::Ttl};
 
-/// The stray extensions of one lease.
+/// The *stray* extensions of one lock: those that were never answered but may still run on a node.
+/// A stray can run after a later extension and reset the key to a shorter TTL.
 #[derive(Debug, Default)]
 pub(super) struct Strays {
-    /// The shortest stray TTL of each node that has one.
+    /// For each node with unanswered extensions that may still run, the shortest TTL that they can
+    /// set.
     by_node: Vec<(NodeId, Ttl)>,
-    /// The TTL that has been sent since round `latest_since`.
+    /// The TTL of the latest acquire or extension. It has not changed since the voting round
+    /// numbered `latest_since`.
     latest: Ttl,
     latest_since: u32,
-    /// The shortest TTL sent in any round.
+    /// The shortest TTL that the acquire or any extension has sent.
     shortest: Ttl,
 }
 
@@ -23,7 +26,7 @@ impl Strays {
         Self { by_node: Vec::new(), latest: ttl, latest_since: 0, shortest: ttl }
     }
 
-    /// Records that `round` sets `ttl`.
+    /// Records that the command of the voting round numbered `round` is sent with `ttl`.
     pub(super) fn begin_round(&mut self, round: u32, ttl: Ttl) {
         if ttl != self.latest {
             (self.latest, self.latest_since) = (ttl, round);
@@ -31,19 +34,23 @@ impl Strays {
         }
     }
 
-    /// Records that the command of `round` may still run on `node`.
+    /// Records that `node` never answered the extension sent in `round`, which may therefore still
+    /// run and reset the key's TTL.
     pub(super) fn insert(&mut self, node: NodeId, round: u32) {
         let ttl = self.assured_ttl(node, round);
         self.remove(node);
         self.by_node.push((node, ttl));
     }
 
-    /// Forgets the strays of a node whose server has restarted.
+    /// Forgets the unanswered extensions of `node`. Called when its server has restarted, because
+    /// they can no longer run.
     pub(super) fn remove(&mut self, node: NodeId) {
         self.by_node.retain(|(of, _)| *of != node);
     }
 
-    /// Returns a lower bound on how long `node` keeps the lock after it has run `round`.
+    /// Returns the least time for which `node` keeps the lock after running the command of `round`.
+    /// This can be less than that command's TTL, because an unanswered extension may run
+    /// afterwards.
     pub(super) fn assured_ttl(&self, node: NodeId, round: u32) -> Ttl {
         let sent = if round >= self.latest_since { self.latest } else { self.shortest };
         let stray = self.by_node.iter().find(|(of, _)| *of == node);
