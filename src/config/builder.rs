@@ -51,8 +51,8 @@ pub struct Builder {
     pub(super) options: Options,
 }
 
-/// The settings that validation passes unchanged from a [`Builder`] to a `Config`. The builder's
-/// setters document the fields.
+/// The settings that are copied unchanged from a [`Builder`] to the validated `Config`. The
+/// builder's setters document the fields.
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
     pub(crate) ttl: Duration,
@@ -67,7 +67,7 @@ pub(crate) struct Options {
     pub(crate) hand_overs: u32,
     pub(crate) key_prefix: Box<[u8]>,
     pub(super) client_name: Box<str>,
-    /// The holder label, or an empty string if there is none.
+    /// The label that is stored with each lock to identify its holder. Empty if there is none.
     pub(crate) label: Box<str>,
     pub(crate) linger: Duration,
     pub(crate) spin: Duration,
@@ -79,7 +79,8 @@ pub(crate) struct Options {
     pub(crate) runtime: Option<Runtime>,
 }
 
-/// A wrapper that makes a tokio `Handle` unwind safe. Before tokio 1.45, `Handle` is not.
+/// A wrapper that makes a tokio `Handle` unwind safe. Before tokio 1.45, `Handle` does not
+/// implement `UnwindSafe` or `RefUnwindSafe` itself.
 #[cfg(feature = "tokio")]
 #[derive(Clone, Debug)]
 pub(crate) struct Runtime(pub(crate) tokio::runtime::Handle);
@@ -282,9 +283,9 @@ impl Builder {
     /// Sets a label that identifies this locker as the holder of its locks, such as a host name and
     /// process ID.
     ///
-    /// The label is stored after the token in each lock's key, so [`status`](Self::status) and a
-    /// `GET` on the server show it. It is only informational: clients exclude each other regardless
-    /// of their labels.
+    /// The label follows the lock token in the value of each lock's key, so
+    /// [`status`](Self::status) and a `GET` on the server show the label. It is only informational:
+    /// clients exclude each other regardless of their labels.
     ///
     /// The label must be at most 64 bytes of printable ASCII without spaces. The default is no
     /// label.
@@ -293,12 +294,13 @@ impl Builder {
         self
     }
 
-    /// Sets how long dropping the last handle of a locker may block while connected nodes
-    /// acknowledge pending releases.
+    /// Sets how long a dropped locker waits for the connected nodes to acknowledge pending
+    /// releases.
     ///
-    /// The drop does not block if no release is pending. With a zero duration, the locker writes as
-    /// much as it can without blocking and disconnects. A server may discard commands that it has
-    /// not read by then, which leaves those keys in place until their TTL elapses.
+    /// The wait blocks the thread that drops the locker's last clone or guard, and is skipped if no
+    /// release is pending. With a zero duration, the locker writes as much as it can without
+    /// blocking and disconnects. A server may discard commands that it has not read by then, which
+    /// leaves those keys in place until their TTL elapses.
     ///
     /// The default is 100 ms.
     pub fn linger(mut self, linger: Duration) -> Self {
@@ -309,9 +311,10 @@ impl Builder {
     /// Sets how long a thread busy-polls for replies before it sleeps.
     ///
     /// Spinning avoids a thread wake-up, which is most of a lock's latency apart from the network.
-    /// It keeps a core busy for up to this long in each wait. If no core is idle, spinning makes
-    /// locks slower, because it takes CPU time from the process that has to reply. A good value is
-    /// slightly more than the round-trip time to the nodes. See `BENCHMARKS.md` for measurements.
+    /// The cost is that a core stays busy for up to `spin` in each wait. If no core is idle,
+    /// spinning makes locks slower, because it takes CPU time from the process that has to reply. A
+    /// good value is slightly more than the round-trip time to the nodes. See `BENCHMARKS.md` for
+    /// measurements.
     ///
     /// The default is zero, which disables spinning. The maximum is 1 ms.
     pub fn spin(mut self, spin: Duration) -> Self {
@@ -319,12 +322,12 @@ impl Builder {
         self
     }
 
-    /// Sets how often a waiter that relies on [notifications](Self::tracking) checks the lock's
-    /// remaining TTL anyway.
+    /// Sets how often a caller that waits for a lock checks the lock's remaining TTL, as a fallback
+    /// for missed [notifications](Self::tracking).
     ///
     /// The check limits the delay if a notification never arrives, for example after `SWAPDB` or
-    /// because of a server bug. A lost connection is detected without it. While the lock stays
-    /// held, the interval grows to at most six times this value.
+    /// because of a server bug. A lost connection is detected without this check. While the lock
+    /// stays held, the interval grows to at most six times this value.
     ///
     /// The default is 5 s. The valid range is 10 ms to 1 h.
     pub fn recheck(mut self, time: Duration) -> Self {
@@ -336,17 +339,18 @@ impl Builder {
     /// [`Locker`](crate::Locker).
     ///
     /// A handoff needs no round trip, because the keys on the nodes do not change. The next guard
-    /// has the same [token](crate::LockGuard::token). It gets at least seven eighths of the
-    /// validity that it requested, or at least half if it uses [keep-alive](crate::KeepAlive). If
-    /// less validity remains, the waiter acquires the lock from the nodes instead.
+    /// has the same [lock token](crate::LockGuard::token). That guard gets at least seven eighths
+    /// of the validity that it requested, or at least half if it uses
+    /// [keep-alive](crate::KeepAlive). If less validity remains, the waiter acquires the lock from
+    /// the nodes instead.
     ///
     /// After this many handoffs, or after one TTL, the locker releases the lock and pauses briefly
-    /// so that other processes can acquire it. If none does, the next run of handoffs may exceed
-    /// this count, for up to 50 ms.
+    /// so that other processes can acquire it. If no other process does, the next series of
+    /// handoffs may exceed `count`, but only during its first 50 ms.
     ///
     /// Each guard that requests a [fencing token](crate::LockRequest::fencing) gets a distinct one.
-    /// An acquisition reserves one fencing token per holder, up to 8, so the ninth consecutive
-    /// guard of a fenced lock acquires it from the nodes.
+    /// Acquiring from the nodes reserves up to 8 fencing tokens, one per holder, so the ninth
+    /// consecutive guard has to acquire the lock from the nodes again.
     ///
     /// The default is 7. With 0, every guard acquires its lock from the nodes.
     #[doc(alias("handoff", "fairness"))]
@@ -372,7 +376,8 @@ impl Builder {
     /// Sets the policy for nodes that have restarted and may have lost their locks.
     ///
     /// The default is [`RestartGuard::AfterChange`], which quarantines a node if this locker
-    /// observes its restart.
+    /// observes its restart. A quarantined node does not vote on new locks until the locks that it
+    /// may have lost have expired.
     #[doc(alias = "quarantine")]
     pub fn restart_guard(mut self, guard: RestartGuard) -> Self {
         self.options.restart_guard = guard;
@@ -381,14 +386,15 @@ impl Builder {
 
     /// Sets the longest TTL that any client of these nodes uses.
     ///
-    /// This determines how long a restarted node is [quarantined](Self::restart_guard), so set the
-    /// same value on all clients. Requests for a longer TTL are rejected. The value must be between
-    /// the locker's [`ttl`](Self::ttl) and 24 h.
+    /// A restarted node is [quarantined](Self::restart_guard), which means that it does not vote on
+    /// new locks, until this TTL has elapsed. Set the same value on all clients. Requests for a
+    /// longer TTL are rejected. The value must be between the locker's [`ttl`](Self::ttl) and 24 h.
     ///
     /// The default is the longest TTL that this locker has requested so far, which is correct if
-    /// all clients use the same TTL. In that case, a request for a longer TTL can put a recently
-    /// restarted node back into quarantine. A longer extension or
-    /// [`at_least`](crate::LockGuard::at_least) affects only later restarts.
+    /// all clients use the same TTL. With this default, acquiring a lock with a longer TTL than
+    /// before can put a recently restarted node back into quarantine. A longer TTL in an extension
+    /// or in [`at_least`](crate::LockGuard::at_least) lengthens the quarantine only for later
+    /// restarts.
     pub fn ttl_max(mut self, ttl: Duration) -> Self {
         self.ttl_max = Some(ttl);
         self
@@ -397,13 +403,14 @@ impl Builder {
     /// Sets how long the nodes keep a resource's [fencing token](crate::LockRequest::fencing)
     /// counter after the lock was last acquired.
     ///
-    /// Each counter uses 150 to 250 bytes of memory on every node, plus the resource name. An
-    /// expired counter restarts from the node's clock, as it does after a server restart. The
-    /// clocks of the nodes must therefore differ by less than this duration.
+    /// Each counter uses 150 to 250 bytes of memory on every node, plus the resource name. After a
+    /// counter expires, the node starts a new one at its current wall-clock time, as it does after
+    /// a server restart. The clocks of the nodes must therefore differ by less than this duration.
     ///
-    /// The default is 7 days, and the valid range is 1 minute to 365 days. The value must also
-    /// cover the restart quarantine, which is [`ttl_max`](Self::ttl_max) (or [`ttl`](Self::ttl) if
-    /// that is not set) plus the drift allowance.
+    /// The default is 7 days, and the valid range is 1 minute to 365 days. The value must also be
+    /// at least the time for which a restarted node may not vote, which is
+    /// [`ttl_max`](Self::ttl_max) (or [`ttl`](Self::ttl) if that is not set) plus the drift
+    /// allowance.
     pub fn counter_ttl(mut self, ttl: Duration) -> Self {
         self.options.counter_ttl = ttl;
         self
@@ -416,8 +423,9 @@ impl Builder {
     ///
     /// Repair covers every kind of lock and never displaces another holder. A
     /// [kept-alive](crate::KeepAlive) lock is repaired at once, and any other lock when it is
-    /// extended. A repaired node counts only after the other nodes have granted a later extension,
-    /// and after its [restart quarantine](Self::restart_guard).
+    /// extended. A repaired node counts towards the lock's quorum only after the other nodes have
+    /// granted a later extension, and after any [restart quarantine](Self::restart_guard) of that
+    /// node has ended.
     pub fn repair(mut self, repair: bool) -> Self {
         self.options.repair = repair;
         self
@@ -437,8 +445,9 @@ impl Builder {
     /// Runs the event loop of a [`Locker`](crate::Locker) as a task on the given tokio runtime.
     ///
     /// Async lock operations on that runtime then wake no thread outside it. Blocking calls do not
-    /// benefit, because their replies wake the runtime too. If the runtime stalls or shuts down,
-    /// the locker's background thread takes over within a few milliseconds.
+    /// benefit, because the replies to their commands wake the runtime as well as the caller. If
+    /// the runtime stalls or shuts down, the locker's background thread takes over within a few
+    /// milliseconds.
     ///
     /// By default, the background thread serves all async operations.
     ///

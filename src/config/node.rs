@@ -87,7 +87,8 @@ pub struct NodeConfig {
     /// Credentials for the node's sentinels, if it has any.
     pub(super) sentinel_credentials: Credentials,
     pub(super) sentinel_password_file: Option<PathBuf>,
-    /// Time for which sentinels have named `address` as the master. Zero if unknown.
+    /// How long the sentinels have been reporting the server at `address` as the master. Zero if
+    /// unknown.
     pub(crate) tenure: Duration,
     pub(crate) db: u32,
     /// TLS settings, or `None` for plain text.
@@ -248,8 +249,8 @@ impl NodeConfig {
         Self { address: master, ..self.clone() }
     }
 
-    /// Returns the master's address if this is a Sentinel or cluster node whose master was set by
-    /// `with_master`.
+    /// Returns the address of the master that was discovered for this Sentinel or cluster node and
+    /// stored by `with_master`. Returns `None` before that, and for other kinds of node.
     pub(crate) fn master(&self) -> Option<Box<str>> {
         let address = self.address.to_string();
         let is_resolved = !self.needs_discovery() && *address != *self.name;

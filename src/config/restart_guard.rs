@@ -5,10 +5,10 @@
 /// A server that restarts without its keys can grant a lock that another client still holds. The
 /// [Redlock
 /// specification](https://redis.io/docs/latest/develop/clients/patterns/distributed-locks/)
-/// therefore requires it to stay unavailable until all earlier locks have expired. The restart
-/// guard enforces this in the client by *quarantining* the node: it does not vote on new locks
-/// until its uptime exceeds the [longest TTL](crate::Builder::ttl_max). Locks that the node holds
-/// are still extended and released.
+/// therefore requires such a server to stay unavailable until all earlier locks have expired. The
+/// restart guard enforces this in the client by *quarantining* the node: it does not vote on new
+/// locks until its uptime exceeds the [longest TTL](crate::Builder::ttl_max). Locks that the node
+/// holds are still extended and released.
 ///
 /// A node that [fails over](crate::manual::guarantees#failover) loses the locks that were not
 /// replicated, and its quarantine lasts five seconds longer. Every policy except `Off` applies this
@@ -39,20 +39,22 @@
 #[non_exhaustive]
 #[doc(alias = "quarantine")]
 pub enum RestartGuard {
-    /// Never quarantines a node. This is safe only if no server ever loses a key.
+    /// Lets a restarted node vote immediately. This is safe only if no server ever loses a key.
     Off,
-    /// Quarantines a node if this locker observes its restart.
+    /// Quarantines a node if this locker observes its restart. The node then does not vote on new
+    /// locks until the longest TTL has elapsed.
     ///
     /// Newly started servers can be used immediately, but a restart before the locker's first
     /// connection to the node goes unnoticed.
     #[default]
     AfterChange,
-    /// Quarantines every node that started recently, even on the first connection.
+    /// Quarantines every node that started recently, even on the locker's first connection to it.
+    /// The node does not vote on new locks until its uptime exceeds the longest TTL.
     ///
     /// If all nodes start at the same time, no lock is granted until the longest TTL has elapsed.
     Always,
-    /// Behaves like [`Always`](Self::Always), but trusts nodes that have an append-only file to
-    /// keep their locks across a restart.
+    /// Keeps recently started nodes from voting, like [`Always`](Self::Always), but exempts nodes
+    /// with an append-only file. Those are trusted to keep their locks across a restart.
     ///
     /// Locks survive a killed server process with any `appendfsync` setting. They survive a machine
     /// failure only with `appendfsync always`.

@@ -59,7 +59,8 @@ pub struct Settings {
     /// The time limit for connecting. See [`Builder::connect_timeout`]. Defaults to 1 s.
     #[serde(with = "time")]
     pub connect_timeout: Option<Duration>,
-    /// The lifetime of fencing counters. See [`Builder::counter_ttl`]. Defaults to 7 days.
+    /// How long the nodes keep an unused fencing token counter. See [`Builder::counter_ttl`].
+    /// Defaults to 7 days.
     #[serde(with = "time")]
     pub counter_ttl: Option<Duration>,
     /// The constant part of the [`Drift`] allowance. Defaults to 2 ms.
@@ -68,16 +69,19 @@ pub struct Settings {
     /// The proportional part of the [`Drift`] allowance, in parts per million of the TTL. Defaults
     /// to 10,000 (1%).
     pub drift_ppm: Option<u32>,
-    /// The limit on consecutive local handoffs. See [`Builder::hand_overs`]. Defaults to 7.
+    /// How many times in a row a lock may pass directly to another waiter on the same locker. See
+    /// [`Builder::hand_overs`]. Defaults to 7.
     pub hand_overs: Option<u32>,
     /// The PEM file of the client certificate's private key. See [`Tls::cert`]. Defaults to none.
     #[cfg(feature = "tls")]
     pub key: Option<PathBuf>,
     /// The prefix of all keys. See [`Builder::key_prefix`]. Defaults to none.
     pub key_prefix: Option<String>,
-    /// The holder label stored with each lock. See [`Builder::label`]. Defaults to none.
+    /// The label that is stored with each lock to identify its holder. See [`Builder::label`].
+    /// Defaults to none.
     pub label: Option<String>,
-    /// The time to wait for pending releases on drop. See [`Builder::linger`]. Defaults to 100 ms.
+    /// How long a dropped locker waits for the nodes to acknowledge pending releases. See
+    /// [`Builder::linger`]. Defaults to 100 ms.
     #[serde(with = "time")]
     pub linger: Option<Duration>,
     /// The time that a node has to reply. See [`Builder::node_timeout`]. Defaults to one twentieth
@@ -86,7 +90,8 @@ pub struct Settings {
     pub node_timeout: Option<Duration>,
     /// The file that contains the password. See [`Builder::password_file`]. Defaults to none.
     pub password_file: Option<PathBuf>,
-    /// The interval of a waiter's fallback check. See [`Builder::recheck`]. Defaults to 5 s.
+    /// How often a caller that waits for a lock checks it, in case a notification was missed. See
+    /// [`Builder::recheck`]. Defaults to 5 s.
     #[serde(with = "time")]
     pub recheck: Option<Duration>,
     /// Whether held locks are restored on nodes that lack them. See [`Builder::repair`]. Defaults
@@ -112,7 +117,8 @@ pub struct Settings {
     /// The time to wait for a contended lock. See [`Builder::timeout`]. Defaults to 10 s.
     #[serde(with = "time")]
     pub timeout: Option<Duration>,
-    /// Whether waiters use notifications. See [`Builder::tracking`]. Defaults to `true`.
+    /// Whether callers that wait for a lock are notified by the nodes instead of polling. See
+    /// [`Builder::tracking`]. Defaults to `true`.
     pub tracking: Option<bool>,
     /// The time to live of a lock. See [`Builder::ttl`]. Defaults to 10 s.
     #[serde(with = "time")]

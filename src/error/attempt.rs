@@ -16,7 +16,7 @@ type ContendedResources = Arc<[(usize, Box<[u8]>)]>;
 #[derive(Clone)]
 pub struct Attempt {
     pub(crate) elapsed: Duration,
-    /// The node names for display. That of a Sentinel node ends in ` (master HOST:PORT)`.
+    /// The node names for display. The name of a Sentinel node ends in ` (master HOST:PORT)`.
     pub(crate) names: Arc<[Box<str>]>,
     pub(crate) number: u32,
     /// For a multi-resource lock, the resource that caused each node's refusal.
@@ -32,8 +32,9 @@ impl Attempt {
 
     /// Returns the number of this attempt within its request, starting at 1.
     ///
-    /// Returns 0 if the lock was [handed over](crate::Builder::hand_overs) by another guard. This
-    /// record then describes the attempt that originally acquired the lock.
+    /// Returns 0 if the lock was [handed over](crate::Builder::hand_overs) by another guard of the
+    /// same locker, without contacting the nodes. This record then describes the attempt that
+    /// originally acquired the lock.
     pub fn number(&self) -> u32 {
         self.number
     }
@@ -138,8 +139,8 @@ pub enum Vote {
     NotSent(NodeError),
     /// The attempt was decided before the node replied.
     Pending,
-    /// The node refused, because the key contains another token or does not contain this lock's
-    /// token.
+    /// The node refused. For an acquire, the key belongs to another holder. For an extension or a
+    /// release, the key does not contain this lock's token.
     Refused,
     /// The command was sent but no reply arrived, so it may or may not have run.
     Unknown(NodeError),
@@ -169,7 +170,7 @@ impl fmt::Display for Vote {
     }
 }
 
-/// Strips the note about a Sentinel node's current master from its display name.
+/// Strips the suffix ` (master HOST:PORT)` from the display name of a Sentinel node.
 fn without_master(name: &str) -> &str {
     name.split_once(" (master ").map_or(name, |(name, _)| name)
 }

@@ -15,7 +15,7 @@ pub enum ConfigError {
         /// The reason why the URL is invalid.
         reason: Cow<'static, str>,
     },
-    /// Two groups have the same name.
+    /// Two node groups of a [`ShardedLocker`](crate::ShardedLocker) have the same name.
     DuplicateGroup(Box<str>),
     /// Two nodes have the same address, which would give one server two votes.
     DuplicateNode(Box<str>),
@@ -33,7 +33,7 @@ pub enum ConfigError {
         /// The error in the node's settings.
         error: Box<Self>,
     },
-    /// No groups are configured.
+    /// A [`ShardedLocker`](crate::ShardedLocker) has no node groups configured.
     NoGroups,
     /// No nodes are configured.
     NoNodes,
@@ -44,7 +44,8 @@ pub enum ConfigError {
         /// A description of the rejected value and the allowed range.
         reason: Box<str>,
     },
-    /// A node is in two groups, so it would carry the load of both.
+    /// A node is in two groups of a [`ShardedLocker`](crate::ShardedLocker), so it would carry the
+    /// load of both.
     SharedNode {
         /// The node's address, without credentials.
         node: Box<str>,
@@ -108,6 +109,6 @@ pub(crate) fn truncated(text: &str) -> Cow<'_, str> {
 /// name.
 const DISPLAY_CHARS_MAX: usize = 100;
 
-/// Maximum number of nodes. Each extra node adds load and a potential straggler for little benefit,
-/// because seven nodes already tolerate three failures.
+/// Maximum number of nodes. Each extra node adds load and is one more server that may be slow. The
+/// benefit is small, because seven nodes already tolerate three failures.
 pub(crate) const NODES_MAX: usize = 15;

@@ -33,22 +33,25 @@ pub enum NodeError {
     Backlog,
     /// The node holds the lock but does not count towards the quorum yet.
     ///
-    /// It received the lock late or through a repair, and counts after a later extension. For a
-    /// permit, this can also mean that the nodes list too many other clients.
+    /// The node's grant arrived late, or the locker restored the lock on it afterwards (see
+    /// [`Builder::repair`](crate::Builder::repair)). The node starts to count once the other nodes
+    /// have granted an extension. For a semaphore permit, this error can also mean that the nodes
+    /// list too many other clients that hold or want a permit.
     Joining,
-    /// The node cannot count towards the quorum. Either it did not grant the lock in time, or an
-    /// earlier extension with a shorter TTL may still reach it.
+    /// The node cannot count towards the quorum of this operation. Either the node did not grant
+    /// the lock in time, or an earlier extension with a shorter TTL may still reach the node and
+    /// make the key expire too soon.
     LeftOut,
     /// The node is quarantined, because its server restarted and may have lost its locks.
     ///
-    /// It receives no requests for new locks while an old lock may still be held. See
-    /// [`RestartGuard`](crate::RestartGuard).
+    /// A quarantined node receives no requests for new locks while a lock that it lost may still be
+    /// held. See [`RestartGuard`](crate::RestartGuard).
     ///
     /// After a [failover](crate::manual::guarantees#failover), this quarantine may start only when
     /// the first client connects. Acquire with a timeout longer than `stays_away`.
     #[doc(alias = "Quarantined")]
     Restarted {
-        /// The remaining duration of the quarantine.
+        /// The time until the restarted node may vote on new locks again.
         #[doc(alias = "quarantine_remaining")]
         stays_away: Duration,
     },

@@ -15,7 +15,7 @@ use super::{attempt::Attempt, config::ConfigError, request::InvalidRequest};
 pub enum AcquireError {
     /// The locker is closed.
     Closed,
-    /// Another holder has the resource on enough nodes to prevent a quorum.
+    /// The resource is already locked on so many nodes that this request cannot get a quorum.
     #[doc(alias("WouldBlock", "Busy"))]
     Contended(Box<Attempt>),
     /// The request's timeout or deadline passed. Contains the last completed attempt, if any.
@@ -28,8 +28,9 @@ pub enum AcquireError {
     InvalidRequest(InvalidRequest),
     /// Too many nodes failed or did not reply, so no quorum was possible.
     NoQuorum(Box<Attempt>),
-    /// The lock to be [adopted](crate::LockRequest::adopt) has expired or been released. Another
-    /// client may hold it now, which [`Builder::status`](crate::Builder::status) can show.
+    /// The lock that [`adopt`](crate::LockRequest::adopt) tried to take over has expired or been
+    /// released. Another client may hold it now, which [`Builder::status`](crate::Builder::status)
+    /// can show.
     NotHeld(Box<Attempt>),
 }
 
@@ -132,8 +133,8 @@ impl ExtendError {
         }
     }
 
-    /// Returns the reason for the loss if this error means that the lock has expired or was denied
-    /// by the nodes.
+    /// Returns why the lock is lost, if this error means that it has expired or that the nodes no
+    /// longer hold it. Returns `None` for other errors.
     pub(crate) fn lost_reason(&self) -> Option<LostReason> {
         match self {
             Self::Expired => Some(LostReason::Expired),
@@ -159,7 +160,7 @@ impl fmt::Display for ExtendError {
 
 impl Error for ExtendError {}
 
-/// The error returned when a release cannot be confirmed.
+/// The error returned when a quorum of nodes does not confirm the release of a lock.
 ///
 /// In every case, any remaining keys expire with their TTL.
 #[derive(Clone, Debug)]
@@ -195,7 +196,8 @@ pub enum LostReason {
     Expired,
     /// A quorum of nodes reported that it does not hold the lock.
     Refused,
-    /// The holder released or detached the lock.
+    /// The holder released the lock, or gave up its guard with
+    /// [`into_token`](crate::LockGuard::into_token).
     Released,
 }
 
@@ -278,7 +280,7 @@ pub enum CloseError {
     /// Some releases were not confirmed by every node in time. Any remaining keys expire with their
     /// TTL.
     Unconfirmed {
-        /// The number of locks with an unconfirmed release.
+        /// The number of locks whose release was not acknowledged by every node.
         releases: usize,
     },
 }

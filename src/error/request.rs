@@ -6,7 +6,8 @@ use std::{fmt, time::Duration};
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub enum InvalidRequest {
-    /// The [minimum hold time](crate::LockGuard::at_least) exceeds 24 h or
+    /// The minimum time for which the resource should stay locked, as passed to
+    /// [`at_least`](crate::LockGuard::at_least), exceeds 24 h or
     /// [`Builder::ttl_max`](crate::Builder::ttl_max).
     AtLeast(Duration),
     /// The resource name or the list of resources is empty.
@@ -16,15 +17,16 @@ pub enum InvalidRequest {
     FencedPermit,
     /// The keep-alive interval is zero or is not shorter than the lock's validity.
     KeepAlive(Duration),
-    /// The minimum validity exceeds the TTL minus the drift allowance.
+    /// The requested [minimum validity](crate::LockRequest::min_validity) can never be met, because
+    /// it exceeds the TTL minus the drift allowance.
     MinValidity(Duration),
-    /// The number of permits is not between 1 and 100.
+    /// The number of semaphore permits is not between 1 and 100.
     Permits(u32),
     /// The resource cannot be released separately, because it is not part of the lock or is the
     /// lock's only resource.
     NotOneOfSeveral,
-    /// Shared mode was requested for a permit, a slot, a multi-resource lock or a
-    /// [campaign](crate::LockRequest::campaign).
+    /// Shared (read) mode was requested for a lock that does not support it: a semaphore permit, a
+    /// numbered slot, a multi-resource lock or a [leader election](crate::LockRequest::campaign).
     NotShared,
     /// The resource ends in a suffix that quorlock uses for its own keys: `:fencing-counter`,
     /// `:somebody-waits` or, if any node is a Sentinel service or a cluster, `quorlock:run`.
@@ -36,7 +38,8 @@ pub enum InvalidRequest {
     /// The resources belong to different groups of a [`ShardedLocker`](crate::ShardedLocker).
     /// Contains the names of two of the groups.
     SeveralGroups(Box<[Box<str>; 2]>),
-    /// The number of slots is not between 1 and 16.
+    /// The count of numbered locks passed to [`slots`](crate::Locker::slots) is not between 1 and
+    /// 16.
     Slots(u32),
     /// The text is not a valid [`Token`](crate::Token), which consists of 40 lowercase hex digits.
     Token,

@@ -24,21 +24,22 @@ use crate::{
     service::{Completion, Promise},
 };
 
-/// A candidate's repeated attempts to acquire and hold the lock of `request`.
+/// The state machine of one candidate in a leader election. It acquires the lock that `request`
+/// describes, holds the lock until it is lost, and starts over.
 #[derive(Debug)]
 pub(super) struct Campaign {
     request: LockRequest<'static, Locker>,
     state: Mutex<State>,
 }
 
-/// The result of one acquisition. The campaign continues after every outcome except
-/// [`AcquireError::Closed`].
+/// The result of one try to become the leader: a term of leadership, or an error. The candidate
+/// keeps running for election after every outcome except [`AcquireError::Closed`].
 pub(super) type Outcome = Result<Term, AcquireError>;
 
 #[derive(Debug)]
 struct State {
     stage: Stage,
-    /// Callers that are waiting for the next outcome.
+    /// Callers that are waiting for this candidate to become the leader or to fail.
     waiters: Vec<Promise<Outcome>>,
 }
 
@@ -46,9 +47,10 @@ struct State {
 enum Stage {
     /// The candidate is waiting for the lock.
     Acquiring(Acquire),
-    /// The candidate holds the lock and is waiting for its loss.
+    /// The candidate is the leader. It holds the lock and watches for the loss of that lock.
     Leading(Box<LockGuard>, Lost),
-    /// The thread that ran the last step is about to start a new acquisition.
+    /// No acquisition is running. The thread that set this stage is about to start one, after it
+    /// has unlocked the state mutex.
     Restarting,
     /// The candidate has resigned or the locker is closed.
     Ended,
@@ -63,7 +65,8 @@ impl Campaign {
         campaign
     }
 
-    /// Ends the campaign, which releases the lock or cancels the acquisition.
+    /// Withdraws the candidate from the election. This releases the lock if it is held, and
+    /// otherwise cancels the pending acquisition.
     pub(super) fn end(&self) {
         let mut state = self.state();
         let (stage, waiters) =
@@ -76,8 +79,9 @@ impl Campaign {
         self.state().stage.term()
     }
 
-    /// Returns a completion that yields the current term if this candidate leads, and the next
-    /// outcome otherwise.
+    /// Returns a handle on which the caller can wait for this candidate to be elected. If the
+    /// candidate already leads, the handle yields the current term at once. Otherwise it yields the
+    /// result of the next acquisition that finishes.
     pub(super) fn outcome(&self) -> Arc<Completion<Outcome>> {
         let (promise, completion) = Promise::new();
         let mut state = self.state();
@@ -96,13 +100,15 @@ impl Campaign {
         completion
     }
 
-    /// Runs the state machine until it has to wait. The pending future wakes the campaign again.
+    /// Runs the state machine until it has to wait for the lock to be acquired or lost. The
+    /// campaign registers itself as the waker, so this method runs again when that happens.
     fn advance(self: &Arc<Self>) {
         let waker = Waker::from(self.clone());
         while self.step(&mut Context::from_waker(&waker)).is_ready() {}
     }
 
-    /// Polls the current stage. Returns `Ready` if the stage has changed.
+    /// Polls for the event that the current stage waits for: the result of the acquisition, or the
+    /// loss of the lock. Returns `Ready` if the stage has changed.
     fn step(&self, context: &mut Context<'_>) -> Poll<()> {
         let mut state = self.state();
         match &mut state.stage {
@@ -148,8 +154,8 @@ impl Campaign {
         }
     }
 
-    /// Starts acquiring the lock after `delay`. Cancels the acquisition if the campaign has ended
-    /// in the meantime.
+    /// Starts acquiring the lock after `delay`. Cancels the acquisition if the candidate has
+    /// resigned in the meantime.
     fn acquire(&self, delay: Duration) {
         let acquire = self.request.clone().delay(delay).acquire_in_own_span();
         let mut state = self.state();
@@ -181,6 +187,7 @@ impl Wake for Campaign {
     }
 }
 
-/// Delay before retrying a failed acquisition. A campaign has no timeout, so it fails only on
-/// permanent node errors, which take an operator time to fix.
+/// Delay before retrying a failed acquisition. A candidate waits for the lock without a timeout, so
+/// an acquisition fails only on permanent node errors, such as a wrong password. An operator needs
+/// time to fix those.
 const RETRY_DELAY: Duration = Duration::from_secs(1);

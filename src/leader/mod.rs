@@ -31,7 +31,8 @@ use crate::{
 /// nodes do not send [notifications](crate::Builder::tracking), add one
 /// [`retry`](crate::LockRequest::retry) delay.
 ///
-/// A leader that is cut off from the nodes loses its term before another candidate is elected.
+/// A leader that is cut off from the nodes stops being the leader before another candidate is
+/// elected.
 ///
 /// # Finding the leader
 ///
@@ -117,7 +118,7 @@ impl Leader {
         self.term().is_some()
     }
 
-    /// Returns the current term, or `None` if this candidate is not the leader.
+    /// Returns the current term of leadership, or `None` if this candidate is not the leader.
     ///
     /// This checks the local clock and does not contact the nodes.
     pub fn term(&self) -> Option<Term> {
@@ -131,10 +132,11 @@ impl Leader {
     ///
     /// # Errors
     ///
-    /// - [`AcquireError::DeadlineExceeded`] if `timeout` expires. The campaign continues.
+    /// - [`AcquireError::DeadlineExceeded`] if `timeout` expires. The candidate stays in the
+    ///   election.
     /// - [`AcquireError::NoQuorum`] if [permanent errors](crate::NodeError::is_permanent), such as
-    ///   rejected credentials, rule out a quorum. The campaign continues.
-    /// - [`AcquireError::Closed`] if the locker is closed, which ends the campaign.
+    ///   rejected credentials, rule out a quorum. The candidate stays in the election.
+    /// - [`AcquireError::Closed`] if the locker is closed, which withdraws the candidate.
     ///
     /// # Blocking
     ///
@@ -153,7 +155,7 @@ impl Leader {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future does not affect the campaign.
+    /// Dropping the future does not withdraw the candidate from the election.
     pub async fn elected_async(&self) -> Result<Term, AcquireError> {
         let outcome = self.campaign.outcome();
         poll_fn(|context| outcome.poll(context)).await.unwrap_or(Err(AcquireError::Closed))
@@ -181,14 +183,15 @@ impl Term {
         Self { fencing_token, lost: guard.lost_signal() }
     }
 
-    /// Returns the term's fencing token, which is higher than those of all earlier terms.
+    /// Returns the fencing token of this term of leadership, which is higher than those of all
+    /// earlier terms.
     ///
     /// A store can use it to reject writes from former leaders.
     pub fn fencing_token(&self) -> FencingToken {
         self.fencing_token
     }
 
-    /// Returns a signal that fires when this term ends.
+    /// Returns a signal that fires when this term of leadership ends.
     pub fn lost_signal(&self) -> LostSignal {
         self.lost.clone()
     }

@@ -21,8 +21,9 @@ use crate::{
 ///
 /// Dropping the guard queues the release and writes as much of it as the sockets accept without
 /// blocking. The drop never panics and is safe during unwinding. It does not wait for replies,
-/// unless the guard is the locker's [last handle](crate::LocalLocker#shutdown). To find out whether
-/// the release succeeded, call [`release`](Self::release) instead.
+/// unless the guard is the last reference to the locker, which then
+/// [shuts down](crate::LocalLocker#shutdown). To find out whether the release succeeded, call
+/// [`release`](Self::release) instead.
 ///
 /// If the process is killed, the lock's keys remain until their TTL expires. To pass the lock to
 /// another process without releasing it, use [`into_token`](Self::into_token).
@@ -79,8 +80,8 @@ impl LocalGuard {
     /// The TTL replaces the remaining time, so a short `ttl` can shorten the lock.
     ///
     /// An extension does not revive a lock, because another client may have held it in the
-    /// meantime. Only nodes that still hold the lock count, and nothing is sent once the validity
-    /// has ended.
+    /// meantime. Only nodes that still hold the lock count towards the quorum, and nothing is sent
+    /// once the validity has ended.
     ///
     /// # Errors
     ///
@@ -109,7 +110,7 @@ impl LocalGuard {
     /// # Errors
     ///
     /// Returns the same errors as [`extend`](Self::extend), and [`InvalidRequest::NotShared`] for a
-    /// permit or a multi-resource lock.
+    /// semaphore permit or a multi-resource lock.
     ///
     /// # Blocking
     ///
@@ -163,14 +164,14 @@ impl LocalGuard {
         }
     }
 
-    /// Keeps the resource locked until `hold` after its acquisition, even if the guard is released
-    /// or dropped earlier.
+    /// Keeps the resource locked for at least `hold`, measured from the acquisition, even if the
+    /// guard is released or dropped earlier.
     ///
     /// Use this for a scheduled job that must run once per tick on machines whose clocks differ.
     ///
-    /// Releasing the guard then leaves the keys to expire at that time. The release does not wait
-    /// for the expiry, and the process may exit. This method does not extend the lock while it is
-    /// held, and has no effect on a lock that was lost.
+    /// An early release then sets the keys to expire at the end of `hold` instead of deleting them.
+    /// The release does not wait for the expiry, and the process may exit. This method does not
+    /// extend the lock while it is held, and has no effect on a lock that was lost.
     ///
     /// Each call replaces the previous value. Pass zero to cancel the minimum, for example so that
     /// another client can retry a failed job.
@@ -266,9 +267,9 @@ impl LocalGuard {
         Ok(())
     }
 
-    /// Detaches the guard without releasing the lock, and returns the lock's token.
+    /// Consumes the guard without releasing the lock, and returns the lock token.
     ///
-    /// Another process can use the token to adopt the lock. See
+    /// Another process can use the token to take over the lock with `adopt`. See
     /// [`LockGuard::into_token`](crate::LockGuard::into_token) for details.
     #[doc(alias("detach", "forget", "leak"))]
     pub fn into_token(mut self) -> Token {
@@ -301,8 +302,9 @@ impl LocalGuard {
         &self.state.token
     }
 
-    /// Returns the zero-based slot number if the lock came from
-    /// [`LocalLocker::slots`](crate::LocalLocker::slots), and `None` otherwise.
+    /// Returns the zero-based number of the lock that a
+    /// [`LocalLocker::slots`](crate::LocalLocker::slots) request acquired, or `None` for any other
+    /// kind of request.
     pub fn slot(&self) -> Option<usize> {
         self.state.slot
     }
@@ -350,8 +352,9 @@ impl LocalGuard {
         self.report_release();
     }
 
-    /// Returns the data that the engine needs to release this lock, even if it has already
-    /// discarded the lease.
+    /// Returns the lock token, resource and other data needed to release this lock. The guard
+    /// supplies them because the engine discards its own record of a lock as soon as the lock is
+    /// lost.
     fn ownership(&self) -> Ownership<'_> {
         let GuardState { kind, token, min_hold, .. } = self.state;
         let node_timeout = self.shared.config.release_timeout();

@@ -140,7 +140,7 @@ impl LocalLocker {
         LockRequest::permit(self.clone(), name.into(), permits)
     }
 
-    /// Creates a request for any one of `slots` numbered locks.
+    /// Creates a request for any one of `slots` numbered locks, which are called slots.
     ///
     /// There can be 1 to 16 slots, and all clients must pass the same number. [`LocalGuard::slot`]
     /// returns the number of the slot that was acquired. See
@@ -169,7 +169,8 @@ impl LocalLocker {
         LockRequest::slots(self.clone(), &name.into(), slots)
     }
 
-    /// Waits for pending releases, and returns the number that remain unconfirmed.
+    /// Waits for the nodes to acknowledge pending releases, and returns the number of releases that
+    /// remain unacknowledged.
     ///
     /// Releasing or dropping a guard does not wait for the slowest nodes, which is normally
     /// harmless because the commands still reach them. Call this method if the process is about to
@@ -270,11 +271,11 @@ impl Builder {
     ///
     /// # Blocking
     ///
-    /// Blocks until a quorum of nodes is ready, and then waits up to the same time again for the
-    /// remaining nodes. The total is limited by the [connect timeout](Self::connect_timeout). Fails
-    /// early if [permanent errors](crate::NodeError::is_permanent), such as rejected credentials,
-    /// rule out a quorum. A node that refuses the connection is retried, because it may be starting
-    /// up.
+    /// Blocks until a quorum of nodes is ready, and then waits for the remaining nodes for at most
+    /// as long as the quorum took. The total is limited by the
+    /// [connect timeout](Self::connect_timeout). Fails early if
+    /// [permanent errors](crate::NodeError::is_permanent), such as rejected credentials, rule out a
+    /// quorum. A node that refuses the connection is retried, because it may be starting up.
     pub fn connect_local(self) -> Result<LocalLocker, ConnectError> {
         let config = self.parse()?;
         let mut step = OperationSpan::connect();
@@ -293,8 +294,8 @@ impl fmt::Debug for LocalLocker {
     }
 }
 
-/// The state that a [`LocalLocker`] shares with its clones and guards. Dropping it waits for
-/// pending releases, for at most the linger time.
+/// The state that a [`LocalLocker`] shares with its clones and guards. Dropping this state waits up
+/// to [`Builder::linger`] for the nodes to acknowledge pending releases.
 struct Shared {
     config: Config,
     driver: RefCell<Driver>,

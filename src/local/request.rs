@@ -27,9 +27,9 @@ impl LockRequest<'_, LocalLocker> {
     ///
     /// # Blocking
     ///
-    /// Blocks for one round trip to the fastest quorum, at most for the [node
-    /// timeout](crate::Builder::node_timeout). A confirmed [fencing token](LockRequest::fencing)
-    /// doubles both.
+    /// Blocks for one round trip to the fastest quorum, at most for the
+    /// [node timeout](crate::Builder::node_timeout). [Fencing](LockRequest::fencing) in `Confirmed`
+    /// mode adds a second round trip with the same timeout.
     #[doc(alias = "try_lock")]
     pub fn try_acquire(self) -> Result<LocalGuard, AcquireError> {
         let spec = self.single_attempt_spec(&self.locker.shared.config);
@@ -40,9 +40,9 @@ impl LockRequest<'_, LocalLocker> {
     ///
     /// After a failed attempt, the request retries as soon as the nodes
     /// [notify](crate::Builder::tracking) it that the lock may be free. Without notifications, it
-    /// polls according to its [retry policy](Self::retry). It holds no lock between attempts. It
-    /// may set the key `RESOURCE:somebody-waits` to signal contention to other processes, and that
-    /// key expires after ten seconds.
+    /// polls according to its [retry policy](Self::retry). The request holds no lock between
+    /// attempts. It may set the key `RESOURCE:somebody-waits` to signal contention to other
+    /// processes, and that key expires after ten seconds.
     ///
     /// # Errors
     ///
@@ -62,7 +62,8 @@ impl LockRequest<'_, LocalLocker> {
         self.locker.acquire(spec.map_err(AcquireError::InvalidRequest)?)
     }
 
-    /// Takes over a lock that another process acquired and [detached](LocalGuard::into_token).
+    /// Takes over a lock that another process acquired and passed on with
+    /// [`LocalGuard::into_token`].
     ///
     /// If the lock with this `token` is still held, its TTL is reset to this request's TTL, and an
     /// ordinary guard is returned. The requirements are the same as for
@@ -84,7 +85,8 @@ impl LockRequest<'_, LocalLocker> {
 }
 
 impl LocalLocker {
-    /// Submits `spec` and runs the event loop until the request succeeds or fails.
+    /// Submits the validated lock request `spec`, and runs the event loop until the request
+    /// succeeds or fails.
     fn acquire(&self, spec: Spec<'_>) -> Result<LocalGuard, AcquireError> {
         let mut driver = self.shared.driver.borrow_mut();
         if driver.is_inherited() {

@@ -17,9 +17,11 @@ pub(crate) struct GuardState {
     pub(crate) token: Token,
     pub(crate) fencing_token: Option<FencingToken>,
     pub(crate) attempt: Attempt,
-    /// The minimum hold time, measured from the acquisition. Zero if there is none.
+    /// How long the resource must stay locked even if the guard is released earlier, measured from
+    /// the acquisition. Zero if there is no such minimum.
     pub(crate) min_hold: Ttl,
-    /// Whether the lock was released or detached, so that dropping the guard must not release it.
+    /// Whether the lock was already released, or passed on with `into_token`. If so, dropping the
+    /// guard must not release the lock.
     pub(crate) released: bool,
 }
 
@@ -30,7 +32,8 @@ impl GuardState {
         Self { lease, kind, slot, token, fencing_token, attempt, min_hold, released }
     }
 
-    /// Records that the lock is now shared, or fails if its kind cannot be. Sends nothing.
+    /// Records in the guard that the lock is now a shared (read) lock, without contacting the
+    /// nodes. Fails if this kind of lock cannot be downgraded.
     pub(crate) fn downgrade(&mut self) -> Result<(), ExtendError> {
         if !self.kind.can_downgrade() {
             return Err(ExtendError::InvalidRequest(InvalidRequest::NotShared));

@@ -58,9 +58,9 @@ impl KeepAlive {
 
     /// Limits how long the lock is kept alive, measured from its acquisition.
     ///
-    /// The lock expires after `hold`. If the requested TTL is longer than `hold`, it is reduced to
-    /// `hold` from the start. An explicit [`extend`](crate::LockGuard::extend) can exceed the
-    /// limit.
+    /// The lock expires after `hold`. If the requested TTL is longer than `hold`, the lock is
+    /// acquired with a TTL of `hold` instead. An explicit [`extend`](crate::LockGuard::extend) can
+    /// exceed the limit.
     #[doc(alias("max_hold", "lock_at_most_for"))]
     pub const fn at_most(mut self, hold: Duration) -> Self {
         self.at_most = Some(hold);

@@ -52,11 +52,13 @@ use crate::{
 #[must_use = "a lock request does nothing until one of its acquire methods is called"]
 pub struct LockRequest<'a, L> {
     pub(crate) locker: L,
-    /// The resource name, or the encoded list of names for a multi-resource or slot request.
+    /// The resource name, or an encoded list of names if the request is for several resources or
+    /// for one of several numbered locks.
     pub(crate) resource: Resource<'a>,
     kind: LockKind,
     is_shared: bool,
-    /// The number of semaphore permits or of slots. Zero for other kinds of lock.
+    /// The total number of permits of a semaphore, or of numbered locks in a `slots` request. Zero
+    /// for other kinds of lock.
     permits: u32,
     ttl: Option<Duration>,
     wait: Option<Wait>,
@@ -130,12 +132,13 @@ impl<'a, L> LockRequest<'a, L> {
     /// released like any other lock.
     ///
     /// A waiting writer blocks new readers until it has acquired the lock, so readers cannot starve
-    /// it. After that writer, readers and writers compete equally. If a writer stops waiting, it
-    /// can block new readers for up to 0.75 s more.
+    /// it. After that writer releases the lock, readers and writers compete equally. If a writer
+    /// stops waiting, it can block new readers for up to 0.75 s more.
     ///
-    /// With [fencing](Self::fencing), concurrent readers may have the same token, but a reader
-    /// never has the token of a writer. The store should reject a write whose token is below the
-    /// highest token it has seen, and a read whose token is below the highest writer's token.
+    /// With [fencing](Self::fencing), concurrent readers may have the same fencing token, but a
+    /// reader never has the fencing token of a writer. The store should reject a write whose token
+    /// is below the highest token it has seen, and a read whose token is below the highest writer's
+    /// token.
     ///
     /// # Examples
     ///
@@ -162,9 +165,9 @@ impl<'a, L> LockRequest<'a, L> {
     /// The TTL must be between 10 ms and 24 h and exceed the [drift allowance](crate::Drift). It is
     /// rounded down to whole milliseconds.
     ///
-    /// The guard's validity is slightly shorter than the TTL. It can be up to an eighth shorter if
-    /// the lock is [handed over](crate::Builder::hand_overs); see
-    /// [`min_validity`](Self::min_validity).
+    /// The guard's validity is slightly shorter than the TTL. The validity can be up to an eighth
+    /// shorter if the lock is [handed over](crate::Builder::hand_overs) by another guard of the
+    /// same locker; see [`min_validity`](Self::min_validity).
     #[doc(alias("expiry", "lease_time"))]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
@@ -173,8 +176,9 @@ impl<'a, L> LockRequest<'a, L> {
 
     /// Sets how long `acquire` waits for the lock.
     ///
-    /// With a timeout of zero, `acquire` makes a single attempt, like `try_acquire`. However short
-    /// the timeout is, the first attempt may take the node timeout or 50 ms, whichever is less.
+    /// With a timeout of zero, `acquire` makes a single attempt, like `try_acquire`. Even if
+    /// `timeout` is very short, the first attempt may wait for replies for the node timeout or
+    /// 50 ms, whichever is less.
     #[doc(alias = "wait")]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.wait = Some(Wait::For(timeout));
@@ -223,7 +227,8 @@ impl<'a, L> LockRequest<'a, L> {
         self
     }
 
-    /// Configures the request for a leader election: no timeout, keep-alive and a fencing token.
+    /// Configures the request for a leader election: removes the timeout, and enables keep-alive
+    /// and fencing.
     pub(crate) fn for_election(mut self) -> Self {
         self.wait = Some(Wait::For(Duration::MAX));
         self.keep_alive.get_or_insert_default();
@@ -233,20 +238,22 @@ impl<'a, L> LockRequest<'a, L> {
         self
     }
 
-    /// Delays the first attempt by `delay`. This applies only to a request that waits.
+    /// Delays the first attempt by `delay`. This applies only to a request that waits for its lock,
+    /// not to `try_acquire`.
     pub(crate) fn delay(mut self, delay: Duration) -> Self {
         self.delay = delay;
         self
     }
 
-    /// Validates the request and returns the spec for a single attempt, which is limited only by
-    /// the node timeout.
+    /// Validates the request and returns the engine's parameters for a single attempt to acquire
+    /// the lock. The attempt has no deadline other than the node timeout.
     pub(crate) fn single_attempt_spec(&self, config: &Config) -> Result<Spec<'_>, InvalidRequest> {
         self.spec(config, None)
     }
 
-    /// Validates the request and returns the spec for one attempt to adopt the lock with `token`.
-    /// Fencing is off, because only the original acquisition can obtain a fencing token.
+    /// Validates the request and returns the engine's parameters for one attempt to take over an
+    /// existing lock, identified by its lock `token`. Fencing is off, because only the original
+    /// acquisition can obtain a fencing token.
     pub(crate) fn adoption_spec(
         &self,
         config: &Config,
@@ -255,8 +262,8 @@ impl<'a, L> LockRequest<'a, L> {
         Ok(Spec { token: Some(*token), fencing: Fencing::Off, ..self.single_attempt_spec(config)? })
     }
 
-    /// Validates the request and returns the spec for retrying until its deadline. If no time is
-    /// left, the spec is for a single attempt.
+    /// Validates the request and returns the engine's parameters for retrying until the request's
+    /// deadline. If no time is left, the parameters describe a single attempt.
     pub(crate) fn waiting_spec(
         &self,
         config: &Config,
@@ -270,8 +277,8 @@ impl<'a, L> LockRequest<'a, L> {
         self.spec(config, (!timeout.is_zero()).then(|| now.after(timeout)))
     }
 
-    /// Validates the request and fills in the defaults from `config`. Without a `deadline`, the
-    /// spec is for a single attempt.
+    /// Validates the request and converts it into the engine's parameters, with defaults from
+    /// `config`. Without a `deadline`, the parameters describe a single attempt.
     fn spec(&self, config: &Config, deadline: Option<Time>) -> Result<Spec<'_>, InvalidRequest> {
         self.check_resources(config)?;
         let (kind, max_holders) = self.check_kind()?;
@@ -300,7 +307,8 @@ impl<'a, L> LockRequest<'a, L> {
         })
     }
 
-    /// Returns the lock kind to use when releasing by token. Does not validate the request.
+    /// Returns the kind of lock that this request describes, for releasing a lock by its token
+    /// without a guard. Does not validate the request.
     pub(crate) fn release_kind(&self) -> LockKind {
         if self.is_shared { LockKind::Shared } else { self.kind }
     }
@@ -358,7 +366,8 @@ const READERS_MAX: u32 = 100;
 /// time to every command on that semaphore.
 const PERMITS_MAX: u32 = 100;
 
-/// Maximum number of slots. Each occupied slot can cost a request one more round trip.
+/// Maximum number of numbered locks (slots) that one request can choose from. Slots are tried one
+/// at a time, so each occupied slot can cost one more round trip.
 const SLOTS_MAX: u32 = 16;
 
 /// Maximum number of resources in one lock. A server runs no other command while it locks them.

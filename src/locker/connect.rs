@@ -35,10 +35,11 @@ impl Builder {
     ///
     /// # Blocking
     ///
-    /// Blocks until a quorum of nodes is ready, and then waits up to the same time again for the
-    /// remaining nodes. The total is limited by the [connect timeout](Self::connect_timeout). Fails
-    /// early if [permanent errors](crate::NodeError::is_permanent), such as rejected credentials,
-    /// rule out a quorum.
+    /// Blocks until a quorum of nodes is ready, and then waits for the remaining nodes for at most
+    /// as long as the quorum took. The total is limited by the
+    /// [connect timeout](Self::connect_timeout). Fails early if
+    /// [permanent errors](crate::NodeError::is_permanent), such as rejected credentials, rule out a
+    /// quorum.
     pub fn connect(self) -> Result<Locker, ConnectError> {
         let (locker, connecting) = Locker::begin_connect(self.parse()?)?;
         connecting.wait().map(|()| locker)

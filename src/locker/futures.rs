@@ -32,13 +32,14 @@ use crate::{
 ///
 /// The future works on any executor, because the locker performs the I/O. Unlike most futures, it
 /// is not lazy: the acquisition starts when the future is created, whether or not it is polled. The
-/// call that creates it writes to the nodes, unless another thread is about to do so.
+/// call that creates the future also writes the command to the nodes, unless another thread is
+/// about to do so.
 ///
 /// # Cancel safety
 ///
 /// Dropping the future cancels the acquisition and does not block. A release follows the acquire
-/// command to every node that may have granted the lock. A cancelled adoption releases nothing, so
-/// the lock can still be adopted with its token.
+/// command to every node that may have granted the lock. Cancelling `adopt_async` releases nothing,
+/// so the existing lock can still be taken over with its token.
 #[derive(Debug)]
 #[must_use = "dropping it cancels the acquisition"]
 pub struct Acquire {
@@ -107,8 +108,8 @@ impl Drop for Acquire {
     }
 }
 
-/// Makes the engine track the lock's expiry even without keep-alive, so that the guard's lost
-/// signal fires without the holder having to poll.
+/// Changes a request's setting so that the engine watches for the lock's expiry, even if keep-alive
+/// is off. The guard's `LostSignal` then fires without the holder having to poll.
 fn with_expiry_tracking(supervision: Supervision) -> Supervision {
     match supervision {
         Supervision::Holder => Supervision::Engine { keep_alive: None },

@@ -21,8 +21,8 @@ use crate::{
 ///
 /// Dropping it either hands the lock to the next waiter on the same locker or queues the release.
 /// The drop never panics and is safe during unwinding. It does not block, unless the guard is the
-/// locker's [last handle](crate::Locker#shutdown). To find out whether the release succeeded, call
-/// [`release`](Self::release) instead.
+/// last reference to the locker, which then [shuts down](crate::Locker#shutdown). To find out
+/// whether the release succeeded, call [`release`](Self::release) instead.
 ///
 /// If the process is killed, the lock's keys remain until their TTL expires. To pass the lock to
 /// another process without releasing it, use [`into_token`](Self::into_token).
@@ -39,8 +39,8 @@ use crate::{
 pub struct LockGuard {
     handle: Arc<Handle>,
     state: GuardState,
-    /// The resources that are still locked after `release_one`. Only its list of names is used.
-    /// `None` if no resource has been released separately.
+    /// The names of the resources that are still locked after `release_one`. This `Held` serves
+    /// only as a container for the names. `None` if no resource has been released separately.
     remaining: Option<Arc<Held>>,
     held: Arc<Held>,
 }
@@ -78,8 +78,8 @@ impl LockGuard {
     /// lock is kept alive, later automatic extensions use this TTL.
     ///
     /// An extension does not revive a lock, because another client may have held it in the
-    /// meantime. Only nodes that still hold the lock count, and nothing is sent once the validity
-    /// has ended.
+    /// meantime. Only nodes that still hold the lock count towards the quorum, and nothing is sent
+    /// once the validity has ended.
     ///
     /// # Errors
     ///
@@ -113,7 +113,8 @@ impl LockGuard {
 
     /// Returns the time since the last successful extension, or `None` if there has been none.
     ///
-    /// Extensions by [`KeepAlive`](crate::KeepAlive) count too. This does not contact the nodes.
+    /// Automatic extensions by [`KeepAlive`](crate::KeepAlive) are included. This method does not
+    /// contact the nodes.
     pub fn extended_ago(&self) -> Option<Duration> {
         self.held.extensions().granted_at.map(|at| clock::now().since(at))
     }
@@ -143,15 +144,15 @@ impl LockGuard {
         self.held.extensions().failed.map(|attempt| *attempt)
     }
 
-    /// Keeps the resource locked until `hold` after its acquisition, even if the guard is released
-    /// or dropped earlier.
+    /// Keeps the resource locked for at least `hold`, measured from the acquisition, even if the
+    /// guard is released or dropped earlier.
     ///
     /// Use this for a scheduled job that must run once per tick on machines whose clocks differ.
     ///
-    /// Releasing the guard then leaves the keys to expire at that time. The release does not wait
-    /// for the expiry, and the process may exit. This method does not extend the lock while it is
-    /// held, and has no effect on a lock that was lost. Closing the locker while the guard is alive
-    /// frees the lock immediately.
+    /// An early release then sets the keys to expire at the end of `hold` instead of deleting them.
+    /// The release does not wait for the expiry, and the process may exit. This method does not
+    /// extend the lock while it is held, and has no effect on a lock that was lost. Closing the
+    /// locker while the guard is alive frees the lock immediately.
     ///
     /// Each call replaces the previous value. Pass zero to cancel the minimum, for example so that
     /// another client can retry a failed job.
@@ -218,15 +219,16 @@ impl LockGuard {
         self.begin_release(CallerKind::Task)
     }
 
-    /// Detaches the guard without releasing the lock, and returns the lock's token.
+    /// Consumes the guard without releasing the lock, and returns the lock token.
     ///
-    /// Another process can use the token to [adopt](crate::LockRequest::adopt) the lock. This
-    /// locker stops keeping the lock alive, so the lock expires with its TTL unless it is adopted.
+    /// Another process can use the token to take over the lock with
+    /// [`adopt`](crate::LockRequest::adopt). This locker stops keeping the lock alive, so the lock
+    /// expires with its TTL unless it is adopted.
     ///
     /// This method returns immediately, and commands already in flight still take effect. A slow
     /// node can still grant the lock, and a pending extension can still set its TTL, even if that
-    /// overwrites a longer TTL set by the adopter. [`Locker::flush`](crate::Locker::flush) waits
-    /// for both kinds of command, and so does dropping the locker's last handle.
+    /// overwrites a longer TTL set by the new holder. [`Locker::flush`](crate::Locker::flush) waits
+    /// for both kinds of command, and so does dropping the last reference to the locker.
     ///
     /// # Examples
     ///
@@ -278,8 +280,8 @@ impl LockGuard {
         &self.state.token
     }
 
-    /// Returns the zero-based slot number if the lock came from
-    /// [`Locker::slots`](crate::Locker::slots), and `None` otherwise.
+    /// Returns the zero-based number of the lock that a [`Locker::slots`](crate::Locker::slots)
+    /// request acquired, or `None` for any other kind of request.
     pub fn slot(&self) -> Option<usize> {
         self.state.slot
     }
@@ -323,8 +325,8 @@ impl LockGuard {
     /// # Errors
     ///
     /// Returns the same errors as [`extend`](Self::extend), and [`InvalidRequest::NotShared`] for a
-    /// permit or a multi-resource lock. If the ACL user lacks the permissions for shared locks,
-    /// [`ExtendError::NoQuorum`] names them and the lock stays exclusive.
+    /// semaphore permit or a multi-resource lock. If the ACL user lacks the permissions for shared
+    /// locks, [`ExtendError::NoQuorum`] names the missing permissions and the lock stays exclusive.
     ///
     /// # Blocking
     ///
@@ -357,8 +359,8 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// Returns [`InvalidRequest::NotShared`] immediately for a permit or a multi-resource lock. The
-    /// future yields all other errors.
+    /// Returns [`InvalidRequest::NotShared`] immediately for a semaphore permit or a multi-resource
+    /// lock. The future yields all other errors.
     ///
     /// # Cancel safety
     ///
@@ -488,8 +490,9 @@ impl LockGuard {
         self.remaining.as_ref().unwrap_or(&self.held).resource()
     }
 
-    /// Marks the lock as released, which fires its lost signal, and returns the message that
-    /// releases it on the nodes. If `is_awaited` is `true`, the message requests a result.
+    /// Marks the lock as released, which fires its `LostSignal`. Returns the message that makes the
+    /// event loop release the lock on the nodes. If `is_awaited` is `true`, the event loop reports
+    /// the result of that release.
     fn mark_released(&mut self, is_awaited: bool) -> Message {
         self.state.released = true;
         self.held.end(LostReason::Released);

@@ -152,8 +152,8 @@ mod tests {
 
     use crate::{Locker, LostReason, driver::clock::SUSPENDED_SECS, testing::Server};
 
-    /// Reruns itself in a child process, because the simulated suspend moves the clock for every
-    /// test in the process.
+    /// This test reruns itself in a child process, because simulating a system suspend moves the
+    /// clock for every test in the process.
     #[test]
     fn lock_that_expired_during_suspend_is_lost_on_resume() {
         const IS_CHILD: &str = "QUORLOCK_TEST_CHILD";

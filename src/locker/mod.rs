@@ -49,8 +49,8 @@ use crate::{
 /// for that time. To avoid this, [`close`](Self::close) the locker from a context that may block,
 /// or set the linger to zero.
 ///
-/// A locker in a `static` is never dropped. If the main thread connected it, that thread waits for
-/// pending releases in the same way when it returns from `main` or calls
+/// A locker in a `static` is never dropped. If the main thread connected such a locker, that thread
+/// waits for pending releases in the same way when it returns from `main` or calls
 /// [`exit`](std::process::exit). This requires a platform that runs thread-local destructors at
 /// exit, such as Linux with glibc. In all other cases, call [`flush`](Self::flush) before exiting,
 /// or recently dropped locks may stay locked until their TTL expires.
@@ -121,13 +121,13 @@ impl Locker {
     /// early with [`LockGuard::release_one`].
     ///
     /// The request holds nothing while it waits, so the order of the resources does not matter and
-    /// overlapping requests cannot deadlock. It also reserves nothing: it succeeds only when all
-    /// resources are free at the same moment, and can starve if other clients always hold one of
-    /// them, exclusively or shared.
+    /// overlapping requests cannot deadlock. It does not reserve resources that become free either,
+    /// so it succeeds only when all resources are free at the same moment, and can starve if other
+    /// clients always hold one of them, exclusively or shared.
     ///
     /// The whole lock is lost as soon as one resource is lost on a majority of nodes. With
     /// [fencing](crate::LockRequest::fencing), the guard has one fencing token, which is higher
-    /// than every earlier token of any of the resources.
+    /// than every earlier fencing token of any of the resources.
     ///
     /// # Examples
     ///
@@ -153,8 +153,9 @@ impl Locker {
     /// Creates a request for one permit of the semaphore `name`.
     ///
     /// At most `permits` guards, 1 to 100, can hold the semaphore at once. All clients must pass
-    /// the same number, because each client enforces only its own. To change the number, use a new
-    /// name. An exclusive [`lock`](Self::lock) on `name` excludes all permit holders.
+    /// the same number, because each client enforces only the limit that it passed. To change the
+    /// number, use a new name. An exclusive [`lock`](Self::lock) on `name` excludes all permit
+    /// holders.
     ///
     /// Acquiring takes one round trip if no other client holds or wants a permit, and two
     /// otherwise. A semaphore tolerates as many failed nodes as a lock does. The next free permit
@@ -187,7 +188,7 @@ impl Locker {
         LockRequest::permit(self.clone(), name.into(), permits)
     }
 
-    /// Creates a request for any one of `slots` numbered locks.
+    /// Creates a request for any one of `slots` numbered locks, which are called slots.
     ///
     /// There can be 1 to 16 slots, and all clients must pass the same number. Each slot is an
     /// ordinary exclusive lock, named `name:0`, `name:1` and so on. [`LockGuard::slot`] returns the
@@ -226,9 +227,10 @@ impl Locker {
     /// Every held lock is marked as lost and released, and every pending request fails. A caller
     /// that releases a guard while the locker is closing still receives the nodes' result.
     ///
-    /// If a previously idle connection stays silent for both half of `timeout` and the node
-    /// timeout, its releases are resent on a new connection. [`flush`](Self::flush) does the same,
-    /// and so does dropping the locker, within [`Builder::linger`].
+    /// A connection may have died unnoticed while it was idle. If such a connection does not reply
+    /// within half of `timeout` or the node timeout, whichever is longer, its releases are resent
+    /// on a new connection. [`flush`](Self::flush) does the same. So does dropping the locker, with
+    /// [`Builder::linger`] in place of `timeout`.
     ///
     /// # Errors
     ///
@@ -264,7 +266,8 @@ impl Locker {
         }
     }
 
-    /// Waits for pending releases, and returns the number that remain unconfirmed.
+    /// Waits for the nodes to acknowledge pending releases, and returns the number of releases that
+    /// remain unacknowledged.
     ///
     /// This covers all releases so far, including those of guards dropped on other threads and of
     /// cancelled acquisitions. The locker stays open.
@@ -280,7 +283,8 @@ impl Locker {
         self.end_flush(&self.begin_flush(timeout))
     }
 
-    /// Returns a future that waits for pending releases and yields the number still unconfirmed.
+    /// Returns a future that waits for the nodes to acknowledge pending releases, and yields the
+    /// number of releases that remain unacknowledged.
     ///
     /// This is the async version of [`flush`](Self::flush). It covers the releases that were
     /// started before this call.
@@ -409,20 +413,22 @@ impl Locker {
         close_result(self.handle.end_flush(closing))
     }
 
-    /// Starts a flush without waiting. Pass the result to [`end_flush`](Self::end_flush).
+    /// Starts a flush, which is a wait for the nodes to acknowledge pending releases, but does not
+    /// block. Pass the result to [`end_flush`](Self::end_flush).
     pub(crate) fn begin_flush(&self, timeout: Duration) -> PendingFlush {
         self.handle.begin_flush(false, WaitFor::All, timeout)
     }
 
-    /// Blocks until a flush finishes or times out. Returns the number of unconfirmed releases, or 0
-    /// if the locker is closed.
+    /// Blocks until a flush started by [`begin_flush`](Self::begin_flush) finishes or times out.
+    /// Returns the number of releases that the nodes have not acknowledged, or 0 if the locker is
+    /// closed.
     pub(crate) fn end_flush(&self, flushing: &PendingFlush) -> usize {
         self.handle.end_flush(flushing).unwrap_or(0)
     }
 }
 
-/// Converts the number of unconfirmed releases into the result of a close. `None` means that the
-/// locker was already closed.
+/// Converts the number of releases that the nodes did not acknowledge into the result of closing
+/// the locker. `None` means that the locker was already closed.
 fn close_result(unconfirmed: Option<usize>) -> Result<(), CloseError> {
     match unconfirmed {
         Some(0) => Ok(()),

@@ -38,10 +38,10 @@ impl LockRequest<'_, Locker> {
     ///
     /// # Blocking
     ///
-    /// Blocks for one round trip to the fastest quorum, at most for the [node
-    /// timeout](crate::Builder::node_timeout). A confirmed [fencing token](LockRequest::fencing)
-    /// doubles both. If the nodes have a backlog of unanswered commands, the attempt first waits
-    /// for its turn.
+    /// Blocks for one round trip to the fastest quorum, at most for the
+    /// [node timeout](crate::Builder::node_timeout). [Fencing](LockRequest::fencing) in `Confirmed`
+    /// mode adds a second round trip with the same timeout. If the nodes have a backlog of
+    /// unanswered commands, the attempt is queued until that backlog shrinks.
     #[doc(alias = "try_lock")]
     pub fn try_acquire(self) -> Result<LockGuard, AcquireError> {
         self.begin_single_attempt(CallerKind::Blocking).wait()
@@ -51,9 +51,9 @@ impl LockRequest<'_, Locker> {
     ///
     /// After a failed attempt, the request retries as soon as the nodes
     /// [notify](crate::Builder::tracking) it that the lock may be free. Without notifications, it
-    /// polls according to its [retry policy](Self::retry). It holds no lock between attempts. It
-    /// may set the key `RESOURCE:somebody-waits` to signal contention to other processes, and that
-    /// key expires after ten seconds.
+    /// polls according to its [retry policy](Self::retry). The request holds no lock between
+    /// attempts. It may set the key `RESOURCE:somebody-waits` to signal contention to other
+    /// processes, and that key expires after ten seconds.
     ///
     /// Requests for the same resource on the same locker are served in FIFO order. There is no
     /// order between different lockers.
@@ -94,7 +94,7 @@ impl LockRequest<'_, Locker> {
     /// # Cancel safety
     ///
     /// Dropping the future cancels the request and releases any keys that it set. The request loses
-    /// its place in the queue.
+    /// its place among this locker's waiters for the resource.
     pub fn acquire_async(self) -> Acquire {
         self.begin_acquire(CallerKind::Task)
     }
@@ -115,19 +115,20 @@ impl LockRequest<'_, Locker> {
         Acquire::start(handle, self.waiting_spec(handle.config(), clock::now()), caller)
     }
 
-    /// Takes over a lock that another process acquired and [detached](LockGuard::into_token).
+    /// Takes over a lock that another process acquired and passed on with
+    /// [`LockGuard::into_token`].
     ///
     /// If the lock with this `token` is still held, its TTL is reset to this request's TTL in one
     /// round trip, and an ordinary guard is returned.
     ///
-    /// Only the token has to match; the processes may have different
+    /// Only the lock token has to match; the processes may have different
     /// [labels](crate::Builder::label). The request must be for the same kind of lock, and the
     /// previous holder must have given up its guard. The [fencing token](crate::FencingToken) is
     /// not recovered, so pass it on separately.
     ///
-    /// A permit takes a second round trip if the semaphore has other holders. Give the semaphore's
-    /// true number of permits: with a lower one, adoption succeeds only if some node lists all of
-    /// the holders.
+    /// Adopting a semaphore permit takes a second round trip if the semaphore has other holders.
+    /// Create the request with the semaphore's actual number of permits. With a lower number,
+    /// adoption succeeds only if at least one node knows all of the current holders.
     ///
     /// # Errors
     ///
@@ -163,8 +164,9 @@ impl LockRequest<'_, Locker> {
     /// Releases the lock with this `token` on every node, even if another process acquired it.
     ///
     /// Only the request's resources and lock kind matter; options such as the TTL are ignored. A
-    /// [shared](Self::shared) request releases whatever the token holds on the resource, including
-    /// a permit. A multi-resource request releases all of its resources.
+    /// [shared](Self::shared) request releases any kind of lock that the token holds on the
+    /// resource, including a semaphore permit. A multi-resource request releases all of its
+    /// resources.
     ///
     /// # Errors
     ///

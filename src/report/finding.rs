@@ -95,16 +95,17 @@ pub enum FindingKind {
     Clock,
     /// A node's TLS certificate expires soon.
     Certificate,
-    /// A node can lose locks in a failover, and the restart guard is off.
+    /// A node can lose locks in a failover, and its new master may vote immediately because the
+    /// [`RestartGuard`](crate::RestartGuard) is off.
     Failover,
-    /// A node requires a replica for writes but has at most one, so after a failover it cannot vote
-    /// until a replica is attached.
+    /// A node requires a replica for writes (`min-replicas-to-write`) but has at most one. A
+    /// failover promotes that replica, and the node then cannot vote until another one is attached.
     LoneReplica,
     /// A node can lose locks in a restart because of its persistence settings.
     NoPersistence,
     /// The number of nodes is even, which tolerates no more failures than one node fewer.
     EvenNodes,
-    /// A node's URL does not list each sentinel once by its own address, or this cannot be
-    /// verified.
+    /// The addresses in a Sentinel URL do not correspond one to one with the actual sentinels, for
+    /// example because of a load balancer. Also reported if this cannot be verified.
     SentinelAddresses,
 }

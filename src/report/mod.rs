@@ -57,10 +57,10 @@ impl Builder {
     /// If a node refuses to reveal a detail, that detail is reported as unknown and not as an
     /// error.
     ///
-    /// To test ACL permissions, the check writes a key with a random name under the [key
-    /// prefix](Self::key_prefix) and deletes it again. The key expires if the deletion fails. The
-    /// only other write is the failover marker, which is created on a Sentinel or cluster node that
-    /// does not have one yet.
+    /// To test ACL permissions, the check writes a key with a random name under the
+    /// [key prefix](Self::key_prefix) and deletes it again. The key expires if the deletion fails.
+    /// The only other write is to the key `quorlock:run`, which clients use to detect a failover.
+    /// The check creates that key on a Sentinel or cluster node that does not have it yet.
     ///
     /// # Errors
     ///
@@ -133,7 +133,8 @@ impl Locker {
         spawn_inspection(self.config(), self.quarantines())
     }
 
-    /// Returns the remaining quarantine of each node, in the configured order.
+    /// Returns how much longer each node is barred from voting after a restart, in the configured
+    /// order. The entry is `None` for a node that is not in this restart quarantine.
     fn quarantines(&self) -> Vec<Option<Duration>> {
         let nodes = self.stats().unwrap_or_default().nodes;
         nodes.iter().map(|node| node.stays_away).collect()
@@ -157,8 +158,10 @@ fn spawn_inspection(
     }
 }
 
-/// Inspects all nodes and applies the rules. `quarantines` holds a locker's remaining quarantine
-/// for each node, which overrides the inspection's estimate. It is empty if there is no locker.
+/// Queries all nodes and builds the health report from their replies.
+///
+/// `quarantines` lists how much longer a locker bars each node from voting after a restart. These
+/// times override the ones estimated from the replies. The slice is empty if there is no locker.
 fn inspect(config: &Config, quarantines: &[Option<Duration>]) -> Report {
     let census = |node| start_census(node, config.connect_timeout_of(node));
     let censuses: Vec<_> = config.nodes.iter().map(census).collect();

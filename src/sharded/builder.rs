@@ -72,7 +72,8 @@ impl ShardedBuilder {
         self
     }
 
-    /// Returns the state of `resource` on each node of its group. See [`Builder::status`].
+    /// Returns the state of `resource` on each node of the group that it belongs to. See
+    /// [`Builder::status`].
     ///
     /// # Errors
     ///

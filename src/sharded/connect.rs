@@ -126,7 +126,8 @@ impl ShardedLocker {
         async move { locker.first_error(join_all(connecting).await) }
     }
 
-    /// Starts the wait for a quorum in every group, so that the timeouts run concurrently.
+    /// Starts waiting for a quorum of connected nodes in every group, so that the timeouts run
+    /// concurrently.
     fn begin_ready(&self, timeout: Duration) -> Vec<Connecting> {
         self.groups.iter().map(|group| group.locker.begin_ready(timeout)).collect()
     }

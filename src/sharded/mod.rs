@@ -38,10 +38,10 @@ use crate::{
 /// the keys are on different servers. The same happens if a group name refers to different nodes in
 /// different processes.
 ///
-/// Adding a group moves a share of every other group's resources to it. Removing a group
-/// distributes its resources over the rest. No other resource moves. A lock held in a resource's
-/// old group does not prevent a client from acquiring it in the new group, so a rolling restart is
-/// unsafe. Change the set of groups as follows:
+/// A new group takes over a share of every other group's resources. The resources of a removed
+/// group are distributed over the remaining groups. No other resource moves. A lock held in a
+/// resource's old group does not prevent a client from acquiring it in the new group, so a rolling
+/// restart is unsafe. Change the set of groups as follows:
 ///
 /// 1. In every process, stop acquiring and extending locks (including by keep-alive), release all
 ///    locks and close the old locker.
@@ -64,8 +64,8 @@ use crate::{
 ///   Adding nodes to a group improves fault tolerance but not throughput.
 /// - **Client CPU.** Each process runs one thread per group and spends about 20 ns per lock on
 ///   choosing the group. A group's thread uses about as much CPU per pair as one server, in
-///   addition to the callers' own work. A process with fewer cores than groups cannot saturate
-///   them, so add processes instead of groups.
+///   addition to the callers' own work. A process with fewer cores than groups cannot saturate the
+///   groups, so add processes instead of groups.
 /// - **Connections.** Every process connects to every node of every group. Servers accept 10,000
 ///   clients by default, which limits the number of processes regardless of the number of groups.
 ///
@@ -166,7 +166,7 @@ impl ShardedLocker {
 
     /// Creates a request for any one of `slots` numbered locks. See [`Locker::slots`].
     ///
-    /// All slots belong to the group of `name`.
+    /// All of these locks are stored in the group that `name` belongs to.
     pub fn slots<'n>(
         &self,
         name: impl Into<Resource<'n>>,
@@ -248,8 +248,8 @@ impl ShardedLocker {
         async move { merge_close_results(join_all(closing).await) }
     }
 
-    /// Waits for pending releases in all groups concurrently, and returns the total number that
-    /// remain unconfirmed. See [`Locker::flush`].
+    /// Waits for the nodes of all groups, concurrently, to acknowledge pending releases. Returns
+    /// the total number of releases that remain unacknowledged. See [`Locker::flush`].
     ///
     /// # Blocking
     ///
@@ -261,7 +261,8 @@ impl ShardedLocker {
         ends.map(|(group, flushing)| group.locker.end_flush(flushing)).sum()
     }
 
-    /// Returns a future that waits for pending releases and yields the number still unconfirmed.
+    /// Returns a future that waits for the nodes to acknowledge pending releases, and yields the
+    /// number of releases that remain unacknowledged.
     ///
     /// This is the async version of [`flush`](Self::flush). It covers the releases that were
     /// started before this call.
@@ -306,8 +307,8 @@ async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
     outputs
 }
 
-/// Combines the groups' close results by summing their unconfirmed releases. Any other error takes
-/// precedence.
+/// Combines the results of closing each group into one result. The counts in `Unconfirmed` errors
+/// are summed, and any other error takes precedence over that sum.
 fn merge_close_results(results: Vec<Result<(), CloseError>>) -> Result<(), CloseError> {
     let mut unconfirmed = 0;
     for result in results {

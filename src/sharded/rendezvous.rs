@@ -8,8 +8,9 @@
 //! The weights must be identical on every platform and in every version, because two processes that
 //! choose different groups can both hold the same lock. The tests pin them to fixed values.
 
-/// Returns the index of the group with the highest weight for `resource`, or zero if there are no
-/// groups. Each group is given as the [`hash`] of its name and the name itself.
+/// Chooses the node group for `resource` by rendezvous hashing. Returns the index of the group with
+/// the highest weight, or zero if there are no groups. Each group is given as the [`hash`] of its
+/// name and the name itself.
 pub(super) fn choose<'a>(groups: impl Iterator<Item = (u64, &'a str)>, resource: &[u8]) -> usize {
     let resource = hash(resource);
     // Break ties by name, so that the order of the groups never affects the result.
@@ -22,7 +23,8 @@ pub(super) fn hash(bytes: &[u8]) -> u64 {
     bytes.iter().fold(FNV_OFFSET, |hash, &byte| (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME))
 }
 
-/// Returns a group's weight for a resource, given the hashes of their names.
+/// Returns a group's rendezvous-hashing weight for a resource, given the hashes of their names. The
+/// resource belongs to the group with the highest weight.
 fn weight(group: u64, resource: u64) -> u64 {
     mix(group ^ resource)
 }
@@ -53,8 +55,8 @@ mod tests {
         (0..20_000).map(|i| format!("orders/{i}"))
     }
 
-    /// The expected groups come from an independent implementation. Deployed processes rely on
-    /// them.
+    /// The expected groups come from an independent implementation. These values must never change,
+    /// because processes of different versions must choose the same group for a resource.
     #[test]
     fn group_assignments_match_pinned_values() {
         for (resource, of_two, of_four) in [
@@ -82,8 +84,8 @@ mod tests {
         assert_eq!(choose([(7, "b"), (7, "a")].into_iter(), b"r"), 0);
     }
 
-    /// Each group's share must be within five standard deviations of the mean, even for realistic
-    /// names that differ in a single character.
+    /// The number of resources in each group must be within five standard deviations of the mean,
+    /// even for realistic names that differ in a single character.
     #[test]
     fn resources_are_spread_evenly() {
         for count in [2, 3, 4, 7, 16] {
@@ -117,8 +119,10 @@ mod tests {
         assert!((4_700..5_300).contains(&moved), "{moved} of 20000 moved to one group of four");
     }
 
-    /// The FNV values come from its draft, the SplitMix64 value is the first output for seed 0, and
-    /// the weights come from an independent implementation. Deployed processes rely on them.
+    /// The FNV values come from the IETF draft that specifies FNV, the SplitMix64 value is the
+    /// first output for seed 0, and the weights come from an independent implementation. These
+    /// values must never change, because processes of different versions must choose the same group
+    /// for a resource.
     #[test]
     fn hashes_and_weights_match_pinned_values() {
         assert_eq!(hash(b""), 0xCBF2_9CE4_8422_2325);

@@ -108,8 +108,8 @@ impl Builder {
     ///
     /// It runs `SCAN` over all keys of each node, a few hundred at a time, and needs the ACL
     /// permissions `+scan +getrange`. The scan of a node stops after 10,000 locks or five seconds.
-    /// Only keys that contain a token in this crate's format are listed, so fencing counters and
-    /// the locks of other libraries are skipped.
+    /// Only keys that contain a lock token in this crate's format are listed, so fencing counters
+    /// and the locks of other libraries are skipped.
     ///
     /// # Errors
     ///

@@ -49,14 +49,15 @@ impl NodeStatus {
 
     /// Returns whether the node notifies a [`Watch`](crate::Watch) of changes.
     ///
-    /// A watch polls a node without notifications once per second. Returns `None` if this status
-    /// does not come from a watch, or if the node did not reply.
+    /// If a node sends no notifications, the watch polls it once per second. Returns `None` if this
+    /// status does not come from a watch, or if the node did not reply.
     #[doc(alias("sends_notifications", "tracking"))]
     pub fn tells(&self) -> Option<bool> {
         self.tells
     }
 
-    /// Returns the state of the exclusive holder whose token is on a quorum of `nodes`, if any.
+    /// Returns the key state that describes the holder of an exclusive lock, or `None` if no lock
+    /// token is stored on a quorum of `nodes`.
     ///
     /// `nodes` must contain the status of every configured node. The `remaining` time in the result
     /// is how long the token will stay on a quorum.
@@ -93,7 +94,7 @@ impl NodeStatus {
         })
     }
 
-    /// Returns all holders whose tokens are on a quorum of `nodes`.
+    /// Returns all holders whose lock tokens are stored on a quorum of `nodes`.
     ///
     /// The result is one exclusive holder, or any number of [readers](crate::LockRequest::shared)
     /// or [permit](crate::Locker::semaphore) holders. `nodes` must contain the status of every
@@ -142,8 +143,8 @@ pub(super) fn remaining_time(holder: &Holder) -> Duration {
     holder.remaining.unwrap_or(Duration::MAX)
 }
 
-/// Returns the token and remaining time of an exclusively held key. The time is `Duration::MAX` if
-/// the key never expires.
+/// Returns the lock token and remaining time of an exclusively held key. The time is
+/// `Duration::MAX` if the key never expires.
 fn exclusive_holder(state: &KeyState) -> Option<(&str, Duration)> {
     match state {
         KeyState::Held { token, remaining, .. } => {

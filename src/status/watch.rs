@@ -28,15 +28,15 @@ pub struct Watch {
 }
 
 impl Builder {
-    /// Starts watching `resource` for changes of its holders and their remaining time.
+    /// Starts watching `resource` for changes in who holds its lock and for how long.
     ///
     /// A watch is read-only. Use it for monitoring, or to follow the leader of an election. It
     /// keeps one connection to each node. It reads the key when the node sends a notification, when
     /// the lock is due to expire, and at every [`recheck`](Self::recheck) interval. A node [without
     /// notifications](NodeStatus::tells) is polled once per second.
     ///
-    /// A watch cannot see a handoff between two callers of the same [`Locker`](crate::Locker),
-    /// because a handoff does not involve the nodes.
+    /// A watch cannot see a lock pass directly between two callers of the same
+    /// [`Locker`](crate::Locker), because such a handoff does not involve the nodes.
     ///
     /// # Errors
     ///
@@ -116,7 +116,8 @@ impl Watch {
         }
     }
 
-    /// Stores an update from one node. Returns `true` if it is a change.
+    /// Stores an update from one node. Returns `true` if the key's state changed by more than the
+    /// normal countdown of its TTL.
     fn apply(&mut self, update: Observation) -> bool {
         let Observation { node, status, sends_notifications, was_notified } = update;
         let node = &mut self.nodes[node];
@@ -126,8 +127,8 @@ impl Watch {
     }
 }
 
-/// Returns `true` if the two states differ by more than the passage of time. `was_notified` is
-/// whether the node sent a notification between them.
+/// Returns `true` if the two states differ by more than the normal countdown of the TTL.
+/// `was_notified` is whether the node sent a change notification between the two reads.
 fn has_state_changed(before: &KeyState, now: &KeyState, was_notified: bool) -> bool {
     let (old, new) = (before.holders(), now.holders());
     let is_extended = |(old, new)| remaining_time(new) > remaining_time(old);
@@ -140,6 +141,7 @@ fn has_state_changed(before: &KeyState, now: &KeyState, was_notified: bool) -> b
         || was_notified && matches!(now, KeyState::Held { .. })
 }
 
-/// How long to collect further updates after a change. This exceeds both the usual spread between
-/// the nodes' replies and the minimum interval between two reads of one node.
+/// How long a watch keeps collecting updates after a change, so that it reports a change on several
+/// nodes only once. This exceeds both the usual spread between the nodes' replies and the minimum
+/// interval between two reads of one node.
 const COALESCE_WINDOW: Duration = Duration::from_millis(100);

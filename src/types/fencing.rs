@@ -26,11 +26,12 @@ pub enum Fencing {
     /// No fencing token. The nodes store no counter for the lock.
     #[default]
     Off,
-    /// A fencing token that takes two round trips and follows the order of the holders.
+    /// A fencing token that takes two round trips. A later holder always gets a higher token.
     ///
-    /// The first round trip acquires the lock. In the second, a quorum of the granting nodes
-    /// confirms the number. The node timeout applies to each round trip. If a node stops replying
-    /// between the two, the locker waits for it for as long as the first round trip took.
+    /// The first round trip acquires the lock. In the second, a quorum of the nodes that granted
+    /// the lock accepts the proposed fencing token. The node timeout applies to each round trip. If
+    /// a node grants the lock and then stops replying, the locker waits for that node for as long
+    /// as the first round trip took.
     Confirmed,
     /// A fencing token that usually takes one round trip, with a weaker ordering guarantee.
     ///
@@ -48,9 +49,9 @@ pub enum Fencing {
 ///
 /// Tokens are below 2^53 and are not consecutive. Tokens of different resources are unrelated.
 ///
-/// A node that loses its counter, through a restart, `FLUSHALL` or eviction, resumes from its wall
-/// clock in microseconds. Tokens keep increasing if that value exceeds the highest token that any
-/// node has issued for the resource.
+/// A node that loses its counter, through a restart, `FLUSHALL` or eviction, starts a new counter
+/// at its wall-clock time in microseconds. Tokens keep increasing if that time exceeds the highest
+/// token that any node has issued for the resource.
 #[doc(alias("epoch", "sequencer"))]
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct FencingToken(u64);
@@ -60,7 +61,7 @@ impl FencingToken {
     /// Above this value they lose precision, and two holders could get the same token.
     pub(crate) const COUNT_MAX: u64 = (1 << 53) - 1;
 
-    /// Returns the token as an integer.
+    /// Returns the fencing token as an integer.
     pub fn get(self) -> u64 {
         self.0
     }
@@ -77,7 +78,7 @@ impl fmt::Display for FencingToken {
     }
 }
 
-/// Recreates a token from a stored number, for comparison with other tokens.
+/// Recreates a fencing token from a stored number, for comparison with other tokens.
 impl From<u64> for FencingToken {
     fn from(count: u64) -> Self {
         Self(count)

@@ -14,10 +14,10 @@ use crate::error::NodeError;
 pub enum KeyState {
     /// The key does not exist, so the resource is free on this node.
     Free,
-    /// A client holds the resource exclusively on this node. It holds the lock only if a quorum of
-    /// nodes has the same token.
+    /// A client holds the resource exclusively on this node. The client holds the lock as a whole
+    /// only if a quorum of nodes stores the same lock token.
     Held {
-        /// The holder's token, escaped like a Rust string because other libraries may store
+        /// The holder's lock token, escaped like a Rust string because other libraries may store
         /// arbitrary bytes.
         ///
         /// The token is enough to release the lock, so `Debug` and `serde` show only its first
@@ -62,13 +62,13 @@ pub enum KeyState {
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Holder {
-    /// The client's token, escaped like a Rust string. `Debug` and `serde` show only its first
+    /// The client's lock token, escaped like a Rust string. `Debug` and `serde` show only its first
     /// eight characters.
     #[cfg_attr(feature = "serde", serde(serialize_with = "serialize_prefix"))]
     pub token: Box<str>,
     /// The [label](crate::Builder::label) of the client's locker.
     pub label: Option<Box<str>>,
-    /// The time until this entry expires, or `None` if the key never expires.
+    /// The time until this client's entry in the key expires, or `None` if the key never expires.
     #[cfg_attr(
         feature = "serde",
         serde(rename = "remaining_secs", serialize_with = "serialize::secs")
@@ -89,7 +89,7 @@ impl KeyState {
         }
     }
 
-    /// Returns the waiters that are recorded in the key.
+    /// Returns the clients that the key records as waiting for the lock.
     ///
     /// Only shared locks and semaphores record waiters, and they do not record all of them.
     pub fn waiting(&self) -> &[Holder] {
@@ -136,7 +136,8 @@ impl fmt::Debug for KeyState {
     }
 }
 
-/// Returns the first eight characters of `token`, which are safe to display.
+/// Returns the first eight characters of a lock token. They are safe to display, whereas the whole
+/// token would let anyone release the lock.
 fn token_prefix(token: &str) -> String {
     token.chars().take(8).collect()
 }

@@ -27,8 +27,8 @@ pub struct NodeReport {
     pub reached: Reached,
     /// The error that prevents the node from voting, if any.
     pub error: Option<NodeError>,
-    /// The remaining time for which the [`RestartGuard`](crate::RestartGuard) quarantines the node.
-    /// A quarantined node does not vote on new locks.
+    /// How much longer the node is barred from voting on new locks after a restart or failover.
+    /// `None` if the node is not in this quarantine. See [`RestartGuard`](crate::RestartGuard).
     #[doc(alias = "quarantine_remaining")]
     #[cfg_attr(
         feature = "serde",
@@ -56,8 +56,8 @@ pub struct NodeReport {
         serde(rename = "uptime_secs", serialize_with = "serialize::secs")
     )]
     pub uptime: Option<Duration>,
-    /// The run ID of the server process. There are two if two connections reached different
-    /// processes.
+    /// The run ID of the server process. The list has two IDs if two connections to the same
+    /// address reached different processes.
     pub run_ids: Vec<Box<str>>,
     /// The replication ID, which a master shares with the servers that replicate it.
     pub replication_id: Option<Box<str>>,

@@ -35,8 +35,9 @@ pub struct Stats {
     /// The number of attempts triggered by the nodes' notification that the lock may be free.
     #[doc(alias = "notified_attempts")]
     pub told: u64,
-    /// The number of times that a waiter checked a lock's remaining TTL, either after the holder
-    /// extended it or after a long time without notifications. A check is cheaper than an attempt.
+    /// The number of times that a waiting request queried a lock's remaining TTL, either after the
+    /// holder extended the lock or after a long time without notifications. Such a query is cheaper
+    /// than an attempt to acquire the lock.
     #[doc(alias = "ttl_checks")]
     pub looks: u64,
     /// The number of successful extensions, including those by keep-alive.
@@ -48,7 +49,7 @@ pub struct Stats {
     /// The number of locks released by their holders.
     pub released: u64,
     /// The number of released locks that were handed to a waiter on the same locker without
-    /// contacting the nodes. Each also counts in `released` and again in `acquired`.
+    /// contacting the nodes. Each such handoff also increments both `released` and `acquired`.
     #[doc(alias = "handoffs")]
     pub handed_over: u64,
     /// The number of replies that were discarded because their operation had already ended.
@@ -79,22 +80,22 @@ pub struct NodeStats {
     pub sentinel_warning: Option<Box<str>>,
     /// Whether the connection to the node is ready for commands.
     pub ready: bool,
-    /// Whether the server has reported its run ID. If it denies `INFO`, the locker can detect
-    /// neither a restart nor a second address of the same server.
+    /// Whether the server has reported its run ID. If the server denies `INFO`, the locker cannot
+    /// detect a restart, or that two nodes are the same server.
     pub identified: bool,
     /// Whether the server evicts keys when its memory is full, which can delete a held lock. This
-    /// is the case unless `maxmemory-policy` is `noeviction`. The value is also `false` if the
-    /// policy cannot be read.
+    /// is the case if `maxmemory` is set and `maxmemory-policy` is not `noeviction`. The value is
+    /// also `false` if the policy cannot be read.
     pub evicts: bool,
-    /// Whether the node notifies waiters when a lock's key changes. This is `false` if it does not
-    /// support notifications or has failed to send one. Waiters then poll it according to
-    /// [`Builder::retry`](crate::Builder::retry).
+    /// Whether the node notifies waiters when a lock's key changes. This is `false` if the node
+    /// does not support notifications or has failed to send one. Waiters then poll the node
+    /// according to [`Builder::retry`](crate::Builder::retry).
     #[doc(alias("sends_notifications", "tracking"))]
     pub tells: bool,
     /// The number of times that the server process changed, through a restart or a replacement.
     pub restarts: u64,
-    /// The remaining time for which the [`RestartGuard`](crate::RestartGuard) quarantines the node.
-    /// A quarantined node does not vote on new locks.
+    /// How much longer the node is barred from voting on new locks after a restart or failover.
+    /// `None` if the node is not in this quarantine. See [`RestartGuard`](crate::RestartGuard).
     #[doc(alias = "quarantine_remaining")]
     #[cfg_attr(
         feature = "serde",
@@ -114,8 +115,8 @@ pub struct NodeStats {
     /// The number of attempts that were not sent to the node.
     pub not_sent: u64,
     /// The number of releases that found a key that is not a lock, such as a Redis list. The locker
-    /// never deletes such a key, so it blocks its resource on this node for as long as it exists.
-    /// [`Builder::status`](crate::Builder::status) shows which nodes have it.
+    /// never deletes such a key, so the resource cannot be locked on this node while the key
+    /// exists. [`Builder::status`](crate::Builder::status) shows which nodes have the key.
     pub not_locks: u64,
     /// The reason why changed TLS certificate files could not be loaded, if any. The previous
     /// certificates remain in use.
@@ -125,8 +126,9 @@ pub struct NodeStats {
     ///
     /// [`Locker::set_credentials`]: crate::Locker::set_credentials
     pub login_error: Option<NodeError>,
-    /// The ACL rules that the locker has probed and found missing, such as `+time`. It probes only
-    /// the commands needed to acquire, extend and release locks; `SECURITY.md` lists their effects.
+    /// The ACL rules that the locker's user was found to lack on this node, such as `+time`. The
+    /// locker tests only the commands needed to acquire, extend and release locks. `SECURITY.md`
+    /// lists the effect of each missing rule.
     #[doc(alias("missing_permissions", "acl"))]
     pub missing_rights: Vec<Box<str>>,
     /// The error that ended the node's most recent failed connection, if any.
@@ -197,7 +199,8 @@ impl Stats {
         Self { nodes: names.iter().map(|name| node(name)).collect(), ..Self::default() }
     }
 
-    /// Adds another locker's counters and histograms to these, and appends its nodes.
+    /// Adds the counters and histograms of `other` to those of `self`, and appends the per-node
+    /// statistics of `other`.
     pub(crate) fn add(&mut self, other: Self) {
         self.attempts += other.attempts;
         self.acquired += other.acquired;
@@ -220,7 +223,7 @@ impl Stats {
         self.nodes.extend(other.nodes);
     }
 
-    /// Counts the end of a lock as a loss, unless its holder released it.
+    /// Increments the `lost` counter for a lock that has ended, unless the holder released it.
     pub(crate) fn record_loss(&mut self, reason: LostReason) {
         if reason != LostReason::Released {
             self.lost += 1;

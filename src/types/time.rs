@@ -6,8 +6,8 @@
 
 use std::{fmt, time::Duration};
 
-/// A timestamp from the driver's clock, in nanoseconds. Only differences between timestamps are
-/// meaningful.
+/// A timestamp in nanoseconds, from a monotonic clock that keeps running during a suspend. Only
+/// differences between timestamps are meaningful.
 #[derive(Clone, Copy, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Time {
     nanos: u64,
@@ -42,12 +42,12 @@ impl Time {
         Duration::from_nanos(self.nanos.saturating_sub(earlier.nanos))
     }
 
-    /// Returns a replacement for this deadline if the event loop noticed it more than
-    /// [`LATENESS_TOLERANCE`] late.
+    /// Returns a later deadline for a node's reply, if the event loop is checking this deadline
+    /// more than [`LATENESS_TOLERANCE`] after it passed. Returns `None` otherwise.
     ///
-    /// The process was then probably stalled, and its commands may have left only just now, so the
-    /// node is not at fault. The new deadline is `now` plus the lateness, which is capped at
-    /// `longest`.
+    /// Such a late check suggests that this process was stalled. Its commands may have been sent
+    /// only just now, so the node is not at fault. The new deadline is `now` plus either the
+    /// lateness or `longest`, whichever is shorter.
     pub fn grace_deadline(self, now: Self, longest: Duration) -> Option<Self> {
         let late = now.since(self);
         (late > LATENESS_TOLERANCE).then(|| now.after(late.min(longest)))

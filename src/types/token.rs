@@ -24,7 +24,8 @@ impl Token {
     /// An all-zero placeholder for a token that has not been generated yet.
     pub const NONE: Self = Self { digits: [b'0'; Self::LEN] };
 
-    /// Returns the token as 40 hex digits. The value of an exclusive lock's key starts with them.
+    /// Returns the token as 40 hex digits. An exclusive lock stores these digits at the start of
+    /// its key's value.
     pub fn as_str(&self) -> &str {
         std::str::from_utf8(&self.digits).unwrap_or_default()
     }

@@ -20,9 +20,9 @@ impl Ttl {
     /// A zero placeholder for a TTL that has not been set.
     pub const NONE: Self = Self { millis: 0 };
 
-    /// The allowed range of a TTL. Below it, the drift allowance and the network round trip leave
-    /// no time for work. Above it, a crashed holder would block the resource for impractically
-    /// long. (Servers would accept 31,700 years.)
+    /// The allowed range of a TTL. With a shorter TTL, the drift allowance and the network round
+    /// trip leave no time for work. With a longer one, a crashed holder would block the resource
+    /// for impractically long. (Servers would accept 31,700 years.)
     pub(crate) const RANGE: RangeInclusive<Duration> =
         Duration::from_millis(10)..=Duration::from_secs(24 * 60 * 60);
 

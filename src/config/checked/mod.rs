@@ -49,7 +49,8 @@ impl Config {
         }
     }
 
-    /// Validates the minimum hold time passed to a guard's `at_least` and converts it to a TTL.
+    /// Validates the argument of a guard's `at_least` and converts it to a TTL. `hold` is the time
+    /// for which the resource must stay locked even if the guard is released earlier.
     pub(crate) fn parse_at_least(&self, hold: Duration) -> Result<Ttl, InvalidRequest> {
         let max = self.ttl_max.map_or(*Ttl::RANGE.end(), Ttl::duration);
         if hold > max {
@@ -58,8 +59,8 @@ impl Config {
         Ok(Ttl::round_up(hold))
     }
 
-    /// Returns the reply timeout for a lock with this TTL, which is the longest timeout of any
-    /// node.
+    /// Returns how long to wait for the nodes' replies about a lock with this TTL. If the nodes
+    /// have different timeouts, the longest one applies to all of them.
     pub(crate) fn node_timeout_for(&self, ttl: Duration) -> Duration {
         let shared = self.node_timeout.unwrap_or_else(|| default_node_timeout(ttl));
         let timeouts = self.nodes.iter().map(|node| node.node_timeout.unwrap_or(shared));
@@ -98,8 +99,8 @@ impl Config {
         max_lifetime(ttl.unwrap_or(Ttl::NONE), self.drift)
     }
 
-    /// Returns the reply timeout for releasing a lock that has already ended. It is based on the
-    /// locker's default TTL, not on the lock's own.
+    /// Returns how long to wait for replies when releasing a lock that has already expired or been
+    /// lost. The timeout is derived from the locker's default TTL, not from the TTL of that lock.
     pub(crate) fn release_timeout(&self) -> Duration {
         self.node_timeout_for(self.ttl)
     }
@@ -164,13 +165,13 @@ fn check_nodes(nodes: &[NodeConfig]) -> Result<(), ConfigError> {
     nodes.iter().try_for_each(|node| check_node(node).map_err(|error| node_error(node, error)))
 }
 
-/// Attributes `error` to `node`.
+/// Wraps `error` in an error that names the misconfigured `node`.
 fn node_error(node: &NodeConfig, error: ConfigError) -> ConfigError {
     ConfigError::Node { node: node.name().into(), error: error.into() }
 }
 
-/// Validates a node's credentials, and its overrides against the same limits as the builder's
-/// settings.
+/// Validates a node's credentials and its own timeouts and client name. These per-node settings
+/// have the same limits as the builder's settings that they override.
 fn check_node(node: &NodeConfig) -> Result<(), ConfigError> {
     check_login(&node.credentials, node.password_file.as_deref(), ["password", "password_file"])?;
     let names = ["sentinel_password", "sentinel_password_file"];
@@ -219,10 +220,12 @@ fn parse_ttl_max(max: Duration, ttl: Duration, drift: Drift) -> Result<Ttl, Conf
     Ttl::parse(max, drift).map_err(|error| ConfigError::setting("ttl_max", error.to_string()))
 }
 
-/// Validates that fencing counters live at least as long as the restart quarantine.
+/// Validates that the counters behind fencing tokens live at least as long as the restart
+/// quarantine, the time for which a restarted node may not vote.
 ///
-/// An expired counter restarts from the node's clock, like the counter of a restarted node. With
-/// this minimum, expiry requires no closer agreement between clocks than a restart does.
+/// A node that has lost a counter, through expiry or a restart, starts a new one at its wall-clock
+/// time. Tokens then keep increasing only if the nodes' clocks roughly agree. This minimum ensures
+/// that an expiry tolerates as much clock skew as a restart does.
 fn check_counter_ttl(
     counter_ttl: Duration,
     longest: Duration,
@@ -284,21 +287,23 @@ const TTL: Bounds = Bounds { range: Ttl::RANGE, text: "10 ms to 24 h" };
 const TIMEOUT: Bounds =
     Bounds { range: Duration::from_millis(1)..=Duration::from_secs(60), text: "1 ms to 60 s" };
 
-/// A shorter recheck interval would flood the nodes, and a longer one would not usefully limit a
-/// wait.
+/// The range of the interval at which a waiter rechecks a lock in case it missed a notification. A
+/// shorter interval would flood the nodes, and a longer one would not usefully limit the wait.
 const RECHECK: Bounds = Bounds {
     range: Duration::from_millis(10)..=Duration::from_secs(60 * 60),
     text: "10 ms to 1 h",
 };
 
-/// The minimum covers the clock skew of poorly maintained machines. The maximum ensures that
-/// counters eventually expire.
+/// The range of the TTL of the counters behind fencing tokens. The TTL must exceed the clock skew
+/// between nodes, so the minimum covers the skew of poorly maintained machines. The maximum ensures
+/// that counters eventually expire.
 const COUNTER_TTL: Bounds = Bounds {
     range: Duration::from_secs(60)..=Duration::from_secs(365 * 24 * 60 * 60),
     text: "1 min to 365 days",
 };
 
-/// Beyond 1 ms, sleeping is better than spinning.
+/// The range of the time for which a thread busy-polls for replies. Beyond 1 ms, sleeping is better
+/// than spinning.
 const SPIN: Bounds = Bounds { range: Duration::ZERO..=Duration::from_millis(1), text: "0 to 1 ms" };
 
 /// Maximum length of the key prefix. With the longest resource name, a key is then 5 KiB.

@@ -49,8 +49,8 @@ pub struct Tls {
     pub(crate) server_name: Option<String>,
     /// Whether TLS 1.2 is disabled.
     pub(crate) only_tls13: bool,
-    /// A complete rustls configuration from the user. After validation, it excludes all other
-    /// settings except `server_name`.
+    /// A complete rustls configuration from the user. Validation rejects combining it with any
+    /// other setting except `server_name`.
     pub(crate) config: Option<Arc<ClientConfig>>,
 }
 
@@ -137,7 +137,8 @@ impl Pem {
 /// Uses an existing rustls 0.23 configuration, which can be combined only with
 /// [`server_name`](Tls::server_name).
 ///
-/// Its session resumption settings are ignored, because each node has its own session store.
+/// The configuration's session resumption settings are ignored, because each node has its own
+/// session store.
 impl From<Arc<ClientConfig>> for Tls {
     fn from(config: Arc<ClientConfig>) -> Self {
         Self { config: Some(config), ..Self::default() }
@@ -195,8 +196,8 @@ impl Tls {
         Ok(())
     }
 
-    /// Fills in the settings that a node's URL omits from the builder's `common` settings, and
-    /// validates the result.
+    /// Merges the TLS settings from a node's URL with the builder's `common` settings, and
+    /// validates the result. The settings from the URL take precedence.
     pub(crate) fn parse(self, common: Option<&Self>) -> Result<Self, ConfigError> {
         let common = common.cloned().unwrap_or_default();
         let (cert, key) = match (self.cert, self.key) {

@@ -37,8 +37,8 @@ impl FromStr for NodeConfig {
     }
 }
 
-/// Formats the node as a URL without its user and password. Apart from those, the URL parses back
-/// to the same node.
+/// Formats the node as a URL without its user and password. Parsing that URL yields the same node,
+/// except for the credentials.
 impl fmt::Display for NodeConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = match (self.address(), &self.tls) {
@@ -141,7 +141,8 @@ fn parse_tcp(
     parameters.parse_query(query)
 }
 
-/// Parses the sentinels `host[:port],…` and the path `service[/db]`. Returns the address and `db`.
+/// Parses the parts of a Sentinel URL: `hosts` has the form `host[:port],…`, and `path` has the
+/// form `service[/db]`. Returns the service's address and the unparsed `db`.
 fn parse_service<'a>(hosts: &str, path: &'a str) -> Result<(Address, &'a str), &'static str> {
     let (name, db) = path.split_once('/').unwrap_or((path, ""));
     if name.is_empty() || !is_word(name, b"-._") {
@@ -180,8 +181,8 @@ fn parse_unix(rest: &str) -> Result<NodeConfig, Reason> {
 }
 
 impl Address {
-    /// Parses an address reported by a server or sentinel, which writes IPv6 hosts without
-    /// brackets. Returns `None` if the host or port is invalid.
+    /// Parses an address that a server or sentinel reported. Unlike a URL, such a report has no
+    /// brackets around an IPv6 host. Returns `None` if the host or port is invalid.
     pub(crate) fn from_reported(host: &str, port: u16) -> Option<Self> {
         let host = match host.parse::<IpAddr>() {
             Ok(ip) => Host::Ip(ip.to_canonical()),

@@ -46,8 +46,8 @@ impl Parameters {
         Self { node, seen: Vec::new() }
     }
 
-    /// Applies one parameter, which may come from the query, the user info or the path. Rejects
-    /// unknown and repeated parameters.
+    /// Applies one URL parameter to the node. The value may come from the URL's query, user info or
+    /// path. Rejects unknown and repeated parameters.
     pub(super) fn set(mut self, name: &str, value: &str) -> Result<Self, Reason> {
         let Some((name, set)) = PARAMETERS.iter().find(|(known, _)| *known == name) else {
             if let Some(reason) = tls_parameter_hint(name) {
@@ -92,7 +92,8 @@ fn tls(mut node: NodeConfig, name: &str, value: &str) -> Result<NodeConfig, &'st
     Ok(node)
 }
 
-/// Returns a hint if `name` is another Redis client's name for a TLS parameter.
+/// Returns an error message that suggests the supported parameter, if `name` is a TLS parameter
+/// from the URLs of another Redis client.
 fn tls_parameter_hint(name: &str) -> Option<&'static str> {
     Some(match &*name.to_ascii_lowercase().replace('-', "_") {
         "ssl_ca_certs" | "ssl_ca_path" | "sslrootcert" | "tls_ca" | "cacert" | "ca_cert" => {
@@ -175,7 +176,7 @@ pub(super) const NO_PASSWORD: &str =
     "the password is missing or empty; one without a user is written as :pass@host or ?pass=pass";
 
 /// Returns the best suggestion for a misspelled `name`. Prefers the `known` names that start with
-/// it, and then the smallest edit distance.
+/// `name`, and then the name with the smallest edit distance.
 fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let name = &*name.to_ascii_lowercase();
     known.into_iter().min_by_key(|known| (!known.starts_with(name), edit_distance(name, known)))

@@ -47,8 +47,9 @@ fn is_authority(rest: &str) -> bool {
     !rest.starts_with('/') || rest.starts_with("//") && !rest.starts_with("///")
 }
 
-/// Replaces the text after a colon with `***` unless it looks like a port, because it may be a
-/// password in a URL that lacks its host. Returns the text to keep and the replacement.
+/// Hides the text after the colon in `host:port` unless that text looks like a port. In a URL that
+/// lacks its host, the text may be a password. Returns the part of `head` to show, and either `***`
+/// or an empty string to append to it.
 fn without_bad_port(head: &str) -> (&str, &'static str) {
     let brackets = head.rfind(']').map_or(0, |end| end + 1);
     let Some(colon) = head.split_at(brackets).1.find(':') else {

@@ -20,8 +20,8 @@ use crate::{
     types::{Clock, NodeReport, Reached},
 };
 
-/// Applies all rules and returns the findings, most severe first. Identical findings for several
-/// nodes are merged into one.
+/// Runs all health checks on the node reports and returns the findings, most severe first.
+/// Identical findings for several nodes are merged into one.
 pub(super) fn findings(nodes: &[NodeReport], config: &Config) -> Vec<Finding> {
     let mut found: Vec<Finding> = Vec::new();
     let per_node = nodes.iter().flat_map(|node| node_findings(node, config));
@@ -43,8 +43,8 @@ pub(super) fn findings(nodes: &[NodeReport], config: &Config) -> Vec<Finding> {
     found
 }
 
-/// Returns the report of the master in the worst state. It represents the whole node, because each
-/// master of a cluster stores some of the locks.
+/// Returns the report of the least healthy of a node's `masters`. A Redis Cluster counts as one
+/// node, and each of its masters stores some of the locks, so the worst one represents the node.
 pub(super) fn worst_master(masters: Vec<NodeReport>, config: &Config) -> NodeReport {
     let severity = |node: &NodeReport| {
         let worst = node_findings(node, config).map(|finding| finding.severity).min();
@@ -63,7 +63,7 @@ pub(super) fn has_vote(node: &NodeReport, earlier: &[NodeReport], config: &Confi
     is_usable && !earlier.iter().any(|other| are_same_server(other, node))
 }
 
-/// Applies the rules that examine one node at a time.
+/// Runs the health checks that examine one node at a time.
 fn node_findings(node: &NodeReport, config: &Config) -> impl Iterator<Item = Finding> {
     let found = [
         no_vote(node, config),
@@ -80,7 +80,7 @@ fn node_findings(node: &NodeReport, config: &Config) -> impl Iterator<Item = Fin
     found.map(|finding| for_node(node, finding))
 }
 
-/// Attributes `finding` to `node`.
+/// Returns `finding` with `node` as its only affected node.
 fn for_node(node: &NodeReport, finding: Finding) -> Finding {
     Finding { nodes: vec![node.name.clone()], ..finding }
 }
@@ -233,10 +233,11 @@ fn certificate(node: &NodeReport) -> Option<Finding> {
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// Reports persistence settings that can lose locks, unless the restart guard covers the risk.
+/// Reports persistence settings with which a restart can lose locks, unless the configured
+/// [`RestartGuard`] reliably keeps the restarted node from voting.
 ///
-/// `TrustPersisted` is not reported for a node that fails over, because no persistence setting
-/// preserves writes that were not replicated.
+/// With `TrustPersisted`, nothing is reported for a Sentinel or cluster node, because no
+/// persistence setting preserves writes that were not replicated.
 fn persistence(node: &NodeReport, config: &Config) -> Option<Finding> {
     let loses_locks = !node.append_only?;
     let (severity, means, remedy) = match config.restart_guard {
@@ -269,8 +270,8 @@ fn persistence(node: &NodeReport, config: &Config) -> Option<Finding> {
 }
 
 /// Reports nodes that started so recently that locks from before the restart may still be held. If
-/// all nodes did, it is probably a new deployment, and nodes that are not quarantined get only a
-/// remark.
+/// all nodes started recently, the deployment is probably new. The finding is then a remark instead
+/// of a warning, except for nodes that the restart quarantine bars from voting.
 fn recent_restarts(nodes: &[NodeReport], config: &Config) -> Vec<Finding> {
     let longest = config.max_lock_lifetime();
     let restarted_recently = |node: &&NodeReport| restarted_recently(node, config);
@@ -297,7 +298,8 @@ fn recent_restarts(nodes: &[NodeReport], config: &Config) -> Vec<Finding> {
     found.collect()
 }
 
-/// Returns `true` if the node is quarantined, or started recently without an append-only file.
+/// Returns `true` if the node may have lost live locks in a restart: it is in restart quarantine,
+/// or it started recently and has no append-only file.
 fn restarted_recently(node: &NodeReport, config: &Config) -> bool {
     let is_new = node.uptime.is_some_and(|uptime| uptime < config.max_lock_lifetime());
     node.stays_away.is_some() || is_new && node.append_only == Some(false)
@@ -325,7 +327,8 @@ fn are_same_server(one: &NodeReport, other: &NodeReport) -> bool {
     is_known || one.run_ids.iter().any(|run_id| other.run_ids.contains(run_id))
 }
 
-/// Reports clocks that disagree with the majority. The local clock takes part and wins ties.
+/// Reports each wall clock that disagrees with the reference clock, which is the one that agrees
+/// with the most others. This machine's clock is compared too, and is the reference in a tie.
 fn clocks(nodes: &[NodeReport]) -> Vec<Finding> {
     let local = Clock { ahead_secs: 0.0, uncertainty_secs: 0.0 };
     let known = nodes.iter().filter_map(|node| Some((Some(node), node.clock?)));
@@ -383,8 +386,9 @@ fn even_node_count(nodes: usize) -> Option<Finding> {
     })
 }
 
-/// Classifies errors in finding the master of a Sentinel or cluster node. Without this, they would
-/// be reported as an unknown host or as a cluster that is not configured as one.
+/// Returns the finding kind and remedy if the master of a Sentinel or cluster node could not be
+/// found. The general classification would misreport such an error as an unknown host, or as a
+/// cluster member that is configured as a standalone server.
 fn discovery_failure(node: &NodeReport, config: &Config) -> Option<(Kind, &'static str)> {
     let configured = config.nodes.iter().find(|configured| configured.name() == &*node.name)?;
     let server_error = node.error.as_ref().and_then(ServerError::from_node_error);
@@ -402,7 +406,8 @@ fn discovery_failure(node: &NodeReport, config: &Config) -> Option<(Kind, &'stat
     ))
 }
 
-/// Warns if a node can fail over while the restart guard is off.
+/// Warns if a node can fail over while the [`RestartGuard`] is off, which lets the new master vote
+/// at once although it may lack locks that are still held.
 fn unguarded_failover(node: &NodeReport, config: &Config) -> Option<Finding> {
     let is_unguarded = node.master.is_some() && config.restart_guard == RestartGuard::Off;
     is_unguarded.then(|| {
@@ -430,7 +435,8 @@ fn lone_replica(node: &NodeReport) -> Option<Finding> {
     })
 }
 
-/// Reports sentinel addresses that let a minority of sentinels choose the master.
+/// Reports a Sentinel URL whose addresses do not match the actual sentinels, as observed in
+/// `census`. With such a URL, a minority of the sentinels could determine the master.
 pub(super) fn sentinel_addresses(node: &NodeReport, census: &Census) -> Option<Finding> {
     let found = match census.warning() {
         Some(warning) => finding(
@@ -476,7 +482,8 @@ fn missing_permissions(node: &NodeReport) -> Vec<Finding> {
     findings.collect()
 }
 
-/// Returns the severity and the consequence of lacking one ACL rule, from the permission table.
+/// Returns the severity and a description of the consequence if the user on `node` lacks the ACL
+/// `rule`. The result depends on which lock features need that rule.
 fn missing_rule_effect(rule: &str, node: &NodeReport) -> (Severity, String) {
     let no_vote = || (Severity::Fault, LOCKS.without.into());
     let permission = match Permission::ALL.iter().find(|permission| permission.rule() == rule) {
