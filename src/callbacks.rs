@@ -18,7 +18,8 @@ thread_local! {
     static DEFERRED: Deferred = const { Deferred::new() };
 }
 
-/// The wakeups that one thread has postponed while it has the event loop's core locked.
+/// The task wakeups that one thread has postponed while it holds the event loop's mutex. They are
+/// postponed because a waker may call back into the locker.
 struct Deferred {
     is_deferring: Cell<bool>,
     /// Number of nested [`defer_wakeups`] calls on this thread's stack that are delivering wakeups.
@@ -48,7 +49,8 @@ pub(crate) fn wake(waker: Waker) {
     }
 }
 
-/// Runs `call` when [`wake`] would wake a task, in order with the task wakeups.
+/// Runs `call` immediately, or after the enclosing [`defer_wakeups`] if there is one. Postponed
+/// calls and postponed task wakeups run in the order in which they were requested.
 #[cfg(feature = "tracing")]
 pub(crate) fn call_deferred(call: impl Fn() + Send + Sync + 'static) {
     struct Call<F>(F);
@@ -76,7 +78,7 @@ impl Deferred {
         }
     }
 
-    /// Stops deferring and delivers the postponed wakeups.
+    /// Stops postponing wakeups on this thread, and wakes the tasks whose wakeups were postponed.
     fn deliver(&self) {
         self.is_deferring.set(false);
         // A waker may re-enter this function and wake another task. At the depth limit, leave the
@@ -96,7 +98,8 @@ impl Deferred {
     }
 }
 
-/// Maximum nesting of wakeup delivery. A thread's stack has room for far more.
+/// Maximum recursion depth when a waker, while it is being woken, triggers further wakeups. A
+/// thread's stack has room for far more.
 const MAX_DEPTH: u8 = 8;
 
 #[cfg(test)]
@@ -111,8 +114,8 @@ mod tests {
 
     use super::*;
 
-    /// A waker that triggers another wakeup each time it is woken, like leaders that lose their
-    /// locks together.
+    /// A waker that triggers another wakeup each time it is woken, until its counter runs out. Such
+    /// chains occur when many `Leader`s lose their locks together.
     struct Chain(AtomicUsize);
 
     impl Wake for Chain {

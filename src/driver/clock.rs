@@ -36,7 +36,8 @@ pub(crate) fn nap_until(due: Time) -> Duration {
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const CLOCK: ClockId = ClockId::Boottime;
 
-/// Counts suspended time on macOS. Other systems offer no better clock.
+/// The monotonic clock. On macOS it keeps counting while the machine is suspended, and the
+/// remaining systems offer no better clock.
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 const CLOCK: ClockId = ClockId::Monotonic;
 

@@ -21,18 +21,20 @@ use crate::{
     types::Time,
 };
 
-/// The cluster nodes of a driver. Usually empty.
+/// The Redlock nodes of a driver that are Redis Clusters. Usually empty.
 #[derive(Debug, Default)]
 pub(super) struct Clusters(Vec<ClusterNode>);
 
-/// A node that is a cluster: its router and the links to its servers.
+/// A Redlock node that is a whole Redis Cluster: the router that makes it look like one server, and
+/// the IDs of the connections to its servers.
 #[derive(Debug)]
 pub(super) struct ClusterNode {
     pub(super) node: NodeId,
     pub(super) router: Cluster,
-    /// Template for the link to each server. Only the address differs between servers.
+    /// Template for the connection to each server of the cluster. Only the address differs between
+    /// servers.
     link_config: LinkConfig,
-    /// The network's link ID for each server, indexed by `ServerId`.
+    /// The ID in the [`Network`] of the connection to each server, indexed by `ServerId`.
     links: Vec<NodeId>,
 }
 
@@ -55,7 +57,8 @@ impl Clusters {
         self.0.iter().filter_map(|cluster| cluster.router.poll_timeout()).min()
     }
 
-    /// Handles each router's timeouts, then closes, connects and writes for it without blocking.
+    /// Handles the timeouts of each cluster's router, then closes connections, opens connections
+    /// and writes commands as the router requests. Never blocks.
     pub(super) fn flush(&mut self, now: Time, network: &mut Network) {
         for cluster in &mut self.0 {
             cluster.router.handle_timeout(now);
@@ -67,15 +70,16 @@ impl Clusters {
         }
     }
 
-    /// Returns the cluster for which `link` is the node's own ID or the link to one of its servers.
+    /// Returns the cluster that the connection ID `link` belongs to. `link` may be the ID of the
+    /// cluster node itself, or of the connection to one of its servers.
     pub(super) fn owner_of(&mut self, link: NodeId) -> Option<&mut ClusterNode> {
         self.0.iter_mut().find(|cluster| cluster.node == link || cluster.links.contains(&link))
     }
 }
 
 impl ClusterNode {
-    /// Passes an I/O event on `link` to the router, and the router's output to the engine, which
-    /// may produce engine events.
+    /// Passes an I/O event from the connection `link` to the cluster's router, and then passes the
+    /// router's output to the engine. The engine may have new events afterwards.
     pub(super) fn handle_io_event(
         &mut self,
         now: Time,
@@ -91,7 +95,7 @@ impl ClusterNode {
         self.apply_actions(network);
     }
 
-    /// Passes an I/O event from the link of `server` to the router.
+    /// Passes an I/O event from the connection to `server` to the cluster's router.
     fn route(&mut self, now: Time, server: ServerId, event: IoEvent, network: &mut Network) {
         match event {
             IoEvent::FilesRead(credentials) => {

@@ -35,15 +35,16 @@ pub(crate) fn quorum(config: &Config) -> Result<Driver, ConnectError> {
     Ok(driver)
 }
 
-/// A wait for a quorum of ready nodes, followed by a short grace period for slower nodes, which
-/// would otherwise miss the first locks.
+/// A wait until a quorum of nodes is connected and ready. A short grace period follows, so that
+/// slower nodes can connect too and take part in the first locks.
 #[derive(Debug)]
 pub(crate) struct QuorumWait {
     started: Time,
     /// Time at which to stop waiting. Shortened to the end of the grace period once there is a
     /// quorum.
     pub(crate) deadline: Time,
-    /// Upper limit of the grace period, which is also never longer than the quorum took to connect.
+    /// Longest time to wait for the remaining nodes once a quorum has connected. That wait is also
+    /// never longer than the quorum took to connect.
     grace: Duration,
     has_quorum: bool,
 }
@@ -56,8 +57,8 @@ impl QuorumWait {
         Self { started, deadline: started.after(timeout), grace, has_quorum: false }
     }
 
-    /// Returns the result if the wait has ended. It fails before the deadline if permanent errors,
-    /// such as a wrong password, rule out a quorum.
+    /// Returns the result if the wait for a connected quorum has ended. The wait fails before its
+    /// deadline if permanent errors, such as a wrong password, rule out a quorum.
     pub(crate) fn check(&mut self, now: Time, engine: &Engine) -> Option<ConnectResult> {
         if !self.has_quorum {
             match engine.connections() {
@@ -74,8 +75,8 @@ impl QuorumWait {
 }
 
 impl Driver {
-    /// Runs the event loop until a quorum of nodes is ready, then for at most as long again for the
-    /// other nodes.
+    /// Runs the event loop until a quorum of nodes is connected and ready. Then waits for the other
+    /// nodes, for at most as long as the quorum took.
     pub(crate) fn await_quorum(
         &mut self,
         started: Time,
@@ -155,7 +156,8 @@ pub(super) fn handshake_config(
     }
 }
 
-/// Creates the router for a node that is a cluster.
+/// Creates the router for a node that is a Redis Cluster. The router makes the cluster look like
+/// one server to the engine.
 fn router(node: &NodeConfig, config: &Config, seeds: &[Address], probe_key: Box<[u8]>) -> Cluster {
     Cluster::new(cluster::Settings {
         seeds: seeds.iter().filter_map(endpoint).collect(),
@@ -169,8 +171,9 @@ fn router(node: &NodeConfig, config: &Config, seeds: &[Address], probe_key: Box<
     })
 }
 
-/// Generates a key on which the handshake can test ACL permissions. It is as random as a token, so
-/// it does not exist, and it is under the key prefix, where the user's permissions apply.
+/// Generates a key on which the connection handshake can test ACL permissions. The key is as random
+/// as a lock token, so it does not exist on the server. It starts with the configured key prefix,
+/// so the same ACL rules apply as to lock keys.
 pub(super) fn probe_key(config: &Config) -> io::Result<Box<[u8]>> {
     let mut random = [0; Token::BYTES];
     getrandom::fill(&mut random)?;

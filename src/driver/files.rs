@@ -44,8 +44,8 @@ impl FileReader {
         Self { waker, results: channel() }
     }
 
-    /// Starts to read a node's files on a new thread. [`poll`](Self::poll) returns the result,
-    /// unless the read blocks for ever.
+    /// Starts to read a node's password and certificate files on a new thread. [`poll`](Self::poll)
+    /// returns the result, unless the read blocks for ever.
     pub(super) fn read(
         &self,
         node: NodeId,
@@ -68,7 +68,8 @@ impl FileReader {
     }
 }
 
-/// Returns the error for a connection attempt that timed out while its files were being read.
+/// Returns the error for a connection attempt that timed out while its password or certificate
+/// files were being read.
 pub(super) fn read_timeout_error() -> NodeError {
     let text = "the files with its password or certificates were not read in time";
     io::Error::new(io::ErrorKind::TimedOut, text).into()

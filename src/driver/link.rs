@@ -27,7 +27,8 @@ pub(super) struct LinkConfig {
     pub(super) tls: Option<Client>,
     /// The password file, if the password is read from one.
     pub(super) password_file: Option<PasswordFile>,
-    /// The master that the sentinels report, if the node is managed by Sentinel.
+    /// A handle for reading the master that the sentinels report, if the node is managed by
+    /// Sentinel.
     pub(super) master_state: Option<MasterState>,
 }
 
@@ -43,8 +44,8 @@ pub(super) struct Link {
     pub(super) state: State,
     pub(super) tls: Option<Client>,
     pub(super) password_file: Option<PasswordFile>,
-    /// `true` while a thread is reading this link's files, for the current connection attempt or an
-    /// earlier one.
+    /// `true` while a thread is reading the password and certificate files, for the current
+    /// connection attempt or an earlier one.
     pub(super) is_being_read: bool,
     /// `true` if credentials are available without waiting for a read: the password file was read
     /// before, or there is none.
@@ -53,13 +54,13 @@ pub(super) struct Link {
     /// Number of sockets created so far. It is part of each mio token, so that an event for an old
     /// socket is not applied to a new one.
     sockets: usize,
-    /// Number of connections that closed before any data arrived. It rotates the order of a host's
-    /// addresses, so that one that accepts connections but never replies cannot shut out the
-    /// others.
+    /// Number of connections that closed before any data arrived. This count rotates the order in
+    /// which a host's addresses are tried, so that an address that accepts connections but never
+    /// replies cannot shut out the others.
     failures: usize,
 }
 
-/// The stage of a link's connection. Stages that do not apply to a link are skipped.
+/// The stage of the connection to one server. Stages that do not apply to that server are skipped.
 #[derive(Debug)]
 pub(super) enum State {
     Closed,
@@ -76,7 +77,8 @@ pub(super) enum State {
 }
 
 impl Link {
-    /// Creates a closed link. For a Sentinel node, `waker` is woken whenever the master changes.
+    /// Creates a connection in the closed state. For a Sentinel node, `waker` is woken whenever the
+    /// master changes.
     pub(super) fn new(node: NodeId, link_config: LinkConfig, waker: &Arc<Waker>) -> Self {
         let LinkConfig { address, tls, password_file, master_state } = link_config;
         master_state.iter().for_each(|state| state.subscribe(waker.clone()));
@@ -95,7 +97,8 @@ impl Link {
         }
     }
 
-    /// Returns what the sentinels report, or `None` if the link has no sentinels.
+    /// Returns what the sentinels report about the master, or `None` if the server is not managed
+    /// by Sentinel.
     pub(super) fn master_status(&self) -> Option<MasterStatus> {
         self.master_state.as_ref().map(MasterState::status)
     }
@@ -110,21 +113,23 @@ impl Link {
         Ok(())
     }
 
-    /// Returns `true` if a connection attempt should wait for the link's files to be read. If an
-    /// earlier read is still blocked, the attempt uses the previous contents instead, provided
-    /// there are any.
+    /// Returns `true` if a connection attempt should wait for the password and certificate files to
+    /// be read. If an earlier read is still blocked, the attempt uses the previous contents
+    /// instead, provided there are any.
     pub(super) fn wants_files(&self) -> bool {
         let has_files =
             self.password_file.is_some() || self.tls.as_ref().is_some_and(Client::has_files);
         has_files && !(self.is_being_read && self.was_read)
     }
 
-    /// Returns `true` if the connection attempt is waiting for files to be read.
+    /// Returns `true` if the connection attempt is waiting for the password or certificate files to
+    /// be read.
     pub(super) fn is_reading(&self) -> bool {
         matches!(self.state, State::ReadingFiles)
     }
 
-    /// Returns the reason why possibly renewed certificates are not in use, if there is one.
+    /// Returns the reason why the TLS certificates in use may be out of date, if there is one:
+    /// their files were not read in time, or have changed and could not be loaded.
     pub(super) fn stale_certificates(&self) -> Option<Arc<str>> {
         let tls = self.tls.as_ref()?;
         if tls.has_files() && self.is_being_read && !self.is_reading() {
@@ -133,9 +138,9 @@ impl Link {
         tls.stale().cloned()
     }
 
-    /// Points the link at the master that its sentinels report, and queries them again. Returns
-    /// whether the address changed, or `None` if no master is known yet. Without sentinels it
-    /// returns `Some(false)`.
+    /// Sets the address to that of the master that the sentinels report, and requests a fresh
+    /// report from them. Returns whether the address changed, or `None` if no master is known yet.
+    /// Without sentinels it returns `Some(false)`.
     pub(super) fn follow_master(&mut self) -> Result<Option<bool>, NodeError> {
         let Some(master_state) = &self.master_state else {
             return Ok(Some(false));
@@ -151,14 +156,15 @@ impl Link {
         Ok(Some(!is_same))
     }
 
-    /// Returns the error with which to disconnect if the link is using a Sentinel master that is no
-    /// longer trusted.
+    /// Returns the error with which to disconnect if the server is a Sentinel master that the
+    /// sentinels have replaced or have not confirmed recently.
     pub(super) fn untrusted_master_error(&self) -> Option<NodeError> {
         let is_trusted = self.master.as_ref()?.is_trusted();
         (!is_trusted && !matches!(self.state, State::Closed)).then(|| self.no_master_error())
     }
 
-    /// Returns an error that explains why the sentinels provide no master, or a different one.
+    /// Returns an error that explains why the sentinels report no master, or report a master other
+    /// than the server at `self.address`.
     fn no_master_error(&self) -> NodeError {
         let text = match self.master_status() {
             Some(MasterStatus::Unavailable(why) | MasterStatus::Pending(Some(why))) => return why,
@@ -178,7 +184,8 @@ impl Link {
         matches!(self.state, State::Resolving) && **name == *host
     }
 
-    /// Starts a connection attempt to the resolved `addresses`, using the link's port.
+    /// Prepares a connection attempt to the `addresses` from a host name lookup, using the port of
+    /// `self.address`.
     pub(super) fn resolved(
         &mut self,
         mut addresses: Vec<SocketAddr>,
@@ -201,7 +208,8 @@ impl Link {
         self.state = State::Connecting(Race::new(&self.address, targets, now, timeout));
     }
 
-    /// Returns the time at which to try the next address, if any is left.
+    /// Returns the time at which the connection attempt tries the host's next address, if any is
+    /// left.
     pub(super) fn next_at(&self) -> Option<Time> {
         match &self.state {
             State::Connecting(race) => race.next_at(),
@@ -209,7 +217,8 @@ impl Link {
         }
     }
 
-    /// Starts to connect to the addresses that are due. Fails if every address has failed.
+    /// Opens sockets to those of the host's addresses that are due to be tried. Fails if every
+    /// address has failed.
     pub(super) fn connect(&mut self, now: Time, registry: &Registry) -> io::Result<()> {
         let State::Connecting(race) = &mut self.state else {
             return Ok(());
@@ -237,7 +246,8 @@ impl Link {
         true
     }
 
-    /// Returns `true` if `token` belongs to a connection whose TLS handshake is in progress.
+    /// Returns `true` if the mio `token` belongs to a connection whose TLS handshake is in
+    /// progress.
     pub(super) fn is_in_tls_handshake(&self, token: Token) -> bool {
         matches!(&self.state, State::Handshaking(transport) if transport.socket.token() == token)
     }
@@ -261,7 +271,7 @@ impl Link {
         Ok(is_done)
     }
 
-    /// Returns the open transport if `token` belongs to it.
+    /// Returns the open connection's byte stream if the mio `token` belongs to its socket.
     pub(super) fn transport(&mut self, token: Token) -> Option<&mut Transport> {
         match &mut self.state {
             State::Open(transport) if transport.socket.token() == token => Some(transport),
@@ -269,8 +279,9 @@ impl Link {
         }
     }
 
-    /// Closes the link. If it was waiting for files, sentinels or the first TLS reply, returns an
-    /// error that explains this better than a plain timeout.
+    /// Closes the connection. If it was waiting for its password or certificate files, for the
+    /// sentinels or for the first TLS reply, returns an error that explains this better than a
+    /// plain timeout.
     pub(super) fn close(&mut self, registry: &Registry) -> Option<NodeError> {
         match mem::replace(&mut self.state, State::Closed) {
             State::Closed | State::Resolving => {}
@@ -291,6 +302,6 @@ impl Link {
     }
 }
 
-/// Number of low bits of a mio token that hold the link's index. The higher bits hold the socket's
-/// sequence number.
+/// Number of low bits of a mio token that hold the index of the server connection. The higher bits
+/// hold the socket's sequence number.
 pub(super) const NODE_BITS: u32 = 12;

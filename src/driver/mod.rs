@@ -49,13 +49,14 @@ use crate::{
     types::{Stats, Time},
 };
 
-/// An engine together with the connections to its nodes. It has no thread of its own and does I/O
-/// only when called.
+/// The Redlock engine, which does no I/O, together with the connections to its nodes. The driver
+/// has no thread of its own and does I/O only when called.
 #[derive(Debug)]
 pub(crate) struct Driver {
     engine: Engine,
     network: Network,
-    /// Routers for the nodes that are clusters.
+    /// The routers for the nodes that are Redis Clusters. Each makes its cluster look like one
+    /// server.
     clusters: Clusters,
     /// Per-node tracing and metrics.
     nodes: Nodes,
@@ -99,7 +100,9 @@ impl Driver {
         }
     }
 
-    /// Replaces silent idle connections early enough to resend their releases before `deadline`.
+    /// Prepares for a caller that waits until `deadline` for pending lock releases. A connection
+    /// that had been idle and does not reply may have been dropped silently, so it is replaced
+    /// early enough to resend its releases before `deadline`.
     pub(crate) fn expedite_releases(&mut self, now: Time, deadline: Time) {
         if self.engine.releasing() == 0 {
             return;
@@ -113,13 +116,14 @@ impl Driver {
     }
 
     /// Returns `true` if this driver was inherited across `fork`. Such a copy shares its parent's
-    /// sockets and would generate the same tokens.
+    /// sockets and would generate the same lock tokens.
     pub(crate) fn is_inherited(&self) -> bool {
         std::process::id() != self.process
     }
 
-    /// Discards the per-node telemetry in a forked child without running its destructors. The nodes
-    /// belong to the parent, and a subscriber may have been locked at the time of the fork.
+    /// Discards the per-node telemetry in a forked child without running its destructors. The
+    /// telemetry belongs to the parent, and a tracing subscriber's mutex may have been locked at
+    /// the time of the fork.
     pub(crate) fn forget_telemetry(&mut self) {
         mem::forget(mem::take(&mut self.nodes));
     }
@@ -142,8 +146,8 @@ impl Driver {
         &mut self.engine
     }
 
-    /// Returns `true` if a kept-alive lock is being repaired on a node that lacks it, and the next
-    /// step needs the loop to run or a reply to be read.
+    /// Returns `true` if an automatically extended lock is being restored on a node that lacks it,
+    /// and the next step of that repair must run as soon as the event loop runs or a reply arrives.
     pub(crate) fn has_repair_step(&self) -> bool {
         self.engine.is_spreading()
     }
@@ -171,8 +175,9 @@ impl Driver {
         stats
     }
 
-    /// Polls the sockets if the loop has not run recently. This detects connections that closed
-    /// meanwhile, through a restart or an idle timeout, before a command is written to them.
+    /// Polls the sockets if the event loop has not run recently. A server restart or an idle
+    /// timeout may have closed connections meanwhile, and this detects that before a command is
+    /// written to them.
     pub(crate) fn resume(&mut self) {
         let now = clock::now();
         if now.since(self.checked_at) > MAX_POLL_AGE {
@@ -183,7 +188,8 @@ impl Driver {
     /// Runs the event loop until the engine produces an event that `wanted` accepts, then writes
     /// any pending commands and returns that event. Other engine events are discarded.
     ///
-    /// Remaining input is left for the next call, which reads it while waiting for its own replies.
+    /// Replies that are still unread are left for the next call, which reads them while it waits
+    /// for its own.
     pub(crate) fn run(&mut self, mut wanted: impl FnMut(&Event) -> bool) -> Event {
         loop {
             while let Some(event) = self.engine.poll_event() {
@@ -241,8 +247,8 @@ impl Driver {
         self.handle_timeouts();
     }
 
-    /// Closes, connects and writes as the engine requests, without blocking. Failures are queued as
-    /// I/O events.
+    /// Closes connections, opens connections and writes commands as the engine requests, without
+    /// blocking. Failures are queued as I/O events.
     pub(crate) fn flush(&mut self) {
         self.close_abandoned();
         if telemetry::IS_ENABLED {
@@ -365,9 +371,9 @@ impl Driver {
         self.network.wait(due.map(clock::nap_until));
     }
 
-    /// Busy-polls the sockets for the configured spin time if a reply is outstanding, which saves a
-    /// wakeup when it arrives. Stops early at a socket event, a deadline, `until`, or when
-    /// `should_stop` returns `true`.
+    /// Busy-polls the sockets for the configured spin time if a reply is outstanding, so that the
+    /// thread need not sleep and be woken for that reply. Stops early at a socket event, a
+    /// deadline, `until`, or when `should_stop` returns `true`.
     pub(crate) fn spin(&mut self, until: Option<Time>, should_stop: impl Fn() -> bool) {
         if self.spin.is_zero() || !self.engine.is_awaiting() {
             return;
@@ -445,8 +451,8 @@ mod tests {
         driver.await_quorum(clock::now(), TTL).unwrap();
     }
 
-    /// Kills the server and waits until the kernel has closed its sockets, which can take a little
-    /// longer.
+    /// Kills the server and waits until the kernel has closed its sockets, which can happen a
+    /// little after the process has ended.
     fn kill(server: &mut Server) {
         server.kill().unwrap();
         let path = server.socket_path().display().to_string();
@@ -494,7 +500,8 @@ mod tests {
         assert_eq!(driver.counts().sleeps, before);
     }
 
-    /// The first of two extensions fails while it is written, and the second shortens the lock.
+    /// Two extensions of one lock are requested. Writing the first to the nodes fails. The second
+    /// has a shorter TTL, so it reduces the lock's validity.
     #[test]
     fn shortened_validity_is_reported_before_the_extension_is_written() {
         let mut servers = Servers::start(3).unwrap();

@@ -23,8 +23,9 @@ use crate::{
     types::Time,
 };
 
-/// A set of links on one mio poll instance, with the helpers that read files and resolve names for
-/// them. Links are addressed by `NodeId`, including those to cluster servers and sentinels.
+/// A set of server connections (links) on one mio poll instance, with the helpers that read
+/// password and certificate files and resolve host names for them. Each link is identified by a
+/// `NodeId`, even if it leads to a cluster server or a sentinel instead of a Redlock node.
 #[derive(Debug)]
 pub(super) struct Network {
     poll: Poll,
@@ -43,26 +44,28 @@ pub(super) struct Network {
     handshakes: VecDeque<Readiness>,
     /// Number of TLS handshake steps that may run before the sockets are polled again.
     handshake_budget: usize,
-    /// Events waiting to be returned by [`next`](Self::next), each with its link.
+    /// Events waiting to be returned by [`next`](Self::next), each with the ID of its connection.
     queue: VecDeque<(NodeId, IoEvent)>,
     input: Box<[u8]>,
     pub(super) counts: IoCounts,
 }
 
-/// Something that happened on one link of a [`Network`].
+/// An event on one server connection of a [`Network`].
 #[derive(Debug)]
 pub(super) enum IoEvent {
-    /// The link's files were read. Carries the credentials if it has a password file.
+    /// The connection's password and certificate files were read. Carries the credentials if there
+    /// is a password file.
     FilesRead(Option<Credentials>),
-    /// The link now leads to a different Sentinel master, whose address is given.
+    /// The sentinels report a different master, at the given address, and the connection now
+    /// targets that master.
     MasterChanged(Box<str>),
     /// The host name was resolved, or the sentinels reported a master.
     Resolved,
     Connected,
     /// This many bytes were read. [`Network::input`] returns them until the next event is taken.
     Input(usize),
-    /// The router of a cluster node has output for the engine. Such a node has no socket of its
-    /// own.
+    /// A node that is a Redis Cluster has replies or connection events for the engine. They come
+    /// from the cluster's router, because such a node has no socket of its own.
     RouterOutput,
     /// The connection was closed or could not be established.
     Disconnected(NodeError),
@@ -118,7 +121,8 @@ impl Network {
         self.waker.clone()
     }
 
-    /// Returns the reason why a link's renewed certificates are not in use, if there is one.
+    /// Returns the reason why the connection to `node` does not use the latest TLS certificate
+    /// files, if there is one.
     pub(super) fn stale_certificates(&self, node: NodeId) -> Option<Arc<str>> {
         self.links[node.index()].stale_certificates()
     }
@@ -130,7 +134,8 @@ impl Network {
         !has_read_all || !self.is_drained || !self.handshakes.is_empty()
     }
 
-    /// Returns the time at which [`connect_due`](Self::connect_due) should next be called.
+    /// Returns the time at which [`connect_due`](Self::connect_due) should next be called, to try
+    /// another address of a host.
     pub(super) fn timeout(&self) -> Option<Time> {
         self.links.iter().filter_map(Link::next_at).min()
     }
@@ -157,7 +162,8 @@ impl Network {
         self.handshake_budget = self.handshakes.len() + 1;
     }
 
-    /// Returns the next I/O event and its link, reading from ready sockets as needed. Never blocks.
+    /// Returns the next I/O event and the ID of its connection, reading from ready sockets as
+    /// needed. Never blocks.
     pub(super) fn next(&mut self) -> Option<(NodeId, IoEvent)> {
         while self.queue.is_empty() {
             match self.ready.pop_front() {
@@ -182,14 +188,16 @@ impl Network {
 
 // Connecting, writing and closing.
 impl Network {
-    /// Closes a link and discards its queued events, except for master changes. Returns an error if
-    /// the link's state explains why it was unresponsive.
+    /// Closes the connection to `node` and discards its queued events, except for `MasterChanged`.
+    /// If the connection was stuck in a known step, such as reading its password file, returns an
+    /// error that is more specific than a timeout.
     pub(super) fn close(&mut self, node: NodeId) -> Option<NodeError> {
         self.queue.retain(|(id, event)| *id != node || matches!(event, IoEvent::MasterChanged(_)));
         self.links[node.index()].close(self.poll.registry())
     }
 
-    /// Stops using a link's password file, and discards credentials from it that are still queued.
+    /// Stops using the password file of `node`, and discards any credentials that were read from
+    /// that file and are still queued.
     pub(super) fn forget_password_file(&mut self, node: NodeId) {
         let link = &mut self.links[node.index()];
         (link.password_file, link.was_read) = (None, true);
@@ -201,8 +209,9 @@ impl Network {
         }
     }
 
-    /// Continues the connection attempt that waits for an [`IoEvent::FilesRead`]. Returns `false`
-    /// if that attempt has already ended, in which case the next one uses the file contents.
+    /// Continues the attempt to connect to `node` after an [`IoEvent::FilesRead`] for its password
+    /// and certificate files. Returns `false` if the attempt has already ended, in which case the
+    /// next attempt uses the file contents.
     pub(super) fn resume_after_files(&mut self, node: NodeId) -> bool {
         let is_waiting = self.links[node.index()].is_reading();
         if is_waiting {
@@ -211,8 +220,8 @@ impl Network {
         is_waiting
     }
 
-    /// Starts to connect a closed link, first reading its password and certificate files if it has
-    /// any.
+    /// Starts to connect to `node`, whose connection must be closed. First reads its password and
+    /// certificate files, if it has any.
     pub(super) fn open(&mut self, node: NodeId) {
         let link = &mut self.links[node.index()];
         if !link.wants_files() {
@@ -228,8 +237,9 @@ impl Network {
         }
     }
 
-    /// Continues a connection attempt once its files are read: waits for the sentinels or a name
-    /// lookup if necessary, and otherwise connects.
+    /// Continues a connection attempt once any password and certificate files are read. Waits for
+    /// the sentinels to report a master or for a host name lookup if necessary, and otherwise
+    /// connects.
     fn continue_connect(&mut self, node: NodeId) {
         let link = &mut self.links[node.index()];
         match link.follow_master() {
@@ -262,7 +272,8 @@ impl Network {
         self.connect(node);
     }
 
-    /// Tries the next address of each link whose earlier addresses have not responded in time.
+    /// Tries the next address of each host whose earlier addresses have not accepted a connection
+    /// in time.
     pub(super) fn connect_due(&mut self) {
         for index in 0..self.links.len() {
             let link = &self.links[index];
@@ -272,8 +283,9 @@ impl Network {
         }
     }
 
-    /// Writes as much as a link accepts and returns the number of bytes written. If the link's
-    /// Sentinel master is no longer trusted, disconnects instead.
+    /// Writes as much as the connection to `node` accepts, and returns the number of bytes written.
+    /// Disconnects instead if the server is a Sentinel master that the sentinels have replaced or
+    /// have not confirmed recently.
     pub(super) fn write(&mut self, node: NodeId, bytes: &[u8]) -> usize {
         if let Some(why) = self.links[node.index()].untrusted_master_error() {
             self.disconnected(node, why);
@@ -300,19 +312,21 @@ impl Network {
 
 // Links to the servers of a cluster.
 impl Network {
-    /// Adds a link for a cluster server. Returns `None` if there are no link IDs left.
+    /// Adds a closed connection for one server of a cluster and returns its ID, or `None` if there
+    /// are no IDs left.
     pub(super) fn add(&mut self, link_config: LinkConfig) -> Option<NodeId> {
         let node = NodeId::at(self.links.len()).filter(|node| node.index() >> NODE_BITS == 0)?;
         self.links.push(Link::new(node, link_config, &self.waker));
         Some(node)
     }
 
-    /// Sets the address that a link uses for future connections.
+    /// Sets the address to use for future connections to `node`.
     pub(super) fn set_address(&mut self, node: NodeId, address: Address) -> Result<(), NodeError> {
         self.links[node.index()].set_address(address)
     }
 
-    /// Queues an event that makes the driver collect the output of a cluster node's router.
+    /// Queues an event that makes the driver pass pending replies and connection events from the
+    /// router of the Redis Cluster `node` to the engine.
     pub(super) fn notify_router_output(&mut self, node: NodeId) {
         self.queue.push_back((node, IoEvent::RouterOutput));
     }
@@ -320,7 +334,8 @@ impl Network {
 
 // Results from the file, resolver and sentinel threads.
 impl Network {
-    /// Returns how long sentinels have named the connected server as the master, or zero.
+    /// Returns how long a majority of sentinels has reported the server connected as `node` to be
+    /// the master. Returns zero if that is unknown or the node has no sentinels.
     pub(super) fn tenure(&self, node: NodeId) -> Duration {
         let link = &self.links[node.index()];
         match link.master_status() {
@@ -333,13 +348,14 @@ impl Network {
         }
     }
 
-    /// Describes a mismatch between the node's sentinel addresses and its actual sentinels.
+    /// Returns a warning if the sentinel addresses in the URL of `node` do not match the sentinels
+    /// that reply, for example if two addresses lead to the same sentinel.
     pub(super) fn sentinel_warning(&self, node: NodeId) -> Option<Box<str>> {
         self.links[node.index()].master_state.as_ref()?.warning()
     }
 
-    /// Handles finished file reads. Contents that arrive too late for their connection attempt are
-    /// kept for the next.
+    /// Handles finished reads of password and certificate files. Contents that arrive too late for
+    /// their connection attempt are kept for the next attempt.
     fn handle_file_reads(&mut self) {
         while let Some(FileContents { node, credentials, tls }) = self.reader.poll() {
             let link = &mut self.links[node.index()];
@@ -356,7 +372,8 @@ impl Network {
         }
     }
 
-    /// Handles finished host name lookups for the links that are still waiting for them.
+    /// Handles finished host name lookups, by continuing or failing the connection attempts that
+    /// are still waiting for them.
     fn handle_lookups(&mut self) {
         while let Some((host, addresses)) = self.resolver.poll() {
             for index in 0..self.links.len() {
@@ -377,8 +394,9 @@ impl Network {
         }
     }
 
-    /// Handles changes in the masters that sentinels report: resumes the links that wait for a
-    /// master and disconnects those whose master is no longer trusted.
+    /// Handles changes in the masters that sentinels report. Resumes the connection attempts that
+    /// wait for a master, and disconnects from masters that were replaced or not confirmed
+    /// recently.
     fn handle_master_changes(&mut self) {
         for index in 0..self.links.len() {
             let link = &self.links[index];
@@ -428,8 +446,8 @@ impl Network {
         }
     }
 
-    /// Advances one queued TLS handshake. Returns `None` if none is queued or the budget is used
-    /// up.
+    /// Advances one queued TLS handshake. Returns `None` if none is queued, or if no more handshake
+    /// steps are allowed until the sockets have been polled again.
     fn advance_tls_handshake(&mut self) -> Option<()> {
         self.handshake_budget = self.handshake_budget.checked_sub(1)?;
         let readiness = self.handshakes.pop_front()?;
@@ -450,8 +468,8 @@ impl Network {
         Some(())
     }
 
-    /// Reads from a link once. Queues another read if the buffer was filled or the peer has closed;
-    /// otherwise a short read means that the socket is empty.
+    /// Reads once from the connection to `node`. Queues another read if the buffer was filled or
+    /// the peer has closed; otherwise a short read means that the socket is empty.
     fn read(&mut self, node: NodeId, readiness: Readiness) {
         let State::Open(transport) = &mut self.links[node.index()].state else {
             return;
@@ -483,7 +501,8 @@ impl Network {
         }
     }
 
-    /// Starts to connect to the addresses that are due, if the link is connecting.
+    /// Opens sockets to those addresses of `node` that are due to be tried, if a connection attempt
+    /// is in progress.
     fn connect(&mut self, node: NodeId) {
         let link = &mut self.links[node.index()];
         if let Err(error) = link.connect(clock::now(), self.poll.registry()) {
@@ -491,7 +510,7 @@ impl Network {
         }
     }
 
-    /// Closes a link and queues a `Disconnected` event with `error`.
+    /// Closes the connection to `node` and queues a `Disconnected` event with `error`.
     pub(super) fn disconnected(&mut self, node: NodeId, error: NodeError) {
         self.links[node.index()].close(self.poll.registry());
         self.queue.push_back((node, IoEvent::Disconnected(error)));
@@ -521,7 +540,7 @@ impl Readiness {
         }
     }
 
-    /// Returns the index of the link that the event is for.
+    /// Returns the index, in `Network::links`, of the connection that the event is for.
     fn node(&self) -> usize {
         self.token.0 & ((1 << NODE_BITS) - 1)
     }
@@ -540,10 +559,11 @@ impl Readiness {
 
 const WAKE: Token = Token(usize::MAX);
 
-/// Capacity of one poll: an event for each of 15 nodes and the waker. If it is reached, the sockets
-/// are polled again.
+/// Maximum number of events that one poll returns: one for each of 15 nodes, and one for the waker.
+/// If a poll returns this many, the sockets are polled again.
 const EVENTS_PER_POLL: usize = 16;
-/// Size of the read buffer. Most replies are a few bytes, and those to the handshake also fit.
+/// Size of the read buffer. Most replies are a few bytes, and the replies to the connection
+/// handshake also fit.
 const INPUT_BYTES: usize = 16 * 1024;
 /// Maximum number of reads for one readiness event, which limits how long one peer can occupy the
 /// loop.

@@ -57,10 +57,10 @@ impl Poller {
 
     /// Sleeps until a socket event arrives, the waker is used or `timeout` elapses.
     ///
-    /// Events are edge-triggered, and a non-blocking poll of the loop can miss one while the kernel
-    /// is reporting it to another poller. After a socket event, the next sleep therefore
-    /// re-registers the loop first, which makes the kernel recheck its readiness under the kernel's
-    /// own lock.
+    /// Events are edge-triggered, and a non-blocking poll of the event loop's sockets can miss an
+    /// event while the kernel is reporting it to another poller. After a socket event, the next
+    /// sleep therefore first re-registers the loop's poll descriptor. That makes the kernel recheck
+    /// the descriptor's readiness under the kernel's own lock.
     pub(crate) fn sleep(&mut self, timeout: Option<Duration>) {
         if self.had_event && self.is_watching {
             let mut source = SourceFd(&self.loop_fd);
@@ -74,15 +74,16 @@ impl Poller {
         self.is_watching |= self.had_event;
     }
 
-    /// Makes socket events end a sleep, including those already pending. Returns `false` if the
-    /// kernel had no resources for the registration.
+    /// Makes socket events, including those already pending, wake this poller from
+    /// [`sleep`](Self::sleep). Returns `false` if the kernel had no resources for the registration.
     pub(crate) fn watch_sockets(&mut self) -> bool {
         self.is_watching =
             self.is_watching || register_loop(self.poll.registry(), self.loop_fd).is_ok();
         self.is_watching
     }
 
-    /// Stops socket events from ending a sleep, for use while another thread watches them.
+    /// Stops socket events from waking this poller, for use while another thread watches the
+    /// sockets.
     pub(crate) fn ignore_sockets(&mut self) {
         if self.is_watching {
             let _ = self.poll.registry().deregister(&mut SourceFd(&self.loop_fd));
@@ -98,8 +99,8 @@ impl PollerWaker {
         let _ = self.waker.wake();
     }
 
-    /// Makes socket events end the poller's sleep, including one in progress. If that fails, wakes
-    /// the poller instead.
+    /// Makes socket events wake the poller from now on, even from a sleep that is already in
+    /// progress. If the registration fails, wakes the poller immediately instead.
     pub(crate) fn watch_sockets(&self) {
         if register_loop(&self.registry, self.loop_fd).is_err() {
             self.wake();
@@ -107,8 +108,9 @@ impl PollerWaker {
     }
 }
 
-/// Registers the loop's poll descriptor, or re-arms it, so that pending events are reported too.
-/// Fails if the kernel has no resources for it.
+/// Registers the event loop's poll descriptor `loop_fd` with `registry`, or re-arms an existing
+/// registration, so that pending events are reported too. Fails if the kernel has no resources for
+/// the registration.
 fn register_loop(registry: &Registry, loop_fd: RawFd) -> io::Result<()> {
     let mut source = SourceFd(&loop_fd);
     match registry.register(&mut source, LOOP, Interest::READABLE) {
@@ -119,8 +121,8 @@ fn register_loop(registry: &Registry, loop_fd: RawFd) -> io::Result<()> {
     }
 }
 
-/// A registration of an event loop's poll instance with a tokio reactor, which wakes a task for the
-/// loop's socket events without consuming them.
+/// A registration of an event loop's mio poll instance with a tokio reactor. The reactor wakes a
+/// task when the loop has socket events, without consuming those events.
 #[cfg(feature = "tokio")]
 #[derive(Debug)]
 pub(crate) struct RuntimePoller {
@@ -145,8 +147,9 @@ impl RuntimePoller {
         Ok(Self { loop_fd })
     }
 
-    /// Clears the readiness and registers the task to be woken by the next socket event. No event
-    /// is missed if the loop is polled afterwards. Returns `false` if the runtime has shut down.
+    /// Clears tokio's readiness flag, and registers the current task to be woken by the next socket
+    /// event. No event is missed if the event loop's sockets are polled afterwards. Returns `false`
+    /// if the runtime has shut down.
     pub(crate) fn rearm(&self, context: &mut task::Context<'_>) -> bool {
         loop {
             match self.loop_fd.poll_read_ready(context) {

@@ -31,7 +31,8 @@ pub(super) struct Race {
 }
 
 impl Race {
-    /// Prepares attempts to `targets`, staggered so that all of them start within `timeout`.
+    /// Prepares connection attempts to `targets`, staggered so that all of them start within
+    /// `timeout`.
     pub(super) fn new(
         node: &Address,
         mut targets: Vec<Target>,
@@ -55,7 +56,8 @@ impl Race {
         (!self.waiting.is_empty()).then_some(self.next_at)
     }
 
-    /// Starts the attempts that are due. Fails if every address has been tried and has failed.
+    /// Starts the connection attempts that are due. Fails if every address has been tried and has
+    /// failed.
     pub(super) fn connect(
         &mut self,
         now: Time,
@@ -79,8 +81,8 @@ impl Race {
         Ok(())
     }
 
-    /// Handles a readiness event. Returns the socket for `token` if it belongs to this race and has
-    /// now connected.
+    /// Handles a readiness event for the mio `token`. Returns the socket with that token if it is
+    /// one of the connection attempts in progress and has now connected.
     pub(super) fn finish(&mut self, token: Token, registry: &Registry) -> Option<Socket> {
         // An event may outlive its socket (RUSTSEC-2024-0019).
         let index = self.in_progress.iter().position(|(_, socket)| socket.token() == token)?;
@@ -126,5 +128,6 @@ pub(super) fn no_address() -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, "the name has no address")
 }
 
-/// The longest delay between two attempts, as recommended by RFC 8305.
+/// The longest delay between connection attempts to two addresses of a host, as recommended by RFC
+/// 8305.
 const DELAY_MAX: Duration = Duration::from_millis(250);

@@ -36,8 +36,8 @@ impl Resolver {
         Self { waker, results: channel() }
     }
 
-    /// Returns the cached addresses of `host`. Otherwise returns `None`, and [`poll`](Self::poll)
-    /// delivers the result later.
+    /// Returns the addresses of `host` if they are cached. Otherwise returns `None`, and
+    /// [`poll`](Self::poll) delivers the result of the lookup later.
     pub(super) fn resolve(&self, host: &str) -> io::Result<Option<Vec<SocketAddr>>> {
         subscribe(host, &self.results.0, Some(&self.waker))
     }
@@ -71,8 +71,8 @@ struct Subscriber {
     waker: Option<Arc<Waker>>,
 }
 
-/// Returns the cached addresses of `host`. Otherwise subscribes `results` to its lookup, starting
-/// one if necessary.
+/// Returns the addresses of `host` if they are cached. Otherwise starts a lookup, unless one is in
+/// progress, and arranges for its result to be sent to `results`.
 fn subscribe(
     host: &str,
     results: &Sender<Resolved>,
@@ -141,8 +141,8 @@ fn lookups() -> MutexGuard<'static, (u32, Vec<Lookup>)> {
     lookups
 }
 
-/// A result is cached for this many times the duration of its lookup. A slow result is thus still
-/// there when a client that timed out retries, because its backoff is no longer than the time
-/// already spent. A fast result has expired by the next connection attempt, so DNS changes are
-/// followed.
+/// The result of a host name lookup is cached for this many times as long as the lookup took. The
+/// result of a slow lookup is thus still cached when a client that timed out retries, because the
+/// client's backoff is no longer than the time already spent. The result of a fast lookup has
+/// expired by the next connection attempt, so DNS changes are followed.
 const CACHE_FACTOR: u32 = 4;

@@ -35,8 +35,8 @@ pub(crate) struct Completion<T> {
 #[derive(Debug)]
 enum State<T> {
     Pending(Option<Waiter>),
-    /// The wait has ended. Holds `None` if the result was taken or abandoned, or the promise was
-    /// dropped.
+    /// The receiver's wait has ended. Holds the result, or `None` if the result was already taken,
+    /// the receiver stopped waiting or the [`Promise`] was dropped.
     Done(Option<T>),
 }
 
@@ -54,8 +54,8 @@ impl<T> Promise<T> {
 }
 
 impl<T, C: AsRef<Completion<T>>> Promise<T, C> {
-    /// Creates the promise for the completion inside `target`. There must be only one until that
-    /// completion is reset.
+    /// Creates the sender for the [`Completion`] inside `target`. No second sender may be created
+    /// until that completion is reset.
     pub(crate) fn with_target(target: &Arc<C>) -> Self {
         Self { target: target.clone(), is_completed: false, answer: PhantomData }
     }
@@ -72,12 +72,13 @@ impl<T, C: AsRef<Completion<T>>> Promise<T, C> {
         (*self.target).as_ref().end(Some(answer))
     }
 
-    /// Returns `true` if another reference to the completion still exists.
+    /// Returns `true` if a receiver may still want the result, because this promise is not the only
+    /// reference to its [`Completion`].
     pub(crate) fn is_awaited(&self) -> bool {
         Arc::strong_count(&self.target) > 1
     }
 
-    /// Returns `true` if this promise completes `other`.
+    /// Returns `true` if this promise delivers its result to the [`Completion`] inside `other`.
     pub(crate) fn completes(&self, other: &Arc<C>) -> bool {
         Arc::ptr_eq(&self.target, other)
     }
@@ -97,28 +98,29 @@ impl<T> Completion<T> {
         *self.state.get_mut().unwrap_or_else(PoisonError::into_inner) = State::Pending(None);
     }
 
-    /// Returns `true` if the wait has ended, with or without a result.
+    /// Returns `true` if there is nothing left to wait for: the result was delivered, the sender
+    /// was dropped or the receiver stopped waiting.
     pub(crate) fn is_done(&self) -> bool {
         matches!(*self.lock(), State::Done(_))
     }
 
-    /// Blocks until the wait ends. Returns `None` if the promise was dropped or the result was
-    /// already taken.
+    /// Blocks until the result arrives, and takes it. Returns `None` if the sending [`Promise`] was
+    /// dropped or the result was already taken.
     pub(crate) fn wait(&self) -> Option<T> {
         let state = self.done.wait_while(self.lock(), State::register_if_pending);
         state.unwrap_or_else(PoisonError::into_inner).take()
     }
 
-    /// Blocks for at most `timeout`. Returns `None` on timeout, or if the promise was dropped or
-    /// the result was already taken.
+    /// Blocks until the result arrives, for at most `timeout`. Returns `None` on timeout, or if the
+    /// sending [`Promise`] was dropped or the result was already taken.
     pub(crate) fn wait_for(&self, timeout: Duration) -> Option<T> {
         let result = self.done.wait_timeout_while(self.lock(), timeout, State::register_if_pending);
         let (mut state, _) = result.unwrap_or_else(PoisonError::into_inner);
         state.take()
     }
 
-    /// Polls for the result. Yields `None` if the promise was dropped or the result was already
-    /// taken.
+    /// Polls for the result. Yields `None` if the sending [`Promise`] was dropped or the result was
+    /// already taken.
     #[allow(clippy::needless_pass_by_ref_mut)] // matches `Future::poll`
     pub(crate) fn poll(&self, context: &mut Context<'_>) -> Poll<Option<T>> {
         let mut state = self.lock();
@@ -134,9 +136,9 @@ impl<T> Completion<T> {
         }
     }
 
-    /// Stops waiting. Returns `Ready`, with any result not yet taken, if the wait had already
-    /// ended. Otherwise returns `Pending`, and [`Promise::offer`] will hand the result back to the
-    /// sender.
+    /// Stops waiting for the result. Returns `Ready`, with any result not yet taken, if the wait
+    /// had already ended. Otherwise returns `Pending`, and a later [`Promise::offer`] hands the
+    /// result back to the sender.
     pub(crate) fn abandon(&self) -> Poll<Option<T>> {
         let before = mem::replace(&mut *self.lock(), State::Done(None));
         match before {
@@ -145,8 +147,8 @@ impl<T> Completion<T> {
         }
     }
 
-    /// Ends the wait and wakes the receiver. If the wait has already ended, returns `answer`
-    /// instead.
+    /// Stores `answer` as the result and wakes the receiver. If the receiver's wait has already
+    /// ended, returns `answer` instead.
     fn end(&self, answer: Option<T>) -> Option<T> {
         let mut state = self.lock();
         let State::Pending(waiter) = &mut *state else {

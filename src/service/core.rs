@@ -30,51 +30,54 @@ use crate::{
 /// The circumstances of an event loop iteration, which decide the order of its steps.
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub(super) enum Iteration {
-    /// A blocking caller's first iteration. It writes before it reads, so that the caller's command
-    /// is sent as early as possible.
+    /// The first iteration that a blocking caller runs. It writes commands before it reads replies,
+    /// so that the caller's own command is sent as early as possible.
     First,
-    /// A blocking caller's later iteration, or any by the background thread. It polls the sockets
-    /// and reads before it writes.
+    /// An iteration that a blocking caller runs after its first, or any that the background thread
+    /// runs. It polls the sockets and reads replies before it writes commands.
     Next,
-    /// An iteration by the runtime task. It reads before it writes and never spins, because
-    /// spinning would block other tasks.
+    /// An iteration run by the tokio task that can run the event loop. It reads replies before it
+    /// writes commands. It never busy-polls the sockets, because that would block other tasks.
     InRuntime,
-    /// The only iteration of a caller that creates a future. It writes, then polls the sockets
-    /// once.
+    /// The one iteration that a caller runs when it creates a future. It writes commands, then
+    /// polls the sockets once.
     Single,
 }
 
-/// What the owner of the event loop needs to know after an iteration to sleep or release the loop.
+/// The result of an event loop iteration. The thread or task that ran the iteration needs it to
+/// decide how long to sleep, or whether another must take over the loop.
 pub(super) struct Outcome {
-    /// How long the owner may sleep if no event arrives. Zero means not at all, and `None`
-    /// indefinitely.
+    /// How long the thread that runs the event loop may sleep if no event arrives. Zero means not
+    /// at all, and `None` indefinitely.
     pub(super) timeout: Option<Duration>,
     /// Time by which the loop must run again even if no event arrives.
     pub(super) due: Option<Time>,
-    /// `true` if replies must be read as they arrive.
+    /// `true` if some thread or task must keep running the event loop, so that the nodes' replies
+    /// are read as they arrive.
     pub(super) is_awaited: bool,
 }
 
-/// A locker's engine and sockets, with the callers that wait for results. Locked for one iteration
-/// at a time and never during a sleep.
+/// A locker's engine and sockets, with the callers that wait for results. Its mutex is held for one
+/// event loop iteration at a time, and never during a sleep.
 pub(super) struct Core {
     driver: Driver,
     /// Messages taken from the inbox but not yet handled.
     messages: VecDeque<Message>,
     /// Time that each node has to reply to a release.
     release_timeout: Duration,
-    /// The caller waiting for each acquire request, indexed by the request's slot.
+    /// The caller waiting for each acquire request, indexed by the slab slot of the [`RequestId`].
     pending: BySlot<Option<PendingAcquire>>,
     /// Number of acquires, extensions and releases whose results callers are waiting for.
     awaited_results: usize,
-    /// The record of each held lock, indexed by its lease's slot.
+    /// The record of each held lock, indexed by the slab slot of its [`LeaseId`].
     holders: BySlot<Option<Holder>>,
-    /// Reusable allocations for the state shared with guards and loss signals.
+    /// Reusable allocations for the per-lock state that the event loop shares with guards and with
+    /// code that waits for a lock to be lost.
     held_pool: ArcPool<Held>,
-    /// The caller waiting for each release, indexed by its lease's slot.
+    /// The caller waiting for each release, indexed by the slab slot of the lock's [`LeaseId`].
     releasing: BySlot<Option<Releaser>>,
     /// Results of releases that no caller was waiting for, such as those started by closing the
-    /// locker. Kept in case the guard asks for its release later.
+    /// locker. A result is kept in case the lock's guard is explicitly released later.
     released: BySlot<Option<(LeaseId, Released)>>,
     flushes: Flushes,
     is_closing: bool,
@@ -104,12 +107,12 @@ impl Core {
         }
     }
 
-    /// Runs one iteration: reads replies, handles queued messages and writes the resulting
-    /// commands. Returns `None` if that finished closing the locker.
+    /// Runs one iteration of the event loop: reads replies, handles queued messages and writes the
+    /// resulting commands. Returns `None` if the locker was closing and is now closed.
     ///
-    /// The steps are not repeated until the loop is idle, because other threads may be waiting for
-    /// the core and deferred wakeups are delivered only afterwards. Reading stops early once
-    /// `is_done` reports that the running caller has its result.
+    /// Each call makes one pass, even if work remains, because other threads may be waiting for
+    /// this value's mutex, and tasks are woken only after it is unlocked. Reading stops early once
+    /// `is_done` reports that the calling thread has its own result.
     pub(super) fn iterate(
         &mut self,
         inbox: &Inbox,
@@ -144,12 +147,12 @@ impl Core {
         Some(self.outcome(may_sleep))
     }
 
-    /// Takes and handles `message` if it only joins an existing local wait queue or hands a lock to
-    /// a local waiter; otherwise leaves it in place. Returns `true` if the loop's next deadline is
-    /// now earlier.
+    /// Takes and handles `message` if it needs no I/O: an acquire that joins an existing in-process
+    /// wait queue, or a release that hands the lock to a waiter in such a queue. Leaves any other
+    /// message in place. Returns `true` if the event loop's next deadline is now earlier.
     ///
-    /// An acquire never overtakes a queued message, which keeps the wait queue in order. A release
-    /// may: queued messages about the same lock then find it released.
+    /// An acquire never overtakes a message that is already queued, so waiters keep their order. A
+    /// release may overtake, and queued messages about the same lock then find the lock released.
     pub(super) fn try_inline(&mut self, inbox: &Inbox, message: &mut Option<Message>) -> bool {
         let engine = self.driver.engine();
         let is_inline = match message {
@@ -183,8 +186,9 @@ impl Core {
         self.driver.due().into_iter().chain(self.flushes.deadline()).min()
     }
 
-    /// Returns `true` if replies must be read as they arrive: a caller waits for one, or a
-    /// kept-alive lock needs one for its repair on another node.
+    /// Returns `true` if the nodes' replies must be read as they arrive. That is the case if a
+    /// caller is waiting for a result, or if an automatically extended lock is being restored on a
+    /// node that lacks it.
     pub(super) fn is_awaited(&self) -> bool {
         self.awaited_results > 0
             || !self.flushes.is_empty()
@@ -192,8 +196,8 @@ impl Core {
             || self.driver.has_repair_step()
     }
 
-    /// Marks every held lock as lost after the locker has closed or panicked. Dropping the core
-    /// drops its promises, which wakes the waiting callers without a result.
+    /// Marks every held lock as lost after the locker has closed or panicked. Dropping `self` also
+    /// drops the senders of all pending results, which wakes the waiting callers without a result.
     pub(super) fn close(self) {
         self.holders.into_iter().flatten().for_each(|holder| holder.end(LostReason::Closed));
     }
@@ -225,8 +229,9 @@ impl Core {
         }
     }
 
-    /// Completes the flushes and quorum waits that have finished or timed out. Returns `true` if
-    /// that finished closing the locker.
+    /// Completes the waits for pending releases, and for a connected quorum, that have succeeded or
+    /// timed out. Returns `true` if the locker was closing and is now closed, because no wait
+    /// remains.
     fn end_flushes(&mut self, inbox: &Inbox) -> bool {
         let ended = self.flushes.take_ended(clock::now(), self.driver.engine());
         let is_closed = self.is_closing && self.flushes.is_empty();
@@ -429,8 +434,8 @@ impl Core {
         self.holders.at(lease.slot()).as_mut().filter(|holder| holder.lease == lease)
     }
 
-    /// Marks a lock as ended and removes its record. The guard keeps everything that a later
-    /// release needs.
+    /// Marks a lock as ended and removes the event loop's record of it. The lock can still be
+    /// released later, because its guard keeps everything that a release needs.
     fn end(&mut self, lease: LeaseId, reason: LostReason) {
         let slot = self.holders.at(lease.slot());
         if let Some(holder) = slot.take_if(|holder| holder.lease == lease) {
@@ -440,7 +445,7 @@ impl Core {
     }
 }
 
-/// The core's record of a lock that a guard holds.
+/// The event loop's record of a lock that a guard holds.
 #[derive(Debug)]
 struct Holder {
     lease: LeaseId,
@@ -466,8 +471,8 @@ impl Holder {
     }
 }
 
-/// Maximum number of messages handled in one iteration, so that a long queue does not delay the
-/// writes and replies for the first ones.
+/// Maximum number of messages handled in one event loop iteration, so that a long queue does not
+/// delay the commands and replies of the messages at its front.
 const MESSAGES_PER_ITERATION: usize = 256;
 
 #[cfg(test)]
@@ -491,8 +496,8 @@ mod tests {
 
     const TTL: Duration = Duration::from_secs(3600);
 
-    /// Builds an acquire message for a kept-alive lock with a long TTL, which only a release will
-    /// end during a test.
+    /// Builds an acquire message for an automatically extended lock. Its TTL is so long that the
+    /// lock cannot expire during a test.
     fn acquire(deadline: Option<Time>) -> (Message, Arc<Acquisition>) {
         let config = Builder::new().node("redis://a").parse().unwrap();
         let ttl = config.parse_ttl(TTL).unwrap();
@@ -520,7 +525,8 @@ mod tests {
         Inbox::new(poller(), poller().waker().unwrap()).unwrap()
     }
 
-    /// Spinning would block the runtime's other tasks.
+    /// The tokio task that runs the event loop must not busy-poll the sockets, because that would
+    /// block the runtime's other tasks.
     #[test]
     fn runtime_task_does_not_spin() {
         let servers = Servers::start(1).unwrap();
@@ -544,8 +550,9 @@ mod tests {
         }
     }
 
-    /// Unless the loop is awaited, no thread watches the sockets for a while after a caller
-    /// returns.
+    /// A node that grants a fenced lock after the quorum can vote only after an extension, so its
+    /// reply must be read promptly. `Core::is_awaited` must then return `true`, because otherwise
+    /// no thread watches the sockets for a while after the caller returns.
     #[test]
     fn late_grant_is_awaited_only_if_it_needs_an_extension() {
         for fencing in [Fencing::Off, Fencing::OneRoundTrip, Fencing::Confirmed] {
@@ -568,8 +575,8 @@ mod tests {
         }
     }
 
-    /// The second request is still in the inbox, as if the core had been locked when it was sent,
-    /// so the third must not be handled inline.
+    /// Three requests wait for one lock. The second is still in the message queue, as if the `Core`
+    /// had been locked when it was sent, so `try_inline` must not handle the third ahead of it.
     #[test]
     fn inline_acquire_does_not_overtake_a_queued_message() {
         let servers = Servers::start(1).unwrap();
@@ -587,13 +594,14 @@ mod tests {
         assert!(message.is_none(), "the inbox is empty, so it should be handled inline");
     }
 
-    /// The future is dropped, but the nodes grant the lock before its `Cancel` message is handled.
+    /// An acquire future is dropped, but the nodes grant the lock before the future's `Cancel`
+    /// message is handled.
     #[test]
     fn lock_granted_to_an_abandoned_request_is_released() {
         grant_to_abandoned_request(|_| {});
     }
 
-    /// The future is dropped, and the loop stalls until the granted lock has expired.
+    /// An acquire future is dropped, and the event loop stalls until the granted lock has expired.
     #[test]
     fn lock_lost_before_delivery_is_released() {
         grant_to_abandoned_request(|engine| {
@@ -602,7 +610,7 @@ mod tests {
         });
     }
 
-    /// A waker that records a lock's loss reason at the moment it is woken.
+    /// A waker that, when it is woken, records whether a lock is marked as lost and why.
     struct ReasonRecorder(Arc<Held>, OnceLock<Option<LostReason>>);
 
     impl Wake for ReasonRecorder {
@@ -640,8 +648,8 @@ mod tests {
         assert_eq!(recorder.1.get(), Some(&Some(LostReason::Refused)));
     }
 
-    /// Lets the nodes grant a lock whose caller has stopped waiting, and checks that the core
-    /// releases it.
+    /// Lets the nodes grant a lock whose caller has stopped waiting, and checks that the `Core`
+    /// releases that lock.
     fn grant_to_abandoned_request(before_dispatch: impl Fn(&mut Engine)) {
         let servers = Servers::start(3).unwrap();
         let mut core = connect(&servers, Builder::new());

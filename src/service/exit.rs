@@ -16,10 +16,12 @@ thread_local! {
     static EXIT_FLUSH: ExitFlush = const { ExitFlush(RefCell::new(Vec::new())) };
 }
 
-/// The lockers that the main thread has connected. Dropping the list flushes them.
+/// The lockers that the main thread has connected. Dropping this list, when that thread exits,
+/// waits for the nodes to acknowledge the lockers' pending releases.
 struct ExitFlush(RefCell<Vec<Weak<Handle>>>);
 
-/// Registers a locker to be flushed when the main thread exits. Does nothing on other threads.
+/// Registers a locker, so that the main thread waits for the locker's pending releases before it
+/// exits. Does nothing if called on another thread.
 pub(crate) fn flush_at_exit(handle: &Arc<Handle>) {
     if thread::current().name() != Some("main") {
         return;

@@ -16,23 +16,24 @@ use crate::{
     types::Time,
 };
 
-/// The flushes and quorum waits that are in progress.
+/// The waits in progress for one of two conditions: that the nodes have acknowledged the pending
+/// lock releases (a flush), or that a quorum of nodes is connected.
 #[derive(Default)]
 pub(super) struct Flushes {
     releases: Vec<ActiveFlush>,
     nodes: Vec<(QuorumWait, Promise<ConnectResult>)>,
 }
 
-/// A flush in progress, with the releases that it waits for.
+/// A wait in progress for the nodes to acknowledge lock releases, with the list of those releases.
 pub(super) struct ActiveFlush {
     flush: Flush,
-    /// Releases that may still be unconfirmed. Until the flush ends, only the last entry is
-    /// checked.
+    /// The locks whose release some node may not have acknowledged yet. Until the wait ends,
+    /// entries are checked and removed only at the end of the list.
     releases: Vec<LeaseId>,
 }
 
 impl Flushes {
-    /// Starts a flush that waits for the releases that are pending now.
+    /// Starts to wait for the nodes to acknowledge the lock releases that are pending now.
     pub(super) fn begin(&mut self, flush: Flush, engine: &Engine) {
         if flush.close {
             // The locker is closing, so fail the waits for a quorum.
@@ -49,14 +50,15 @@ impl Flushes {
         self.releases.is_empty() && self.nodes.is_empty()
     }
 
-    /// Returns the earliest deadline of any wait.
+    /// Returns the earliest deadline of any wait for releases or for a connected quorum.
     pub(super) fn deadline(&self) -> Option<Time> {
         let nodes = self.nodes.iter().map(|(quorum, _)| quorum.deadline);
         self.releases.iter().map(|active| active.flush.deadline).chain(nodes).min()
     }
 
-    /// Completes the quorum waits that have ended, and removes and returns the flushes that have
-    /// ended. A wait ends when its condition holds or its deadline passes.
+    /// Checks which waits have ended, because their condition holds or their deadline has passed.
+    /// Delivers the results of the ended waits for a connected quorum. Removes and returns the
+    /// ended waits for lock releases, which the caller must complete.
     pub(super) fn take_ended(&mut self, now: Time, engine: &Engine) -> Vec<ActiveFlush> {
         for (mut quorum, answer) in mem::take(&mut self.nodes) {
             match quorum.check(now, engine) {
@@ -74,14 +76,15 @@ impl Flushes {
 }
 
 impl ActiveFlush {
-    /// Completes the flush with the number of releases that some node has not confirmed.
+    /// Ends the wait, and sends the waiting caller the number of lock releases that some node has
+    /// not acknowledged.
     pub(super) fn end(self, engine: &Engine) {
         let unconfirmed = self.releases.iter().filter(|id| !engine.pending_nodes(**id).is_empty());
         self.flush.answer.complete(unconfirmed.count());
     }
 
-    /// Removes confirmed releases from the end of the list. It stops at the first unconfirmed one,
-    /// so repeated calls do not rescan the list.
+    /// Removes the lock releases that the nodes have acknowledged from the end of `self.releases`.
+    /// Stops at the first unacknowledged one, so that repeated calls do not rescan the list.
     fn remove_confirmed(&mut self, engine: &Engine) {
         let disconnected = match self.flush.wait_for {
             WaitFor::All => NodeSet::default(),

@@ -46,12 +46,13 @@ pub(crate) enum CallerKind {
     Blocking,
     /// The caller polls a future.
     Task,
-    /// The caller polls a future whose tracing span is independent of the calling thread's current
-    /// span.
+    /// The caller polls a future, as with `Task`, but the lock's tracing span does not become a
+    /// child of the calling thread's current span.
     Detached,
 }
 
-/// A flush that has been started and can be waited for or awaited.
+/// A wait in progress for the nodes to acknowledge all pending lock releases. Block on it with
+/// [`Handle::end_flush`], or await it as a future.
 #[derive(Debug)]
 pub(crate) struct PendingFlush {
     deadline: Time,
@@ -59,7 +60,8 @@ pub(crate) struct PendingFlush {
 }
 
 impl Handle {
-    /// Starts the background thread and, if a runtime is configured, the runtime task.
+    /// Starts the locker's background thread. If a tokio runtime is configured, also spawns a task
+    /// on it that can run the event loop.
     pub(crate) fn start(config: Config, driver: Driver) -> io::Result<Arc<Self>> {
         let (caller_poller, poller) = (driver.poller()?, driver.poller()?);
         // This fails if the runtime has shut down. The background thread then does all the work.
@@ -125,7 +127,8 @@ impl Handle {
         }
     }
 
-    /// Sends a message whose result will arrive in `answer`, and runs the event loop if it is free.
+    /// Sends a message whose result will arrive in `answer`. May run the event loop on this thread,
+    /// if no other thread or task is running it.
     ///
     /// For a blocking caller this may block until the result is ready. It can also return earlier,
     /// so the caller must still wait on `answer`.
@@ -137,8 +140,8 @@ impl Handle {
         }
     }
 
-    /// Sends the message that `build` returns for a new promise, and blocks until it has a result.
-    /// Returns `None` if the locker is closed.
+    /// Creates a one-shot channel, sends the message that `build` makes from the sending half, and
+    /// blocks until the result arrives. Returns `None` if the locker is closed.
     pub(crate) fn call<T>(&self, build: impl FnOnce(Promise<T>) -> Message) -> Option<T> {
         let (promise, completion) = Promise::new();
         self.request(build(promise), &completion, CallerKind::Blocking);
@@ -159,16 +162,18 @@ impl Handle {
         PendingFlush { deadline, answer }
     }
 
-    /// Blocks until a flush ends and returns the number of locks with unconfirmed releases, or
-    /// `None` if the locker was already closed.
+    /// Blocks until `flush`, a wait for pending lock releases, has ended. Returns the number of
+    /// locks whose release some node has not acknowledged, or `None` if the locker was already
+    /// closed.
     pub(crate) fn end_flush(&self, flush: &PendingFlush) -> Option<usize> {
         let unconfirmed = flush.answer.wait();
         self.join_if_closed();
         unconfirmed
     }
 
-    /// Blocks until a flush ends, and discards its result. Stops waiting shortly after the flush's
-    /// deadline, in case the event loop has stalled.
+    /// Blocks until `flush`, a wait for pending lock releases, has ended, and discards the result.
+    /// Returns shortly after the deadline of `flush` at the latest, in case the event loop has
+    /// stalled.
     pub(super) fn linger(&self, flush: &PendingFlush) {
         let remaining = flush.deadline.since(clock::now());
         flush.answer.wait_for(remaining.saturating_add(RESULT_GRACE));
@@ -212,5 +217,6 @@ impl fmt::Debug for Handle {
     }
 }
 
-/// Extra time after a flush's deadline for the event loop to deliver the result.
+/// Extra time for the event loop to deliver the result of a wait for pending releases, after the
+/// deadline of that wait has passed.
 const RESULT_GRACE: Duration = Duration::from_millis(100);

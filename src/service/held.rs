@@ -22,14 +22,15 @@ use crate::{
     types::Time,
 };
 
-/// The shared state of a held lock: its resource, validity, loss reason, extension history and
-/// release result. The default value is an expired lock.
+/// The state of a held lock that its guard and the event loop share: the resource name, the
+/// validity, the reason why the lock ended, the latest extension results and the release result.
+/// The default value is an expired lock.
 #[derive(Default)]
 pub(crate) struct Held {
     resource: Vec<u8>,
-    /// End of the validity in clock nanoseconds, or zero once the lock has ended. It never
-    /// overstates: it is lowered before a shorter TTL is sent, and raised only after a quorum has
-    /// confirmed a longer one.
+    /// End of the lock's validity, in nanoseconds on the monotonic clock, or zero once the lock has
+    /// ended. It is never too late: it is lowered before a shorter TTL is sent to the nodes, and
+    /// raised only after a quorum has confirmed a longer TTL.
     valid_until: AtomicU64,
     end: Mutex<End>,
     ended: Condvar,
@@ -40,7 +41,7 @@ pub(crate) struct Held {
 /// The result of releasing a lock.
 pub(crate) type Released = Result<(), ReleaseError>;
 
-/// The promise through which the core delivers the result of a release.
+/// The one-shot sender through which the event loop delivers the result of releasing a lock.
 pub(crate) type Releaser = Promise<Released, Held>;
 
 /// The outcome of a lock's most recent extensions.
@@ -58,7 +59,8 @@ struct End {
     reason: Option<LostReason>,
     /// Number of threads blocked until the lock ends.
     sleepers: usize,
-    /// One entry for each live future that has been polled.
+    /// The wakers of the futures that wait for the lock to end. A future has an entry from its
+    /// first poll until it is dropped.
     wakers: Slab<Option<Waker>>,
 }
 
@@ -66,13 +68,14 @@ struct End {
 pub(crate) type WakerId = Id<Option<Waker>>;
 
 impl Held {
-    /// Creates an already expired state that only carries a resource name, for use in a release
-    /// message.
+    /// Creates the state of an already expired lock. Its only purpose is to carry the name
+    /// `resource` in a release message.
     pub(crate) fn untracked(resource: &[u8]) -> Arc<Self> {
         Arc::new(Self { resource: resource.into(), ..Self::default() })
     }
 
-    /// Reinitializes a pooled value for a new lock, reusing the name's buffer.
+    /// Reinitializes a value from the allocation pool for a new lock, reusing the buffer of the
+    /// resource name.
     pub(super) fn reset(&mut self, resource: &[u8], valid_until: Time) {
         let mut name = mem::take(&mut self.resource);
         name.clear();
@@ -126,8 +129,8 @@ impl Held {
         self.extensions.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Ends the lock and wakes all waiting threads and tasks. If it has already ended, the first
-    /// reason is kept.
+    /// Marks the lock as ended, and wakes all threads and tasks that wait for that. If the lock has
+    /// already ended, the first reason is kept.
     pub(crate) fn end(&self, reason: LostReason) {
         let mut end = self.lock();
         if end.reason.is_none() {
@@ -160,8 +163,8 @@ impl Held {
         self.check_ended(&mut end)
     }
 
-    /// Polls for the end of the lock and registers the task's waker under `waker_id`. The task has
-    /// no timer of its own, so on expiry it relies on the event loop to wake it.
+    /// Polls for the end of the lock, and registers the polling task's waker under `waker_id`. No
+    /// timer is set, so the task relies on the event loop to wake it when the lock expires.
     #[allow(clippy::needless_pass_by_ref_mut)] // matches `Future::poll`
     pub(crate) fn poll(
         &self,

@@ -21,20 +21,21 @@ use crate::{
     types::Time,
 };
 
-/// A locker's message queue and loop ownership, with the means to wake each kind of owner.
+/// A locker's thread-safe message queue. It also records which thread or task must run the event
+/// loop, and can wake each of them.
 pub(super) struct Inbox {
     ownership: Mutex<LoopOwnership<Message, Poller>>,
-    /// Wakes the caller that owns the loop.
+    /// Wakes the caller that is running the event loop.
     caller: PollerWaker,
     /// Wakes the background thread.
     background: PollerWaker,
-    /// Wakes the runtime task. Set when that task is first polled.
+    /// Wakes the tokio task that can run the event loop. Set when that task is first polled.
     runtime: OnceLock<Waker>,
 }
 
 impl Inbox {
-    /// Creates an inbox that lends `caller_poller` to owning callers and wakes the background
-    /// thread through `background`.
+    /// Creates an inbox. It lends `caller_poller` to whichever caller runs the event loop, and
+    /// wakes the background thread through `background`.
     pub(super) fn new(caller_poller: Poller, background: PollerWaker) -> io::Result<Self> {
         let caller = caller_poller.waker()?;
         let ownership = Mutex::new(LoopOwnership::new(caller_poller));
@@ -55,22 +56,23 @@ impl Inbox {
         self.wake(wake);
     }
 
-    /// Queues a blocking caller's message. If this returns the poller, the caller owns the loop and
-    /// must run it and then call [`release`](Self::release).
+    /// Queues a blocking caller's message. If this returns a poller, the caller must run the event
+    /// loop, sleeping on that poller, and then call [`release`](Self::release).
     pub(super) fn send_blocking(&self, message: Message) -> Option<Poller> {
         let enqueued = self.ownership().enqueue_blocking(message);
         self.finish_enqueue(enqueued)
     }
 
-    /// Queues the message of a new future. If this returns the poller, the caller must run one
-    /// iteration and then call [`release`](Self::release).
+    /// Queues a message whose result a future will await. If this returns a poller, the caller must
+    /// run one iteration of the event loop and then call [`release`](Self::release).
     pub(super) fn send_async(&self, message: Message) -> Option<Poller> {
         let enqueued = self.ownership().enqueue_async(message);
         self.finish_enqueue(enqueued)
     }
 
-    /// Performs the wakeups for a queued message, or drops a rejected one. The ownership mutex must
-    /// be unlocked.
+    /// Wakes the threads that must handle a newly queued message, or drops the message if the
+    /// closed locker rejected it. Returns the poller if the caller must run the event loop.
+    /// `self.ownership` must be unlocked.
     fn finish_enqueue(&self, enqueued: Result<(Option<Poller>, Wake), Message>) -> Option<Poller> {
         let (caller_poller, wake) = enqueued.ok()?;
         self.wake(wake);
@@ -138,7 +140,8 @@ impl Inbox {
         }
     }
 
-    /// Locks the ownership state. Each critical section is a few instructions and cannot panic.
+    /// Locks the message queue and the record of which thread runs the event loop. Each critical
+    /// section is a few instructions and cannot panic.
     fn ownership(&self) -> MutexGuard<'_, LoopOwnership<Message, Poller>> {
         self.ownership.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -146,8 +149,8 @@ impl Inbox {
 
 #[cfg(feature = "tokio")]
 impl Inbox {
-    /// Decides what the runtime task does after it has been polled. The first call registers the
-    /// task and its `waker`.
+    /// Decides whether the tokio task, which has just been polled, runs the event loop, waits or
+    /// exits. The first call registers the task and its `waker`.
     pub(super) fn runtime_check(&self, waker: &Waker) -> Action {
         self.runtime.get_or_init(|| {
             self.ownership().attach_runtime();
@@ -156,7 +159,8 @@ impl Inbox {
         self.ownership().runtime_check()
     }
 
-    /// Returns `true` if the runtime task may go idle, or `false` if it must run another iteration.
+    /// Returns `true` if the tokio task that runs the event loop may go idle, or `false` if it must
+    /// run another iteration.
     pub(super) fn runtime_try_idle(&self, others_wait: bool) -> bool {
         let idle = self.ownership().runtime_try_idle(others_wait);
         idle.map(|wake| self.wake(wake)).is_some()

@@ -25,15 +25,15 @@ use crate::{
     types::{Stats, Time, Token, Ttl},
 };
 
-/// A request to the event loop. Dropping a message drops its promise, which the waiting caller sees
-/// as a closed locker.
+/// A request to the event loop. Dropping a message drops the [`Promise`] for its result, so the
+/// waiting caller wakes up and treats the locker as closed.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant)] // boxing would add an allocation to every acquire
 pub(crate) enum Message {
     /// Starts an acquire request.
     Acquire {
-        /// The request's parameters. `spec.resource` is empty; the name is in the [`Acquisition`]
-        /// that `answer` completes.
+        /// The request's parameters. `spec.resource` is empty, because the resource name is stored
+        /// in the [`Acquisition`] that `answer` points to.
         spec: Spec<'static>,
         answer: Acquirer,
         telemetry: LockTelemetry,
@@ -61,8 +61,8 @@ pub(crate) enum Message {
     Detach {
         lease: LeaseId,
     },
-    /// Marks all held locks on a resource as lost, for users' tests. The result is `true` if there
-    /// were any.
+    /// Marks all held locks on a resource as lost, so that users can test how their code handles a
+    /// lost lock. The result is `true` if any such lock was held.
     #[cfg(feature = "testing")]
     ForceLoss {
         resource: Box<[u8]>,
@@ -82,11 +82,11 @@ pub(crate) enum Message {
     },
     /// Releases a lock.
     Release {
-        /// `None` for a lock that another process acquired.
+        /// The engine's ID for the lock, or `None` if another process acquired the lock.
         lease: Option<LeaseId>,
         kind: LockKind,
-        /// Supplies the resource names, which are needed to delete the keys if the engine has
-        /// already dropped the lease as lost.
+        /// The lock's shared state, which supplies the resource names. They are needed to delete
+        /// the keys if the lock was lost and the engine has already forgotten it.
         names: Arc<Held>,
         token: Token,
         /// Minimum time for which the lock stays taken, counted from its acquisition.
@@ -109,8 +109,9 @@ pub(crate) enum Message {
 }
 
 impl Message {
-    /// Returns the message that disposes of a granted lock whose caller has stopped waiting. An
-    /// adopted lock is detached instead of released, so that it stays with its previous holder.
+    /// Returns the message that releases a granted lock whose caller has stopped waiting. If the
+    /// lock was adopted from another process by its lock token, the message only stops tracking it,
+    /// so that the lock stays with its previous holder.
     pub(crate) fn decline(undelivered: Granted) -> Self {
         let Granted { grant: Grant { lease, kind, token, adopted, .. }, held: names } = undelivered;
         if adopted {
@@ -137,7 +138,7 @@ pub(crate) struct Flush {
     pub(crate) answer: Promise<usize>,
 }
 
-/// The nodes whose confirmations a flush waits for.
+/// The nodes that must acknowledge the pending lock releases before a [`Flush`] is complete.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum WaitFor {
     All,
@@ -146,12 +147,13 @@ pub(crate) enum WaitFor {
 }
 
 thread_local! {
-    /// Reusable acquisitions. The pool is per thread, so that callers do not contend for it.
+    /// Reusable allocations for the state of acquire requests. The pool is per thread, so that
+    /// callers do not contend for it.
     static POOL: RefCell<ArcPool<Acquisition>> = const { RefCell::new(ArcPool::new()) };
 }
 
-/// The state of one acquire request that the caller and the event loop share: the resource name and
-/// the completion for the result.
+/// The state of one acquire request that the caller and the event loop share: the resource name,
+/// and the one-shot channel that receives the result.
 #[derive(Debug, Default)]
 pub(crate) struct Acquisition {
     resource: Vec<u8>,
@@ -160,7 +162,7 @@ pub(crate) struct Acquisition {
     pub(super) request: OnceLock<RequestId>,
 }
 
-/// The promise through which the core delivers the result of an acquire request.
+/// The one-shot sender through which the event loop delivers the result of an acquire request.
 pub(crate) type Acquirer = Promise<Acquired, Acquisition>;
 
 /// The result of an acquire request.
@@ -175,8 +177,8 @@ pub(crate) struct Granted {
 }
 
 impl Acquisition {
-    /// Returns the promise and the shared state for a new request, reusing a pooled allocation if
-    /// possible.
+    /// Creates the shared state for a new request to acquire `resource`, reusing a pooled
+    /// allocation if possible. Returns the sender for the request's result, and that state.
     pub(crate) fn for_resource(resource: &[u8]) -> (Acquirer, Arc<Self>) {
         let init = |pooled: &mut Self| {
             pooled.resource.clear();

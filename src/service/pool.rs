@@ -14,8 +14,8 @@ impl<T: Default> ArcPool<T> {
         Self(VecDeque::new())
     }
 
-    /// Returns an unused or new value after initializing it with `init`. A reused value still has
-    /// its previous contents when `init` is called.
+    /// Returns a pooled value that is no longer in use, or else a new one, after initializing it
+    /// with `init`. A reused value still has its previous contents when `init` is called.
     pub(super) fn claim(&mut self, init: impl FnOnce(&mut T)) -> Arc<T> {
         let mut value = self.take().unwrap_or_default();
         init(Arc::get_mut(&mut value).expect("an unused value has no other references"));
@@ -39,8 +39,8 @@ impl<T: Default> ArcPool<T> {
     }
 }
 
-/// Number of entries checked before allocating. If half of the entries are in use, about one search
-/// in 256 fails.
+/// Number of pool entries that are checked for an unused value before a new one is allocated. If
+/// half of the entries are in use, about one search in 256 fails.
 const MAX_PROBES: usize = 8;
 
 /// Maximum number of pooled values. Enough for that many concurrent callers, and at most 120 kB.
@@ -52,8 +52,8 @@ mod tests {
 
     use super::*;
 
-    /// Makes 10,000 claims, with `at_a_time` values in use and dropped out of order. Returns the
-    /// total number of allocations after each claim.
+    /// Takes 10,000 values from a pool, keeping `at_a_time` of them in use and dropping them out of
+    /// order. Returns the running total of allocations after each value is taken.
     fn allocations(at_a_time: usize) -> Vec<usize> {
         let mut pool: ArcPool<bool> = ArcPool::new();
         let (mut allocations, mut in_use) = (0, Vec::new());

@@ -62,7 +62,7 @@ trait Stream: Read + Write {}
 impl<S: Read + Write> Stream for S {}
 
 /// A socket whose reads and writes all end by one deadline. A fixed socket timeout would not be
-/// enough, because one TLS operation can need several of them.
+/// enough, because one TLS operation can need several reads and writes.
 struct Timed<S> {
     socket: S,
     deadline: Deadline,
@@ -162,12 +162,14 @@ impl BlockingConnection {
         self.connection.skip_handshake(NO_TIME);
     }
 
-    /// Returns what the handshake has learned so far, even if it failed.
+    /// Returns the state of the Redis handshake, with what it has learned about the server so far,
+    /// even if the handshake failed.
     pub(super) fn handshake(&self) -> &Handshake {
         self.connection.handshake()
     }
 
-    /// Raises the size limits to fit a slot map. No reply may be outstanding.
+    /// Raises the reply size limits, so that a cluster's slot map fits. No reply may be
+    /// outstanding.
     pub(super) fn expect_slot_map(&mut self) {
         self.connection.set_limits(LIMITS);
     }
@@ -323,15 +325,16 @@ fn node_error(error: io::Error) -> NodeError {
     }
 }
 
-/// The time passed to the state machine. It affects only the backoff, which inspection does not
-/// use.
+/// A placeholder for the current time, passed to the connection state machine. The time affects
+/// only the reconnect backoff, which blocking connections do not use.
 const NO_TIME: Time = Time::from_nanos(0);
 
 /// The shortest connect timeout for one address. A timeout of zero is invalid.
 const SHARE_MIN: Duration = Duration::from_millis(1);
 
-/// The number of handshakes to try on a peer that keeps disconnecting. It allows for the full
-/// handshake, RESP2, and skipping three kinds of optional commands, of which `INFO` is tried twice.
+/// The number of Redis handshakes to try on a peer that keeps disconnecting, such as a proxy that
+/// rejects some commands. That is enough for the full handshake, a fallback to RESP2, and retries
+/// that skip three kinds of optional commands; `INFO` is tried twice before it is skipped.
 const HANDSHAKE_ATTEMPTS_MAX: usize = 6;
 
 /// The size of the read buffer, which holds all replies to a handshake.

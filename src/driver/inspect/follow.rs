@@ -37,19 +37,19 @@ pub(crate) struct Observation {
     /// The node's index in the configuration.
     pub(crate) node: usize,
     pub(crate) status: KeyStatus,
-    /// Whether the node sends invalidations for the key. If not, it is polled. `None` if the node
-    /// did not reply.
+    /// Whether the node sends a client-tracking invalidation when the key changes. If not, the key
+    /// is polled. `None` if the node did not reply.
     pub(crate) sends_notifications: Option<bool>,
-    /// Whether an invalidation triggered this read.
+    /// Whether this read was triggered by the node's notification that the key had changed.
     pub(crate) was_notified: bool,
 }
 
-/// The channel that carries observations. It includes a sender, so that receiving times out instead
-/// of failing if no watcher thread is running.
+/// The channel on which the threads that watch a key send what they have read. It includes a
+/// sender, so that receiving times out instead of failing if none of those threads is running.
 pub(crate) type ObservationChannel = (Sender<Observation>, Receiver<Observation>);
 
-/// Starts watching `key`. Returns an initial observation for each node and the channel for later
-/// ones.
+/// Starts watching `key` on every node. Returns the first result of reading the key on each node,
+/// and the channel for later results.
 ///
 /// Blocks until every node has reported, or for slightly longer than the connect timeout.
 pub(crate) fn follow(config: &Config, key: &[u8]) -> (Vec<Observation>, ObservationChannel) {
@@ -92,7 +92,8 @@ struct Follower {
 }
 
 impl Follower {
-    /// Watches the key and reconnects after each error, until the receiver is dropped.
+    /// Watches the key and reconnects after each error, until the receiver of `self.sender` is
+    /// dropped.
     fn run(self) {
         let mut was_moved = false;
         while let Err(error) = self.follow() {
@@ -109,7 +110,8 @@ impl Follower {
         }
     }
 
-    /// Watches the key over one connection. Returns `Ok` once the receiver has been dropped.
+    /// Watches the key over one connection. Returns `Ok` once the receiver of `self.sender` has
+    /// been dropped.
     fn follow(&self) -> Result<(), NodeError> {
         let Self { config, key, .. } = self;
         let node = &config.nodes[self.node];
@@ -154,11 +156,12 @@ impl Follower {
         }
     }
 
-    /// Returns how long to wait for an invalidation before reading the key again: until the
-    /// earliest holder or waiter expires, and at most the recheck interval.
+    /// Returns how long to wait for a change notification before reading the key again anyway:
+    /// until the first of the holders and waiters in `state` expires, and at most the recheck
+    /// interval.
     ///
-    /// The server reports an expired key only when it notices the expiry. It never reports the
-    /// expiry of one entry in a shared lock, or its own failure.
+    /// Notifications alone are not enough. The server reports an expired key only when it notices
+    /// the expiry. It never reports the expiry of one holder of a shared lock, or its own failure.
     fn recheck_delay(&self, state: &KeyState) -> Duration {
         let holders = state.holders();
         let ends = holders.iter().chain(state.waiting()).filter_map(|holder| holder.remaining);
@@ -166,13 +169,15 @@ impl Follower {
     }
 }
 
-/// Turns on tracking of all reads on this connection. Returns `false` if the server refuses.
+/// Turns on client tracking, so that the server sends a notification when a key that was read on
+/// this connection changes. Returns `false` if the server refuses.
 fn enable_tracking(connection: &mut BlockingConnection) -> Result<bool, NodeError> {
     connection.send(|out| command(out, notification::TRACK_READS))?;
     Ok(connection.reply(notification::parse_tracking)??)
 }
 
-/// Reads the state of `key`. The inner error is a cluster redirection.
+/// Reads the state of `key`. The inner error is a cluster redirection (`MOVED` or `ASK`), and the
+/// outer error is any other failure.
 fn read_key(
     connection: &mut BlockingConnection,
     key: &[u8],
@@ -181,7 +186,8 @@ fn read_key(
     state(connection)
 }
 
-/// The interval for polling a node without notifications, and for reconnecting after an error.
+/// The interval for polling the watched key on a node that sends no change notifications, and for
+/// reconnecting after an error.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The shortest interval between two reads of the key.

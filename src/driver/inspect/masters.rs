@@ -32,7 +32,8 @@ use crate::{
     types::KeyState,
 };
 
-/// One server that stores keys of a node.
+/// A server that stores keys of a Redlock node: one master of the cluster if the node is a Redis
+/// Cluster, and otherwise the node's only master.
 pub(super) struct Master<'a> {
     /// The node's configuration, with the address of this server.
     pub(super) node: Cow<'a, NodeConfig>,
@@ -50,7 +51,9 @@ impl Master<'_> {
         self.slots.is_some()
     }
 
-    /// Returns this master without the migrating slots in which test keys would be placed.
+    /// Returns a copy of this cluster master whose slot list leaves out the slots found to be
+    /// migrating, so that a test key chosen from the list is not redirected. The list is empty if
+    /// no usable slot is found.
     pub(super) fn avoiding_migrations(&self, config: &Config) -> Result<Self, NodeError> {
         let node = &self.node;
         let mut slots = self.slots.clone().unwrap_or_default();
@@ -69,7 +72,8 @@ impl Master<'_> {
         Ok(Self { node: node.clone(), slots: Some(Vec::new()) })
     }
 
-    /// Adapts a node's handshake settings to this server, by moving their keys into its slots.
+    /// Adapts a node's handshake settings to this server. For a cluster master, the keys that the
+    /// handshake uses are replaced with keys in the master's own hash slots.
     pub(super) fn adapt_handshake(&self, handshake: HandshakeConfig) -> HandshakeConfig {
         match &self.slots {
             Some(slots) => handshake.for_slots(slots),
@@ -100,8 +104,8 @@ pub(super) fn masters<'a>(
     Err(first.unwrap_or(NodeError::Timeout))
 }
 
-/// Returns the configured seeds of a cluster as masters without slots. Returns none for other
-/// nodes.
+/// Returns the configured seed addresses of a cluster, each as a [`Master`] that owns no hash
+/// slots. Returns an empty list if `node` is not a cluster.
 pub(super) fn seeds_as_masters(node: &NodeConfig) -> Vec<Master<'_>> {
     let Address::Cluster(seeds) = node.address() else {
         return Vec::new();

@@ -81,7 +81,7 @@ impl KeyStatus {
     }
 }
 
-/// Reads `keys` from the master that owns them, following cluster redirections.
+/// Reads `keys` from `master`, the server that stores them, following cluster redirections.
 fn read_keys(
     config: &Config,
     (master, masters): (&Master<'_>, &[Master<'_>]),
@@ -107,8 +107,8 @@ fn read_keys(
 /// Runs `query` for each node on its own thread, with sentinel nodes resolved to their current
 /// master, and waits up to `timeout`. The results are in node order.
 ///
-/// Only a blocked file read can keep a thread beyond the timeout, possibly forever. A node with
-/// [`STUCK_MAX`] such threads is skipped until one of them ends.
+/// A thread outlives the timeout only if it is blocked reading a password or certificate file,
+/// possibly forever. A node with [`STUCK_MAX`] such threads is skipped until one of them ends.
 fn on_each_node<T: Send + 'static>(
     config: &Config,
     timeout: Duration,
@@ -148,7 +148,8 @@ fn on_each_node<T: Send + 'static>(
     results
 }
 
-/// An inspection thread that its caller no longer waits for.
+/// A thread that was started to query one node, and may still be running although its caller has
+/// stopped waiting.
 struct Stuck {
     process: u32,
     node: Box<str>,
@@ -156,8 +157,8 @@ struct Stuck {
     running: Weak<()>,
 }
 
-/// Locks the list of stuck threads, after removing those that have finished or that belong to the
-/// parent of a forked process.
+/// Locks the list of node query threads that have outlived their timeout. First removes those that
+/// have finished or that belong to the parent of a forked process.
 fn stuck() -> MutexGuard<'static, Vec<Stuck>> {
     static STUCK: Mutex<Vec<Stuck>> = Mutex::new(Vec::new());
     let mut stuck = STUCK.lock().unwrap_or_else(PoisonError::into_inner);
@@ -165,11 +166,13 @@ fn stuck() -> MutexGuard<'static, Vec<Stuck>> {
     stuck
 }
 
-/// The number of stuck threads at which a node is skipped. It is more than one, because the node
-/// may have been configured with other files since.
+/// The number of threads blocked on a node's password or certificate files at which that node is no
+/// longer queried. It is more than one, because the node may have been configured with other files
+/// since the first thread blocked.
 const STUCK_MAX: usize = 8;
 
-/// Reads the state of each key in pipelined batches. An inner error is a cluster redirection.
+/// Reads the state of each key in pipelined batches. An inner error is a cluster redirection for
+/// that key, and the outer error is any other failure.
 fn states(
     connection: &mut BlockingConnection,
     keys: &[&[u8]],
@@ -184,7 +187,8 @@ fn states(
     Ok(states)
 }
 
-/// Reads the replies for one key. The inner error is a redirection, which affects no other key.
+/// Reads the replies to the queries for one key's value and TTL. The inner error is a cluster
+/// redirection, which affects no other key. The outer error is any other failure.
 fn state(connection: &mut BlockingConnection) -> Result<Result<KeyState, NodeError>, NodeError> {
     fn split<T>(reply: Result<T, NodeError>) -> Result<Result<T, NodeError>, NodeError> {
         match reply {
@@ -201,8 +205,8 @@ fn state(connection: &mut BlockingConnection) -> Result<Result<KeyState, NodeErr
 /// is still writing.
 const KEYS_PER_BATCH: usize = 400;
 
-/// Extra time for a thread that has reached its deadline to report its own error. Only a blocked
-/// file read takes longer.
+/// Extra time for a thread that queries a node to report its own error after its deadline has
+/// passed. A thread takes longer only if it is blocked reading a password or certificate file.
 const GRACE: Duration = Duration::from_millis(500);
 
 #[cfg(test)]

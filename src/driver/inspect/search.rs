@@ -18,7 +18,7 @@ use crate::{
     redlock::wire::key_search::{self, Page},
 };
 
-/// The result of searching one node.
+/// The lock keys that a scan found on one node.
 #[derive(Default)]
 pub(crate) struct Found {
     pub(crate) keys: BTreeSet<Box<[u8]>>,

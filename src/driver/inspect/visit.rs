@@ -149,8 +149,9 @@ fn query_server(
     Ok(())
 }
 
-/// Records the identity from the handshake, and the quarantine that a new locker would apply to the
-/// server.
+/// Records in `report` the server's run ID and replication ID from the handshake. Also records the
+/// remaining restart quarantine: how long a new locker would ignore the server's votes because it
+/// may have lost locks in a restart or failover.
 fn identify(report: &mut NodeReport, identity: &Identity, config: &Config) {
     report.replication_id.clone_from(&identity.replication_id);
     report.run_ids.extend(identity.run_id.clone());
@@ -163,7 +164,8 @@ fn identify(report: &mut NodeReport, identity: &Identity, config: &Config) {
         restarts.quarantine_remaining(now, config.max_lock_lifetime() + failover_window);
 }
 
-/// Takes a test lock on `key` and probes the other permissions that locks need.
+/// Takes a test lock on `key` and tries the other commands that locks need, to find out which of
+/// them the ACL permits. Records the results in `report`.
 fn lock(
     connection: &mut BlockingConnection,
     key: &[u8],

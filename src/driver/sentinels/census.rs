@@ -5,24 +5,28 @@
 
 use crate::redlock::wire::failover::sentinel::Details;
 
-/// Observations of one service's sentinels.
+/// The replies from the sentinel addresses in one node's URL, collected to check that each address
+/// leads to one distinct sentinel and that enough sentinels are listed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Census {
-    /// Number of addresses in the URL.
+    /// Number of sentinel addresses in the node's URL.
     pub(super) listed: usize,
-    /// Address and details of each connection that replied.
+    /// For each connection on which a sentinel replied: the address, and what that sentinel
+    /// reported, such as its run ID and the number of sentinels that it knows.
     pub(super) replies: Vec<(Box<str>, Details)>,
-    /// Whether every address has replied or failed.
+    /// Whether the query to every sentinel address has been answered or has failed.
     pub(super) is_complete: bool,
 }
 
 impl Census {
-    /// Describes a mismatch between addresses and sentinels, if there is one.
+    /// Returns a warning if an address in the URL leads to several sentinels, two addresses lead to
+    /// the same sentinel, or the URL lists no majority of the sentinels.
     pub(crate) fn warning(&self) -> Option<Box<str>> {
         self.ambiguous_address().or_else(|| self.unlisted_sentinels()).map(Into::into)
     }
 
-    /// Returns `true` if a sentinel refused a command that the comparison needs.
+    /// Returns `true` if the sentinel addresses in the URL could not be fully checked, because a
+    /// sentinel refused to report its run ID or the number of sentinels.
     pub(crate) fn is_unverified(&self) -> bool {
         self.replies.iter().any(|(_, it)| it.run_id.is_none() || it.sentinels.is_none())
     }
@@ -47,8 +51,9 @@ impl Census {
         })
     }
 
-    /// Describes a URL that lists no majority of the known sentinels. An unlisted minority is
-    /// tolerated, because sentinels remember peers that were removed.
+    /// Returns a warning if the URL does not list a majority of the sentinels that are known to
+    /// monitor the master. An unlisted minority is tolerated, because sentinels remember peers that
+    /// were removed.
     fn unlisted_sentinels(&self) -> Option<String> {
         let known = self.replies.iter().filter_map(|(_, details)| details.sentinels).max()?;
         let listed = self.listed;

@@ -18,8 +18,8 @@ use mio::Waker;
 use super::census::Census;
 use crate::{config::Address, driver::clock, error::NodeError, types::Time};
 
-/// A handle for reading the master that the sentinels report. The monitor thread exits when the
-/// last clone is dropped.
+/// A handle for reading the master that a node's sentinels report. The monitor thread, which
+/// queries those sentinels, exits when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub(in crate::driver) struct MasterState(Arc<Shared>);
 
@@ -30,7 +30,7 @@ struct Shared {
     status_changed: Condvar,
     /// Wakes the event loop that connects to the master when `status` changes.
     listener: OnceLock<Arc<Waker>>,
-    /// Wakes the monitor thread.
+    /// Wakes the monitor thread, which queries the sentinels.
     monitor: OnceLock<Arc<Waker>>,
     /// `true` if the monitor thread should query the sentinels immediately.
     is_refresh_requested: AtomicBool,
@@ -41,7 +41,8 @@ struct Shared {
 /// What is currently known about a Sentinel node's master.
 #[derive(Clone, Debug)]
 pub(in crate::driver) enum MasterStatus {
-    /// A query is in progress. Holds the error from the previous one, if that failed.
+    /// A query to the sentinels is in progress. Holds the error from the previous query, if that
+    /// failed.
     Pending(Option<NodeError>),
     /// The sentinels report no master, for the given reason.
     Unavailable(NodeError),
@@ -52,15 +53,18 @@ pub(in crate::driver) enum MasterStatus {
 #[derive(Clone, Debug)]
 pub(in crate::driver) struct Master {
     pub(in crate::driver) address: Address,
-    /// Time for which a majority of sentinels has reported this master. Zero if unknown.
+    /// How long a majority of sentinels has been reporting this server as the master. Zero if
+    /// unknown.
     pub(in crate::driver) tenure: Duration,
-    /// End of the trust period in clock nanoseconds, shared by all clones. Set to zero when the
-    /// master is replaced.
+    /// Time until which commands may be sent to this master unless the sentinels confirm it again,
+    /// in nanoseconds on the monotonic clock. Shared by all clones, and set to zero when the master
+    /// is replaced.
     trusted_until: Arc<AtomicU64>,
 }
 
 impl Master {
-    /// Returns `true` if commands may still be sent to this master.
+    /// Returns `true` if commands may still be sent to this master: the sentinels have confirmed it
+    /// recently, and it has not been replaced.
     pub(in crate::driver) fn is_trusted(&self) -> bool {
         clock::now().as_nanos() < self.trusted_until.load(Ordering::SeqCst)
     }
@@ -89,8 +93,8 @@ impl MasterState {
         self.0.status().clone()
     }
 
-    /// Makes the monitor thread query the sentinels immediately. Returns the current master if it
-    /// is still trusted.
+    /// Makes the monitor thread query the sentinels immediately, without waiting for their replies.
+    /// Returns the current master if the sentinels have confirmed it recently enough to be used.
     pub(in crate::driver) fn refresh(&self) -> Option<Master> {
         let mut status = self.0.status();
         let (master, why) = match &*status {
@@ -120,12 +124,14 @@ impl MasterState {
         }
     }
 
-    /// Describes a mismatch between addresses and sentinels, based on the replies so far.
+    /// Returns a warning if, judging by the replies so far, the sentinel addresses in the URL do
+    /// not match the actual sentinels. For example, two addresses may lead to the same sentinel.
     pub(in crate::driver) fn warning(&self) -> Option<Box<str>> {
         self.0.census().warning()
     }
 
-    /// Waits until every sentinel has replied or failed, or until `deadline`.
+    /// Blocks until every sentinel has replied or failed, or until `deadline`. Returns the replies
+    /// collected by then.
     pub(super) fn wait_for_census(&self, deadline: Time) -> Census {
         let (census, remaining) = (self.0.census(), deadline.since(clock::now()));
         let waited =
@@ -150,8 +156,8 @@ impl MasterPublisher {
         }
     }
 
-    /// Returns whether a refresh was requested since the last call, or `None` if every
-    /// [`MasterState`] has been dropped and the thread should exit.
+    /// Returns whether an immediate query of the sentinels was requested since the last call.
+    /// Returns `None` if every [`MasterState`] has been dropped and the monitor thread should exit.
     pub(super) fn take_refresh_request(&self) -> Option<bool> {
         Some(self.0.upgrade()?.is_refresh_requested.swap(false, Ordering::SeqCst))
     }
@@ -163,7 +169,9 @@ impl MasterPublisher {
         }
     }
 
-    /// Publishes the master, the end of its trust period and its tenure, or why there is none.
+    /// Publishes the result of querying the sentinels. `Ok` holds the master's address, the time
+    /// until which that master may be used, and how long a majority has been reporting it. `Err`
+    /// holds the reason why there is no master.
     pub(super) fn publish(&self, result: Result<(&Address, Time, Duration), NodeError>) {
         let Some(shared) = self.0.upgrade() else {
             return;

@@ -31,8 +31,8 @@ use crate::{
     types::Time,
 };
 
-/// Starts the monitor thread for `node`, or returns `None` if the node has no sentinels. Each
-/// sentinel has `timeout` to reply.
+/// Starts a thread that keeps querying the sentinels of `node` for its current master, or returns
+/// `None` if the node has no sentinels. Each sentinel has `timeout` to reply.
 pub(super) fn start_monitor(
     node: &NodeConfig,
     timeout: Duration,
@@ -72,7 +72,8 @@ pub(super) fn resolve_master(
     Ok(Cow::Owned(node))
 }
 
-/// Starts a census of the node's sentinels and returns a function that waits for the result.
+/// Starts to query every sentinel address of `node` over several connections, to find out which
+/// sentinels the addresses lead to. Returns a function that waits for the replies.
 pub(crate) fn start_census(node: &NodeConfig, timeout: Duration) -> impl FnOnce() -> Census {
     let deadline = clock::now().after(timeout);
     let monitors: Vec<_> =
@@ -83,8 +84,9 @@ pub(crate) fn start_census(node: &NodeConfig, timeout: Duration) -> impl FnOnce(
     }
 }
 
-/// Number of connections per address in a census. If an address balances randomly over three
-/// sentinels, the chance that all four connections reach the same one is 1 in 27.
+/// Number of connections opened to each sentinel address, to detect an address that leads to
+/// several sentinels. If an address balances randomly over three sentinels, the chance that all
+/// four connections reach the same one is 1 in 27.
 const CENSUS_CONNECTIONS: usize = 4;
 
 /// The event loop of a monitor thread, which queries the sentinels of one node.
@@ -95,7 +97,7 @@ struct SentinelMonitor {
     reports: MasterReports<Address>,
     /// Time that each sentinel has to accept a connection and reply.
     timeout: Duration,
-    /// Time of the next round of queries.
+    /// Time at which all sentinels are next queried.
     next_at: Time,
 }
 
@@ -105,7 +107,8 @@ struct Peer {
     node: NodeId,
     sentinel: Sentinel,
     is_connected: bool,
-    /// Details from the sentinel's last reply on this connection, if that reply named a master.
+    /// What the sentinel last reported on this connection besides the master's address, such as its
+    /// own run ID. `None` unless its last reply named a master.
     details: Option<Details>,
     /// Deadline for the reply to the outstanding query, if there is one.
     deadline: Option<Time>,
@@ -252,9 +255,9 @@ impl SentinelMonitor {
         }
     }
 
-    /// Returns the master that a majority reports, with the end of its trust period and its tenure,
-    /// or an error if there is no such majority. Returns `None` while outstanding replies could
-    /// still decide.
+    /// Returns the master that a majority of sentinels reports: its address, the time until which
+    /// it may be used, and how long the majority has been reporting it. Returns an error if there
+    /// is no such majority, or `None` while outstanding replies could still form one.
     fn verdict(&self, now: Time) -> Option<Result<(&Address, Time, Duration), NodeError>> {
         let master = self.reports.master(STALE_MASTER_WINDOW).filter(|(_, until)| now < *until);
         if let Some((master, until)) = master {
@@ -284,7 +287,8 @@ impl SentinelMonitor {
 }
 
 impl Peer {
-    /// Requests the details first, so that they are current when the master's address arrives.
+    /// Queries the sentinel for its [`Details`] and for the master's address. The details are
+    /// requested first, so that they are current when the address arrives.
     fn query(&mut self, now: Time) {
         self.sentinel.request_details();
         self.sentinel.request_master(now);
@@ -300,6 +304,6 @@ impl Peer {
     }
 }
 
-/// Interval between rounds of queries. A reply is trusted for five seconds
-/// ([`STALE_MASTER_WINDOW`]), so the master stays trusted if one round is lost.
+/// Interval at which the sentinels are queried for the master. A reply is trusted for five seconds
+/// ([`STALE_MASTER_WINDOW`]), so the master stays usable if one set of queries goes unanswered.
 const QUERY_INTERVAL: Duration = Duration::from_secs(2);

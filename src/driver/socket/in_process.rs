@@ -42,8 +42,8 @@ pub(crate) struct ReplyBuffer {
 }
 
 impl ReplyBuffer {
-    /// Appends the reply to a command that the client is currently writing. The client checks for
-    /// it without being woken.
+    /// Appends the reply to a command that the client is currently writing. No wakeup is needed,
+    /// because the client checks this buffer after each write.
     pub(crate) fn add(&self, bytes: &[u8]) {
         lock(&self.bytes).extend_from_slice(bytes);
     }
@@ -64,8 +64,8 @@ impl ReplyBuffer {
     }
 }
 
-/// A Unix stream that connects to the in-process node registered under its path, or to a real
-/// socket if there is none.
+/// A Unix stream that connects to the in-process test node registered under its path. If no node is
+/// registered there, it connects to the real socket at that path.
 pub(super) struct UnixStream {
     stream: net::UnixStream,
     in_process: Option<(Arc<ReplyBuffer>, InputHandler)>,

@@ -127,7 +127,8 @@ impl Socket {
         (written, result)
     }
 
-    /// Returns `true` if an in-process node has replies to read. Those produce no socket event.
+    /// Returns `true` if the peer is an in-process test node that has replies to read. Such replies
+    /// produce no socket event.
     #[cfg(feature = "testing")]
     pub(crate) fn has_replies(&self) -> bool {
         matches!(&self.stream, Stream::Unix(stream) if stream.has_replies())

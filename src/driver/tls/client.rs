@@ -35,7 +35,8 @@ pub(crate) struct Client {
     config: Arc<ClientConfig>,
     /// Versions of the CA, certificate and key files from which `config` was built.
     file_versions: [Option<FileVersion>; 3],
-    /// The reason why changed files could not be loaded, if the last reload failed.
+    /// The reason why changed certificate or key files could not be loaded, if the last reload
+    /// failed.
     stale: Option<Arc<str>>,
 }
 
@@ -96,7 +97,8 @@ impl Client {
         self.tls.has_files()
     }
 
-    /// Returns the reason why renewed certificates are not in use, if there is one.
+    /// Returns the reason why changed certificate files could not be loaded, if the previous
+    /// certificates are still in use for that reason.
     pub(crate) fn stale(&self) -> Option<&Arc<str>> {
         self.stale.as_ref()
     }
@@ -159,8 +161,8 @@ fn provider() -> Option<Arc<CryptoProvider>> {
     installed
 }
 
-/// Returns the ring provider with the fastest key exchange first, because handshakes run on the
-/// event loop that all locks share.
+/// Returns the `ring` crypto provider with the fastest key exchange first, because TLS handshakes
+/// run on the event loop that all locks share.
 #[cfg(feature = "tls-ring")]
 #[allow(deprecated)] // deprecated because it has no post-quantum key exchange
 fn ring() -> CryptoProvider {

@@ -27,7 +27,8 @@ use crate::{
     types::Time,
 };
 
-/// The state that all threads and tasks of one `Locker` share: its message queue and its core.
+/// The state that all threads and tasks of one `Locker` share: the message queue, and the [`Core`],
+/// which holds the engine and the sockets.
 pub(crate) struct EventLoop {
     pub(super) inbox: Inbox,
     /// `None` once the locker is closed.
@@ -35,25 +36,26 @@ pub(crate) struct EventLoop {
 }
 
 impl EventLoop {
-    /// Creates the loop. An owning caller sleeps on `caller_poller` and the background thread on
-    /// `poller`.
+    /// Creates the event loop. A caller that runs the loop sleeps on `caller_poller`, and the
+    /// background thread sleeps on `poller`.
     pub(super) fn new(core: Core, caller_poller: Poller, poller: &Poller) -> io::Result<Self> {
         let inbox = Inbox::new(caller_poller, poller.waker()?)?;
         Ok(Self { inbox, core: Mutex::new(Some(core)) })
     }
 
-    /// Sends a message without taking ownership of the loop.
+    /// Sends a message to the event loop, without running the loop on the calling thread.
     pub(super) fn send(&self, message: Message) {
         if let Some(message) = self.try_inline(message) {
             self.inbox.send(message);
         }
     }
 
-    /// Sends a message and, if the loop is free, runs it on this thread until `is_done` returns
-    /// `true`.
+    /// Sends a message to the event loop. If no other thread or task is running the loop, runs it
+    /// on this thread until `is_done` returns `true`.
     ///
-    /// Returns earlier if the message is handled inline, the loop has another owner, this caller is
-    /// preempted or the locker closes. The caller must then wait on its completion.
+    /// Returns earlier if [`try_inline`](Self::try_inline) handles the message, another thread or
+    /// task runs the loop or takes it over, or the locker closes. The caller must then wait for the
+    /// message's result itself.
     pub(super) fn send_blocking(&self, message: Message, is_done: impl Fn() -> bool) {
         let message = self.try_inline(message);
         let Some(mut poller) = message.and_then(|message| self.inbox.send_blocking(message)) else {
@@ -78,8 +80,9 @@ impl EventLoop {
         }
     }
 
-    /// Sends a message for a future. If this thread gets the loop, it runs one iteration, which
-    /// writes the commands and polls the sockets once without blocking.
+    /// Sends a message whose result a future will await. If this thread is allowed to run the event
+    /// loop, it runs one iteration, which writes the commands and polls the sockets once without
+    /// blocking.
     pub(super) fn send_async(&self, message: Message) {
         let message = self.try_inline(message);
         let Some(poller) = message.and_then(|message| self.inbox.send_async(message)) else {
@@ -124,8 +127,8 @@ impl EventLoop {
         }
     }
 
-    /// Handles a message on this thread, without owning the loop, if it needs no I/O and the core
-    /// is unlocked. Returns the message if it must be queued instead.
+    /// Handles a message directly on this thread, bypassing the queue, if the message needs no I/O
+    /// and the [`Core`]'s mutex is free. Returns the message if it must be queued instead.
     fn try_inline(&self, message: Message) -> Option<Message> {
         let is_candidate = match &message {
             // A request without a deadline makes a single attempt and never joins a wait queue.
@@ -151,7 +154,8 @@ impl EventLoop {
         message
     }
 
-    /// Locks the core and runs one iteration. Returns `None` if the locker is closed.
+    /// Locks the [`Core`] and runs one iteration of the event loop. Returns `None` if the locker is
+    /// closed.
     fn iterate(&self, iteration: Iteration, is_done: impl Fn() -> bool) -> Option<Outcome> {
         callbacks::defer_wakeups(|| {
             let guard = self.core.lock().unwrap_or_else(PoisonError::into_inner);
@@ -159,8 +163,8 @@ impl EventLoop {
         })
     }
 
-    /// Calls `work` on the locked core, and closes the locker if `work` panics or returns `None`.
-    /// Returns `None` if the locker is closed.
+    /// Calls `work` on the [`Core`] in `guard`, and closes the locker if `work` panics or returns
+    /// `None`. Returns `None` if the locker is closed.
     fn with_core<T>(
         &self,
         mut guard: MutexGuard<'_, Option<Core>>,

@@ -19,11 +19,13 @@ use crate::driver::RuntimePoller;
 struct RuntimeTask {
     event_loop: Arc<EventLoop>,
     poller: RuntimePoller,
-    /// `true` if the previous poll yielded to other tasks instead of running an iteration.
+    /// `true` if the previous poll of this task yielded to other tasks instead of running an
+    /// iteration of the event loop.
     has_yielded: bool,
 }
 
-/// Spawns the task on `runtime`. It ends when the locker closes or the runtime shuts down.
+/// Spawns a tokio task on `runtime` that can run the event loop. The task ends when the locker
+/// closes or the runtime shuts down.
 pub(crate) fn spawn(event_loop: Arc<EventLoop>, poller: RuntimePoller, runtime: &Handle) {
     drop(runtime.spawn(RuntimeTask { event_loop, poller, has_yielded: false }));
 }

@@ -23,32 +23,35 @@ use crate::types::Time;
 
 /// The message queue of an event loop, and the record of which thread or task must run that loop.
 ///
-/// `M` is the message type and `P` the poller on which an owning caller sleeps. There is only one
-/// such poller, so at most one caller owns the loop at a time.
+/// `M` is the message type. `P` is the poller on which a caller sleeps while it runs the loop.
+/// There is only one such poller, so at most one caller runs the loop at a time.
 #[derive(Debug)]
 #[cfg_attr(test, derive(Clone, Eq, Hash, PartialEq))]
 pub(super) struct LoopOwnership<M, P> {
     messages: VecDeque<M>,
     is_closed: bool,
     owner: Owner,
-    /// Set when a message is queued while other callers are waiting. Cleared when `enqueue_async`
-    /// next finds the loop without an owner.
+    /// `true` if callers have recently overlapped: a message was queued while other callers were
+    /// waiting. Cleared when `enqueue_async` next finds that no thread or task runs the event loop.
     is_contended: bool,
     /// Poller lent to the caller that runs the event loop. `None` until that caller returns it,
     /// even if the background thread has taken over.
     caller_poller: Option<P>,
-    /// `true` if the owning caller is asleep, or about to sleep, and must be woken for new work.
+    /// `true` if the caller that runs the event loop is asleep, or about to sleep, and must be
+    /// woken for new work.
     is_caller_asleep: bool,
-    /// `true` if the owning caller must run another iteration before it sleeps, because a message
-    /// that was handled inline may have completed its call.
+    /// `true` if the caller that runs the event loop must run another iteration before it sleeps.
+    /// Another thread has handled a message directly, bypassing the queue, and that may have
+    /// produced the result for which this caller is waiting.
     is_caller_notified: bool,
     background: BackgroundState,
     runtime: RuntimeState,
-    /// `true` if a caller or the runtime task has used the loop since the background thread's last
-    /// check.
+    /// `true` if a caller or the tokio task has used the event loop since the background thread
+    /// last checked whether to take it over.
     has_activity: bool,
-    /// Number of checks since the last activity in which the background thread was not the owner.
-    /// While a caller owns the loop, this measures how long it has done so.
+    /// Number of consecutive times that the background thread has checked on the event loop and
+    /// found no new activity, not counting checks while it ran the loop itself. While a caller runs
+    /// the loop, this measures how long that caller has been doing so.
     quiet_checks: u32,
 }
 
@@ -58,8 +61,9 @@ enum Owner {
     Vacant,
     Caller,
     Background,
-    /// The runtime task. Invariant: while it is the owner, the background thread is `Awake` or
-    /// `Monitoring`, so it notices a stalled runtime.
+    /// The tokio task that `Builder::runtime` enables. Invariant: while this task is responsible
+    /// for the event loop, the background thread is `Awake` or `Monitoring`, so that the thread
+    /// notices a stalled runtime.
     Runtime,
 }
 
@@ -67,7 +71,8 @@ enum Owner {
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 enum BackgroundState {
     Awake,
-    /// Asleep until its next periodic check, at the given time. Socket events do not wake it.
+    /// Asleep until the given time, when the thread next checks whether it must take over the event
+    /// loop. Socket events do not wake the thread.
     Monitoring(Time),
     /// Asleep until the given time or the next socket event.
     Polling(Time),
@@ -77,17 +82,17 @@ enum BackgroundState {
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 #[cfg_attr(not(feature = "tokio"), allow(dead_code))] // there is no runtime task
 enum RuntimeState {
-    /// The locker has no runtime task, or the task has not started or has ended.
+    /// The locker is not configured with a tokio runtime, or the task has not started or has ended.
     Absent,
     /// The task has been asked to run, and must check for work again before it goes idle.
     Notified,
-    /// The task is running an iteration.
+    /// The task is running an iteration of the event loop.
     Running,
     /// The task is waiting for a notification or a socket event.
     Idle,
 }
 
-/// The wakeups to perform after a state change, once the ownership mutex is unlocked.
+/// The threads and tasks to wake after a change to [`LoopOwnership`], once its mutex is unlocked.
 #[must_use]
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub(super) struct Wake {
@@ -98,32 +103,35 @@ pub(super) struct Wake {
     pub(super) watch_sockets: bool,
 }
 
-/// The next step for a caller that owns the loop and is still waiting for its result.
+/// The next step for a caller that is running the event loop while it waits for its own result.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum CallerStep {
-    /// Sleep on the caller's poller.
+    /// Sleep until a socket event, a new message or the event loop's next deadline.
     Sleep,
-    /// Run another iteration, because there is new work.
+    /// Run another iteration of the event loop, because there is new work.
     Run,
-    /// Release the loop, because the background thread has taken over or the locker is closed.
+    /// Stop running the event loop, because the background thread has taken it over or the locker
+    /// is closed.
     Release,
 }
 
-/// The next step for the background thread or the runtime task after it wakes up.
+/// The next step after waking up, for the background thread or for the tokio task that can run the
+/// event loop.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Action {
-    /// Run an iteration as the owner. The [`Wake`] is for a sleeping caller that was just
-    /// preempted.
+    /// Run an iteration of the event loop. If the loop was just taken away from a sleeping caller,
+    /// the [`Wake`] wakes that caller.
     Run(Wake),
-    /// Leave the loop to others. The background thread checks again after [`MONITOR_INTERVAL`]; the
-    /// runtime task waits until it is woken.
+    /// Do not run the event loop now. The background thread checks again after
+    /// [`MONITOR_INTERVAL`]; the tokio task waits until it is woken.
     Wait,
     /// Stop, because the locker is closed.
     Exit,
 }
 
 impl<M, P> LoopOwnership<M, P> {
-    /// Creates the initial state, in which the background thread is awake and owns the loop.
+    /// Creates the initial state, in which the background thread is awake and responsible for
+    /// running the event loop.
     pub(super) fn new(caller_poller: P) -> Self {
         Self {
             messages: VecDeque::new(),
@@ -140,8 +148,8 @@ impl<M, P> LoopOwnership<M, P> {
         }
     }
 
-    /// Queues a message and makes sure that the loop has an owner to handle it. Returns the message
-    /// as an error if the locker is closed.
+    /// Queues a message, and makes sure that some thread or task will run the event loop to handle
+    /// it. Returns the message as an error if the locker is closed.
     pub(super) fn enqueue(&mut self, message: M) -> Result<Wake, M> {
         if self.is_closed {
             return Err(message);
@@ -156,11 +164,12 @@ impl<M, P> LoopOwnership<M, P> {
         Ok(Wake { background: self.ensure_monitoring(), ..self.wake_caller() })
     }
 
-    /// Queues a blocking caller's message, and makes that caller the owner if the loop is free.
+    /// Queues a blocking caller's message, and makes that caller responsible for running the event
+    /// loop if the loop is free.
     ///
-    /// The loop is free if it has no owner, or if the runtime task owns it but is not in an
-    /// iteration. A caller that receives the poller must run the loop and then call
-    /// [`release`](Self::release).
+    /// The loop is free if no thread or task is responsible for it, or if the tokio task is
+    /// responsible but is between iterations. If the poller is returned, the caller must run the
+    /// loop and then call [`release`](Self::release).
     pub(super) fn enqueue_blocking(&mut self, message: M) -> Result<(Option<P>, Wake), M> {
         let is_free = match self.owner {
             Owner::Vacant => true,
@@ -176,11 +185,12 @@ impl<M, P> LoopOwnership<M, P> {
         Ok((self.caller_poller.take(), Wake::default()))
     }
 
-    /// Queues the message of a new future. If the poller is returned, the caller owns the loop and
-    /// must run one iteration and then call [`release`](Self::release).
+    /// Queues a message whose result a future will await. If the poller is returned, the caller
+    /// must run one iteration of the event loop and then call [`release`](Self::release).
     ///
-    /// The caller does not become the owner if the runtime task owns the loop or callers have
-    /// recently overlapped. Leaving their messages to one owner lets their commands share a write.
+    /// The poller is not returned if the loop is busy, the tokio task is responsible for it, or
+    /// callers have recently overlapped. One thread or task then handles the messages of several
+    /// callers, so that their commands can share a write.
     pub(super) fn enqueue_async(&mut self, message: M) -> Result<(Option<P>, Wake), M> {
         let is_contended = self.owner == Owner::Vacant && mem::take(&mut self.is_contended);
         if is_contended || self.owner == Owner::Runtime {
@@ -189,12 +199,13 @@ impl<M, P> LoopOwnership<M, P> {
         self.enqueue_blocking(message)
     }
 
-    /// Records that a caller has handled a message inline, without owning the loop.
+    /// Records that a thread has handled its own message directly, bypassing the queue and without
+    /// running the event loop. Returns the wakeups that this requires.
     ///
-    /// `is_due_earlier` is `true` if that made the loop's next deadline earlier, and `is_awaited`
-    /// if callers are still waiting for replies. An owning caller is always notified, because the
-    /// message may have completed its call. The background thread is woken only to meet the earlier
-    /// deadline or to monitor that caller.
+    /// `is_due_earlier` is `true` if the message made the loop's next deadline earlier.
+    /// `is_awaited` is `true` if callers are still waiting for replies. If a caller is running the
+    /// loop, that caller is always notified, because the message may have produced its result. The
+    /// background thread is woken only to meet the earlier deadline or to monitor that caller.
     pub(super) fn after_inline(&mut self, is_due_earlier: bool, is_awaited: bool) -> Wake {
         match self.owner {
             Owner::Caller => {
@@ -217,8 +228,9 @@ impl<M, P> LoopOwnership<M, P> {
         }
     }
 
-    /// Returns `true` if other callers are certainly using the loop. A background thread that is
-    /// awake does not prove this, because it may have just completed every call.
+    /// Returns `true` if other callers are certainly using the event loop. It is not enough that
+    /// the background thread is awake and running the loop, because that thread may have just
+    /// completed every call.
     fn has_other_callers(&self) -> bool {
         let is_awaited = match self.owner {
             Owner::Vacant => false,
@@ -228,8 +240,8 @@ impl<M, P> LoopOwnership<M, P> {
         is_awaited || !self.messages.is_empty()
     }
 
-    /// Moves the queued messages into `buffer`, which must be empty, and marks the owning caller as
-    /// awake.
+    /// Moves the queued messages into `buffer`, which must be empty. Also marks the caller that
+    /// runs the event loop, if any, as awake.
     pub(super) fn take_messages(&mut self, buffer: &mut VecDeque<M>) {
         self.is_caller_asleep = false;
         mem::swap(&mut self.messages, buffer);
@@ -253,7 +265,8 @@ impl<M, P> LoopOwnership<M, P> {
 
 // Methods for a caller that owns the loop.
 impl<M, P> LoopOwnership<M, P> {
-    /// Decides what the owning caller does after an iteration that did not complete its call.
+    /// Decides what the caller that runs the event loop does next, after an iteration that did not
+    /// produce that caller's result.
     pub(super) fn caller_next_step(&mut self) -> CallerStep {
         if self.is_preempted() {
             return CallerStep::Release;
@@ -263,11 +276,13 @@ impl<M, P> LoopOwnership<M, P> {
         if self.is_caller_asleep { CallerStep::Sleep } else { CallerStep::Run }
     }
 
-    /// Ends a caller's ownership, or acknowledges its preemption, and takes back the poller.
+    /// Records that a caller has stopped running the event loop, and takes back the poller that was
+    /// lent to it. The caller must call this even if the background thread has already taken over.
     ///
-    /// If messages are queued or `others_wait`, ownership passes to the runtime task or the
-    /// background thread; otherwise the loop is left without an owner. A sleeping background thread
-    /// is woken only if it has work to do now or would sleep past `due`, the loop's next deadline.
+    /// If messages are queued or other callers are waiting (`others_wait`), the tokio task or the
+    /// background thread becomes responsible for the loop; otherwise none is. A sleeping background
+    /// thread is woken only if it has work to do now or would sleep past `due`, the loop's next
+    /// deadline.
     pub(super) fn release(&mut self, poller: P, others_wait: bool, due: Option<Time>) -> Wake {
         self.caller_poller = Some(poller);
         (self.is_caller_asleep, self.is_caller_notified) = (false, false);
@@ -313,8 +328,8 @@ impl<M, P> LoopOwnership<M, P> {
     /// Returns `true` if the background thread, after an iteration, may sleep until `until` or the
     /// next socket event. If it returns `false`, the thread must call `background_check` again.
     ///
-    /// Unless `is_awaited`, this also gives up ownership, so that the next caller can take the
-    /// loop.
+    /// If no replies are awaited (`is_awaited` is `false`), the thread also stops being responsible
+    /// for the event loop, so that the next caller can run the loop itself.
     pub(super) fn background_try_poll(&mut self, is_awaited: bool, until: Time) -> bool {
         if self.has_activity || !self.messages.is_empty() {
             return false;
@@ -332,9 +347,9 @@ impl<M, P> LoopOwnership<M, P> {
         true
     }
 
-    /// Returns `true` if the background thread may sleep until its next check at `until`, or
-    /// `false` if it has become the owner or the locker is closed. The thread must already have
-    /// stopped watching the sockets.
+    /// Returns `true` if the background thread may sleep until `until`, when it next checks on the
+    /// event loop. Returns `false` if the thread must now run the loop or the locker is closed. The
+    /// thread must already have stopped watching the sockets.
     pub(super) fn background_try_monitor(&mut self, until: Time) -> bool {
         let may_sleep = !self.is_closed && self.owner != Owner::Background;
         if may_sleep {
@@ -345,9 +360,9 @@ impl<M, P> LoopOwnership<M, P> {
 
     /// Marks the background thread as awake and decides what it does next.
     ///
-    /// The thread takes over a loop that is unowned or owned by the runtime task if there was no
-    /// activity since the previous check. It preempts a caller after more than [`MAX_QUIET_CHECKS`]
-    /// checks without activity.
+    /// If there was no activity since the previous check, the thread takes over an event loop that
+    /// is unattended or assigned to the tokio task. It takes the loop away from a caller only after
+    /// more than [`MAX_QUIET_CHECKS`] checks without activity.
     pub(super) fn background_check(&mut self) -> Action {
         self.background = BackgroundState::Awake;
         let is_quiet = !mem::take(&mut self.has_activity);
@@ -371,8 +386,9 @@ impl<M, P> LoopOwnership<M, P> {
         }
     }
 
-    /// Makes sure that the background thread runs its periodic checks, so that it can preempt a
-    /// stalled owner. Returns `true` if the thread must be woken for that.
+    /// Makes sure that the background thread checks on the event loop periodically, so that it can
+    /// take over from a stalled caller or tokio task. Returns `true` if the thread must be woken
+    /// for that.
     fn ensure_monitoring(&mut self) -> bool {
         matches!(self.background, BackgroundState::Polling(_)) && self.wake_background().background
     }
@@ -391,12 +407,13 @@ impl<M, P> LoopOwnership<M, P> {
 // Methods for the runtime task.
 #[cfg_attr(not(feature = "tokio"), allow(dead_code))] // there is no runtime task
 impl<M, P> LoopOwnership<M, P> {
-    /// Records that the runtime task has started.
+    /// Records that the tokio task that can run the event loop has started.
     pub(super) fn attach_runtime(&mut self) {
         self.runtime = RuntimeState::Idle;
     }
 
-    /// Decides what the runtime task does after it has been polled.
+    /// Decides whether the tokio task, which has just been polled, runs the event loop, waits or
+    /// exits.
     pub(super) fn runtime_check(&mut self) -> Action {
         if self.is_closed {
             return Action::Exit;
@@ -409,9 +426,9 @@ impl<M, P> LoopOwnership<M, P> {
         Action::Wait
     }
 
-    /// Marks the runtime task as idle after an iteration, and gives up its ownership unless
-    /// `others_wait`. Returns `None` if the task was notified during the iteration and must run
-    /// again.
+    /// Marks the tokio task as idle after it has run an event loop iteration. The task stays
+    /// responsible for the loop only if callers are still waiting (`others_wait`). Returns `None`
+    /// if the task was notified of new work during the iteration and must run again.
     pub(super) fn runtime_try_idle(&mut self, others_wait: bool) -> Option<Wake> {
         self.has_activity = true;
         if self.owner != Owner::Runtime {
@@ -431,15 +448,15 @@ impl<M, P> LoopOwnership<M, P> {
         Some(Wake::default())
     }
 
-    /// Records that the runtime task has ended. If it owned the loop, the background thread takes
-    /// over.
+    /// Records that the tokio task that can run the event loop has ended. If the task was
+    /// responsible for the loop, the background thread takes over.
     pub(super) fn detach_runtime(&mut self) -> Wake {
         self.runtime = RuntimeState::Absent;
         if self.owner == Owner::Runtime { self.assign_to_background() } else { Wake::default() }
     }
 
-    /// Passes ownership to the runtime task, or to the background thread if that is already running
-    /// the loop or the task is unavailable.
+    /// Assigns the event loop to the tokio task. Assigns it to the background thread instead if
+    /// that thread is already running the loop or the task is unavailable.
     fn delegate(&mut self) -> Wake {
         let is_background_running =
             self.owner == Owner::Background && self.background == BackgroundState::Awake;
@@ -455,21 +472,22 @@ impl<M, P> LoopOwnership<M, P> {
         Wake { background, runtime: before == RuntimeState::Idle, ..Wake::default() }
     }
 
-    /// Returns `true` if the runtime task can be given the loop. A task that lost ownership before
-    /// responding to a notification is unavailable until it runs again, because its runtime may be
-    /// blocked.
+    /// Returns `true` if the event loop can be assigned to the tokio task. If the task was woken
+    /// but did not run before the loop was taken from it, its runtime may be blocked. The task is
+    /// then unavailable until it runs again.
     fn is_runtime_available(&self) -> bool {
         self.owner == Owner::Runtime
             || matches!(self.runtime, RuntimeState::Running | RuntimeState::Idle)
     }
 }
 
-/// Interval between the background thread's checks while others run the loop. Socket events can go
-/// unread for up to two intervals after the last caller returns.
+/// Interval at which the background thread checks whether it must take over the event loop from a
+/// caller or the tokio task. Socket events can go unread for up to two intervals after the last
+/// caller returns.
 pub(super) const MONITOR_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Number of checks without activity after which the background thread preempts the owning caller,
-/// which is either in a long wait or suspended.
+/// Number of periodic checks without activity after which the background thread takes the event
+/// loop away from the caller that runs it. Such a caller is either in a long wait or suspended.
 const MAX_QUIET_CHECKS: u32 = 5;
 
 #[cfg(test)]

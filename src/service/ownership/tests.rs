@@ -9,20 +9,23 @@ use std::{array::from_fn, collections::HashMap};
 
 use super::*;
 
-/// Number of actors that send a message. Actors 0 and 1 are blocking callers.
+/// Number of modelled threads (actors) that send a message to the event loop. Actors 0 and 1 are
+/// blocking callers.
 const SENDERS: usize = 4;
-/// The actor that creates a future, and may run one iteration.
+/// Index of the modelled thread that creates a future. It may run one event loop iteration.
 const TASK: usize = 2;
-/// The actor that drops a guard: it queues a message and never runs the loop.
+/// Index of the modelled thread that drops a guard. It sends a message and never runs the event
+/// loop.
 const DROP: usize = 3;
 const BACKGROUND: usize = SENDERS;
 const RUNTIME: usize = SENDERS + 1;
 const ACTORS: usize = SENDERS + 2;
-/// A value for `stopped` that stalls no actor but lets the runtime shut down at any idle point.
+/// A special value for the `stopped` parameter, which normally names a modelled thread that stalls.
+/// With this value no thread stalls, but the tokio runtime may shut down whenever its task is idle.
 const RUNTIME_ENDS: usize = ACTORS;
 
 const NOW: Time = Time::from_nanos(0);
-/// Time of the background thread's next check.
+/// Time at which the background thread next checks whether it must take over the event loop.
 const SOON: Time = Time::from_nanos(1);
 /// Deadline of every request except that of caller 1, which has [`EARLIER`].
 const DEADLINE: Time = Time::from_nanos(3);
@@ -33,49 +36,60 @@ const NEVER: Time = Time::from_nanos(u64::MAX);
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Mutant {
     Unchanged,
-    /// An owner goes to sleep without checking for new messages.
+    /// The thread or task that runs the event loop goes to sleep without checking for new messages.
     SleepsWithMessages,
-    /// A caller keeps ownership after its call is complete.
+    /// A caller remains the owner of the event loop after its call is complete.
     KeepsOwnership,
-    /// A returning caller does not pass the loop on although others are waiting.
+    /// A caller whose call is complete does not hand over the event loop, although other callers
+    /// are waiting for results.
     AbandonsWaiters,
-    /// The background thread never preempts a stalled caller.
+    /// The background thread never takes the event loop away from a stalled caller.
     NeverPreempts,
-    /// The background thread is not woken to monitor a caller that others depend on.
+    /// The background thread is not woken to monitor the caller that runs the event loop, although
+    /// other callers depend on that caller.
     NeverMonitors,
-    /// A returning caller does not report the events that it has polled but not handled.
+    /// A caller that stops running the event loop does not report the socket events that it has
+    /// polled but not handled.
     LeavesEvents,
-    /// A returning caller ignores the messages that are still queued.
+    /// A caller that stops running the event loop ignores the messages that are still queued.
     LeavesMessages,
-    /// The background thread does not resume watching the sockets when a caller passes it the loop.
+    /// The background thread does not resume watching the sockets when a caller hands the event
+    /// loop over to it.
     NeverWatches,
-    /// The background thread stops watching the sockets after publishing that it is monitoring,
-    /// instead of before.
+    /// The background thread stops watching the sockets after it has entered the `Monitoring`
+    /// state, instead of before. That can undo a caller's request to watch them.
     UnwatchesLate,
     /// The background thread is not woken for a deadline earlier than the end of its sleep.
     SleepsTooLong,
-    /// A returning caller does not wake the runtime task although others are waiting.
+    /// A caller that stops running the event loop does not wake the tokio task that should take
+    /// over, although other callers are waiting for results.
     LeavesRuntimeAsleep,
-    /// The background thread never takes over from a stalled runtime task.
+    /// The background thread never takes the event loop away from a stalled tokio task.
     TrustsRuntime,
-    /// The background thread is not woken when the runtime shuts down.
+    /// The background thread is not woken to take over the event loop when the tokio runtime shuts
+    /// down.
     IgnoresRuntimeExit,
-    /// The loop is passed to a runtime task that has not responded to its last notification.
+    /// The event loop is handed to a tokio task that has not run since it was last woken.
     RenotifiesRuntime,
-    /// The background thread keeps the loop although the runtime task is available.
+    /// The background thread keeps running the event loop, although the tokio task is available to
+    /// run it.
     BypassesRuntime,
-    /// Handling a message inline does not wake the owning caller.
+    /// A thread that handles its own message directly, bypassing the queue, does not wake the
+    /// caller that runs the event loop.
     InlineSkipsWake,
-    /// An owning caller that is about to sleep misses the notification about an inline message.
+    /// The caller that runs the event loop is about to sleep, and misses the notification that
+    /// another thread has handled a message directly, bypassing the queue.
     InlineSkipsNotify,
-    /// Handling a message inline does not report an earlier deadline.
+    /// A thread that handles its own message directly, bypassing the queue, does not report that
+    /// the event loop's next deadline is now earlier.
     InlineHidesDeadline,
 }
 
-/// The step that an actor takes next.
+/// The step that a modelled thread or task takes next.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 enum At {
-    /// A sender that has not sent yet, or the background thread or runtime task just after waking.
+    /// The first step: a caller has not sent its message yet, or the background thread or the tokio
+    /// task has just woken up.
     Start,
     Iterate {
         has_slept: bool,
@@ -84,10 +98,11 @@ enum At {
         /// The earliest deadline of a waiting request, if there is one.
         due: Option<Time>,
         has_events: bool,
-        /// `true` if the call of the actor that ran the iteration is complete.
+        /// `true` if the thread that ran the iteration now has the result of its own call.
         is_done: bool,
     },
-    /// The actor has handled its message inline and has yet to report that.
+    /// The thread has handled its own message directly, bypassing the queue, and has yet to call
+    /// `after_inline`.
     Inlined {
         is_due: bool,
         is_awaited: bool,
@@ -95,7 +110,7 @@ enum At {
     Sleep,
     /// The background thread has stopped watching the sockets and is about to sleep.
     Unwatched,
-    /// The background thread sleeps until its next check.
+    /// The background thread sleeps until it next checks whether it must take over the event loop.
     Monitor,
     Finished,
 }
@@ -105,10 +120,10 @@ enum At {
 struct World {
     state: LoopOwnership<usize, ()>,
     at: [At; ACTORS],
-    /// The wakeups that each actor has yet to perform.
+    /// The wakeups that each modelled thread or task has yet to send to the others.
     wakes_due: [Wake; ACTORS],
-    /// Number of replies to each request. The first completes the call, and a second is left for
-    /// the next owner to read.
+    /// Number of replies that the server sends to each request. The first completes the call. A
+    /// second is left for whichever thread runs the event loop next.
     replies: u8,
     /// Replies in flight, for each sender. The next three fields count the replies that have
     /// arrived, been polled and been handled.
@@ -118,8 +133,8 @@ struct World {
     handled: [u8; SENDERS],
     /// Whether a socket event is pending on the caller's poller and on the background thread's.
     has_event: [bool; 2],
-    /// Whether a wakeup is pending for the caller, the background thread and the runtime task. For
-    /// the task, a socket event also counts as a wakeup.
+    /// Whether a wakeup is pending for, in order: the caller that runs the event loop, the
+    /// background thread and the tokio task. For the task, a socket event also counts as a wakeup.
     is_woken: [bool; 3],
     is_watching: bool,
 }
@@ -155,14 +170,15 @@ impl World {
         self.handled[sender] > 0
     }
 
-    /// Returns `true` if all replies have been handled, except those of the `stopped` actor.
+    /// Returns `true` if all replies have been handled, except those for `stopped`, the modelled
+    /// thread that has stalled.
     fn is_done(&self, stopped: Option<usize>) -> bool {
         let is_done = |sender| Some(sender) == stopped || self.handled[sender] == self.replies;
         (0..SENDERS).all(is_done)
     }
 
-    /// Returns `true` if a sender is waiting for its result, or is still asleep although it has
-    /// one.
+    /// Returns `true` if a thread that sent a message is waiting for its result, or is still asleep
+    /// although the result is ready.
     fn has_waiter(&self) -> bool {
         let waits = |sender| self.at[sender] != At::Start && !self.is_answered(sender);
         (0..SENDERS).any(|sender| waits(sender) || self.at[sender] == At::Sleep)
@@ -180,8 +196,8 @@ impl World {
             && !self.is_answered(sender)
     }
 
-    /// Returns every possible next state, except the one in which the background thread's check
-    /// timer fires.
+    /// Returns every possible next state of the model, except the one in which the timer for the
+    /// background thread's periodic check fires.
     fn next(&self, mutant: Mutant, stopped: Option<usize>) -> Vec<Self> {
         let mut next = Vec::new();
         for actor in [1, DROP] {
@@ -223,7 +239,8 @@ impl World {
         next
     }
 
-    /// Takes an actor's next step. Returns `false` if the actor is blocked or finished.
+    /// Runs the next step of the modelled thread or task `actor`. Returns `false` if it is blocked
+    /// or finished.
     fn step(&mut self, actor: usize, mutant: Mutant) -> bool {
         let wakes_due = mem::take(&mut self.wakes_due[actor]);
         if wakes_due != Wake::default() {
@@ -283,7 +300,8 @@ impl World {
         true
     }
 
-    /// Models an actor sending its message.
+    /// Models the thread `actor` sending its message to the event loop. Returns the thread's next
+    /// step.
     fn send(&mut self, actor: usize, mutant: Mutant) -> At {
         let before = self.state.runtime;
         let keeps = mutant == Mutant::BypassesRuntime && self.state.owner == Owner::Background;
@@ -305,8 +323,9 @@ impl World {
         if caller_poller.is_some() { At::Iterate { has_slept: false } } else { At::Finished }
     }
 
-    /// Models `EventLoop::try_inline` with the core unlocked: `DROP` hands its lock to a waiter,
-    /// and caller 1 joins the wait queue. Returns `false` if that is not possible now.
+    /// Models `EventLoop::try_inline` when the `Core`'s mutex is free. If `actor` is `DROP`, it
+    /// hands its lock to a waiter; if it is caller 1, it joins the lock's wait queue. Returns
+    /// `false` if that is not possible now.
     fn try_inline(&mut self, actor: usize) -> bool {
         // Skip scenarios with two replies, which have enough states already.
         let waits = |sender: &usize| self.replies == 1 && self.in_flight[*sender] == 1;
@@ -334,7 +353,8 @@ impl World {
         self.at[actor] = At::Finished;
     }
 
-    /// Models the runtime task, except that it never yields before an iteration.
+    /// Models one step of the tokio task that can run the event loop. Unlike the real task, the
+    /// model never yields before an iteration. Returns `false` if the task is blocked or finished.
     fn step_in_runtime(&mut self, mutant: Mutant) -> bool {
         self.at[RUNTIME] = match self.at[RUNTIME] {
             At::Start => {
@@ -363,7 +383,8 @@ impl World {
         true
     }
 
-    /// Models `EventLoop::iterate` as one atomic step, because the core is locked throughout.
+    /// Models `EventLoop::iterate` as one atomic step, because that method holds the `Core`'s mutex
+    /// throughout.
     fn iterate(&mut self, actor: usize, has_slept: bool) -> At {
         let is_done = |world: &Self| actor < TASK && world.is_answered(actor);
         if has_slept {
@@ -399,8 +420,8 @@ impl World {
         }
     }
 
-    /// Models `EventLoop::send_blocking` after an iteration. Returns `None` if the caller releases
-    /// the loop.
+    /// Models what `EventLoop::send_blocking` does after an iteration. Returns the caller's next
+    /// step, or `None` if the caller stops running the event loop.
     fn caller_next_step(&mut self, actor: usize, is_done: bool, mutant: Mutant) -> Option<At> {
         let messages = self.hide_messages(mutant == Mutant::SleepsWithMessages && !is_done);
         let leaves = is_done || actor == TASK;
@@ -472,8 +493,8 @@ impl World {
         self.has_event[1] = false;
     }
 
-    /// Returns `true` if every thread that could time out a waiting request sleeps past its
-    /// deadline.
+    /// Returns `true` if a waiting request would time out late, because every thread that could
+    /// handle its timeout sleeps past its deadline.
     fn is_overslept(&self) -> bool {
         let due = self.due(|sender| self.in_flight[sender] == self.replies);
         let is_woken = self.is_woken[1] || self.wakes_due.iter().any(|wake| wake.background);
@@ -485,8 +506,8 @@ impl World {
         due.is_some_and(sleeps) && is_unattended && !is_woken
     }
 
-    /// Returns `true` if the step to `next` passes the loop to an unresponsive runtime task, or
-    /// wakes the background thread for a message although the runtime task is available.
+    /// Returns `true` if the transition to `next` hands the event loop to an unresponsive tokio
+    /// task, or wakes the background thread for a message although the tokio task could handle it.
     fn misuses_runtime(&self, next: &Self) -> bool {
         let (before, after) = (&self.state, &next.state);
         let is_asleep = matches!(before.background, BackgroundState::Polling(_));
@@ -505,8 +526,9 @@ impl World {
     }
 }
 
-/// Explores all states reachable from `world` and returns their number. Fails with a state that
-/// breaks a rule, that cannot reach completion, or in which only a timer can help a waiting sender.
+/// Explores all states reachable from `world` and returns their number. Returns a state as the
+/// error if it breaks a rule of the protocol, if some call can never complete from it, or if a
+/// waiting caller in it can make progress only after a timer fires.
 fn explore(world: World, mutant: Mutant, stopped: Option<usize>) -> Result<usize, Box<World>> {
     let mut worlds = vec![world];
     let mut known = HashMap::from([(worlds[0].clone(), 0)]);
@@ -552,11 +574,13 @@ fn explore(world: World, mutant: Mutant, stopped: Option<usize>) -> Result<usize
     }
 }
 
-/// Scenarios without a runtime task: the senders, and the number of replies to each.
+/// Test scenarios in which no tokio task runs the event loop. Each gives the modelled threads that
+/// send a message, and the number of replies to each message.
 const SCENARIOS: [(&[usize], u8); 6] =
     [(&[0, 1], 1), (&[0, DROP], 1), (&[0], 2), (&[0, TASK], 2), (&[TASK, DROP], 2), (&[0, 1], 2)];
 
-/// Scenarios with a runtime task. There are only two because each has so many states.
+/// Test scenarios in which a tokio task can run the event loop. There are only two, because each
+/// has so many states.
 const RUNTIME_SCENARIOS: [(&[usize], u8); 2] = [(&[TASK, DROP], 1), (&[0, TASK], 1)];
 
 /// Explores every applicable scenario and returns the total number of states.
