@@ -43,7 +43,7 @@ impl Time {
     }
 
     /// Returns a later deadline for a node's reply, if the event loop is checking this deadline
-    /// more than [`LATENESS_TOLERANCE`] after it passed. Returns `None` otherwise.
+    /// more than `LATENESS_TOLERANCE` after it passed. Returns `None` otherwise.
     ///
     /// Such a late check suggests that this process was stalled. Its commands may have been sent
     /// only just now, so the node is not at fault. The new deadline is `now` plus either the
