@@ -231,7 +231,7 @@ const QUARANTINES: &str = "quorlock_node_held_back_total";
 
 const PROBLEMS: [&str; 4] = ["evicts", "login_refused", "stale_certificates", "unidentified"];
 
-/// Static labels for the frequent outcomes, so that counting them does not allocate.
+/// Static labels for the frequent outcomes, so that these labels need no allocation.
 static OUTCOMES: [Label; 5] = [
     Label::from_static_parts("outcome", "acquired"),
     Label::from_static_parts("outcome", "cancelled"),

@@ -43,8 +43,9 @@ pub(crate) const IS_ENABLED: bool = cfg!(any(feature = "metrics", feature = "tra
 pub(crate) struct LockTelemetry {
     trace: traces::LockTrace,
     metrics: metrics::LockMetrics,
-    /// Number of acquire attempts recorded so far. A failed request's error contains its last
-    /// attempt again, and this count keeps that attempt from being recorded twice.
+    /// The number of the last acquire attempt that was recorded, or 0 if none was. A failed
+    /// request's error contains its last attempt again, and this number keeps that attempt from
+    /// being recorded twice.
     attempts: u32,
 }
 

@@ -38,7 +38,8 @@ impl Nodes {
         Self(nodes.iter().map(node).collect())
     }
 
-    /// Records that the connection to the node at index `node` was established, ended or failed.
+    /// Records that the connection to the node at index `node` was established, ended or failed, or
+    /// that the node replied to a login.
     pub fn changed(&mut self, node: usize, stats: &NodeStats) {
         let node = &mut self.0[node];
         let state = match node.state {

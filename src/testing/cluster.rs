@@ -104,8 +104,9 @@ pub enum Outcome {
     Exclusive,
     /// Every request and extension succeeds, even if another client holds the lock.
     Granted,
-    /// Like [`Exclusive`](Self::Exclusive), but each lock's key disappears this long after it was
-    /// acquired.
+    /// Like [`Exclusive`](Self::Exclusive), but a lock's key disappears this long after it was
+    /// created, or when its initial TTL ends if that is earlier. Extensions succeed until then, but
+    /// do not postpone the expiry.
     ///
     /// As with a real node, the holder notices the loss the next time it extends the lock.
     /// [`KeepAlive`](crate::KeepAlive) does that after a third of the TTL.
@@ -135,8 +136,8 @@ impl Cluster {
     /// Deletes a key on all nodes.
     ///
     /// A lock's key is the locker's [key prefix](crate::Builder::key_prefix) followed by the
-    /// resource name. Waiters are notified immediately. The holder notices the loss the next time
-    /// it extends the lock.
+    /// resource name. Waiters that track the key are notified immediately. The holder notices the
+    /// loss the next time it extends the lock.
     ///
     /// # Examples
     ///
@@ -338,5 +339,5 @@ const NO_MEMORY: &[u8] = b"-OOM command not allowed when used memory > 'maxmemor
 const OTHER_TOKEN: [u8; Token::LEN] = [b'0'; Token::LEN];
 
 /// The TTL of the keys that a node creates to simulate `Outcome::Granted` or `Outcome::Contended`.
-/// It is longer than any test runs.
+/// It is meant to outlast the test.
 const LONG_TTL: Duration = Duration::from_secs(60 * 60);

@@ -42,8 +42,8 @@ impl Process {
 
     /// Returns `true` if the process exists and is not a zombie.
     ///
-    /// The shell that started the server reaps it only on request, so a server that has exited can
-    /// remain as a zombie, which still accepts signals.
+    /// The shell that started the server may not reap it until asked to, so a server that has
+    /// exited can remain as a zombie, which still accepts signals.
     pub(super) fn is_alive(self) -> bool {
         if test_kill_process(self.pid).is_err() {
             return false;
@@ -60,9 +60,10 @@ impl Process {
 /// The shell script that runs a test server and cleans up after it, even if the test process dies.
 ///
 /// The script starts the server, prints the server's process ID, and waits for a line or end of
-/// file on stdin. It then kills and reaps the server. The ID cannot be reused before that, so the
-/// signal cannot reach another process. If the line was `reap`, the script waits for a second line.
-/// Finally it removes the server's directory, unless the last line was `keep`.
+/// file on stdin. It then kills and reaps the server. With a shell that does not reap earlier, such
+/// as dash, the ID cannot be reused before that, so the signal cannot reach another process. If the
+/// line was `reap`, the script waits for a second line. Finally it removes the server's directory,
+/// unless the last line was `keep`.
 const SUPERVISOR: &str = "
     trap '' INT TERM HUP
     dir=$1

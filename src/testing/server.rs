@@ -25,8 +25,8 @@ use super::{
 ///
 /// # Blocking
 ///
-/// Methods that start, stop or query the server block until they finish or time out, which takes
-/// seconds at most.
+/// Methods that start, stop or query the server block until they finish or time out. Each of these
+/// steps has a timeout of 5 to 10 s.
 #[derive(Debug)]
 pub struct Server {
     binary: PathBuf,
@@ -46,8 +46,8 @@ pub struct Server {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[allow(clippy::exhaustive_enums)] // data is either kept or not
 pub enum Data {
-    /// The server reloads its data from disk. This preserves all keys if it was started with
-    /// [`ServerBuilder::persistent`].
+    /// The server reloads its data from disk. If it was started with [`ServerBuilder::persistent`],
+    /// this preserves its keys, except for writes that had not reached the append-only file yet.
     Keep,
     /// The server starts empty.
     Wipe,
@@ -158,7 +158,9 @@ impl Server {
         self.dir.join("s")
     }
 
-    /// Returns the server's process ID, or `None` if the server was killed or terminated.
+    /// Returns the server's process ID, or `None` after [`kill`](Self::kill),
+    /// [`terminate`](Self::terminate) or a failed restart. A server that exited by itself still
+    /// reports its ID.
     pub fn pid(&self) -> Option<u32> {
         let process = self.process?;
         u32::try_from(process.pid.as_raw_nonzero().get()).ok()
@@ -279,7 +281,8 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// See [`command`](Self::command).
+    /// Returns an error if [`command`](Self::command) fails. An error reply from the server is
+    /// ignored.
     pub fn take_away(&self, key: &str) -> io::Result<()> {
         self.command(&["DEL", key]).map(drop)
     }

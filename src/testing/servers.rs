@@ -78,8 +78,8 @@ impl Servers {
 
     /// Returns the TCP URLs with a node timeout and a connect timeout of 10 s.
     ///
-    /// Use these in tests that are not about timeouts. By default a node has at most 50 ms to
-    /// reply, which a server on a busy CI machine can exceed.
+    /// Use these in tests that are not about timeouts. By default a node has at most 50 ms to reply
+    /// to an acquire, which a server on a busy CI machine can exceed.
     pub fn patient_urls(&self) -> Vec<String> {
         let patient = |url| format!("{url}?connect_timeout=10s&node_timeout=10s");
         self.iter().map(Server::tcp_url).map(patient).collect()

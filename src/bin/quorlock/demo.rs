@@ -206,7 +206,7 @@ impl Scenario {
 
     /// Acquires and releases the demo's lock repeatedly, to give disconnected nodes time to
     /// reconnect. Returns the guard of the first attempt that satisfies `is_expected` and after
-    /// which all outstanding replies arrive.
+    /// which the nodes acknowledge all earlier releases within 100 ms.
     fn settle(&self, is_expected: fn(&Attempt) -> bool) -> Step<LocalGuard> {
         let deadline = Instant::now() + STEP_TIMEOUT;
         loop {

@@ -9,18 +9,21 @@ use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use signal_hook::low_level::emulate_default_handler;
 
 /// Exit code if another client holds the resource and the wait, if any, timed out. `-E` overrides
-/// it.
+/// it. `status` also uses this code if no client holds the lock, and `release --force` if it
+/// released nothing.
 pub(crate) const CONFLICT: u8 = 1;
 /// Exit code of `quorlock check` if locking works but there are warnings or faults.
 pub(crate) const FINDINGS: u8 = 1;
 /// Exit code for an invalid argument, environment variable or configuration file.
 pub(crate) const USAGE: u8 = 64;
-/// Exit code if too few nodes replied to form a quorum.
+/// Exit code if too few nodes could vote in time to form a quorum, for example because they are
+/// unreachable or quarantined after a restart.
 pub(crate) const NO_QUORUM: u8 = 69;
 /// Exit code for an operating system error unrelated to the lock, such as a failure to spawn a
 /// process.
 pub(crate) const SYSTEM: u8 = 71;
-/// Exit code if the lock was lost while it should have been held.
+/// Exit code if the lock was lost while it should have been held. `run` also uses it after
+/// terminating the command because of `--max-hold` or failing extensions.
 pub(crate) const LOST: u8 = 75;
 /// Exit code if the command to run exists but cannot be executed.
 pub(crate) const NOT_EXECUTABLE: u8 = 126;
@@ -37,7 +40,8 @@ pub(crate) enum Exit {
 }
 
 impl Exit {
-    /// Returns `false` if the exit code means that the command was not found or not executable.
+    /// Returns `false` for the exit codes that mean "not found" and "not executable", even if the
+    /// command ran and returned such a code itself.
     pub(crate) fn was_executed(self) -> bool {
         !matches!(self, Self::Code(NOT_EXECUTABLE | NOT_FOUND))
     }
@@ -83,8 +87,8 @@ impl Failure {
         Self::new(USAGE, message)
     }
 
-    /// Returns `true` if the user has to correct the command line. Such errors are printed even
-    /// with `--quiet`.
+    /// Returns `true` for a usage or configuration error, and for a command that cannot be found or
+    /// executed. Such errors are printed even with `--quiet`.
     pub(crate) fn is_invocation_error(&self) -> bool {
         matches!(self.end, Exit::Code(USAGE | NOT_EXECUTABLE | NOT_FOUND))
     }

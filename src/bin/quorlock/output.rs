@@ -19,7 +19,8 @@ use rustix::{
 
 use crate::{exit::Failure, system::terminal};
 
-/// Whether `--quiet` is in effect, which suppresses everything except command-line errors.
+/// Whether `--quiet` is in effect, which suppresses diagnostics except for usage errors and a
+/// command that cannot be executed.
 static IS_QUIET: AtomicBool = AtomicBool::new(false);
 
 pub(crate) fn set_quiet() {
@@ -34,7 +35,7 @@ pub(crate) fn log(message: impl fmt::Display) {
 }
 
 /// Writes a diagnostic to stderr, even with `--quiet`. The message is dropped if stderr is closed
-/// or if writing would block or stop the process.
+/// or stays unwritable for 100 ms, or if writing would stop the process.
 pub(crate) fn log_always(message: impl fmt::Display) {
     let mut stderr = stderr();
     if terminal::would_stop_on_write(&stderr) || is_full(&stderr) {
@@ -72,7 +73,7 @@ pub(crate) fn truncated(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// The number of characters of user input that a message quotes.
+/// The number of characters of user input that [`truncated`] keeps.
 const DISPLAY_MAX: usize = 100;
 
 /// Hides node URLs in `message`, because they may contain passwords. Wherever the message quotes a

@@ -48,8 +48,8 @@ pub(crate) fn parser() -> impl TypedValueParser<Value = OsString> {
     OsStringValueParser::new().try_map(parse)
 }
 
-/// Validates a resource name. This repeats the library's checks, so that an invalid name is
-/// reported before connecting to the nodes.
+/// Validates a resource name. This repeats most of the library's checks, so that an invalid name is
+/// usually reported before connecting to the nodes.
 pub(crate) fn parse(resource: OsString) -> Result<OsString, String> {
     const LEN_MAX: usize = 4096;
     match resource.len() {
@@ -64,6 +64,6 @@ pub(crate) fn parse(resource: OsString) -> Result<OsString, String> {
     }
 }
 
-/// Suffixes of the auxiliary keys that are stored next to a lock. The library also rejects the name
-/// `quorlock:run`, but only on nodes that can fail over.
+/// Suffixes of the auxiliary keys that are stored next to a lock. The library also rejects the
+/// suffix `quorlock:run`, but only if a node can fail over.
 const RESERVED_SUFFIXES: [&[u8]; 2] = [b":fencing-counter", b":somebody-waits"];

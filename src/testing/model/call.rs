@@ -14,7 +14,8 @@ use super::{
 };
 use crate::{redlock::kind::script::Script, types::Time};
 
-/// A call of a script for a shared, semaphore or multi-resource lock.
+/// A call of a script for a shared, semaphore or multi-resource lock, or for a writer that waits
+/// for readers.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Call {
     pub script: Script,
@@ -293,8 +294,8 @@ impl Call {
 }
 
 impl Call {
-    /// Returns the first characters of the lock token. Scripts include them in their replies, so
-    /// that the client can match a reply to its call.
+    /// Returns the first characters of the lock token. Some scripts include them in their replies,
+    /// so that the client can match a reply to its call.
     fn id(&self) -> &str {
         &self.token[..ID_LEN]
     }

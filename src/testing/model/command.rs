@@ -82,7 +82,8 @@ pub enum Command {
         holders: u64,
         by_source: bool,
     },
-    /// A script for a shared, semaphore or multi-resource lock.
+    /// A script for a shared, semaphore or multi-resource lock, or for a writer that waits for
+    /// readers.
     ScriptCall(Call),
     Track(Track),
     /// Sets the contention marker of the lock `key`. The marker is a separate key by which a waiter
@@ -105,14 +106,15 @@ pub struct KeyAndToken {
 }
 
 impl Command {
-    /// Parses a command. Panics if the command is not one that a locker sends.
+    /// Parses a command. Panics if the model does not know it.
     #[cfg(feature = "internals")]
     pub fn parse(args: &[&[u8]]) -> Self {
         let unknown = || panic!("an unknown command: {}", args.concat().escape_ascii());
         Self::try_parse(args).unwrap_or_else(unknown)
     }
 
-    /// Parses a command, or returns `None` if the command is not one that a locker sends.
+    /// Parses a command, or returns `None` if the model does not know it. May panic if a known
+    /// command has malformed arguments.
     pub fn try_parse(args: &[&[u8]]) -> Option<Self> {
         Some(match *args {
             [b"AUTH", _] | [b"AUTH", _, _] => Self::Auth,
@@ -212,7 +214,8 @@ impl Command {
     }
 
     /// Returns the key and the lock token if the command is a `SET` or script call for an exclusive
-    /// lock on one resource. Returns `None` for any other command.
+    /// lock on one resource. Returns `None` for any other command, including every
+    /// [`ScriptCall`](Self::ScriptCall).
     pub fn claim(&self) -> Option<&KeyAndToken> {
         match self {
             Self::Confirm { claim, .. }
@@ -235,7 +238,8 @@ impl Command {
         }
     }
 
-    /// Returns the key of the fencing counter that the command may raise.
+    /// Returns the key of the fencing counter that the command may raise. Returns `None` for a
+    /// [`ScriptCall`](Self::ScriptCall), which lists its own counters.
     pub fn counter(&self) -> Option<&[u8]> {
         match self {
             Self::Confirm { counter, .. }
@@ -246,6 +250,7 @@ impl Command {
     }
 
     /// Returns `true` if the command can create the key of an exclusive lock on one resource.
+    /// Always returns `false` for a [`ScriptCall`](Self::ScriptCall).
     #[cfg(feature = "internals")]
     pub fn sets_the_key(&self) -> bool {
         matches!(self, Self::Repair { .. } | Self::Set { .. } | Self::SetFenced { .. })
@@ -260,8 +265,8 @@ impl KeyAndToken {
         Self { key: key.into(), token: token.into() }
     }
 
-    /// Returns the first characters of the lock token. Scripts include them in their replies, so
-    /// that the client can match a reply to its call.
+    /// Returns the first characters of the lock token. Some scripts include them in their replies,
+    /// so that the client can match a reply to its call.
     pub fn id(&self) -> &[u8] {
         &self.token[..ID_LEN]
     }
@@ -276,7 +281,7 @@ pub struct RawCommand<'a> {
 
 impl<'a> RawCommand<'a> {
     /// Parses one command, an array of bulk strings, and advances `bytes` past it. Returns `None`
-    /// and consumes nothing if the command is incomplete.
+    /// and consumes nothing if the command is incomplete. Panics if it is malformed.
     #[inline(always)] // Avoids copying the array out; the simulator calls this for every command.
     pub fn next(bytes: &mut &'a [u8]) -> Option<Self> {
         let mut rest = *bytes;
@@ -340,8 +345,8 @@ pub fn number(digits: &[u8]) -> u64 {
     digits.iter().fold(0, |number, digit| number * 10 + u64::from(digit - b'0'))
 }
 
-/// Number of leading characters of the lock token that scripts include in their replies, so that
-/// the client can match a reply to its call.
+/// Number of leading characters of the lock token that some scripts include in their replies, so
+/// that the client can match a reply to its call.
 pub const ID_LEN: usize = 8;
 
 /// Maximum number of arguments in a command, including its name. A longer command panics.

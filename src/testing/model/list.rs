@@ -75,8 +75,8 @@ impl List {
         self.lines.retain(is_kept);
     }
 
-    /// Returns the earliest time at which any waiter that has reserved its turn started waiting, or
-    /// `None` if there is no such waiter.
+    /// Returns the earliest time at which any other waiter that has reserved its turn started
+    /// waiting, or `None` if there is no such waiter.
     pub fn earliest_reservation(&self) -> Option<u64> {
         self.lines.iter().filter(|line| line.kind == 'w').map(|line| line.since).min()
     }
@@ -86,8 +86,8 @@ impl List {
         self.lines.iter().filter(|line| line.kind != 'w').count()
     }
 
-    /// Returns the latest expiry time among the entries by which waiters reserve their turn, or 0
-    /// if there are none.
+    /// Returns the latest expiry time among the entries by which other waiters reserve their turn,
+    /// or 0 if there are none.
     pub fn reserved_until(&self) -> u64 {
         self.latest_expiry(|kind| kind == 'w')
     }

@@ -37,7 +37,8 @@ pub enum Count {
 /// The result of a script.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Answer {
-    /// `acquire.lua` granted the lock and advanced the fencing counter to this value.
+    /// An acquire script granted the lock and advanced the fencing counter to this value. The value
+    /// is 0 if the lock is not fenced.
     Set(i64),
     /// `acquire.lua` found the lock held.
     Taken,

@@ -201,6 +201,6 @@ impl Server {
 }
 
 /// The run ID that the simulated server stores in its fencing counters. A real server's run ID
-/// changes on restart, but a constant is enough here, because a simulated restart also deletes the
-/// counters.
+/// changes on restart, but this one is constant. To model a restart, a test deletes the counters or
+/// changes the run ID that they store.
 pub const RUN: u32 = 1;

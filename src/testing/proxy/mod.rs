@@ -86,7 +86,8 @@ impl Proxy {
     ///
     /// # Errors
     ///
-    /// Returns an error if the URL has another form or if no local port is available.
+    /// Returns an error if the URL is not a scheme followed by `://ip:port`, or if no local port is
+    /// available.
     pub fn start(upstream: impl AsRef<str>) -> io::Result<Self> {
         let (scheme, upstream) =
             upstream.as_ref().split_once("://").ok_or(io::ErrorKind::InvalidInput)?;

@@ -27,8 +27,9 @@ use crate::{
     system::identity,
 };
 
-/// The settings from the arguments, the environment, the configuration file and the defaults. Each
-/// source is one layer that carries the source's name, and earlier layers take precedence.
+/// The settings from the arguments, the environment, the configuration file and the defaults. They
+/// are stored as layers that are named after their source, with one layer per environment variable.
+/// Earlier layers take precedence.
 #[derive(Debug)]
 pub(crate) struct Config {
     layers: Vec<(String, Settings)>,

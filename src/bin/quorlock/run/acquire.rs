@@ -22,7 +22,8 @@ use crate::{
     resource::Target,
 };
 
-/// Connects to a quorum of nodes, retrying until `wait` times out.
+/// Connects to a quorum of nodes. Retries until `wait` times out, except after a configuration
+/// error, a system error or permanent errors that rule out a quorum.
 pub(super) fn connect(
     builder: &Builder,
     connect_timeout: Duration,
@@ -97,7 +98,7 @@ pub(super) fn acquire(
 
 /// Returns a hint for the user if the acquire failed while a node was quarantined, which means that
 /// the node may not vote for a time after a restart or failover. The hint suggests a `--wait` that
-/// outlasts the quarantine.
+/// outlasts the quarantine. Returns `None` if the cause of the failure was contention.
 fn quarantine_hint(error: &AcquireError) -> Option<String> {
     let votes = error.attempt().filter(|_| !error.is_contended())?.votes();
     let remaining = votes.filter_map(|(_, vote)| match vote.error()? {
@@ -163,8 +164,8 @@ fn may_be_enclosing(resource: &OsStr) -> bool {
     is_held || env::var_os(OUTER_TOKENS).is_some()
 }
 
-/// Waits for the lock, and logs the reason whenever a missing quorum causes the delay. Returns
-/// `Err` if a signal interrupts the wait.
+/// Waits for the lock, and logs each new cause that it finds for a missing quorum. Returns `Err` if
+/// a signal interrupts the wait.
 fn wait_for_lock(
     locker: &Locker,
     request: &LockRequest<'_, Locker>,
@@ -213,7 +214,7 @@ struct FailureTracker {
 
 impl FailureTracker {
     /// Returns `true` if, since the last call, an attempt has failed for lack of a quorum or the
-    /// number of connected nodes has dropped below a quorum.
+    /// number of connected nodes has dropped and is now below a quorum.
     fn has_new_failures(&mut self, locker: &Locker) -> bool {
         let Some(stats) = locker.stats() else {
             return false;
@@ -260,8 +261,8 @@ fn interrupted(signal: Signal) -> Failure {
 const CONNECT_MIN: Duration = Duration::from_millis(1);
 
 /// Extra time after the `--wait` deadline, in which a connection attempt can time out and report
-/// its error. After this time, a node can still be connecting only if its URL sets a longer connect
-/// timeout.
+/// its error. A node whose URL sets a longer connect timeout may still be connecting after this
+/// time.
 const GRACE: Duration = Duration::from_millis(200);
 
 const STILL_CONNECTING: &str =

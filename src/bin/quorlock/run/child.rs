@@ -126,8 +126,8 @@ impl Child {
         is_permitted
     }
 
-    /// Sends a stop signal to the command and to those of its descendants that are in the same Unix
-    /// session as quorlock.
+    /// Sends a stop signal to the command and its descendants, except those that are in a different
+    /// Unix session than quorlock.
     ///
     /// Processes on a separate pseudo-terminal are skipped. Their parent (such as `sudo`) suspends
     /// them itself and misbehaves if they are also stopped from outside.
@@ -145,20 +145,22 @@ impl Child {
         self.end.is_some() || test_kill_process(self.pid) != Err(Errno::PERM)
     }
 
-    /// Returns `true` if neither the command nor any descendant that quorlock can signal is still
-    /// running.
+    /// Returns `true` if the command and its descendants have exited. Ignores daemonized processes
+    /// and those that quorlock may not signal.
     pub(crate) fn is_gone(&self) -> bool {
         !self.members().iter().map(|member| member.pid).any(|pid| test_kill_process(pid).is_ok())
     }
 
     /// Returns `true` if terminal signals such as Ctrl-C reach the command directly. They do not if
-    /// it has created its own process group, as `timeout` does.
+    /// it has created its own process group, as `timeout` does. Also returns `true` if the command
+    /// has exited or `/proc` is not usable.
     pub(crate) fn receives_terminal_signals(&self) -> bool {
         let command = processes::find(self.pid).filter(|_| self.end.is_none());
         command.is_none_or(|command| command.group == processes::own_group())
     }
 
     /// Returns `true` if the command is stopped, or is blocked in `vfork` on a stopped child.
+    /// Without `/proc`, any command that has not exited counts as stopped.
     pub(crate) fn is_stopped(&self) -> bool {
         let members = self.members();
         let command = members.iter().find(|member| member.pid == self.pid);
@@ -174,8 +176,8 @@ impl Child {
     /// command.
     ///
     /// A process that has started its own Unix session (`setsid`) is treated as a daemon and
-    /// omitted. The exception is a session with a terminal, which `sudo` and `script` create to run
-    /// part of the job.
+    /// omitted. The exceptions are the running command's own session, and a session with a
+    /// terminal, which `sudo` and `script` create to run part of the job.
     fn members(&self) -> Vec<Process> {
         let all = processes::all();
         if all.is_empty() {

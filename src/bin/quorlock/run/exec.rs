@@ -25,7 +25,8 @@ pub(crate) const SUBCOMMAND: &str = "__exec";
 
 /// Returns a `Command` that runs `command` so that the kernel kills it if this process dies. It
 /// starts a copy of quorlock, which sets the parent-death signal and then executes `command`.
-/// Without `/proc/self/exe`, `command` is run directly and lacks this protection.
+/// Without `/proc/self/exe`, `command` is run directly and lacks this protection. A set-user-ID
+/// program lacks it too.
 pub(crate) fn bound_to_parent(command: &[OsString]) -> Command {
     if !Path::new(SELF_EXE).exists() {
         return plain(command);
@@ -36,8 +37,7 @@ pub(crate) fn bound_to_parent(command: &[OsString]) -> Command {
 }
 
 /// Runs the internal `__exec` subcommand in the child process: sets the parent-death signal, and
-/// then executes the user's command. Returns only if the parent has already exited or the command
-/// cannot be executed.
+/// then executes the user's command. Returns only on an error, or if the parent has already exited.
 pub(crate) fn main(args: &[OsString]) -> Result<Exit, Failure> {
     let [parent, command @ ..] = args else {
         return Err(Failure::usage(format_args!("{SUBCOMMAND} is not for use by hand")));

@@ -197,7 +197,7 @@ pub(crate) fn release(locker: &Locker, guard: LockGuard) -> Result<(), ReleaseEr
 }
 
 /// Extra time to wait after a release has timed out, so that the locker can resend the release on
-/// new connections. Half of this time is available for reconnecting.
+/// new connections. Up to half of this time is available for reconnecting.
 const RESEND_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn warn_about_even_count(nodes: usize) {
@@ -208,5 +208,5 @@ fn warn_about_even_count(nodes: usize) {
     ));
 }
 
-/// The longest time to wait for outstanding replies before exiting.
+/// The longest time to wait for outstanding replies when closing the locker before exit.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);

@@ -75,6 +75,6 @@ pub(crate) fn time_until(until: Instant) -> Duration {
     until.saturating_duration_since(Instant::now())
 }
 
-/// The upper limit of the time that is left between sending `KILL` to the child command and the
-/// lock's expiry. A killed process exits within this time unless it is blocked in the kernel.
+/// The upper limit of the safety margin between sending `KILL` to the child command and the lock's
+/// expiry. A killed process normally exits within this time, unless it is blocked in the kernel.
 const MARGIN_MAX: Duration = Duration::from_secs(2);

@@ -66,17 +66,17 @@ enum Outcome {
     Taken,
 }
 
-/// The reason why the lock ended before the command did.
+/// The reason why the lock was lost, or was treated as lost, while the command ran.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Loss {
-    /// The validity expired before quorlock could react.
+    /// The lock's validity ran out.
     Expired,
     /// The locker failed.
     Failed,
     /// The `--max-hold` limit was reached.
     MaxHold,
-    /// Extensions kept failing, so the command was terminated before the lock expired.
+    /// Extensions kept failing, so quorlock began to terminate the command before the lock expired.
     NotExtended,
     /// The nodes' replies showed that the lock was no longer held on a quorum.
     Refused,

@@ -81,7 +81,7 @@ enum Phase {
     /// lock was still valid when `TERM` was sent, and the command gets `KILL` earlier if the lock
     /// is lost.
     Terminating { kill_at: Instant, in_time: bool },
-    /// The grace period is over and the command was sent `KILL`.
+    /// The command was sent `KILL`, because the grace period ended or the lock was lost during it.
     Killing,
     /// The lock was lost or `--max-hold` was reached, and `--on-lost ignore` lets the command run
     /// on.
@@ -113,8 +113,8 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Runs the event loop until the child command exits. If quorlock terminated the command, also
-    /// waits for the command's descendants. Returns the exit status and, if the lock ended before
-    /// the command did, the reason for that.
+    /// waits for the command's descendants. Returns the exit status and, if the lock was lost or
+    /// treated as lost, the reason for that.
     pub(crate) fn supervise(mut self) -> (Exit, Option<Loss>) {
         let end = loop {
             match self.child.try_wait() {
@@ -200,6 +200,7 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Returns the time until the command must be sent `TERM`, assuming that no extension succeeds.
+    /// Ignores `--max-hold`, and returns `Duration::MAX` with `--on-lost ignore`.
     fn time_until_term(&self) -> Duration {
         match self.policy.on_lost {
             OnLost::Kill => self.guard.validity().saturating_sub(self.policy.term_threshold()),
@@ -210,8 +211,8 @@ impl<'a> Supervisor<'a> {
     /// Makes last attempts to extend a lock that is about to expire. Returns `true` if they have
     /// failed and the child command must be terminated now.
     ///
-    /// The attempts start early enough that the command keeps its full time between `TERM` and
-    /// `KILL`, unless quorlock itself was stopped.
+    /// The attempts start early enough that the command keeps about its full time between `TERM`
+    /// and `KILL`, unless quorlock itself was stopped or delayed.
     fn must_terminate(&mut self) -> bool {
         let margin = self.policy.margin();
         if self.time_until_term() > margin {
@@ -267,7 +268,7 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Starts terminating the child command because lock extensions keep failing. The time between
-    /// `TERM` and `KILL` is capped so that the command is dead before the lock expires.
+    /// `TERM` and `KILL` is capped so that `KILL` is due before the lock expires.
     fn on_not_extended(&mut self) -> Phase {
         self.loss = Some(Loss::NotExtended);
         let validity = self.guard.validity();
@@ -325,7 +326,7 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Returns `true` if the command is known to have received this signal directly from the
+    /// Returns `true` if the command is assumed to have received this signal directly from the
     /// terminal.
     ///
     /// A signal from another process may or may not have gone to the whole group. It is forwarded,
@@ -385,7 +386,8 @@ const MAX_HOLD_REACHED: &str = "the lock was held for as long as --max-hold allo
 /// They start at intervals of at least [`HoldPolicy::margin`] divided by this number.
 const FINAL_ATTEMPTS: u32 = 10;
 
-/// How many times per TTL the supervisor checks whether extensions succeed.
+/// The number of times per TTL that the supervisor wakes up to check whether extensions succeed.
+/// Other events and timers cause additional checks.
 const CHECKS_PER_TTL: u32 = 20;
 
 /// The longest time that the event loop sleeps. The sleep timer stops while the machine is

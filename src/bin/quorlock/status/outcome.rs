@@ -21,7 +21,7 @@ pub(crate) enum Outcome<'a> {
     Permits(usize),
     /// The lock is free on this many nodes, which form a quorum.
     Free(usize),
-    /// Enough nodes replied, but no quorum of them agrees.
+    /// Enough nodes replied, but the lock is neither held nor free on a quorum of them.
     Split,
     /// Only this many nodes replied, which is fewer than a quorum, so the lock may be held.
     Unknown(usize),

@@ -33,7 +33,7 @@ pub(crate) fn acquire(options: &AcquireOptions) -> Result<Exit, Failure> {
 }
 
 /// Runs `quorlock hold`: takes the lock, prints the handle by which other commands refer to it, and
-/// keeps extending the lock until standard input ends.
+/// keeps extending the lock until standard input ends, a signal ends the wait or the lock is lost.
 pub(crate) fn hold(options: &AcquireOptions) -> Result<Exit, Failure> {
     acquire_and_print(options, Settings::default(), Some(KeepAlive::default()), hold_until_eof)
 }

@@ -25,7 +25,8 @@ use crate::{
 
 pub(crate) struct Handle {
     pub(crate) token: Token,
-    /// The TTL that the lock was acquired with, which is also the default for extensions.
+    /// The TTL of the acquire or extension that printed this handle. It is the default for later
+    /// extensions.
     pub(crate) ttl: Duration,
     pub(crate) target: Target,
 }

@@ -93,7 +93,7 @@ fn release(config: &Config, token: &Token, candidates: &[Target]) -> Result<Exit
 /// `is_confirmed` is set, and releases their locks.
 ///
 /// Only the holders that were found at the start are released, each by its lock token. A client
-/// that acquires the lock in the meantime therefore keeps it.
+/// that acquires the lock with a new token in the meantime therefore keeps it.
 fn force(config: &Config, resource: &OsStr, is_confirmed: bool) -> Result<Exit, Failure> {
     let bytes = resource.as_bytes();
     let nodes = config.status(bytes)?;
@@ -112,7 +112,9 @@ fn force(config: &Config, resource: &OsStr, is_confirmed: bool) -> Result<Exit, 
     Ok(Exit::Code(0))
 }
 
-/// Returns the lock tokens of all holders on any node. The list is empty if the lock is free.
+/// Returns the lock tokens of all holders on any node. The list is empty if no node reports a
+/// holder and a quorum reports the lock as free. Fails in other cases without a holder, and if a
+/// token is not one of quorlock's.
 fn tokens(nodes: &[NodeStatus]) -> Result<Vec<Token>, Failure> {
     let held = nodes.iter().flat_map(|node| node.state().holders());
     let held: BTreeSet<_> = held.map(|holder| holder.token).collect();

@@ -30,8 +30,8 @@ pub(crate) fn all() -> Vec<Process> {
 }
 
 /// Corrects `all`, a scan of the process table, by calling `reread` for each process whose parent
-/// is missing from it. Such a parent exited during the scan, so the process has been reparented or
-/// is gone too.
+/// is missing from it. Such a parent has usually exited during the scan, so the process has been
+/// reparented or is gone too.
 fn reread_orphans(all: Vec<Process>, reread: impl Fn(Pid) -> Option<Process>) -> Vec<Process> {
     let mut pids: Vec<_> = all.iter().map(|process| raw(process.pid)).collect();
     pids.sort_unstable();
@@ -50,7 +50,7 @@ pub(crate) fn find(pid: Pid) -> Option<Process> {
 }
 
 /// Returns this process's group ID, or zero if the group was created outside this PID namespace.
-/// `getpgrp` cannot represent that case.
+/// `getpgrp` cannot represent that case. On Linux, also returns zero if `/proc` is not usable.
 pub(crate) fn own_group() -> i32 {
     match find(getpid()) {
         Some(process) => process.group,

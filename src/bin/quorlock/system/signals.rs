@@ -30,7 +30,8 @@ pub(crate) enum Event {
 /// signals are not handled.
 ///
 /// A signal that was ignored at startup (`nohup`) gets no handler, so that it stays ignored for the
-/// command too. `CHLD` is always handled, because ignoring it discards the exit status of children.
+/// command too. Detecting such signals needs `/proc`. `CHLD` is always handled, because ignoring it
+/// discards the exit status of children.
 pub(crate) fn listen(events: Sender<Event>) -> io::Result<()> {
     let ignored = ignored_mask();
     let signals = HANDLED.iter().copied().map(Signal::as_raw);
