@@ -24,7 +24,7 @@ pub enum Verdict {
     /// A quorum granted the operation.
     Won,
     /// Refusals and failures together prevent a quorum of grants, but the failures alone would not.
-    /// For an acquire, this means that another client holds or is acquiring the lock.
+    /// For an acquire, this usually means that another client holds or is acquiring the lock.
     Contended,
     /// So many nodes have failed that the others cannot form a quorum.
     NoQuorum,

@@ -27,16 +27,19 @@ pub struct Spec<'a> {
     /// acquire a new lock.
     pub token: Option<Token>,
     pub ttl: Ttl,
-    /// When to stop retrying. `None` allows a single attempt.
+    /// When to stop retrying. `None` allows a single attempt, or one per slot if the request is for
+    /// any one of several slots.
     pub deadline: Option<Time>,
-    /// The delay before the first attempt of a request that has a deadline.
+    /// The delay before the first attempt. It is ignored if the request has no deadline, or queues
+    /// behind another request in this process.
     pub initial_delay: Duration,
-    /// The backoff between attempts, used if the nodes do not notify the client of changes to the
-    /// key.
+    /// The backoff between attempts, used if the request cannot rely on notifications of changes to
+    /// the key.
     pub retry: RetryPolicy,
     /// An attempt fails if less validity than this remains when a quorum has replied.
     pub min_validity: Duration,
-    /// How long each attempt waits for a node's reply.
+    /// How long each round trip of an attempt waits for a node's reply. The request's deadline can
+    /// shorten the wait.
     pub node_timeout: Duration,
     /// Determines whether the engine, once the lock is held, reports its loss and extends it
     /// automatically.
@@ -48,11 +51,12 @@ pub struct Spec<'a> {
 }
 
 impl Spec<'_> {
-    /// Returns the time by which a request that starts at `now` must end, or `None` if it makes
-    /// only a single attempt.
+    /// Returns the time by which a request that starts at `now` must end, or `None` if it has no
+    /// deadline and so does not retry.
     ///
     /// This can be later than the caller's `deadline`, which only limits the wait for other
-    /// holders. The first attempt always gets the time that healthy nodes need to reply.
+    /// holders. A very early deadline is postponed, so that healthy nodes have time to answer an
+    /// attempt that starts at `now`.
     pub fn final_deadline(&self, now: Time) -> Option<Time> {
         let first = now.after(self.node_timeout.min(FIRST_ATTEMPT_MIN));
         self.deadline.map(|deadline| deadline.max(first))
@@ -128,7 +132,8 @@ impl Request {
         self.requested_at
     }
 
-    /// Returns the time by which the request ends, or `None` if it makes a single attempt.
+    /// Returns the time by which the request ends, or `None` if it has no deadline and so does not
+    /// retry.
     pub fn final_deadline(&self) -> Option<Time> {
         self.final_deadline
     }
@@ -142,7 +147,7 @@ impl Request {
         self.elapsed
     }
 
-    /// Returns `true` if no time is left for another attempt.
+    /// Returns `true` if the request has a deadline and no time is left for another attempt.
     pub fn is_over(&self, now: Time) -> bool {
         self.final_deadline.is_some_and(|deadline| deadline <= now)
     }
@@ -190,8 +195,8 @@ impl Request {
     }
 
     /// Returns how long a node that refuses the current attempt may keep newcomers out, so that
-    /// this waiting writer or semaphore client is not starved. This is three retry delays, or zero
-    /// if the request does not retry.
+    /// this waiting writer or semaphore client is not starved. This is three retry delays of at
+    /// most [`RESERVATION_RETRY_MAX`] each, or zero if the request does not retry.
     ///
     /// The attempt must have [begun](Self::begin_attempt).
     pub fn reservation_ttl(&self) -> Duration {
@@ -205,11 +210,11 @@ impl Request {
         self.final_deadline.map_or(deadline, |last| last.min(deadline))
     }
 
-    /// Returns the latest time at which another attempt can start and still finish by the request's
-    /// deadline, or `None` if it is too late for one.
+    /// Returns the latest time at which another attempt should start in order to finish by the
+    /// request's deadline. Returns `None` if it is too late for one, or if there is no deadline.
     ///
-    /// This is one node timeout before the deadline. Once that time has passed, it is a later time
-    /// that leaves just enough for an attempt as fast as the previous one.
+    /// This is one node timeout before the deadline. Once that time has passed, a shorter margin
+    /// applies: twice the duration of the previous attempt, but at least `LAST_ATTEMPT_MIN`.
     pub fn latest_retry(&self, now: Time) -> Option<Time> {
         let (deadline, node_timeout) = (self.spec.deadline?, self.spec.node_timeout);
         let short = (self.elapsed * 2).max(LAST_ATTEMPT_MIN).min(node_timeout);
@@ -241,19 +246,21 @@ impl Request {
     }
 }
 
-/// The longest retry delay of a waiting writer or semaphore client for which the nodes keep
-/// newcomers out.
+/// The upper limit on the retry delay of a writer or semaphore client that has a reservation, by
+/// which the nodes keep newcomers out while it waits.
 ///
-/// Each attempt renews that reservation for three retry delays, so this bounds how long a client
-/// that has stopped waiting still blocks others.
+/// Attempts renew the reservation for three retry delays at a time, so this also bounds how long a
+/// client that has stopped waiting still blocks others.
 pub const RESERVATION_RETRY_MAX: Duration = Duration::from_millis(250);
 
-/// The time that a request's first attempt gets even if the caller's deadline is earlier. It equals
-/// the default node timeout.
+/// The time that a request gets for its first attempt even if the caller's deadline is earlier. If
+/// the node timeout is shorter, the request gets only that. This value is the longest default node
+/// timeout.
 const FIRST_ATTEMPT_MIN: Duration = Duration::from_millis(50);
 
-/// The least time that is left between a request's final attempt and its deadline, because a busy
-/// machine may need that long for the attempt.
+/// The time before its deadline at which a request stops planning retries, however fast its
+/// attempts are, because a busy machine may need this long for one. If the node timeout is shorter,
+/// that applies instead.
 const LAST_ATTEMPT_MIN: Duration = Duration::from_millis(10);
 
 #[cfg(test)]

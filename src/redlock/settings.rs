@@ -24,21 +24,23 @@ pub struct Settings {
     /// How long a fencing counter lives after its last increment.
     pub counter_ttl: Duration,
     /// The number of times in a row that a lock may pass between holders in this process before
-    /// other processes get a chance to take it. Zero disables such handoffs.
+    /// other processes get a chance to take it. The limit grows while no other process uses its
+    /// chance. Zero disables direct handoffs, so that each holder acquires the lock from the nodes.
     pub max_handoffs: u32,
     pub restart_guard: RestartGuard,
     /// The longest time for which clients may still use a node's old master after a failover.
     pub failover_window: Duration,
-    /// The longest TTL that any client is assumed to use. It determines how long a restarted node
-    /// is asked for no new locks (the restart quarantine).
+    /// The initial estimate of the longest TTL that any client uses, which determines how long a
+    /// restarted node is asked for no new locks (the restart quarantine). The engine raises the
+    /// estimate if its own callers use longer TTLs.
     pub longest_ttl: Ttl,
     /// `true` if held locks are restored on nodes that lack them.
     pub repair: bool,
     pub send_window: SendWindow,
 }
 
-/// The flow-control limit: how many bytes of commands may be unanswered on one node before the
-/// engine postpones new commands.
+/// The flow-control limit: how many bytes of commands may be unanswered on one node before it
+/// counts as full. The engine postpones new commands while full nodes prevent a quorum.
 #[derive(Clone, Copy, Debug)]
 pub struct SendWindow {
     /// The unanswered bytes allowed per millisecond of node timeout. The default is about twelve

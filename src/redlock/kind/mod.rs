@@ -75,7 +75,8 @@ impl LockKind {
         }
     }
 
-    /// Returns `true` if a holder excludes all other holders.
+    /// Returns `true` if a holder excludes all other holders. This is `false` for `AnySlot`,
+    /// because other clients can hold the other slots.
     pub fn is_exclusive(self) -> bool {
         self.profile().is_exclusive
     }
@@ -98,8 +99,8 @@ impl LockKind {
     }
 
     /// Returns `true` if a quorum of grants is not enough to hold the lock. This is the case for a
-    /// semaphore, whose granting nodes must together list fewer other clients than there are
-    /// permits.
+    /// semaphore, where a quorum of the granting nodes must together list fewer other clients than
+    /// there are permits.
     pub fn has_admission_rule(self) -> bool {
         self.profile().has_admission_rule
     }

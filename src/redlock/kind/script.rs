@@ -55,7 +55,8 @@ impl Script {
     pub const LOADED: [Self; 5] =
         [Self::Acquire, Self::Confirm, Self::Extend, Self::Release, Self::Repair];
 
-    /// Returns `true` if the script resets the expiry of a lock that the node already has.
+    /// Returns `true` if the script is an extension, which resets the expiry of a lock that the
+    /// node already has.
     pub fn resets_expiry(self) -> bool {
         matches!(self, Self::Extend | Self::ExtendAll | Self::ExtendListed | Self::ExtendPermit)
     }

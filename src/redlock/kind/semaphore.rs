@@ -49,8 +49,8 @@ pub(super) const PROFILE: Profile = Profile {
     ..rwlock::READER_PROFILE
 };
 
-/// Returns how many extra round trips one attempt may use to check whether a semaphore permit is
-/// available.
+/// Returns the number of extra round trips after which an attempt that still finds no semaphore
+/// permit available gives up.
 ///
 /// After a few of them, a client that arrived later has probably taken the permit, so this client
 /// backs off. A client that `adopts` (takes over) an existing permit gets more, because it does not
@@ -168,7 +168,8 @@ impl Admission {
     }
 
     /// Picks nodes whose replies together list fewer than `limit` other clients, which leaves a
-    /// permit for this client. Nodes with shorter lists are tried first.
+    /// permit for this client. Nodes with shorter lists are tried first. Unless a quorum needs all
+    /// nodes, only those that listed this client before the current round are eligible.
     fn collected(&self, limit: u32, quorum: Quorum) -> NodeSet {
         let is_eligible = |node: &NodeId| self.prior.contains(*node) || quorum.spare() == 0;
         let mut set = NodeSet::default();

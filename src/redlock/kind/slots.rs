@@ -32,8 +32,8 @@ impl SlotCursor {
 
     /// Moves to the slot for the next attempt.
     ///
-    /// Each pass through the list starts at a random slot, so that clients that arrive together do
-    /// not collide.
+    /// Each pass through the list starts at a random slot, so that clients that arrive together are
+    /// less likely to collide.
     pub fn advance(&mut self, random: impl FnOnce() -> usize) {
         if self.count > 0 {
             let (start, is_new_pass) = (random(), self.tried == 0 || self.tried == self.count);

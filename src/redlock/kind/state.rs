@@ -35,10 +35,11 @@ pub struct KindState {
 pub struct ScriptArgs {
     /// The number of permits of a semaphore, or the maximum number of readers of a shared lock.
     pub max_holders: u32,
-    /// How long the client has been waiting. The longest waiter gets the next semaphore permit.
+    /// How long the client has been waiting. A node reserves the next semaphore permit for the
+    /// longest waiter that it knows of.
     pub waited: Duration,
-    /// How long the nodes keep newcomers out after refusing a writer or semaphore client, so that
-    /// it is not starved.
+    /// How long a node may keep newcomers out after refusing a writer or semaphore client, so that
+    /// the client is not starved.
     pub reservation_ttl: Duration,
     /// The sequence number of this round of commands for the lock. Semaphore scripts include it in
     /// their replies, so that replies to an earlier round can be recognized.
@@ -49,9 +50,10 @@ pub struct ScriptArgs {
 
 /// The numeric codes that nodes sent to explain why they refused an attempt.
 ///
-/// For a multi-resource lock, a code is the 1-based index of the taken resource. For a reader or
-/// writer, 1 means that the key is a reader list. For a permit, 1 means that the next free permit
-/// is reserved for this client.
+/// For a multi-resource lock, a code is the 1-based index of the first taken resource, and is
+/// omitted if that index is 1. For a reader or writer, 1 means that the key is a reader list. For a
+/// permit, 1 means that this client counts as the longest waiter, and so may reserve the next free
+/// permit.
 #[derive(Clone, Debug, Default)]
 pub struct Conflicts(SmallVec<[(NodeId, u16); 0]>);
 
@@ -140,7 +142,8 @@ impl KindState {
     /// Raises the assumed number of semaphore permits to the number of clients that a node lists in
     /// `entry`. This is for a permit taken over from another process, whose limit may be unknown.
     ///
-    /// This is safe because no node lists more entries than there are permits.
+    /// This is safe because no node lists more clients than there are permits, as long as all
+    /// clients use the same number.
     pub fn infer_max_holders(&mut self, entry: &Listing) {
         self.max_holders = self.max_holders.max(u32::try_from(entry.others.len() + 1).unwrap_or(0));
     }

@@ -3,7 +3,7 @@
 /// An operation on one lock. Together with the lock kind, it selects the command or script.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Verb {
-    /// Acquires the lock. For an exclusive lock this is `SET key token NX PX ttl`.
+    /// Acquires the lock. For `LockKind::Exclusive` this is `SET key token NX PX ttl`.
     Acquire,
     /// Acquires the lock and increments its fencing counter.
     AcquireFenced,
@@ -36,7 +36,7 @@ impl Verb {
         matches!(self, Self::Acquire | Self::AcquireFenced | Self::Adopt)
     }
 
-    /// Returns `true` if the command includes the server's run ID, and so must be encoded
+    /// Returns `true` if the command can include the server's run ID, and so must be encoded
     /// separately for each node.
     pub fn includes_run_id(self) -> bool {
         matches!(self, Self::AcquireFenced | Self::Confirm)

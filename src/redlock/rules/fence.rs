@@ -42,8 +42,8 @@ pub struct Fence {
     /// The fencing token that the second round of the acquire asks the nodes to confirm, or zero
     /// before that round.
     proposed: u64,
-    /// The nodes that had granted the lock before the second round of the acquire began. Only they
-    /// can confirm the fencing token.
+    /// The nodes that had granted the lock before the second round of the acquire began or was last
+    /// repeated. Only they can confirm the fencing token.
     members: NodeSet,
 }
 
@@ -110,7 +110,7 @@ impl Fence {
     }
 
     /// Returns the nodes that are asked to confirm the fencing token: those that had granted the
-    /// lock before the second round of the acquire began.
+    /// lock before the second round of the acquire began or was last repeated.
     pub fn members(&self) -> NodeSet {
         self.members
     }
@@ -159,8 +159,8 @@ impl TokenBlock {
     /// The maximum number of fencing tokens that one attempt reserves.
     ///
     /// A node that has lost its fencing counter restarts it from its clock in microseconds. To stay
-    /// below that clock, a counter must grow by less than one per microsecond. It does, because no
-    /// node is asked to grant and release one resource every 8 µs.
+    /// below that clock, a counter must grow by less than one per microsecond. It does, provided
+    /// that no node grants and releases one resource as often as every 8 µs.
     pub const LEN_MAX: u32 = 8;
 
     /// Creates a block of `count` consecutive fencing tokens that ends with `last`.

@@ -48,8 +48,8 @@ impl HandoffStreak {
         is_within_limit && length <= ttl.duration()
     }
 
-    /// Returns `true` if the current holder is the first in this process since another process had
-    /// the lock. There has then been no handoff, and no pause that other processes left unused.
+    /// Returns `true` if the history is empty, as it is after another process has had the lock: it
+    /// records no handoff, and no pause that other processes left unused.
     pub fn is_first(self) -> bool {
         (self.handoffs, self.unused_yields) == (0, 0)
     }
@@ -70,8 +70,8 @@ impl HandoffStreak {
 /// The longest time for which a lock may keep passing between holders in this process if that takes
 /// more than the configured number of handoffs.
 ///
-/// This is ten times the pause in which other processes can take the lock, and no longer than their
-/// waiters may back off between two attempts anyway.
+/// On a fast network, this is ten times the longest pause in which other processes can take the
+/// lock. It is no longer than their waiters back off between two attempts by default.
 const EXTENDED_STREAK_MAX: Duration = Duration::from_millis(50);
 
 #[cfg(test)]

@@ -7,7 +7,8 @@ use crate::types::{Drift, Time, Ttl};
 /// The party that watches a held lock for expiry: its holder or the engine.
 #[derive(Clone, Copy, Debug, Default)]
 pub enum Supervision {
-    /// The holder checks the lock's validity against its own clock. The engine does not monitor it.
+    /// The holder checks the lock's validity against its own clock. The engine does not report its
+    /// loss.
     #[default]
     Holder,
     /// The engine reports when the lock is lost, and extends it automatically if `keep_alive` is
@@ -22,7 +23,8 @@ pub struct KeepAliveParams {
     pub ttl: Ttl,
     /// Time from the start of one extension to the start of the next.
     pub interval: Duration,
-    /// Upper limit on the total time for which the lock is held.
+    /// The total hold time beyond which the lock is not extended automatically. The holder can
+    /// still extend it manually.
     pub max_hold: Option<Duration>,
 }
 
@@ -36,7 +38,7 @@ pub struct Schedule {
     current: KeepAliveParams,
     /// End of the maximum hold time. No automatic extension reaches beyond it.
     end: Option<Time>,
-    /// Time of the next extension, or `None` if there will be no more.
+    /// Time of the next automatic extension, or `None` if none is planned.
     next: Option<Time>,
     /// Whether the next extension was moved forward for a node that granted the lock late. Such a
     /// node counts towards the lock's quorum only after an extension has succeeded.
@@ -44,19 +46,21 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// Creates the schedule for a lock whose successful attempt started at `at`.
+    /// Creates the schedule for a holder whose acquire attempt started at `at`, or that was handed
+    /// the lock then.
     pub fn new(params: KeepAliveParams, at: Time) -> Self {
         let end = params.max_hold.map(|hold| at.after(hold));
         let next = Some(at.after(params.interval));
         Self { initial: params, current: params, end, next, is_early: false }
     }
 
-    /// Returns the time of the next extension, or `None` if there will be no more.
+    /// Returns the time of the next automatic extension, or `None` if none is planned.
     pub fn next(&self) -> Option<Time> {
         self.next
     }
 
-    /// Returns how long an automatic extension waits for replies.
+    /// Returns how long an automatic extension may wait for replies. The lock's own node timeout
+    /// applies instead if it is longer.
     ///
     /// The timeout is generous so that slow nodes do not fail the extension. No caller is waiting
     /// for the result, and a retry would only queue after the slow extension on the same
@@ -74,7 +78,7 @@ impl Schedule {
         }
     }
 
-    /// Makes the next extension due now.
+    /// Makes the next extension due now, if one is planned.
     pub fn advance(&mut self, now: Time) {
         if self.next.is_some_and(|next| now < next) {
             (self.next, self.is_early) = (Some(now), true);
@@ -93,7 +97,7 @@ impl Schedule {
         std::mem::take(&mut self.is_early)
     }
 
-    /// Cancels all further extensions.
+    /// Cancels the planned automatic extension. A later manual extension can schedule another.
     pub fn stop(&mut self) {
         self.next = None;
     }
@@ -116,8 +120,8 @@ impl Schedule {
         self.next = more.then(|| at.after(self.current.interval));
     }
 
-    /// Schedules a retry after a failed extension, soon enough that several retries fit into the
-    /// remaining validity, `left`.
+    /// Schedules a retry after a failed extension. The delay shrinks with the remaining validity,
+    /// `left`, so that several retries normally fit into it.
     pub fn failed(&mut self, now: Time, left: Duration) {
         let delay = (self.current.interval / RETRIES).min(left / 2).max(RETRY_DELAY_MIN);
         self.next = Some(now.after(delay));
@@ -141,7 +145,7 @@ impl RepairTimer {
 
     /// Returns `true` if it is time for another try to restore the lock on nodes that lack it, and
     /// counts that try. The first is due at once. Later ones wait for one `round_trip`, then two,
-    /// four and so on.
+    /// four and so on, but at least `RETRY_DELAY_MIN`.
     pub fn fire(&mut self, now: Time, round_trip: Duration) -> bool {
         let delay = round_trip.max(RETRY_DELAY_MIN).saturating_mul((1 << self.tries) / 2);
         let is_due = *self.due.get_or_insert_with(|| now.after(delay)) <= now;

@@ -66,9 +66,9 @@ impl<Address: PartialEq> MasterReports<Address> {
     /// Returns how long a majority of the sentinels has been naming `master`. Reports that were
     /// requested `trusted_for` ago or earlier are ignored.
     ///
-    /// No client can have seen a majority for another master in that time. It is therefore deducted
-    /// from the time for which a new master must not vote after a failover, even if no client was
-    /// connected.
+    /// No client can have seen a majority for another master in that time. It can therefore be
+    /// deducted from the time for which a new master must not vote after a failover, even if no
+    /// client was connected.
     pub fn tenure(&self, master: &Address, now: Time, trusted_for: Duration) -> Duration {
         let trusted = self.naming(master).filter(|it| now < it.requested_at.after(trusted_for));
         self.reached_by_majority(trusted.map(|report| report.tenure)).unwrap_or_default()

@@ -12,7 +12,8 @@ use crate::{
 /// failover. That quarantine must outlast every lock that the node may have lost.
 #[derive(Clone, Copy, Debug)]
 pub struct QuarantinePolicy {
-    /// The longest TTL that any client is currently known to use.
+    /// The longest TTL that any client is assumed to use: the configured maximum, or the longest
+    /// TTL with which this client has requested a lock.
     pub longest_ttl: Ttl,
     /// The longest TTLs that this client has set on locks that it already held, for example by
     /// extending them.
@@ -92,9 +93,10 @@ const TICK: Duration = Duration::from_nanos(1);
 /// its first use. Such a TTL comes from an extension, or from a release that leaves the key in
 /// place for a minimum hold time.
 ///
-/// A restarted node is asked for no new locks until those that it lost have expired. A TTL
-/// lengthens that wait only for restarts after its first use, because an earlier restart cannot
-/// have lost a key with that TTL.
+/// A restarted node is asked for no new locks until those that it lost have expired. A restart
+/// before a TTL's first use cannot have lost a key with that TTL, so the recorded time keeps the
+/// TTL from lengthening that wait needlessly. Old records are merged, which can only make the wait
+/// longer.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ExtendedTtls([(Time, Ttl); 4]);
 

@@ -40,7 +40,7 @@ pub struct Restarts {
     run_id: Option<Box<str>>,
     /// Time of the node's latest reply.
     last_reply_at: Time,
-    /// Number of restarts and failovers observed.
+    /// Number of restarts and failovers observed, including restarts that are only suspected.
     count: u64,
     /// A lower bound on the time since the server started or became the master, and the time at
     /// which that was measured. `None` if the server may grant locks however recently it started.
@@ -57,12 +57,14 @@ impl Restarts {
         Self { fails_over: true, age: Some((age, now)), ..Self::new(guard, now) }
     }
 
-    /// Returns `true` if the node's master can be replaced by a failover.
+    /// Returns `true` if the node's master is known to be replaceable by a failover. A node's
+    /// handshake reveals this.
     pub fn fails_over(&self) -> bool {
         self.fails_over
     }
 
-    /// Returns the number of restarts and failovers observed on this node.
+    /// Returns the number of restarts and failovers observed on this node. For a server without a
+    /// run ID, this includes restarts that its uptime only suggests.
     pub fn restart_count(&self) -> u64 {
         self.count
     }
@@ -76,9 +78,8 @@ impl Restarts {
     /// of a new connection.
     ///
     /// Returns `true` only if the server has certainly restarted or been replaced. A server that
-    /// only may have restarted is still subject to the restart quarantine. The result is then
-    /// `false`, because it may be the old process and may still run commands from the previous
-    /// connection.
+    /// only may have restarted is quarantined as if it had. The result is then `false`, because it
+    /// may be the old process and may still run commands from the previous connection.
     pub fn record_handshake(&mut self, now: Time, identity: &Identity) -> bool {
         if let Some(marker) = &identity.marker {
             return self.record_marker(now, marker);

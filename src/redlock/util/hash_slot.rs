@@ -39,7 +39,7 @@ pub fn key_in_slots(slots: &[RangeInclusive<u16>], name: &[u8]) -> Option<Box<[u
 }
 
 /// Returns a key like [`key_in_slots`] does, but tries other numbers, so that the key most likely
-/// hashes to a different slot.
+/// hashes to a different slot. A `name` that already contains `{` gets the same result from both.
 pub fn alternate_key_in_slots(slots: &[RangeInclusive<u16>], name: &[u8]) -> Option<Box<[u8]>> {
     find_key(TRIES_MAX, slots, name)
 }
@@ -74,8 +74,9 @@ pub fn without(slots: &[RangeInclusive<u16>], slot: u16) -> Vec<RangeInclusive<u
     parts.map(|part| part.start..=part.end - 1).collect()
 }
 
-/// Number of hash tags to try when searching for a key that hashes to one of a master's slots. Even
-/// for a master with a single slot, the search fails only about once in a thousand.
+/// Number of hash tags to try when searching for a key that hashes to one of a master's slots. The
+/// first this many numbers reach every slot. The next this many, which are used for an alternate
+/// key, miss 96 of the 16384.
 const TRIES_MAX: u32 = 7 * 16384;
 
 /// Returns the hash tag of `key`: the bytes between the first `{` and the next `}`, if not empty.

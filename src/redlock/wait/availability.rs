@@ -25,7 +25,7 @@ pub(super) struct Availability {
     extends_at: Option<Duration>,
     /// The time at which the key's expiry was last seen to change, and the new expiry.
     moved: Option<(Time, Time)>,
-    /// The number of attempts that were refused since the key's expiry last changed.
+    /// The number of attempts that have failed since the key's expiry was last seen to change.
     refusals: u32,
 }
 
@@ -35,13 +35,13 @@ enum NodeView {
     /// Nothing is known that would stop the node from granting the lock.
     #[default]
     Open,
-    /// Another client's key exists. It expires at `until`, if that is known.
+    /// The key is assumed to exist for another holder. It expires at `until`, if that is known.
     Taken { until: Option<Time>, tracking: Tracking },
     /// The node has restarted and cannot vote before `until`.
     Quarantined { until: Time },
     /// The node is disconnected. The waiter is informed when it reconnects.
     Disconnected,
-    /// The node replies with errors, and sends no notification when it recovers.
+    /// The node replies with errors or times out, and sends no notification when it recovers.
     Failing,
 }
 
@@ -87,7 +87,8 @@ impl Availability {
         self.set(node, NodeView::Disconnected);
     }
 
-    /// Records that the key is gone from `node`, or may have changed without a notification.
+    /// Records that the key is gone from `node`, or may have changed without a notification. Does
+    /// nothing if the node is failing.
     pub(super) fn freed(&mut self, node: NodeId) {
         if self.view(node) != NodeView::Failing {
             self.set(node, NodeView::Open);
@@ -101,7 +102,8 @@ impl Availability {
         }
     }
 
-    /// Records the key's expiry on `node`, and whether the node will notify of a change.
+    /// Records the key's expiry on `node`, and whether the node will notify of a change. Does
+    /// nothing if the node is failing.
     pub(super) fn expires(
         &mut self,
         now: Time,
@@ -141,11 +143,12 @@ impl Availability {
     }
 
     /// Handles a notification from `node` that the key has changed. The notification does not say
-    /// whether the key was deleted or extended.
+    /// whether the key was deleted or extended. It is ignored, with the result `None`, unless the
+    /// waiter has an active subscription on that node.
     ///
-    /// An automatically extended lock is always extended at the same remaining TTL. If the key's
-    /// remaining TTL matches the one at the previous extension, this returns that TTL. Otherwise it
-    /// assumes that the key is free on `node`, and returns `None`.
+    /// An automatically extended lock is normally extended at about the same remaining TTL each
+    /// time. If the key's remaining TTL matches the one at the previous extension, this returns
+    /// that TTL. Otherwise it assumes that the key is free on `node`, and returns `None`.
     pub(super) fn changed(&mut self, now: Time, node: NodeId) -> Option<Duration> {
         // Without an active subscription, a newer reply is on its way or the node is unreliable.
         let NodeView::Taken { until, tracking: Tracking::Active } = self.view(node) else {
@@ -202,8 +205,9 @@ impl Availability {
         asked.chain(open).collect()
     }
 
-    /// Returns the earliest time at which the key may be free on a quorum of nodes. This is a past
-    /// time if it may be free now, and `None` if the time is unknown.
+    /// Returns the time at which the key should be free on a quorum of nodes, unless it is released
+    /// or extended first. This is a past time if it may be free now, and `None` if the time is
+    /// unknown.
     pub(super) fn free_at(&self, quorum: Quorum) -> Option<Time> {
         let closed = self.nodes.iter().filter(|view| **view != NodeView::Open).count();
         // This many more nodes must become free.
@@ -224,8 +228,9 @@ impl Availability {
         ends.get(too_many - 1).copied()
     }
 
-    /// Returns `true` if the waiter can rely on notifications instead of polling: the key cannot
-    /// become free on a quorum earlier than expected without the waiter being informed.
+    /// Returns `true` if the waiter can rely on notifications instead of polling: unless a
+    /// notification is lost, the key cannot become free on a quorum earlier than expected without
+    /// the waiter being informed.
     pub(super) fn is_notified(&self, quorum: Quorum) -> bool {
         let is_watched = |view: &&NodeView| match view {
             NodeView::Disconnected | NodeView::Quarantined { .. } => true,
@@ -256,7 +261,7 @@ const PRECISION: Duration = Duration::from_millis(2);
 /// The number of refused attempts, with no change in the key's expiry, after which a waiter treats
 /// the nodes' notifications as spurious and polls instead.
 ///
-/// A lock cannot really change holders this often without a visible change in its expiry.
+/// A lock is unlikely to change holders this often without a visible change in its expiry.
 const REFUSALS_MAX: u32 = 16;
 
 #[cfg(test)]

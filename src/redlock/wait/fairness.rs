@@ -33,11 +33,12 @@ pub(crate) struct Successor {
 
 impl Waiting<'_> {
     /// Updates the waiting requests after a lock of this process is released, lost or detached.
-    /// Returns the request that should try for the lock next, if any.
+    /// Returns the request that should try for the lock next, if the engine has to resume one.
+    /// Other waiters are rescheduled here or by the nodes' replies.
     ///
     /// The engine must then abandon and release any attempt that this request has in progress, and
-    /// call [`resume`](Self::resume). The nodes will refuse such an attempt, because it was sent
-    /// before the lock's release.
+    /// call [`resume`](Self::resume). The nodes are likely to refuse such an attempt, because it
+    /// was sent before the lock's release.
     pub(crate) fn lock_ended(&mut self, now: Time, id: LeaseId) -> Option<Successor> {
         let lease = self.leases.get(id)?;
         let heads =
@@ -140,14 +141,14 @@ impl Waiting<'_> {
         }
     }
 
-    /// Returns a random pause that is long enough for other processes to be notified of a release,
-    /// try to acquire the lock and get their replies.
+    /// Returns a random pause that should be long enough for other processes to be notified of a
+    /// release, try to acquire the lock and get their replies.
     fn turn_length(&mut self, round_trip: Duration) -> Duration {
         self.random.delay(TURN_MIN.max(round_trip * 4), TURN_MAX.max(round_trip * 16))
     }
 }
 
 /// The range, on a fast network, of the pause in which other processes can take a released lock. It
-/// is longer than a round trip and shorter than the retry backoff.
+/// is longer than a round trip and shorter than the default retry backoff.
 const TURN_MIN: Duration = Duration::from_millis(1);
 const TURN_MAX: Duration = Duration::from_millis(5);

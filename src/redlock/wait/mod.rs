@@ -165,8 +165,8 @@ impl Waiting<'_> {
     /// Records why the nodes refused an attempt. Must be called before the attempt's `lease` is
     /// released.
     ///
-    /// Returns `true` if the release should leave a reservation on the nodes, which keeps newcomers
-    /// out until this request tries again.
+    /// Returns `true` if the release should leave a reservation on the nodes, which briefly keeps
+    /// newcomers out so that this request can try again.
     pub(super) fn attempt_failed(&mut self, now: Time, id: RequestId, lease: LeaseId) -> bool {
         let (Some(request), Some(lease)) = (self.requests.get(id), self.leases.get(lease)) else {
             return false;
@@ -181,8 +181,9 @@ impl Waiting<'_> {
 
     /// Plans the next attempt after the failed `attempt`.
     ///
-    /// Asks the `contended` nodes, on which the key is taken, for its TTL. Reading the key also
-    /// subscribes to its next change. A disconnected node is reconsidered when it reconnects.
+    /// If the request is first in its local wait queue, asks the `contended` nodes, on which the
+    /// key may be taken, for its TTL. On a node that supports tracking, this also subscribes to the
+    /// key's next change. A disconnected node is reconsidered when it reconnects.
     pub(super) fn plan_retry(
         &mut self,
         now: Time,
@@ -289,7 +290,7 @@ impl Waiting<'_> {
     }
 
     /// Records, from the votes on the failed `attempt`, whether each node could grant the lock to
-    /// this request. Returns the nodes on which the key is taken.
+    /// this request. Returns the nodes on which the key may be taken.
     fn record_votes(
         &mut self,
         now: Time,
@@ -325,7 +326,8 @@ impl Waiting<'_> {
         now.after(self.settings.connect_timeout.max(request.spec().node_timeout))
     }
 
-    /// Sends `PTTL` to `nodes`, which also subscribes to the key's next change.
+    /// Sends `PTTL` to `nodes`, and sets the time of the next TTL check. On a node that supports
+    /// tracking, the query also subscribes to the key's next change.
     fn query_ttl(&mut self, now: Time, id: RequestId, nodes: NodeSet) {
         let Some(request) = self.requests.get(id) else {
             return;

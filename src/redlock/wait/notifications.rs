@@ -22,8 +22,8 @@ use crate::{
 type Heads = SmallVec<[RequestId; 1]>;
 
 impl Waiting<'_> {
-    /// Updates the waiting requests from a key change notification, or from the reply to a query
-    /// that one of them sent to `node`. Any other `output` is ignored.
+    /// Updates the waiting requests from a message of `node`: a key change notification, a refusal
+    /// to track keys, or the reply to a query about a contended key. Any other `output` is ignored.
     pub(crate) fn message_received(&mut self, now: Time, node: NodeId, output: Output) {
         match output {
             Output::Invalidated(key) => self.invalidated(now, node, key.as_deref()),
@@ -137,8 +137,8 @@ impl Waiting<'_> {
     /// Asks `nodes` whether readers hold the key, so that an exclusive request can start to block
     /// new readers. Overlapping readers could otherwise starve it.
     ///
-    /// The query is sent only once the request has been refused twice, or refused after a
-    /// notification.
+    /// The query is sent only after two attempts have failed, or after one has failed although the
+    /// key seemed free.
     pub(super) fn probe_for_readers(&mut self, now: Time, id: RequestId, nodes: NodeSet) {
         let has_missed = self.waiter(id).misses > 0;
         let request = self.requests.get(id).filter(|request| request.kind() == LockKind::Exclusive);
@@ -150,8 +150,9 @@ impl Waiting<'_> {
         }
     }
 
-    /// Makes an exclusive request that is blocked by readers retry at once, this time asking the
-    /// nodes to admit no new readers.
+    /// Makes an exclusive request that is blocked by readers ask the nodes to admit no new readers
+    /// in its later attempts, and retry at once if it is between attempts. Does nothing if too few
+    /// nodes' ACLs allow that.
     fn readers_found(&mut self, now: Time, id: RequestId) {
         // If the ACL forbids the intent's script, the writer keeps waiting for a plain lock.
         let checks = self.sessions.iter_mut().filter_map(|session| {
@@ -190,7 +191,8 @@ impl Waiting<'_> {
     }
 
     /// Schedules a prompt attempt for `head`, the first request in a wait queue, because a reader,
-    /// permit holder or slot holder may have made room for it.
+    /// permit holder or slot holder may have made room for it. An attempt that is in progress, or
+    /// was fixed for a certain time, is left as it is.
     pub(super) fn holder_departed(&mut self, now: Time, head: RequestId) {
         self.waiter(head).holder_departed = true;
         // Repeated news must not postpone an attempt that is about to start.

@@ -18,7 +18,8 @@ use crate::{redlock::rules::HandoffStreak, types::Time};
 #[derive(Debug)]
 pub(super) struct RecentReleases([RecentRelease; CAPACITY]);
 
-/// A record of the latest release of one lock by this process.
+/// A record of the latest time that this process released one lock while none of its own requests
+/// was waiting for it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RecentRelease {
     key_hash: u64,
@@ -32,7 +33,8 @@ pub(super) struct RecentRelease {
 }
 
 impl RecentReleases {
-    /// Returns the entry for `key_hash`, which is blank if that lock was not released recently.
+    /// Returns the entry for `key_hash`, however old it is. If there is none, creates a blank one,
+    /// which may evict the entry of another key.
     pub(super) fn entry(&mut self, key_hash: u64) -> &mut RecentRelease {
         let [low, ..] = key_hash.to_le_bytes();
         let entry = &mut self.0[usize::from(low) % CAPACITY];
@@ -54,8 +56,8 @@ pub(super) fn hash_key(key: &[u8]) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(key)
 }
 
-/// The number of recent releases that are remembered. A process normally reacquires fewer distinct
-/// locks than this in a loop.
+/// The maximum number of recent releases that are remembered. A process normally reacquires fewer
+/// distinct locks than this in a loop.
 const CAPACITY: usize = 64;
 
 #[cfg(test)]

@@ -56,7 +56,8 @@ pub(super) struct Waiter {
 pub(super) enum Action {
     #[default]
     Attempt,
-    /// Read the key's TTL again, without trying to acquire the lock.
+    /// Read the key's TTL again, without trying to acquire the lock. A request for a read lock,
+    /// permit or slot makes an attempt instead.
     CheckTtl,
 }
 
@@ -72,7 +73,8 @@ impl Waiter {
     }
 
     /// Returns `true` if the request waits for a place among several holders (slots, permits or
-    /// readers). Any one of them can then make room without the key being deleted.
+    /// readers), or is a reader that a waiting writer keeps out. A change can then make room
+    /// without the awaited keys being deleted.
     pub(super) fn is_blocked_by_group(&self, kind: LockKind) -> bool {
         matches!(kind, LockKind::AnySlot | LockKind::Permit)
             || kind == LockKind::Shared && !self.conflicts.is_empty()
@@ -88,8 +90,9 @@ impl Waiter {
         kind == LockKind::Permit || kind != LockKind::MultiResource && !self.conflicts.is_empty()
     }
 
-    /// Returns `true` if the nodes keep newcomers out for this waiter. They do so for a writer that
-    /// is blocked by readers, and for the client that has waited longest for a semaphore permit.
+    /// Returns `true` if some node's latest refusal showed that this waiter may have newcomers kept
+    /// out (a reservation). That is the case for a writer that is blocked by readers, and for the
+    /// client that has waited longest for a semaphore permit.
     pub(super) fn has_reservation(&self, kind: LockKind) -> bool {
         matches!(kind, LockKind::WriteIntent | LockKind::Permit) && !self.conflicts.is_empty()
     }
@@ -108,9 +111,9 @@ impl Waiter {
     /// Returns the longest random delay between a notification and the attempt that follows it.
     ///
     /// Without it, waiters that are notified together would split the votes repeatedly. The delay
-    /// is zero at first and grows fourfold with each attempt that fails despite a notification. It
-    /// returns to zero periodically, so that newcomers do not always win. It stays short for a
-    /// waiter that is due to get the lock next.
+    /// is zero at first and grows fourfold, up to a limit, with each attempt that fails although
+    /// the key seemed free. It returns to zero periodically, so that newcomers do not always win.
+    /// It stays short for a waiter that is due to get the lock next.
     pub(super) fn max_jitter(&self, request: &Request) -> Duration {
         let round_trip = request.elapsed().clamp(JITTER_MIN, JITTER_MAX);
         let has_permit_reserved = request.kind() == LockKind::Permit && !self.conflicts.is_empty();
