@@ -42,8 +42,8 @@ impl Engine {
         }
     }
 
-    /// Returns `true` if a new request for an exclusive lock on `resource` would have to queue
-    /// behind another waiter in this process.
+    /// Returns `true` if `kind` is exclusive and requests in this process are already queued for
+    /// `resource`.
     pub fn has_queue(&mut self, kind: LockKind, resource: &[u8]) -> bool {
         if self.waiters.is_empty() || !kind.is_exclusive() {
             return false;
@@ -72,6 +72,8 @@ impl Engine {
 
     /// Starts one attempt to get the lock for request `id`. Sends the command to every node, except
     /// those that are barred from voting after a recent restart or failover.
+    ///
+    /// Fails the request instead if its time is up.
     pub(super) fn begin_attempt(&mut self, now: Time, id: RequestId) {
         if self.requests.get(id).is_some_and(|request| request.is_over(now)) {
             return self.time_out(now, id);
@@ -97,7 +99,8 @@ impl Engine {
     }
 
     /// Starts the second round of the acquire of lease `id`, which confirms a fencing token or a
-    /// semaphore permit. Returns `false` if request `by` has no time left for that round.
+    /// semaphore permit. Returns `false` if no time is left for that round. `by` is the request
+    /// that the lease belongs to.
     pub(super) fn begin_confirmation(&mut self, now: Time, id: LeaseId, by: RequestId) -> bool {
         let (Some(lease), Some(request)) = (self.leases.get_mut(id), self.requests.get(by)) else {
             return false;

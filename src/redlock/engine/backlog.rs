@@ -43,10 +43,11 @@ impl Backlog {
 impl Engine {
     /// Returns `true` if a new command should be postponed: enough nodes for a quorum are connected
     /// or connecting, but too few of them have room for more unanswered commands. The room that a
-    /// node has grows with the command's `node_timeout`.
+    /// node has grows with the command's `node_timeout`, within fixed bounds.
     ///
-    /// A hung node causes no delay if the others form a quorum. If a caller waits for the outcome
-    /// (`is_awaited`), a hung node delays the command by no more than `node_timeout`.
+    /// A hung node causes no delay if a quorum of the others has room. If a caller waits for the
+    /// outcome (`is_awaited`), a connected node that has been silent for `node_timeout` counts as
+    /// having room, so that it does not keep delaying the command.
     pub(super) fn is_congested(&self, now: Time, node_timeout: Duration, is_awaited: bool) -> bool {
         let SendWindow { bytes_per_ms, bytes_min, bytes_max } = self.settings.send_window;
         let millis = u64::try_from(node_timeout.as_millis()).unwrap_or(u64::MAX);

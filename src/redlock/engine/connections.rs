@@ -22,7 +22,8 @@ impl Engine {
         self.session(node).set_connect_timeout(timeout);
     }
 
-    /// Replaces a node's credentials. An open connection logs in again after its queued commands.
+    /// Replaces a node's credentials. If they include a password, an open connection logs in again
+    /// after its queued commands.
     pub fn set_credentials(&mut self, now: Time, node: NodeId, credentials: Credentials) {
         self.session(node).set_credentials(now, credentials);
     }
@@ -116,8 +117,9 @@ impl Engine {
         self.drain_backlog(now);
     }
 
-    /// Sets the error to report in place of a plain timeout if `node` does not respond. The I/O
-    /// driver calls this if it knows a more specific `cause`.
+    /// Replaces the last connection error of `node` with `cause`, if that error was a plain
+    /// timeout. The I/O driver calls this after it closes a connection, if it knows a more specific
+    /// cause.
     pub fn explain_silence(&mut self, node: NodeId, cause: NodeError) {
         self.session(node).set_timeout_reason(cause);
     }
@@ -156,8 +158,8 @@ impl Engine {
         self.quarantines.remaining(now, node)
     }
 
-    /// Returns the current rule for how long a restarted server is barred from voting. The router
-    /// of a Redis Cluster node applies it to each server in that cluster.
+    /// Returns the current rule for how long a restarted server is barred from granting new locks.
+    /// The router of a Redis Cluster node applies it to each server in that cluster.
     pub fn quarantine_rule(&self) -> QuarantinePolicy {
         self.quarantines.rule()
     }
@@ -167,7 +169,8 @@ impl Engine {
     ///
     /// A connection that has been idle may have been dropped unnoticed. It is replaced if it gives
     /// no reply for half of the remaining time, and for at least the node timeout. That leaves the
-    /// other half to resend its releases.
+    /// rest of the time to resend its releases. A connection with an unanswered acquire or repair
+    /// is kept, because a release on a new one could overtake that command.
     pub fn expedite_releases(&mut self, now: Time, deadline: Time) {
         let halfway = now.after(deadline.since(now) / 2);
         for (nodes, timeout) in self.leases.iter_mut().map(|lease| lease.unanswered_release()) {
@@ -178,8 +181,8 @@ impl Engine {
         }
     }
 
-    /// Returns `true` if a command that may create a lock's key is unanswered on the connection to
-    /// `node`. The connection should then be kept, because a release on a new one could overtake
+    /// Returns `true` if an acquire, adoption or repair of a lock is unanswered on the connection
+    /// to `node`. The connection should then be kept, because a release on a new one could overtake
     /// that command.
     pub fn has_claim(&self, node: NodeId) -> bool {
         self.sessions[node.index()].has_claim()
@@ -236,8 +239,9 @@ impl Engine {
         }
     }
 
-    /// Starts to use a node whose handshake is complete. Fails if the node is the same server as
-    /// another node or replicates with one, because their votes would not be independent.
+    /// Starts to use a node whose handshake is complete. Fails if the handshake shows that it is
+    /// the same server as another connected node or replicates with one, because their votes would
+    /// not be independent.
     fn node_ready(&mut self, now: Time, node: NodeId) -> Result<(), NodeError> {
         if let Some(twin) = self.twin(node, |identity| identity.run_id.as_deref()) {
             return Err(NodeError::Config(format!("the same server as {twin}").into()));

@@ -16,7 +16,7 @@ use crate::{
 // Sending.
 impl Engine {
     /// Sends the command `verb` for the lock with lease `id` to the nodes in `targets`. The command
-    /// is encoded only once if it is the same for all of them.
+    /// is encoded only once, unless it can differ between them.
     ///
     /// A node that cannot be sent the command may be recorded at once as a failed vote, so the
     /// caller must [`settle`](Self::settle) the lease afterwards to act on the outcome.
@@ -50,7 +50,8 @@ impl Engine {
         }
     }
 
-    /// Sends the commands that were held back while `node` was connecting or otherwise unavailable.
+    /// Sends the commands that were held back while `node` was connecting or otherwise unavailable,
+    /// if they are still needed.
     pub(super) fn send_parked(&mut self, now: Time, node: NodeId) {
         for command in self.session(node).take_parked() {
             self.resend(now, node, command);
@@ -90,8 +91,8 @@ impl Engine {
         is_wanted
     }
 
-    /// Resends a script call with `EVAL` after the node replied `NOSCRIPT`. The deadline for the
-    /// node's vote stays that of the original call.
+    /// Resends a script call with `EVAL` after the node replied `NOSCRIPT`, if the call is still
+    /// needed. The deadline for the node's vote stays that of the original call.
     fn send_source(&mut self, now: Time, node: NodeId, command: Command) {
         let mut lease = self.leases.get_mut(command.lease);
         if let Some(lease) = &mut lease {
@@ -110,8 +111,8 @@ impl Engine {
         }
     }
 
-    /// Keeps a release to send when `node` is available again. If the acquire never reached that
-    /// node, drops the release instead, because there is no key to delete.
+    /// Keeps a release to send when `node` is available again. Drops the release instead if the
+    /// node cannot have the key, or if too many commands already wait for that node.
     fn requeue_release(&mut self, now: Time, node: NodeId, command: Command) {
         match self.leases.get_mut(command.lease) {
             Some(lease) if lease.has_reached(node) => {
@@ -208,8 +209,8 @@ impl Engine {
 
     /// Handles a command that was still unsent or unanswered when the connection to `node` closed.
     ///
-    /// A release is kept and sent on the next connection. For any other command, `vote` is recorded
-    /// as the node's vote.
+    /// A release is normally kept and sent on the next connection. For any other command, `vote` is
+    /// recorded as the node's vote.
     pub(super) fn command_lost(&mut self, now: Time, node: NodeId, command: Command, vote: Vote) {
         let command = self.current(command);
         match command.verb {
@@ -218,9 +219,9 @@ impl Engine {
         }
     }
 
-    /// Returns `true` if the reply `ballot` belongs to a command other than `command`. Scripts
-    /// include the start of the lock token in their replies, and some also the round number, for
-    /// this check.
+    /// Returns `true` if the reply `ballot` shows that it belongs to a command other than
+    /// `command`. Only some replies can show this: those that include the start of the lock token
+    /// or the round number.
     fn is_foreign(&self, command: Command, ballot: &Ballot) -> bool {
         let id = match ballot {
             Ballot::Listed { entry, .. } if entry.round != command.round => return true,
@@ -232,9 +233,11 @@ impl Engine {
         self.leases.get(command.lease).is_some_and(|it| !it.token().as_bytes().starts_with(id))
     }
 
-    /// Returns the error to record in place of a grant from `node`, if the node failed over so
-    /// recently that its old master may have given the lock to another client. Otherwise returns
-    /// `None`.
+    /// Returns an error if a grant of `command` from `node` must not count, because the node failed
+    /// over recently and its old master may have given the lock to another client.
+    ///
+    /// Only extensions and the second round of an acquire are checked. [`outlasts`](Self::outlasts)
+    /// exempts some extensions.
     fn doubt(&self, now: Time, node: NodeId, command: Command) -> Option<NodeError> {
         self.quarantines
             .doubt(now, node, command.verb)

@@ -15,9 +15,11 @@ use crate::{
 };
 
 impl Engine {
-    /// Extends a lock to `ttl` from now, after any extension that is already in progress.
+    /// Extends a lock to `ttl`, counted from the start of the extension. It starts after any
+    /// earlier extension has ended, and can be postponed while the nodes are congested.
     ///
-    /// Unless this call returns an error, the outcome is reported as an [`Event::Extended`].
+    /// The outcome is reported as an [`Event::Extended`], unless this call returns an error or the
+    /// lock is released or detached first.
     pub fn extend(
         &mut self,
         now: Time,
@@ -35,11 +37,12 @@ impl Engine {
         Ok(())
     }
 
-    /// Downgrades an exclusive lock to a read lock. The caller must then extend the lock, because
-    /// the nodes convert it only when they run an extension.
+    /// Downgrades an exclusive lock on one resource to a read lock. The caller must then extend the
+    /// lock, because the nodes convert it only when they run an extension.
     ///
     /// Each node converts the key in one step, so the lock is never free in between. Fails, and
-    /// leaves the lock exclusive, if the ACL user could not keep and release a read lock.
+    /// leaves the lock exclusive, if so many nodes are known to deny the ACL permissions for read
+    /// locks that the others cannot form a quorum.
     pub fn downgrade(&mut self, now: Time, id: LeaseId) -> Result<(), ExtendError> {
         let votes = self.sessions.iter_mut().map(|session| {
             let error = session.check_permissions(now, rwlock::READER, Verb::Acquire).err();
@@ -78,8 +81,9 @@ impl Engine {
         !held.is_empty()
     }
 
-    /// Starts the lock's next extension if one is due, or postpones it while the nodes are
-    /// congested.
+    /// Starts the lock's next extension if one is due, or postpones it if the nodes are congested
+    /// or other locks have postponed commands. A regular extension also writes the lock to nodes
+    /// that lack it, if repairs are allowed.
     pub(super) fn next_extension(&mut self, now: Time, id: LeaseId) {
         let Some(lease) = self.leases.get_mut(id) else {
             return;
@@ -163,7 +167,8 @@ impl Engine {
         lease.map(|lease| lease.missing(ready)).unwrap_or_default()
     }
 
-    /// Marks a held lock as lost for good. Its keys stay on the nodes until the holder releases it.
+    /// Marks a held lock as lost for good. Any keys that it still has stay on the nodes until they
+    /// expire or the holder releases the lock.
     pub(super) fn lose(&mut self, now: Time, id: LeaseId, reason: LostReason) {
         let Some(lease) = self.leases.get_mut(id).filter(|lease| lease.phase().is_held()) else {
             return;

@@ -59,8 +59,8 @@ pub struct Engine {
     request_timers: Timers,
     leases: Slab<Lease, LeaseTag>,
     lease_timers: Timers,
-    /// The number of locks that were released or left to another process, and still wait for
-    /// replies from nodes.
+    /// The number of locks and failed attempts that were released or left to another process, and
+    /// still wait for replies from nodes.
     releasing: usize,
     /// The number of held locks that need an early extension, now or after a reply in flight, so
     /// that a node that got the lock late can vote.
@@ -83,7 +83,7 @@ struct Output {
     closes: NodeSet,
     /// The nodes whose connection state has changed.
     changes: NodeSet,
-    /// `true` if failed attempts are reported as [`Event::Attempted`].
+    /// `true` if failed attempts that are followed by a wait are reported as [`Event::Attempted`].
     includes_attempts: bool,
 }
 
@@ -120,7 +120,8 @@ impl Engine {
         }
     }
 
-    /// Reports every failed attempt from now on, as [`Event::Attempted`].
+    /// From now on, emits an [`Event::Attempted`] whenever an attempt fails and its request waits
+    /// to retry.
     pub fn report_attempts(&mut self) {
         self.output.includes_attempts = true;
     }
@@ -227,7 +228,8 @@ impl Engine {
         self.leases.get(id).map(Lease::valid_until).unwrap_or_default()
     }
 
-    /// Returns the votes so far on a lock's acquire, and on its latest extension if it had one.
+    /// Returns the votes so far on a lock's acquire, and on the latest command after it, such as an
+    /// extension, if there was one.
     #[cfg(feature = "internals")]
     pub fn votes(&self, now: Time, id: LeaseId) -> Option<super::lease::Votes> {
         Some(self.leases.get(id)?.votes(now, &self.settings))
@@ -238,14 +240,14 @@ impl Engine {
         !self.output.events.is_empty()
     }
 
-    /// Returns `true` if a command is postponed by flow control, or queued but not yet written to a
-    /// node.
+    /// Returns `true` if a command is postponed by flow control, or is still in a node's write
+    /// buffer.
     #[cfg(feature = "internals")]
     pub fn is_sending(&self) -> bool {
         !self.backlog.is_empty() || self.sessions.iter().any(|it| !it.outgoing().is_empty())
     }
 
-    /// Returns `true` if a reply from any node is outstanding.
+    /// Returns `true` if a reply from any node is outstanding, not counting handshakes.
     pub fn is_awaiting(&self) -> bool {
         self.sessions.iter().any(Session::has_pending_replies)
     }

@@ -14,9 +14,9 @@ use crate::{
     types::{Time, Ttl},
 };
 
-/// The state that decides which nodes are barred from voting (quarantined) after a restart or
-/// failover. It holds each node's restart history, and the TTLs of the locks that a node may have
-/// forgotten, which must expire before it votes again.
+/// The state that decides which nodes are barred from granting new locks (quarantined) after a
+/// restart or failover. It holds each node's restart history, and the TTLs of the locks that a node
+/// may have forgotten, which must expire before its quarantine ends.
 #[derive(Debug)]
 pub(super) struct Quarantines {
     rule: QuarantinePolicy,
@@ -40,16 +40,16 @@ impl Quarantines {
         self.rule
     }
 
-    /// Records the TTL of an acquire, so that a restarted node is barred from voting for at least
-    /// that long. This also applies to past restarts, because other clients probably used the same
-    /// TTL before them.
+    /// Records the TTL of an acquire, so that a node's quarantine lasts until at least that long
+    /// after its restart. This also applies to past restarts, because other clients probably used
+    /// the same TTL before them.
     pub(super) fn record_acquire(&mut self, ttl: Ttl) {
         self.rule.longest_ttl = self.rule.longest_ttl.max(ttl);
     }
 
     /// Records the TTL of an extension, or the time for which a released lock must stay in place. A
-    /// node that restarts after `now` may forget that lock, and is barred from voting until it
-    /// would have expired. Earlier restarts are not affected.
+    /// node that restarts after `now` may forget that lock, so its quarantine must last until the
+    /// lock would have expired. Earlier restarts are not affected.
     pub(super) fn record_extension(&mut self, now: Time, ttl: Ttl) {
         self.rule.extended_ttls.record(now, ttl);
     }
@@ -59,8 +59,8 @@ impl Quarantines {
         self.nodes[node.index()].record_reply(now);
     }
 
-    /// Records a completed handshake with `node`. Returns `true` if its server has restarted since
-    /// the previous handshake.
+    /// Records a completed handshake with `node`. Returns `true` only if its server has certainly
+    /// restarted or been replaced since the previous handshake.
     pub(super) fn record_handshake(
         &mut self,
         now: Time,
@@ -80,15 +80,17 @@ impl Quarantines {
         self.rule.quarantine_remaining(now, &self.nodes[node.index()])
     }
 
-    /// Returns the error to report in place of the vote of `node`, if the node is barred from
-    /// voting after a recent restart or failover.
+    /// Returns the error to report for `node` if it is barred from granting new locks after a
+    /// recent restart or failover.
     pub(super) fn error(&self, now: Time, node: NodeId) -> Option<NodeError> {
         self.remaining(now, node).map(|stays_away| NodeError::Restarted { stays_away })
     }
 
-    /// Returns the error to record in place of a grant from `node`, if the node failed over so
-    /// recently that its old master may have given the lock to another client. This applies only to
-    /// extensions and to the second round of an acquire.
+    /// Returns an error if `node` failed over too recently to be trusted when it replies that this
+    /// client still has a lock. The new master's copy of the key may be stale, and the old master
+    /// may have given the lock to another client.
+    ///
+    /// Always returns `None` unless `verb` is an extension or the second round of an acquire.
     pub(super) fn doubt(&self, now: Time, node: NodeId, verb: Verb) -> Option<NodeError> {
         let keeps_lock = matches!(verb, Verb::Confirm | Verb::Extend);
         keeps_lock.then(|| self.rule.failover_error(now, &self.nodes[node.index()]))?

@@ -13,10 +13,11 @@ use crate::{
 
 impl Engine {
     /// Releases a lock: hands it directly to a waiter in this process if possible, and otherwise
-    /// deletes its keys on the nodes.
+    /// releases it on the nodes. Does nothing if the lock is unknown, or already released or
+    /// detached.
     ///
-    /// If `reported` is `true`, the outcome is emitted as an [`Event::Released`]. In either case
-    /// the engine keeps the lock's lease until every node has replied.
+    /// If `reported` is `true`, the outcome is emitted as an [`Event::Released`]. Reported or not,
+    /// the engine keeps the lock's lease while the release is pending on any node.
     pub fn release(&mut self, now: Time, id: LeaseId, reported: bool) {
         if let Some(successor) = self.handoff_target(now, id) {
             return self.hand_off(now, id, successor, reported);
@@ -28,7 +29,8 @@ impl Engine {
     /// Releases a guard's lock. If the lock was lost and the engine no longer has a record of it,
     /// the release uses the data in `owner`.
     ///
-    /// Returns the lease ID under which [`Event::Released`] will report the outcome.
+    /// Returns the lease ID under which [`Event::Released`] will report the outcome if `reported`
+    /// is `true`.
     pub fn release_owned(
         &mut self,
         now: Time,
@@ -107,14 +109,14 @@ impl Engine {
         self.handoff_target(now, id).is_some()
     }
 
-    /// Iterates over the locks that were released or left to another process, and still wait for
-    /// replies from nodes.
+    /// Iterates over the locks and failed attempts that were released or left to another process,
+    /// and still wait for replies from nodes.
     pub fn releases(&self) -> impl Iterator<Item = LeaseId> {
         self.select_leases(|lease| lease.phase().is_given_up())
     }
 
-    /// Returns the number of locks that were released or left to another process, and still wait
-    /// for replies from nodes.
+    /// Returns the number of locks and failed attempts that were released or left to another
+    /// process, and still wait for replies from nodes.
     pub fn releasing(&self) -> usize {
         self.releasing
     }
@@ -125,14 +127,17 @@ impl Engine {
         self.leases.get(id).map(Lease::pending_nodes).unwrap_or_default()
     }
 
-    /// Returns `true` if a release is pending on a node that is connected or connecting.
+    /// Returns `true` if a release, or a command of a lock that was left to another process, is
+    /// pending on a node that is connected or connecting.
     pub fn has_pending_release(&self) -> bool {
         let disconnected = self.disconnected_nodes();
         self.releases().any(|id| !self.pending_nodes(id).without(disconnected).is_empty())
     }
 
-    /// Starts to release a lock, or the keys of a failed attempt, on every node that the acquire
-    /// may have reached. `reported` is `true` if a caller waits for the outcome.
+    /// Starts to release a lock, or the keys of a failed attempt, on every node that may have them.
+    /// `reported` is `true` if a caller waits for the outcome.
+    ///
+    /// A failed takeover (adoption) of another process's lock releases nothing.
     pub(super) fn begin_release(&mut self, now: Time, id: LeaseId, reported: bool) {
         let Some(lease) = self.leases.get_mut(id) else {
             return;

@@ -12,7 +12,7 @@ impl Engine {
     /// and acts on each outcome. Then resets the timer of the lock's lease, or frees the lease if
     /// it is finished.
     ///
-    /// This is the only place where a round of voting ends.
+    /// Every verdict on a round of voting is acted on from here.
     pub(super) fn settle(&mut self, now: Time, id: LeaseId) {
         let Some(lease) = self.leases.get(id) else {
             return;

@@ -16,11 +16,12 @@ use crate::{
     types::{Fencing, FencingToken, Time},
 };
 
-/// The suffix that turns a lock's key into the key of its fencing counter.
+/// The suffix that turns a lock's key into the key of its fencing counter. In cluster mode, a key
+/// without a hash tag is first wrapped in braces.
 pub const COUNTER_SUFFIX: &[u8] = b":fencing-counter";
 
-/// The minimum wait for replies before the second round of an acquire is repeated with other nodes.
-/// A busy machine may need this long even if all nodes are healthy.
+/// The minimum wait for silent nodes before an undecided second round of an acquire is repeated
+/// with other nodes. A busy machine may need this long even if all nodes are healthy.
 const CONFIRM_PATIENCE_MIN: Duration = Duration::from_millis(1);
 
 /// The fencing token of a lock, and the state of the exchange with the nodes that chooses it.
@@ -215,7 +216,8 @@ impl Lease {
     }
 
     /// Returns `true` if the second round of a semaphore acquire, having failed to win a permit,
-    /// should be repeated at once because the competing clients are expected to withdraw.
+    /// should be repeated at once, for example because the competing clients are expected to
+    /// withdraw.
     pub fn retries_admission(&self, now: Time) -> bool {
         matches!(self.phase, Phase::Confirming { .. })
             && self.kind.retries_admission(now, self.round, self.token(), self.is_adopted())

@@ -72,14 +72,15 @@ impl Lease {
         Some(counters.into())
     }
 
-    /// Returns `true` if the release can use the server's native compare-and-delete command. The
-    /// key's exact value must be known, and no minimum hold time may require the key to stay.
+    /// Returns `true` if this engine generated the lock token, and no minimum hold time requires
+    /// the key to stay. Only then can a release use a native compare-and-delete command, which
+    /// needs the key's exact value.
     pub fn knows_value(&self, now: Time) -> bool {
         self.owner.origin == Origin::Acquired && self.keep_for(now).is_zero()
     }
 
     /// Returns the time at which to close a node's connection as dead if the node has not answered
-    /// a command that is sent at `now`.
+    /// a command that is sent at `now`. Replies to earlier commands can postpone that time.
     ///
     /// The connection must outlast the attempt: an acquire in the server's buffer still runs, so
     /// its release has to be written after it on the same connection.
@@ -135,8 +136,8 @@ impl Lease {
         }
     }
 
-    /// Returns `true` if the reply to `command` still matters, because the lease has not moved past
-    /// the step that sent the command.
+    /// Returns `true` if the lease has not moved past the step that sent `command`. Otherwise the
+    /// statistics count the reply as abandoned, although it can still update the node's state.
     pub fn awaits(&self, command: Command) -> bool {
         match command.verb {
             Verb::Acquire | Verb::AcquireFenced | Verb::Adopt | Verb::Repair => {
@@ -160,8 +161,8 @@ impl Lease {
 
     /// Records the outcome of `command` on `node`, whether it arrives in time or late.
     ///
-    /// `quarantine` is set if the node granted an extension or repair while it was barred from
-    /// voting because of a recent restart.
+    /// `quarantine` is set if the node granted an extension or repair while it was quarantined
+    /// after a recent restart or failover.
     pub fn record_vote(
         &mut self,
         node: NodeId,
@@ -204,7 +205,8 @@ impl Lease {
     }
 
     /// Records that `node` had this client in a semaphore's list of holders when it ran the command
-    /// of `round`, and the earliest time at which that entry can expire.
+    /// of `round`, and the earliest time at which that entry can expire. Ignores a reply that is
+    /// neither to the acquire nor to the current round.
     pub fn record_listed(&mut self, now: Time, node: NodeId, round: u32, drift: Drift) {
         let started = match round {
             0 => self.claim.started(),
@@ -219,6 +221,9 @@ impl Lease {
 
     /// Records the other semaphore holders that `node` listed in its reply. They decide whether
     /// this client is within the limit on permits.
+    ///
+    /// The list does not count if it answers an earlier round, or if the node got the permit late
+    /// and cannot vote yet.
     pub fn record_holders(&mut self, node: NodeId, entry: Listing, quorum: Quorum) {
         if self.is_adopted() {
             self.kind.infer_max_holders(&entry);

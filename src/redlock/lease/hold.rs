@@ -28,8 +28,8 @@ pub struct Ownership<'a> {
     pub min_hold: Ttl,
 }
 
-/// The state that belongs to the current holder of a lock. It is started afresh when the lock is
-/// handed to a local waiter.
+/// The state that belongs to the current holder of a lock. If the lock is handed to a local waiter,
+/// only `streak` and `round_trip` carry over.
 #[derive(Debug, Default)]
 pub(super) struct Hold {
     /// When the holder got the lock: the start of the acquire attempt, or the time at which another
@@ -243,7 +243,8 @@ impl Lease {
     /// for another process to take over.
     ///
     /// A detached lock waits for the replies to its acquire, repairs and last extension, because
-    /// those commands could overwrite the TTL that the other process sets.
+    /// those commands could still change the key. A late extension would overwrite the TTL that the
+    /// other process sets.
     pub fn pending_nodes(&self) -> NodeSet {
         match (self.phase, self.deferred) {
             (Phase::Detached, _) => {
@@ -271,7 +272,8 @@ impl Lease {
         (self.nodes.select(NodeState::is_release_pending), deadline)
     }
 
-    /// Returns `true` if a command that creates the key may have reached `node`.
+    /// Returns `true` if `node` needs a release: an acquire or repair may have reached it, or the
+    /// lock was adopted or is known only by its token.
     pub fn has_reached(&self, node: NodeId) -> bool {
         self.nodes[node].is_reached()
     }
@@ -296,8 +298,8 @@ impl Lease {
     /// Schedules a retry of a release that the ACL of `node` rejected, because an operator may fix
     /// the ACL.
     ///
-    /// Servers log each rejection, so the delay doubles. Returns `false` if there will be no retry:
-    /// the node lacks the lock, or the key expires first.
+    /// Servers log each rejection, so the delay grows, up to a limit. Returns `false` if there will
+    /// be no retry: the node is not known to have the lock, or the key expires first.
     pub fn retry_release_later(&mut self, now: Time, node: NodeId, drift: Drift) -> bool {
         let started = self.change.started();
         let retry_at = now.after(now.since(started).clamp(RELEASE_RETRY_MIN, RELEASE_RETRY_MAX));
@@ -317,8 +319,9 @@ impl Lease {
     }
 }
 
-/// The number of times in a row that this process may reacquire a lock at once, before it pauses to
-/// give other processes a chance. Used only if handing locks directly to local waiters is disabled.
+/// The initial limit on how many times in a row this process may reacquire a lock at once, before
+/// it pauses to give other processes a chance. The limit grows if none of them takes the lock. Used
+/// only if handing locks directly to local waiters is disabled.
 const REACQUIRES_MAX: u32 = 16;
 
 /// The bounds of the delay before resending a release that an ACL has rejected.

@@ -41,8 +41,9 @@ use crate::{
     types::{Time, Token, Ttl, valid_until},
 };
 
-/// The engine's record of one lock token, which is unique to one attempt to acquire a lock. The
-/// record covers the attempt, then the held lock, and finally the pending release.
+/// The engine's record of one attempt to acquire a lock, and of its lock token. The record covers
+/// the attempt, then the held lock, and finally the pending release. A lease can also be created
+/// only to release a lock.
 #[derive(Debug, Default)]
 pub struct Lease {
     phase: Phase,
@@ -90,12 +91,12 @@ pub enum Phase {
     },
     Held,
     /// The lock is held, and an extension is in progress. If the extension succeeds, the lock's
-    /// validity ends at `until`.
+    /// validity ends at `until` at the latest.
     Extending {
         until: Time,
     },
     /// The lock was left on the nodes for another process to take over. The lease remains until the
-    /// nodes have answered the commands that were already sent.
+    /// nodes have answered its outstanding commands, or the lock's validity ends.
     Detached,
     /// The lock must not be relied on, and the engine is about to free the lease. If the holder
     /// releases the lock later, [`Lease::recover`] sets up a new lease, which starts in this phase.
@@ -113,8 +114,8 @@ impl Phase {
         matches!(self, Self::Held | Self::Extending { .. })
     }
 
-    /// Returns `true` if the lock was released or left to another process, so that the lease only
-    /// waits for the nodes' replies.
+    /// Returns `true` if the lock or failed attempt is being released, or if the lock was left to
+    /// another process.
     pub fn is_given_up(self) -> bool {
         matches!(self, Self::Detached | Self::Releasing { .. })
     }
@@ -129,8 +130,8 @@ struct Owner {
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Origin {
-    /// This engine generated the lock token, so the value of each key is known: the token with this
-    /// engine's configured label.
+    /// This engine generated the lock token, so the value of an exclusive lock's key is known: the
+    /// token with this engine's configured label.
     Acquired,
     /// Another process acquired the lock, and this engine took it over. That process still knows
     /// the lock token, and any node may have the key.
@@ -250,7 +251,8 @@ impl Lease {
     }
 
     /// Returns the outcome of the nodes' vote on the current acquire, extension or release. Returns
-    /// `None` if no vote is in progress or it is still undecided.
+    /// `None` if no vote is in progress, if it is still undecided, or for a release that no caller
+    /// waits for.
     pub fn verdict(&self, quorum: Quorum) -> Option<Verdict> {
         let verdict = match self.phase {
             Phase::Claiming { .. } => self.claim.verdict(quorum),
@@ -320,7 +322,8 @@ impl Lease {
     }
 
     /// Gives the nodes more time to reply if this process was stalled when their deadline passed.
-    /// This happens at most once for each acquire, extension or release.
+    /// This happens at most once for each acquire, extension or release, and never for the second
+    /// round of an acquire.
     ///
     /// An acquire is not prolonged beyond `request_deadline`. Returns `true` if the deadline moved.
     pub fn excuse(&mut self, now: Time, request_deadline: Option<Time>) -> bool {

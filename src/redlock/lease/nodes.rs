@@ -33,17 +33,18 @@ pub enum Membership {
     /// The node has neither granted nor refused the lock.
     #[default]
     Absent,
-    /// The node replied that it does not have this client's lock token. It gets the lock only if a
-    /// repair command writes the key there.
+    /// The node refused the acquire, its second round or an extension. It counts as lacking the
+    /// lock until a repair command succeeds there.
     Denied,
-    /// The node got the lock late: from a repair command, or after the fencing token was chosen. It
-    /// cannot vote on extensions yet, because another client may have held the lock there
-    /// meanwhile.
+    /// The node got the lock from a repair command, or is not among the nodes that agreed on the
+    /// fencing token. It cannot vote on extensions yet, because another client may have held the
+    /// lock there meanwhile.
     Late,
-    /// The node got the lock late, but before the current extension began. It may vote on later
-    /// extensions once the other nodes have made this one succeed.
+    /// The node got the lock late, but before the latest extension began. It may vote on later
+    /// extensions once the other nodes have made one succeed.
     Joining,
-    /// The node has held the lock without a gap, so its replies count towards a quorum.
+    /// The node granted the acquire in time, or got the lock late and an extension has succeeded
+    /// since. Its grants of extensions can count towards a quorum.
     Voting,
 }
 
@@ -75,7 +76,8 @@ enum Release {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct NodeState {
     membership: Membership,
-    /// `true` if a command that creates the key has run or may still run, so a release is needed.
+    /// `true` if a release is needed, because an acquire or repair may have reached the node. Also
+    /// set for a lock that was adopted or is known only by its token, since any node may have it.
     is_reached: bool,
     /// `true` while a command that creates the key (an acquire or repair) is unanswered on the
     /// current connection.
@@ -180,7 +182,7 @@ impl NodeState {
         }
     }
 
-    /// Records that the node has replied that it does not have this client's lock token.
+    /// Records that the node has refused the acquire, its second round or an extension.
     pub(super) fn deny(&mut self) {
         self.membership = Membership::Denied;
     }
@@ -204,7 +206,8 @@ impl NodeState {
     }
 
     /// Returns the vote to record for a node that has granted an extension. The grant counts
-    /// towards the quorum only if the node is known to have held the lock without a gap.
+    /// towards the quorum only if the node is [`Membership::Voting`], and is not in a quarantine
+    /// during which it was repaired.
     ///
     /// `quarantine` is set while the node is quarantined after a restart. `is_adopted` is `true` if
     /// another process acquired the lock.

@@ -62,8 +62,8 @@ impl Lease {
     }
 
     /// Returns the nodes that have this client's semaphore permit but may not count towards its
-    /// quorum, because no check of the number of holders has included them. Empty for other lock
-    /// kinds.
+    /// quorum, because the check of the number of holders that the permit relies on did not include
+    /// them. Empty for other lock kinds.
     fn unadmitted(&self) -> NodeSet {
         if !self.kind().has_admission_rule() {
             return NodeSet::default();
@@ -75,9 +75,9 @@ impl Lease {
     /// Plans the next step towards having every connected node hold the lock and vote on its
     /// extensions. Returns `true` if the lock should now be written to the `missing` nodes.
     ///
-    /// Also schedules the next extension early if it would give another node a vote. That is a node
-    /// that got the lock late, or a node that passes `can_vote` and has a semaphore permit that
-    /// does not count towards the quorum yet.
+    /// May also schedule the next extension early, if that could give another node a vote. That is
+    /// a node that got the lock late, or a node that passes `can_vote` and has a semaphore permit
+    /// that does not count towards the quorum yet.
     pub fn spread(
         &mut self,
         now: Time,

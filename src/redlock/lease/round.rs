@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The nodes' votes on one command, and the deadline for those votes. Only the first vote of each
-/// node is recorded.
+/// node is recorded, but a grant can be revoked later.
 #[derive(Debug, Default)]
 pub(super) struct Round {
     started: Time,
