@@ -49,8 +49,9 @@ pub(super) enum Status {
     /// The reply arrived at the given time, and is held back until the router decides whether it
     /// can be trusted as a vote.
     Held(Route, Time),
-    /// The command waits for `server` to become usable, at most until `until`. If the slot's owner
-    /// redirected the command to `server` with `ASK`, `redirected_by` is that owner.
+    /// The command waits for `server` to become usable. It is routed again by `until`, and may then
+    /// fail or wait again. If the slot's owner redirected the command to `server` with `ASK`,
+    /// `redirected_by` is that owner.
     Parked { server: ServerId, redirected_by: Option<ServerId>, until: Time },
     /// The command got `TRYAGAIN`, or a redirection that is treated the same way, and will be sent
     /// again at the given time.
@@ -139,7 +140,7 @@ impl Commands {
         Some(CommandNumber(self.next_number() - 1))
     }
 
-    /// Returns the sequence numbers of all queued commands, oldest first.
+    /// Returns the sequence numbers of all commands in the queue, oldest first.
     pub(super) fn numbers(&self) -> impl Iterator<Item = CommandNumber> + use<> {
         (self.first_number..self.next_number()).map(CommandNumber)
     }
@@ -168,8 +169,8 @@ impl Commands {
         self.blocked > 0
     }
 
-    /// Returns `true` if a command that has no final reply yet is routed to or through the server
-    /// `id`, or is waiting for that server to become usable.
+    /// Returns `true` if a command that has a key and no final reply yet is routed to or through
+    /// the server `id`, or is waiting for that server to become usable.
     pub(super) fn involves(&self, id: ServerId) -> bool {
         self.statuses().any(|status| match status {
             Status::Held(route, _) | Status::Sent(route) => route.servers().any(|it| it == id),
@@ -223,8 +224,8 @@ impl Commands {
             && earlier.any(|other| other.is_detoured && other.target == Target::Slot(slot))
     }
 
-    /// Returns `true` if a later command on the same key has been sent or answered, so resending
-    /// command `number` could reverse their order.
+    /// Returns `true` if a later command with the same first key has been sent or answered, so
+    /// resending command `number` could reverse their order.
     pub(super) fn is_overtaken(&self, number: CommandNumber) -> bool {
         let key = |command: &Command| {
             let parsed = ParsedCommand::read(&self.bytes[self.at(command.start)..])?;
@@ -271,8 +272,9 @@ impl Commands {
         }
     }
 
-    /// Appends a RESP3 push message to `replies`. If earlier replies are still waiting to be
-    /// returned in command order, the push is queued behind them instead.
+    /// Appends a RESP3 push message to `replies`. If final replies are still waiting to be returned
+    /// in command order, the push is queued after them instead, unless too many bytes are queued
+    /// there already.
     ///
     /// An invalidation that overtook the `PTTL` reply for its key would leave the waiter asleep.
     pub(super) fn forward_push(&mut self, push: &[u8], replies: &mut BytesMut) {

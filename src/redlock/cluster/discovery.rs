@@ -187,8 +187,9 @@ impl Cluster {
 
 // Opening the router.
 impl Cluster {
-    /// Starts accepting commands if at least one master is ready and the others are ready, have
-    /// failed or have run out of time. A permanent error from any master closes the router instead.
+    /// Starts accepting commands if at least one master is ready and there is no reason to wait:
+    /// each master has finished its initial checks or is unavailable, or the time for that is up. A
+    /// permanent error from any master closes the router instead.
     pub(super) fn try_open(&mut self, now: Time) {
         let Stage::Connecting { until } = self.stage else {
             return;
@@ -230,7 +231,9 @@ impl Cluster {
         self.event = Some(Event::Ready(Box::new(capabilities)));
     }
 
-    /// Marks as unreachable the servers that have been silent for half of the connect timeout.
+    /// Marks as unreachable the servers that have been connecting, or silent with a reply
+    /// outstanding, for half of the connect timeout. An idle connection that was scheduled for
+    /// replacement is exempt.
     pub(super) fn note_unreachable(&mut self, now: Time) {
         let limit = self.settings.connect_timeout / 2;
         for server in &mut self.servers {

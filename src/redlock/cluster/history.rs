@@ -38,9 +38,9 @@ pub(super) struct History {
     /// When the server became the master after a failover or restart that may have lost locks,
     /// according to its failover marker key.
     pub(super) failover: Option<Moment>,
-    /// The time of a failover that is assumed without proof. One is assumed if the server has no
-    /// slot in which to store a failover marker key, or if the restart guard distrusts every new
-    /// server process.
+    /// The time of a failover that is assumed without proof. One is assumed for a server that
+    /// appears promoted or restarted, until its failover marker key has been read. One is always
+    /// assumed if the restart guard distrusts every new server process.
     pub(super) assumed_failover: Option<Moment>,
     /// Whether the server appeared in place of a master that has left the slot map.
     pub(super) is_replacement: bool,

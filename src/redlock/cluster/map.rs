@@ -50,7 +50,8 @@ impl Cluster {
     /// Requests the slot map from a newly connected server while the router is opening.
     ///
     /// The request is sent only if fewer than two servers have one outstanding, and either no map
-    /// has arrived yet or some master's role has not been confirmed by another server.
+    /// has arrived since the router began to open or some master's role has not been confirmed by
+    /// another server.
     pub(super) fn request_initial_map(&mut self, now: Time, id: ServerId) {
         let pending =
             self.servers.iter().filter(|server| server.map_pending_since().is_some()).count();
@@ -73,7 +74,8 @@ impl Cluster {
 // Applying the slot map.
 impl Cluster {
     /// Applies the slot map that the server `witness.by` has returned. An invalid or empty map is
-    /// an error only while the router is opening.
+    /// an error only while the router is opening. Once open, the router ignores such a map, and any
+    /// map from a server that it does not know to be a master.
     pub(super) fn apply_map(
         &mut self,
         now: Time,
@@ -202,12 +204,14 @@ impl Cluster {
         }
     }
 
-    /// Returns the owner of `slot` according to the slot map.
+    /// Returns the owner of `slot` according to the slot map and later `MOVED` replies.
     pub(super) fn owner(&self, slot: u16) -> Option<ServerId> {
         self.owners.get(usize::from(slot)).copied().filter(|owner| *owner != ServerId::NONE)
     }
 }
 
-/// The shortest interval between slot map refreshes. It is long compared with the server's cost of
-/// producing a map and short compared with a failover.
+/// The shortest interval between refreshes of a stale slot map. It is long compared with the
+/// server's cost of producing a map and short compared with a failover.
+///
+/// It does not limit the map requests made while the router opens or to update a slot record.
 const MAP_INTERVAL_MIN: Duration = Duration::from_millis(100);

@@ -57,13 +57,14 @@ use crate::{
 pub struct Settings {
     /// The servers from which the first slot map is requested.
     pub seeds: Vec<Endpoint>,
-    /// The handshake settings for every server. For each master, the key names in them get a hash
-    /// tag that places them in one of that master's slots.
+    /// The handshake settings for every server. For each master, the key names in them normally get
+    /// a hash tag that places them in one of that master's slots.
     pub handshake: HandshakeConfig,
     pub restart_guard: RestartGuard,
     pub connect_timeout: Duration,
-    /// How long a command may wait for a connection, and how long its reply may wait for the router
-    /// to decide whether the reply can be trusted as a vote.
+    /// How long commands wait for a server to become usable. The router gives up after three
+    /// quarters of this time on a command that blocks later replies, or on a reply that it cannot
+    /// yet trust as a vote.
     pub node_timeout: Duration,
 }
 
@@ -77,12 +78,12 @@ pub struct Cluster {
     servers: Vec<Server>,
     /// The owner of each hash slot, or [`ServerId::NONE`]. Empty until the first slot map arrives.
     owners: Vec<ServerId>,
-    /// The configured seed addresses that have not been queried for a slot map yet, in reverse
-    /// order.
+    /// The seed addresses that the current search for a slot map has yet to try, in reverse order.
     candidates: Vec<Endpoint>,
     /// Whether the slot map should be requested again.
     is_map_stale: bool,
-    /// When the slot map was last requested.
+    /// When the slot map was last requested, for the rate limit on refreshes. Requests that serve
+    /// to update a master's slot record are not counted.
     map_requested_at: Time,
     /// When the last slot map was applied.
     map_received_at: Time,
@@ -144,7 +145,7 @@ pub enum IoAction {
 pub enum Event {
     /// The cluster accepts commands. The value holds the capabilities that all connected masters
     /// share. The server identity in it is that of the owner of slot 0, if that master is
-    /// connected.
+    /// connected, except that `evicts` is set if any connected master evicts keys.
     Ready(Box<NodeCapabilities>),
     /// All connections were closed because of this error.
     Ended(NodeError),
@@ -176,7 +177,7 @@ impl Cluster {
         self.update_timer();
     }
 
-    /// Closes all connections. Outstanding commands get no reply.
+    /// Closes all connections and discards unread replies. Outstanding commands get no reply.
     pub fn close(&mut self, now: Time) {
         self.note_unreachable(now);
         self.servers().for_each(|id| self.disconnect(now, id));
@@ -361,5 +362,6 @@ fn id_of(index: usize) -> ServerId {
 }
 
 /// The number of unwritten bytes for one server, a few hundred commands, above which the router
-/// accepts no more commands. Those stay in the node's session, which has its own limit.
+/// accepts no more commands. Those stay in the node's session, which has its own limit. A server
+/// that is marked as stalled is exempt.
 const UNWRITTEN_BYTES_MAX: usize = 1 << 16;

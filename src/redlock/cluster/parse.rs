@@ -18,7 +18,8 @@ pub(super) struct ParsedCommand<'a> {
 /// The destination of a command.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Target {
-    /// Every connected server, because the command has no key and concerns the connection.
+    /// Every connected server, because the command has no key. Most such commands configure the
+    /// connection.
     All,
     /// No server, because the command's keys are in different slots.
     CrossSlot,
@@ -31,14 +32,16 @@ pub(super) enum Target {
     Slot(u16),
 }
 
-/// The meaning of a command's successful reply for a lock.
+/// The effect that a command has on a lock if it succeeds. It determines which failover checks the
+/// reply must pass before it counts as a vote.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Effect {
-    /// The caller gains a lock. That is unsafe if the server has lost another holder's lock.
+    /// The command acquires, adopts or repairs a lock, or is not known to be harmless. Its success
+    /// cannot be trusted if the server may have lost another holder's lock.
     Acquires,
-    /// The reply confirms that the caller still has its lock, as after an extension.
+    /// The command keeps a lock that the client already holds, as an extension does.
     Keeps,
-    /// The command is a release or a read, so no lock holder relies on the reply.
+    /// The command deletes or reads keys. No lock holder relies on the reply, so it is not checked.
     None,
 }
 
@@ -86,7 +89,8 @@ impl<'a> ParsedCommand<'a> {
         matches!(self.args[..], [b"AUTH" | b"CLIENT", ..])
     }
 
-    /// Returns `true` if the command acquires or repairs a fenced or multi-resource lock.
+    /// Returns `true` if the command can create a lock and has several keys, as the acquire of a
+    /// fenced or multi-resource lock does.
     pub(super) fn creates_several_keys(&self) -> bool {
         self.keys().len() > 1 && self.effect() == Effect::Acquires
     }

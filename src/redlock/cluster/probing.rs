@@ -17,13 +17,13 @@ use crate::{
 /// failover marker and slot record, to detect failovers while the connection stays open.
 #[derive(Debug, Default)]
 pub(super) struct Probe {
-    /// The send time and outcome of the last conclusive probe of the server's role and failover
-    /// history.
+    /// The send time and outcome of the last probe of the server's role and failover history.
+    /// `None` if no probe has completed, the last was inconclusive, or `keys` has changed since.
     pub(super) last: Option<(Time, Result<(), NodeError>)>,
     /// The results read so far from the replies to the probe in flight.
     pub(super) findings: Findings,
-    /// Whether to write the record of this master's slots to the server after the next probe. The
-    /// write is skipped if the server already has the same value.
+    /// Whether to write the record of this master's slots to the server after the next successful
+    /// probe. The write is skipped if the same value was last read from the server.
     pub(super) stores_record: bool,
     /// The send time of the probe in flight, and the hash slot of the failover marker key that it
     /// uses.
@@ -64,8 +64,8 @@ impl Probe {
         }
     }
 
-    /// Returns `true` if a probe, which reads the server's slot record, has completed since the
-    /// record's key was last chosen.
+    /// Returns `true` if a probe, which tries to read the server's slot record, has completed since
+    /// the record's key last changed. A probe that ended in an error counts too.
     pub(super) fn has_read_record(&self) -> bool {
         self.keys.is_some() && self.last.is_some()
     }
@@ -139,8 +139,8 @@ impl Cluster {
     }
 
     /// Schedules a write of the latest failover of the server `id` to every master's slot record,
-    /// if that failover is newly found. Clients can then still find it after the promoted master
-    /// has lost its last slot.
+    /// if that failover is later than any known so far. Clients can then still find it after the
+    /// promoted master has lost its last slot.
     fn publish_failover(&mut self, now: Time, id: ServerId) {
         let failover = self.servers[id.index()].history.failover;
         if failover > self.latest_failover {

@@ -38,7 +38,8 @@ pub(super) enum Answer {
 }
 
 impl Answer {
-    /// Classifies a reply from the server `by`. An error gets the server's endpoint appended.
+    /// Classifies a reply from the server `by`. An error other than a redirection gets the server's
+    /// endpoint appended.
     pub(super) fn read(reply: Reply<'_>, by: &Endpoint) -> Self {
         let (ReplyKind::Error(text) | ReplyKind::BulkError(text)) = reply.kind() else {
             return Self::Reply(SmallVec::from_slice(reply.raw()));
@@ -210,7 +211,9 @@ impl Cluster {
         self.is_timer_stale = true;
     }
 
-    /// Answers a command with an error that marks it as not executed, so that it is safe to retry.
+    /// Answers a command with an error that marks it as not executed, so that it may be retried.
+    /// This is also used for an abandoned release or read, which may still run but is safe to
+    /// repeat.
     pub(super) fn not_sent(&mut self, now: Time, number: CommandNumber, reason: &NodeError) {
         self.settle(now, number, router_error::encode(Fate::NotSent, reason).as_bytes());
     }
@@ -276,9 +279,12 @@ impl Cluster {
         to.resolve(self.endpoint(by), masters.map(|server| &server.endpoint))
     }
 
-    /// Follows a redirection. Each of `MOVED`, `ASK` and `TRYAGAIN` is followed only once per
-    /// command, because a slot's migration is normally brief. After `TRYAGAIN`, one more `ASK` is
-    /// allowed.
+    /// Follows a redirection, or fails the command if it was redirected too often or if resending
+    /// it could reorder the commands on a lock.
+    ///
+    /// A command may follow one `ASK`, be resent once to the slot's owner and be retried once after
+    /// `TRYAGAIN`, because a slot's migration is normally brief. After `TRYAGAIN`, one more `ASK`
+    /// is allowed.
     fn follow(&mut self, now: Time, route: Route, number: CommandNumber, redirection: Redirection) {
         let (by, Route { slot, sent_at, .. }) = (route.server(), route);
         let is_owner = self.owner(slot) == Some(by);

@@ -34,8 +34,8 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct Server {
     pub(super) endpoint: Endpoint,
-    /// The slots that the server owns. Empty for a seed or redirection target that is not known to
-    /// be a master.
+    /// The slots that the server owns according to the last slot map. Empty for a seed or
+    /// redirection target that is not known to be a master.
     pub(super) slots: Vec<RangeInclusive<u16>>,
     pub(super) connection: Connection<Expected>,
     /// When the last connection ended.
@@ -47,11 +47,12 @@ pub(super) struct Server {
     /// master. Only such a handshake tests the ACL user's permissions, because that needs a key in
     /// the server's slots.
     pub(super) has_master_handshake: bool,
-    /// The error that ended the last connection. Cleared by a successful handshake and at the start
-    /// of discovery.
+    /// The error with which a connection or connection attempt last failed. Cleared by a successful
+    /// handshake and at the start of discovery.
     pub(super) error: Option<NodeError>,
-    /// Whether the server has timed out or failed twice in a row. The router does not wait for an
-    /// unreachable server.
+    /// Whether the server is presumed down, because it has timed out, stayed silent for long or
+    /// failed twice in a row. The router then opens without it, and does not let a command that
+    /// waits for its connection block later replies.
     pub(super) is_unreachable: bool,
     /// Whether the router has stopped waiting for an overdue reply from this server, and no reply
     /// has arrived since.
@@ -62,22 +63,24 @@ pub(super) struct Server {
     /// When the server's own slot map was last requested in order to update the stored record of
     /// its slots.
     pub(super) surveyed_at: Option<Time>,
-    /// When the server last replied to a command, or was sent one while idle.
+    /// The start of the server's current silence: when it last replied to a command or was sent one
+    /// while idle. Advanced while the oldest unanswered command is not fully written.
     active_at: Time,
     /// When the last message from the server arrived.
     pub(super) replied_at: Time,
-    /// The period in which the router reconnects if this server stays silent, because its idle
-    /// connection may have been dropped. Cleared by any reply.
+    /// The period in which the router closes all connections if this server leaves a forwarded
+    /// command unanswered, because its idle connection may have been dropped. Cleared by any reply.
     pub(super) replace_during: Option<Range<Time>>,
 }
 
 /// A pending update of the record that lists one master's slots. A new slot may have come from any
-/// master, so the update completes only after all masters have been checked for failovers.
+/// master, so the update waits until each master has been checked for failovers or has proved
+/// unavailable.
 #[derive(Debug)]
 pub(super) struct Survey {
     /// The slots that the master reported as its own.
     pub(super) slots: Vec<RangeInclusive<u16>>,
-    /// All servers that were masters when this update started. Each must be checked for failovers.
+    /// The servers to check for failovers: all that were masters when this update started.
     pub(super) masters: Vec<ServerId>,
     pub(super) started_at: Time,
 }
@@ -143,7 +146,8 @@ impl Server {
         self.connection.is_ready()
     }
 
-    /// Returns `true` if the server is disconnected and owns no slots, so its entry may be reused.
+    /// Returns `true` if the server is disconnected and owns no slots. Its entry may then be reused
+    /// once no command refers to it.
     pub(super) fn is_reusable(&self) -> bool {
         self.is_disconnected() && !self.is_master()
     }
@@ -179,8 +183,8 @@ impl Server {
         }
     }
 
-    /// Returns `true` if this server has yet to answer a command that the router forwarded to it,
-    /// even if the router has stopped waiting for that reply.
+    /// Returns `true` if this server has yet to answer a command that the router forwarded to it. A
+    /// command that the router has abandoned counts only until the server's next reply.
     pub(super) fn has_unanswered_command(&self) -> bool {
         self.is_stalled || self.purposes().any(|it| matches!(it, Purpose::Command(_)))
     }
@@ -190,8 +194,8 @@ impl Server {
         self.purposes().any(|purpose| purpose == Purpose::Command(number))
     }
 
-    /// Arranges for the outstanding reply to command `number`, if any, to be discarded, and marks
-    /// the server as stalled.
+    /// Arranges for the outstanding reply to command `number`, if any, to be discarded. If there is
+    /// one, also marks the server as stalled.
     pub(super) fn abandon(&mut self, number: CommandNumber) {
         let purpose = Purpose::Command(number);
         if let Some(expected) = self.connection.find_mut(|it| it.purpose == purpose) {
@@ -291,7 +295,8 @@ impl Server {
         is_in_doubt
     }
 
-    /// Discards the connection's state and schedules a reconnect, without counting a failure.
+    /// Discards the connection's state and sets when the next attempt is due, without counting a
+    /// failure.
     pub(super) fn reset(&mut self, now: Time) {
         let delay = self.connection.backoff_mut().jittered_delay(now);
         self.connection.close(now.after(delay));

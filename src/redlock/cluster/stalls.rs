@@ -11,9 +11,10 @@ use super::{
 use crate::{error::NodeError, redlock::connection::session::IDLE_MIN, types::Time};
 
 impl Cluster {
-    /// Schedules a reconnect for halfway to `deadline` for each server whose connection has been
-    /// idle, because such a connection may have been dropped silently. Any reply from the server
-    /// cancels its reconnect.
+    /// Schedules a reconnect in case an idle connection to a server has been dropped silently. If
+    /// such a server leaves a command unanswered for the node timeout, the router closes all its
+    /// connections, no earlier than halfway to `deadline`. Any reply from the server cancels this,
+    /// and so does reaching `deadline` first.
     ///
     /// The node's session cannot detect the dropped connection itself, because it still gets
     /// replies from the other servers and from the router.
@@ -36,8 +37,8 @@ impl Cluster {
     }
 
     /// Returns the oldest command and the time at which the router stops waiting and answers it
-    /// with an error. Returns `None` unless that command blocks later replies or its own reply is
-    /// held back.
+    /// itself, normally with an error. Returns `None` unless that command blocks later replies or
+    /// its own reply is held back.
     pub(super) fn next_stall(&self) -> Option<(CommandNumber, Time)> {
         let (number, status) = self.commands.oldest()?;
         let node_timeout = self.settings.node_timeout;
@@ -61,8 +62,8 @@ impl Cluster {
         Some((number, since.after(node_timeout - node_timeout / 4)))
     }
 
-    /// Answers commands with an error if they have blocked later replies for too long, or if the
-    /// router has waited too long for the evidence that it needs to trust their replies.
+    /// Answers commands, normally with an error, if they have blocked later replies for too long,
+    /// or if the router has waited too long for the evidence that it needs to trust their replies.
     pub(super) fn abandon_stalled(&mut self, now: Time) {
         while let Some((number, _)) = self.next_stall().filter(|(_, due)| *due <= now) {
             self.servers.iter_mut().for_each(|server| server.abandon(number));

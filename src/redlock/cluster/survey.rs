@@ -11,7 +11,7 @@ use crate::types::Time;
 impl Cluster {
     /// Compares a master's slot record, the key that lists its slots, with the router's slot map.
     /// If they differ, requests that master's own slot map as the first step in updating the
-    /// record.
+    /// record, subject to a rate limit.
     pub(super) fn reconcile_record(&mut self, now: Time, id: ServerId) {
         let server = &self.servers[id.index()];
         if server.probe.has_read_record() && !server.history.lists_exactly(&server.slots) {
@@ -21,8 +21,8 @@ impl Cluster {
     }
 
     /// Requests a server's own slot map, as the first step in updating the stored record of its
-    /// slots. Does nothing if an update is in progress, or if the map was already requested for one
-    /// at or after `since`.
+    /// slots. Does nothing if an update is in progress, if the map was already requested for one at
+    /// or after `since`, or if the server is not ready or has a map request outstanding.
     pub(super) fn request_survey(&mut self, now: Time, id: ServerId, since: Time) {
         let server = &mut self.servers[id.index()];
         if server.survey.is_none() && server.surveyed_at < Some(since) && server.can_request_map() {
@@ -46,8 +46,10 @@ impl Cluster {
     }
 
     /// Advances the survey that checks all masters for failovers on behalf of the server `id`. Once
-    /// every master has been checked or found unreachable, stores the server's new list of slots,
-    /// in which each new slot inherits the latest failover found.
+    /// every master has been checked or skipped as unavailable, stores the server's new list of
+    /// slots, in which each new slot inherits the latest failover found.
+    ///
+    /// A skipped master is assumed to have just failed over, unless the server had no list before.
     pub(super) fn continue_survey(&mut self, now: Time, id: ServerId) {
         let Some(survey) = self.servers[id.index()].survey.take() else {
             return;

@@ -46,7 +46,8 @@ pub(super) enum Missing {
     /// An entry for the command's hash slot in the owner's slot record, which shows whether the
     /// slot underwent a failover before it migrated there.
     SlotHistory,
-    /// A recent report from another master that the server is a master.
+    /// A recent report from another master that the server is a master. A cluster's only master may
+    /// report on itself.
     Witness,
 }
 
@@ -151,7 +152,8 @@ impl Cluster {
     }
 
     /// Returns the longest time for which any master or hash slot still may not grant locks after a
-    /// restart or failover, or `None` if none is in such a quarantine.
+    /// restart or failover, or `None` if no such quarantine is known. A failover that is only
+    /// assumed is left out until the master's failover marker has been read.
     pub fn quarantine_remaining(
         &self,
         now: Time,
@@ -197,9 +199,12 @@ impl Cluster {
 /// How long after a check of a server's role and failover history its replies are trusted without a
 /// new check. To go unnoticed, a master would have to be replaced, resynchronized and promoted
 /// again within this time.
+///
+/// It also limits how often a mismatch between a slot record and the slot map triggers a map
+/// request.
 pub(super) const PROBE_VALIDITY: Duration = Duration::from_millis(500);
 
-/// The age at which another server's report that a server is a master is renewed, by requesting the
-/// slot map. It is less than half of [`STALE_MASTER_WINDOW`], so that one slot map reply may be
-/// lost.
+/// The age after which another server's report that a server is a master needs renewal. The next
+/// command that acquires or extends a lock there triggers a slot map refresh. The age is less than
+/// half of [`STALE_MASTER_WINDOW`], so that one slot map reply may be lost.
 const WITNESS_INTERVAL: Duration = Duration::from_secs(2);

@@ -7,7 +7,8 @@ use crate::{error::NodeError, types::Time};
 /// Exponential backoff between connection attempts.
 #[derive(Debug)]
 pub(crate) struct Backoff {
-    /// Number of failed connections since the server last served a command successfully.
+    /// Number of failed connections since the backoff was last reset, by a successful command or a
+    /// connection that lasted.
     failures: u32,
     /// When the connection last became ready.
     ready_at: Time,
@@ -39,16 +40,17 @@ impl Backoff {
         self.failures += 1;
     }
 
-    /// Returns `true` if a connection has failed since the last success.
+    /// Returns `true` if a connection has failed since the backoff was last reset.
     pub(crate) fn has_failed(&self) -> bool {
         self.failures > 0
     }
 
     /// Returns the shortest and longest delay before reconnecting after `error`.
     ///
-    /// There is no delay if the server has served a command since the last failure. There is also
-    /// none if the connection was ready for at least [`MAX`], because servers routinely close idle
-    /// connections and restart. Authentication and configuration errors always get a longer delay.
+    /// There is no delay after the first failure, or the first since a successful command. There is
+    /// also none if the connection was ready for at least [`MAX`], because servers routinely close
+    /// idle connections and restart. Authentication and configuration errors are the exception:
+    /// they always get a delay, which grows to a higher limit.
     pub(super) fn delay_range(
         &mut self,
         now: Time,
@@ -69,7 +71,7 @@ impl Backoff {
     }
 
     /// Returns a jittered delay before reconnecting, for a caller that has no random number
-    /// generator.
+    /// generator. It treats authentication and configuration errors like any other failure.
     ///
     /// The jitter comes from the clock reading, so that clients do not all reconnect at once.
     pub(crate) fn jittered_delay(&self, now: Time) -> Duration {
@@ -93,12 +95,13 @@ impl Backoff {
 /// The base of the exponential reconnect delay after an ordinary failure, such as a network error.
 const MIN: Duration = Duration::from_millis(25);
 /// The longest reconnect delay after an ordinary failure, such as a network error. A recovered node
-/// should vote again within a second, and one connection attempt per second is a negligible load.
+/// should be tried again within a second, and one or two connection attempts per second are a
+/// negligible load. A connection that stays ready for this long also resets a session's backoff.
 const MAX: Duration = Duration::from_millis(900);
 
-/// The base of the exponential reconnect delay after an authentication or configuration error. It
-/// is longer than usual because servers log refused logins and some ban the client. It is still
-/// short, because an operator may be fixing the error while locks are held.
+/// The base of a session's exponential reconnect delay after an authentication or configuration
+/// error. It is longer than usual because servers log refused logins and some ban the client. It is
+/// still short, because an operator may be fixing the error while locks are held.
 const REFUSED_MIN: Duration = Duration::from_secs(1);
-/// The longest reconnect delay after an authentication or configuration error.
+/// A session's longest reconnect delay after an authentication or configuration error.
 const REFUSED_MAX: Duration = Duration::from_secs(30);

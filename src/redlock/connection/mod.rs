@@ -126,7 +126,7 @@ impl<E: Pending> Connection<E> {
     /// Returns the most specific cause of a disconnect that the transport reported as `error`.
     ///
     /// Call this before [`close`](Self::close). If the disconnect interrupted the handshake, this
-    /// also adjusts the commands that the next handshake sends.
+    /// may also adjust the commands that the next handshake sends.
     pub(crate) fn diagnose(&mut self, error: NodeError) -> NodeError {
         match self.state {
             State::Handshaking { .. } => self.handshake.interrupted(error),

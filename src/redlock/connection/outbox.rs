@@ -65,8 +65,8 @@ fn len(bytes: usize) -> u64 {
 }
 
 /// The most bytes that may pass through the write buffer, between two times at which it is empty,
-/// for its allocation to be kept. A busy event loop iteration writes about 30 KiB, so only a node
-/// that stopped reading causes more.
+/// for its allocation to be kept. A busy event loop iteration writes about 30 KiB, so exceeding
+/// this usually means that the node stopped reading.
 const KEPT_BYTES_MAX: u64 = 1 << 18;
 
 #[cfg(test)]

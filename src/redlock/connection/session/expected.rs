@@ -32,8 +32,8 @@ pub struct Command {
     pub lease: LeaseId,
     pub kind: LockKind,
     pub verb: Verb,
-    /// A sequence number that distinguishes successive commands for one lock, such as its
-    /// extensions, so that a late reply is not mistaken for the reply to a newer command.
+    /// A sequence number that distinguishes the successive votes on one lock, such as its
+    /// extensions, so that a late reply is not counted in a newer vote.
     pub round: u32,
 }
 
@@ -48,7 +48,7 @@ pub enum Purpose {
     Permission(Permission),
     /// `PTTL` for the key of a lock that a caller is waiting for.
     Ttl(TtlQuery),
-    /// `SCRIPT LOAD` for the script that the next command calls.
+    /// `SCRIPT LOAD` for the script that the next lock command calls.
     ScriptLoad,
     /// `CLIENT TRACKING` or `CLIENT CACHING`, which make the server notify the client when a key
     /// that it queried with `PTTL` changes.
@@ -64,8 +64,8 @@ pub enum Purpose {
     SetContentionMarker(RequestId),
 }
 
-/// The origin of a `PTTL` query: the waiting lock request, and the number of the failed acquire
-/// attempt that led to the query.
+/// The origin of a `PTTL` query: the waiting lock request, and the number of acquire attempts that
+/// it had made when the query was sent.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct TtlQuery {
     pub request: RequestId,
@@ -77,14 +77,16 @@ pub struct TtlQuery {
 pub struct Expected {
     /// The reason for which the command was sent.
     pub purpose: Purpose,
-    /// The form in which the command was sent: as a native command, `EVALSHA` or `EVAL`. The other
-    /// forms can fall back to `EVAL`, which has no fallback itself.
+    /// The form in which a script was invoked: as an equivalent native command, `EVALSHA` or
+    /// `EVAL`. The other forms can fall back to `EVAL`, which has no fallback itself. A command
+    /// that has no script uses `Digest` as a placeholder.
     pub by: Invocation,
     /// The offset in the outgoing stream at which the command starts.
     pub(super) start: u64,
     /// The offset in the outgoing stream at which the command ends.
     pub(super) end: u64,
-    /// The time at which the connection is considered dead if the reply has not arrived.
+    /// The time at which the connection is considered dead if the reply has not arrived. It applies
+    /// once the command is the oldest unanswered one, and may be postponed then.
     pub(super) deadline: Time,
 }
 
@@ -156,7 +158,7 @@ pub enum Output {
     Ready,
     /// The reply to a `PTTL` query for a lock that a caller is waiting for.
     Ttl {
-        /// The waiting lock request that sent the query, and the acquire attempt that led to it.
+        /// The waiting lock request that sent the query, and its attempt count at that time.
         query: TtlQuery,
         remaining: RemainingTtl,
     },
@@ -164,7 +166,7 @@ pub enum Output {
     Tracking { is_refused: bool },
     /// The result of deleting a lock's contention marker, the key that shows that another client is
     /// waiting. Contains the hash of the lock's key if the marker existed. `None` requires no
-    /// action.
+    /// action, and also stands for the reply to `SCRIPT LOAD`.
     ContentionMarkerTaken(Option<u64>),
     /// The result of setting a lock's contention marker, the key that shows the holder that a
     /// client is waiting. Contains the request that set it, or `None` if it existed already or

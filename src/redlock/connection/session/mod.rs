@@ -47,7 +47,8 @@ pub struct Session {
     silent_since: Time,
     /// The latest measured round-trip time, until `take_round_trip` returns it.
     round_trip: Option<Duration>,
-    /// The error that ended the last connection, or `Timeout` if none has ended yet.
+    /// The error that ended the last connection or attempt, or `Timeout` if none has ended yet. New
+    /// credentials replace a permanent error with `Connecting`.
     last_error: NodeError,
     /// Whether any connection or connection attempt has ended.
     has_disconnected: bool,
@@ -124,7 +125,8 @@ impl Session {
         self.oldest().is_some_and(|first| self.connection.position() - first.start >= bytes)
     }
 
-    /// Returns `true` if a reply is outstanding and none has arrived for `node_timeout`.
+    /// Returns `true` if a reply is outstanding and the node has been silent for `node_timeout`.
+    /// Silence counts from the last reply, or from a later lock command on an idle connection.
     pub fn is_silent(&self, now: Time, node_timeout: Duration) -> bool {
         self.has_pending_replies() && now.since(self.silent_since) >= node_timeout
     }
@@ -148,12 +150,14 @@ impl Session {
         &self.last_error
     }
 
-    /// Returns the error that ended the last connection, or `None` if none has ended yet.
+    /// Returns the error that ended the last connection or attempt, or `None` if none has ended
+    /// yet. New credentials replace a permanent error with `Connecting`.
     pub fn disconnect_reason(&self) -> Option<&NodeError> {
         self.has_disconnected.then_some(&self.last_error)
     }
 
-    /// Returns `true` if the node can be relied on to send key invalidation notifications.
+    /// Returns `true` if the node is expected to send key invalidation notifications: it is
+    /// connected, supports tracking and has not missed several notifications in a row.
     pub fn sends_notifications(&self) -> bool {
         let is_enabled =
             self.connection.capabilities().supports_tracking && !self.current.tracking.is_refused;
@@ -167,7 +171,8 @@ impl Session {
         self.current.missed_notifications = self.current.missed_notifications.saturating_add(1);
     }
 
-    /// Returns the error with which the server rejected the latest credentials, if it did.
+    /// Returns the error with which the server rejected new credentials on an open connection, if
+    /// it did. A rejection during the handshake is reported as a disconnect instead.
     pub fn login_error(&self) -> Option<&NodeError> {
         self.login_error.as_ref()
     }
@@ -179,7 +184,7 @@ impl Session {
 
     /// Returns an identifier of the server's current run: its process or, for a node that can fail
     /// over, its period as master. It is empty if unknown, or if the server behind the connection
-    /// can change, as with a proxy.
+    /// can change, as with a proxy or a cluster.
     pub fn run(&self) -> &str {
         self.connection.handshake().run()
     }

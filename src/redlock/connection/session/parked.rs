@@ -13,7 +13,8 @@ pub enum Delivery {
     /// The command is a release that is kept for later, because the node is unavailable for the
     /// given reason.
     Deferred(NodeError),
-    /// The command is not sent yet. It waits in a queue until the connection is ready.
+    /// The command is not sent yet. It waits in a queue until the connection is ready or the
+    /// attempt to connect fails.
     Parked,
     /// The command was not sent and will not be.
     Refused(NodeError),
@@ -75,5 +76,5 @@ impl Parked {
 const COMMANDS_MAX: usize = 4096;
 
 /// The delay before resending a release that the node rejected temporarily. It is short compared
-/// with a lock's TTL, and a retry usually costs one command.
+/// with a typical lock's TTL, and a retry usually costs one command.
 const RETRY_DELAY: Duration = Duration::from_millis(250);

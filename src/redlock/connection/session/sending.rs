@@ -28,8 +28,10 @@ impl Session {
     /// Sends a lock command if the connection is ready. If a connection attempt is due or in
     /// progress, the command waits for it in a queue.
     ///
-    /// If the node is unavailable, a release is kept for later and any other command is refused.
-    /// `deadline` is the time by which the reply must arrive.
+    /// If the node is unavailable, a release is kept for later and any other command is refused. A
+    /// command is also refused if the queue or write buffer has no room for it, or if
+    /// [`check_permissions`](Self::check_permissions) fails. `deadline` is the time by which the
+    /// reply must arrive.
     pub fn deliver(
         &mut self,
         now: Time,
@@ -141,8 +143,8 @@ impl Session {
         self.send_optional(purpose, deadline, |out| contention_marker::encode_take(out, key));
     }
 
-    /// Replaces the credentials. A ready connection stays open and sends `AUTH` after the commands
-    /// that are already queued.
+    /// Replaces the credentials. A ready connection stays open and, if there is a password, sends
+    /// `AUTH` after the commands that are already queued.
     pub fn set_credentials(&mut self, now: Time, credentials: Credentials) {
         self.connection.handshake_mut().set_credentials(credentials);
         match self.connection.state() {
@@ -228,7 +230,7 @@ impl Session {
         self.connection.send(write, entry);
     }
 
-    /// Keeps a command until the connection can accept it.
+    /// Keeps a command until the connection can accept it, or refuses it if too many are waiting.
     pub fn park(&mut self, command: Command) -> Delivery {
         self.parked.push(command)
     }
@@ -261,7 +263,9 @@ impl Session {
 // Permissions. The handshake probes them first. The session probes again after a refused lock, a
 // denied command or a login, so an ACL change takes effect without a reconnect.
 impl Session {
-    /// Returns an error if the ACL user lacks a permission that this kind of lock needs.
+    /// Returns an error if `verb` would acquire, adopt or repair a lock, and the ACL user is known
+    /// to lack one of the extra permissions that the lock's kind or a fenced acquire needs. It then
+    /// also tests those permissions again. Always succeeds if the connection is not ready.
     pub fn check_permissions(
         &mut self,
         now: Time,
@@ -282,14 +286,16 @@ impl Session {
         self.connection.capabilities().denied.iter()
     }
 
-    /// Tests the ACL user's permissions again, unless a test is already in flight.
+    /// Tests again the ACL permissions that only some kinds of lock need, unless a test is already
+    /// in flight.
     pub(super) fn refresh_permissions(&mut self, now: Time) {
         if self.current.pending_probes == 0 {
             self.probe_permissions(now);
         }
     }
 
-    /// Sends a test command for each ACL permission that only some kinds of lock need.
+    /// Sends a test command for each ACL permission that only some kinds of lock need, if the
+    /// connection accepts optional commands and the handshake has not ruled out the test.
     fn probe_permissions(&mut self, now: Time) {
         if !self.accepts_optional_commands() {
             return;
@@ -315,6 +321,6 @@ impl Session {
     }
 }
 
-/// The largest backlog of unwritten bytes, about ten thousand commands. Beyond it the session
-/// queues no more lock commands except releases.
+/// The backlog of unwritten bytes, about ten thousand commands, beyond which the session queues no
+/// more lock commands except releases.
 const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
