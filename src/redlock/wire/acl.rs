@@ -23,7 +23,7 @@ use crate::{
 pub struct Feature {
     pub name: &'static str,
     pub scope: Scope,
-    /// The permissions needed in addition to those of [`LOCKS`] and [`SCRIPTS`].
+    /// The feature's own permissions. Taking any lock also needs [`LOCKS`] and [`SCRIPTS`].
     pub needs: &'static [Permission],
     /// The effect of a missing permission, as shown by `quorlock check` and SECURITY.md.
     pub without: &'static str,
@@ -227,9 +227,9 @@ pub enum Permission {
     ClientSetname,
     ClientTracking,
     ClusterSlots,
-    /// The ACL key pattern for fencing counters in cluster mode. Their names start with `{`,
-    /// because they use the lock's key as a hash tag, so the pattern for the lock keys does not
-    /// cover them.
+    /// The ACL key pattern for fencing counters in cluster mode. If a lock's key has no hash tag,
+    /// the counter uses that whole key as its tag. The counter's name then starts with `{`, so the
+    /// pattern for the lock keys does not cover it.
     CounterKeys,
     Del,
     Delex,
@@ -258,12 +258,13 @@ pub enum Permission {
     Time,
 }
 
-/// Assigns each [`Permission`] its ACL rule and the command that tests whether the user has it.
+/// Assigns each [`Permission`] its ACL rule and the command, if any, that tests whether the user
+/// has it.
 macro_rules! permissions {
     ($($name:ident $rule:literal [$($word:expr),*],)+) => {
         impl Permission {
-            /// All permissions, in the order in which they are tested. Commands that a proxy may
-            /// not know come last.
+            /// All permissions, in the order in which `quorlock check` tests those that have a test
+            /// command. Commands that a proxy may not know come last.
             pub const ALL: &[Self] = &[$(Self::$name,)+];
 
             /// Returns the rule in `ACL SETUSER` syntax.
@@ -326,7 +327,8 @@ const KEY: &str = "KEY";
 const DIGEST: &str = "DIGEST";
 
 impl Permission {
-    /// Returns the permissions that some kinds of lock need and others do not.
+    /// Returns the permissions that only some locks need, because of their kind or because they
+    /// have fencing tokens.
     pub fn kind_specific() -> impl Iterator<Item = Self> {
         let needs = [FENCING.needs, HOLDER_LISTS.needs, MULTI_RESOURCE.needs];
         Self::ALL.iter().copied().filter(move |one| needs.iter().any(|all| all.contains(one)))
@@ -347,7 +349,7 @@ impl Permission {
     /// Returns a command that tests whether the user has this permission. The command may delete
     /// `key` but never creates it.
     ///
-    /// The command is empty for permissions that are only tested by their first use.
+    /// The command is empty for permissions that are tested in another way or not at all.
     pub fn probe(self, key: &[u8]) -> SmallVec<[&[u8]; 6]> {
         let args = self.probe_template().iter().map(|word| match *word {
             KEY => key,
@@ -386,8 +388,10 @@ impl Denied {
         feature.needs.iter().copied().filter(|permission| self.contains(*permission))
     }
 
-    /// Returns an error if `verb` would acquire, adopt or restore a lock that the ACL user could
-    /// not extend or release afterwards, because a permission for that kind of lock is denied.
+    /// Returns an error if `verb` would acquire, adopt or restore a lock, and one of the extra
+    /// permissions of its `kind` is denied. A fenced acquire also needs the permissions for
+    /// fencing. This keeps the user from taking a lock that it may be unable to extend or release.
+    /// The permissions that all locks need are not checked here.
     pub fn refusal(&self, kind: LockKind, verb: Verb) -> Option<NodeError> {
         if self.0.is_empty() || !(verb.is_claim() || verb == Verb::Repair) {
             return None;

@@ -23,18 +23,20 @@ use crate::{
 /// that belongs to another command.
 #[derive(Debug)]
 pub enum Ballot {
-    /// The server replied with an error.
+    /// The server replied with an error, or the client's cluster router substituted one for a reply
+    /// that was late or could not be trusted.
     Failed(NodeError),
     Granted,
-    /// The node granted the lock, or accepted the fencing token proposed in the second round of the
-    /// acquire. `count` is the value of its fencing counter, or 0 for a lock without fencing
-    /// tokens.
+    /// A script granted the lock, or found it still held in the second round of the acquire.
+    /// `count` is the value of the node's fencing counter, or 0 for a lock without fencing tokens.
+    /// In the second round it can exceed the proposed fencing token, so the caller must compare
+    /// them.
     Counted {
         count: u64,
         id: [u8; ID_LEN],
     },
     /// The node has this client on a semaphore's list of clients that hold or want a permit.
-    /// `entry` names the other clients on that list.
+    /// `entry` names the other clients on that list, except waiters that only have a reservation.
     Listed {
         id: [u8; ID_LEN],
         entry: Box<Listing>,
@@ -43,26 +45,29 @@ pub enum Ballot {
     /// not accept this form of the command.
     NoScript,
     Refused,
-    /// A script refused to grant the lock, or found the lock gone in the second round of an acquire
-    /// or while extending a semaphore permit.
+    /// A script refused to grant the lock, could not confirm it in the second round of an acquire,
+    /// or found a semaphore permit gone while extending it.
     RefusedByScript {
         id: [u8; ID_LEN],
         /// A code that explains the refusal, such as which of several resources is taken, or 0 for
         /// none. See [`Conflicts`](crate::redlock::kind::Conflicts).
         detail: u16,
     },
-    /// The client's own router for a Redis Cluster node did not send the command to any server.
+    /// The client's own router for a Redis Cluster node could not get the command to a server that
+    /// would run it. The router also reports a release that timed out in this way, so that the
+    /// engine retries it.
     Unsent(NodeError),
 }
 
-/// The number of characters from the start of the lock token that a script includes in its reply,
-/// so that the client can match the reply to its command.
+/// The number of characters from the start of the lock token that some scripts include in their
+/// reply, so that the client can match the reply to its command.
 pub const ID_LEN: usize = 8;
 
 /// Parses the reply to a lock command.
 ///
-/// Different operations, such as an acquire and a release, have replies of different shapes. A
-/// reply meant for another operation is therefore an error, which closes the connection.
+/// A reply of the wrong shape for `verb` is an error, which closes the connection. This detects
+/// most replies that were meant for another operation, because operations such as an acquire and a
+/// release have replies of different shapes.
 pub fn ballot(
     kind: Lock,
     verb: Verb,

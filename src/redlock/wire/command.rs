@@ -17,7 +17,8 @@ use crate::{
 #[derive(Clone, Copy, Debug)]
 pub struct CommandArgs<'a> {
     pub kind: LockKind,
-    /// The lock's key. For a multi-resource lock, the [encoded list](LockKind::split) of its keys.
+    /// The lock's key. For a command on several resources, the [encoded list](LockKind::split) of
+    /// their keys.
     pub key: &'a [u8],
     /// The key of the counter that generates fencing tokens, or an encoded list of such keys for a
     /// multi-resource lock. Empty for a lock without fencing tokens.
@@ -35,8 +36,9 @@ pub struct CommandArgs<'a> {
     /// The value to which the fencing counter is raised, by the second round of an acquire or when
     /// the lock is restored on a node that lacks it. Zero for a lock without fencing tokens.
     pub count: u64,
-    /// The server's run ID, by which the fencing scripts detect a restart or failover. Empty if the
-    /// client cannot be sure of the ID, in which case the script looks it up.
+    /// An ID of the server process or of its period as master, by which the fencing scripts detect
+    /// a restart or failover. Empty if the client cannot be sure of the ID, in which case the
+    /// script looks it up.
     pub run_id: &'a str,
     pub script_args: ScriptArgs,
 }
@@ -138,8 +140,8 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
 /// Returns the value to store in the key of a lock that has a label: the lock token, a space and
 /// the label.
 ///
-/// Scripts compare only the lock token, so a client with another label can extend and release the
-/// lock.
+/// The extend and release scripts compare only the lock token, so a client with another label can
+/// extend and release the lock.
 fn labelled(args: CommandArgs<'_>) -> SmallVec<[u8; VALUE_LEN_MAX]> {
     let mut value = SmallVec::from_slice(args.token.as_bytes());
     value.push(b' ');
@@ -161,7 +163,7 @@ fn number(number: impl TryInto<u64>) -> Decimal {
 const VALUE_LEN_MAX: usize = 128;
 
 /// The number of leading arguments of a script call that are stored without allocating: the command
-/// name, the script, the key count and the keys. Only multi-resource locks need more.
+/// name, the script, the key count and the keys. Only commands on several resources need more.
 const WORDS: usize = 5;
 
 #[cfg(test)]

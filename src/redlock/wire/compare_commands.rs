@@ -23,8 +23,9 @@ impl CompareDeleteSupport {
     /// Returns the fastest command form that the server supports for the operation `verb` on a lock
     /// of this `kind`.
     ///
-    /// Only the release of an exclusive lock can use `DELEX` or `DELIFEQ`. Other locks store a list
-    /// of holders or use several keys, which those commands cannot handle.
+    /// Only the release of a `LockKind::Exclusive` lock can use `DELEX` or `DELIFEQ`. Other kinds
+    /// may store a list or use several keys, which those commands cannot handle. The caller must
+    /// check that it knows the key's exact value and that no minimum hold time remains.
     pub fn method_for(self, kind: LockKind, verb: Verb) -> Invocation {
         match (kind, verb) {
             (LockKind::Exclusive, Verb::Release) => {

@@ -46,7 +46,8 @@ pub fn encode_reader_probe(out: &mut impl BufMut, key: &[u8]) {
     command(out, &[b"GETRANGE", key, b"0", b"6"]);
 }
 
-/// Parses the reply to [`encode_reader_probe`]. Returns `true` if the key holds a shared lock.
+/// Parses the reply to [`encode_reader_probe`]. Returns `true` if the key holds the list of a
+/// shared lock, even one whose readers have all left.
 pub fn parse_reader_probe(reply: Reply<'_>) -> Result<bool, ProtocolError> {
     match reply.kind() {
         ReplyKind::Bulk(value) => Ok(value == b"shared:"),
@@ -81,8 +82,8 @@ pub fn parse_pttl(reply: Reply<'_>) -> Result<RemainingTtl, ProtocolError> {
 
 /// Parses a push message as an invalidation.
 ///
-/// Returns `Some(Some(key))` if one key has changed, `Some(None)` if any key may have changed (as
-/// after `FLUSHALL`), and `None` if the push is not an invalidation.
+/// Returns `Some(Some(key))` if one key has changed, `Some(None)` if the push does not name exactly
+/// one key (as after `FLUSHALL`), and `None` if the push is not an invalidation.
 pub fn parse_invalidation(push: Reply<'_>) -> Option<Option<Box<[u8]>>> {
     let mut children = push.children();
     let (kind, keys) = (children.next()?.kind(), children.next()?);

@@ -16,9 +16,11 @@ pub enum ServerError {
     /// The server's cluster is temporarily unable to serve the slot, as during a migration or a
     /// failover.
     ClusterUnavailable,
-    /// The key of the fencing counter holds a value that cannot be incremented.
+    /// A script cannot advance the fencing counter, because the counter's value is invalid or the
+    /// server's `INFO` does not identify its process.
     BadCounter,
-    /// The ACL user may not run the command, or a script may not call the command.
+    /// The ACL user may not run the command, or a script may not call the command. Denials of
+    /// `EVAL` and `EVALSHA` have their own variants.
     Denied,
     /// The server has reached its limit on client connections.
     TooManyClients,
@@ -36,13 +38,13 @@ pub enum ServerError {
     /// The server rejects `EVAL`. After a reconnect, the handshake loads the scripts so that
     /// `EVALSHA` can run them, provided that `SCRIPT LOAD` is allowed.
     EvalRejected,
-    /// The key has a Redis type that no lock uses (`WRONGTYPE`).
+    /// The lock's key or its fencing counter has the wrong Redis type (`WRONGTYPE`).
     NotALock,
     /// The connection is not authenticated, or no longer is.
     NotLoggedIn,
     /// The server is in protected mode and accepts only local clients.
     Protected,
-    /// The server is a replica, possibly a demoted master. The lock keys are either still on this
+    /// The server is a replica, possibly a demoted master. The lock keys may still be on this
     /// server, or on the master that the node's hostname resolves to after a reconnect.
     Replica,
     /// An unrecognised error, which is assumed to affect only this command.
@@ -104,7 +106,7 @@ impl ServerError {
     }
 
     /// Returns `true` if the error shows that the handshake's results no longer hold: the server is
-    /// not the key's master, lacks the scripts, or has logged the connection out.
+    /// not the key's master, rejects `EVAL`, or has logged the connection out.
     ///
     /// Reconnecting may help, because it resolves the hostname again and repeats the handshake.
     pub fn is_stale(self) -> bool {
@@ -175,10 +177,10 @@ const PHRASES: [(&str, ServerError); 8] = [
     ("max number of clients", ServerError::TooManyClients),
 ];
 
-/// Returns `true` if the error `text` rejects `command` itself, because the command is renamed,
-/// unknown to a proxy, or denied to the user.
+/// Returns `true` if the error `text` seems to reject `command` itself, as it does if the command
+/// is renamed, unknown to a proxy, or denied to the user.
 ///
-/// All such errors quote the command's name, in upper or lower case.
+/// This only checks that the start of `text` quotes the command's name, in upper or lower case.
 pub fn rejects_command(text: &[u8], command: &str) -> bool {
     let command = command.as_bytes();
     let quoted = |window: &[u8]| {

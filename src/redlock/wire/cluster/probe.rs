@@ -27,8 +27,8 @@ pub(crate) enum Step {
     /// The script that updates and returns the failover marker, the key that records since when the
     /// server has been the master.
     Marker,
-    /// The failover marker script, run on a backup key in another hash slot. The backup preserves
-    /// the failover time if the main key's slot migrates.
+    /// The failover marker script, run on a backup key that is normally in another hash slot. The
+    /// backup preserves the failover time if the main key's slot migrates.
     Backup,
     /// `GET` of the slot record, the key that lists the hash slots that clients have seen on this
     /// master.
@@ -42,17 +42,18 @@ pub(crate) enum Step {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Keys {
     pub(crate) marker: Box<[u8]>,
-    /// The key of a second failover marker, in another hash slot. It preserves the failover time if
-    /// the first marker's slot migrates.
+    /// The key of a second failover marker, normally in another hash slot. It preserves the
+    /// failover time if the first marker's slot migrates.
     backup: Option<Box<[u8]>>,
-    /// The key that lists the hash slots that clients have seen on this master. It is in the same
-    /// slot as `marker`.
+    /// The key that lists the hash slots that clients have seen on this master. It is normally in
+    /// the same slot as `marker`.
     pub(crate) record: Option<Box<[u8]>>,
 }
 
 impl Keys {
     /// Chooses key names that hash to `slots`, so that the master which owns those slots stores
-    /// them. `marker` is the name of the failover marker key before a hash tag is added.
+    /// them. `marker` is the name of the failover marker key before a hash tag is added. Returns
+    /// `None` if no name is found for that key.
     pub(crate) fn within(slots: &[RangeInclusive<u16>], marker: &[u8]) -> Option<Self> {
         let prefix = marker.strip_suffix(MARKER_KEY).unwrap_or(marker);
         Some(Self {
@@ -91,7 +92,8 @@ pub(crate) fn commands(
 pub(crate) struct Findings {
     /// `master_replid`, which changes at every promotion and restart, and at some harmless events.
     pub(crate) replication_id: Box<str>,
-    /// Whether the server has taken over another master's replication history.
+    /// Whether `master_replid2` is set, as it is after a promotion. The server may clear it later,
+    /// so `false` does not rule out a promotion.
     pub(crate) was_promoted: bool,
     pub(crate) marker: Option<Marker>,
     pub(crate) record: Option<Vec<u8>>,
@@ -179,7 +181,7 @@ fn millis(reply: Reply<'_>) -> Option<i64> {
     numbers.next()??.checked_mul(1000)?.checked_add(numbers.next()?? / 1000)
 }
 
-/// The maximum number of migrating hash slots that a client skips while it looks for a slot in
-/// which to store its own keys, such as the failover marker. Resharding tools migrate one slot at a
-/// time.
+/// The number of a master's hash slots that a client must find to be migrating before it stops
+/// looking there for a slot for its own keys, such as the failover marker. Resharding tools migrate
+/// one slot at a time.
 pub(crate) const MIGRATING_SLOTS_MAX: usize = 8;

@@ -8,19 +8,20 @@ use std::{io, time::Duration};
 
 use crate::{error::NodeError, redlock::wire::server_error::sanitize};
 
-/// Whether a command was sent to a server before the client's cluster router answered it with an
-/// error of its own.
+/// The way to treat a command that the client's cluster router answered with an error of its own:
+/// as possibly run, or as safe to send again.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Fate {
-    /// The command was sent and may have run, but its result must not be used as the node's vote.
-    /// After [`NodeError::Timeout`] the command may still run.
+    /// The command was sent and may have run, but its reply was late or could not be trusted as the
+    /// node's vote. After [`NodeError::Timeout`] the command may still run.
     Sent,
-    /// The command was not sent to any server.
+    /// The command is safe to send again. It was not sent, was only redirected, or timed out but is
+    /// harmless to repeat, as a release is.
     NotSent,
 }
 
 /// Returns the RESP error that the client's cluster router substitutes for a server's reply. It
-/// encodes whether the command was sent (`fate`) and why it failed (`cause`).
+/// encodes whether the command counts as sent (`fate`) and why it failed (`cause`).
 pub(crate) fn encode(fate: Fate, cause: &NodeError) -> String {
     let prefix = match fate {
         Fate::Sent => "DONE",

@@ -33,10 +33,11 @@ pub(crate) struct Entry {
 
 impl SlotRecord {
     /// Parses the stored list of a master's hash slots. `process` identifies the server process
-    /// from which `value` was read, and `now` is that server's time in milliseconds.
+    /// from which `value` was read, and `now` is that server's time in milliseconds. Returns `None`
+    /// if `value` is malformed.
     ///
-    /// If the record was written for another process, it arrived by migration or replication, and
-    /// its slot ranges are discarded. Times are capped at `now`, in case the clock was set back.
+    /// The slot ranges are discarded if the record was written for another process, as after a
+    /// migration, failover or restart. Times are capped at `now`, in case the clock was set back.
     pub(crate) fn parse(value: &[u8], process: &str, now: i64) -> Option<Self> {
         let time = |word: &str| match word {
             "-" => Some(None),

@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 /// Name of the failover marker, the key in which clients record since when a server has been the
-/// master. The configured key prefix is not included.
+/// master. The configured key prefix is not included, nor is the hash tag that is added in a
+/// cluster.
 pub const MARKER_KEY: &[u8] = b"quorlock:run";
 
 /// Source of the Lua script that updates and returns the failover marker, the key that records
@@ -17,13 +18,14 @@ pub const MARKER_SCRIPT: &str = include_str!("../../../../lua/mark.lua");
 /// describes the server's current *run*: its uninterrupted period as the master.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Marker {
-    /// Name of the server's current period as master (its run). The name is unique across all
-    /// servers and all such periods.
+    /// Name of the server's current period as master (its run). It is built from `run_id` and
+    /// `master_replid2`, so it changes at a restart and normally at a promotion.
     pub run: Box<str>,
-    /// A lower bound on how long this server process has been the master without interruption.
+    /// A lower bound on how long this server process has been the master without interruption, as
+    /// measured by the server's clock.
     pub age: Duration,
-    /// Whether the server became the master through a failover or restart, and so may lack locks
-    /// that were granted before.
+    /// Whether there is evidence that the server became the master through a failover or restart,
+    /// and so may lack locks that were granted before.
     pub is_successor: bool,
 }
 
@@ -33,8 +35,9 @@ impl Marker {
         run_id.get(..RUN_ID_PREFIX_LEN).is_some_and(|process| self.run.starts_with(process))
     }
 
-    /// Returns `true` if `run` is an earlier name for the period as master that this marker
-    /// describes. The name changes without a failover when the server clears `master_replid2`.
+    /// Returns `true` if `run` can be an earlier name for the period as master that this marker
+    /// describes: it names the same process, and the server's `master_replid2` is now clear. The
+    /// server can clear that field without a failover, which changes the name.
     pub fn is_renamed_from(&self, run: &str) -> bool {
         self.belongs_to(run) && self.run.bytes().skip(RUN_ID_PREFIX_LEN).all(|digit| digit == b'0')
     }

@@ -8,7 +8,8 @@ use crate::redlock::wire::failover::marker::Marker;
 pub struct Identity {
     /// The server's `run_id`, which changes at every restart.
     pub run_id: Option<Box<str>>,
-    /// The server's `master_replid`. Two nodes with the same ID replicate each other.
+    /// The server's `master_replid`. Servers with the same ID share a replication history, so they
+    /// are not independent. `None` if the server reports none or is a read-only replica.
     pub replication_id: Option<Box<str>>,
     pub uptime_secs: Option<u64>,
     /// Whether the append-only file is enabled. The handshake checks this only if the client is
@@ -17,7 +18,8 @@ pub struct Identity {
     /// Whether the server evicts keys when its memory is full.
     pub evicts: bool,
     /// The contents of the failover marker, the key that records since when this server has been
-    /// the master. `None` unless the node can fail over from one server to another.
+    /// the master. `None` if the handshake did not read it, as for a node that does not fail over.
+    /// A cluster router reads its servers' markers separately.
     pub marker: Option<Marker>,
     /// Whether the server is in cluster mode, in which a command's keys must share a slot.
     pub is_cluster_mode: bool,

@@ -59,11 +59,11 @@ pub struct Handshake {
     steps: VecDeque<(Step, usize)>,
     /// Whether to use RESP2 without `HELLO`. Remembered for later connections.
     use_resp2: bool,
-    /// Whether a handshake has completed since the last interrupted one. If so, the next disconnect
-    /// is not blamed on an unsupported command, because the same commands have worked before.
+    /// Whether a handshake has completed since the last interrupted one. If so, the next
+    /// interruption adds nothing to `skipped`, because the same commands have worked before.
     has_completed: bool,
-    /// The optional handshake commands that the server does not support. Later connections omit
-    /// them.
+    /// The optional handshake commands that later connections omit, because a handshake was
+    /// interrupted at them or at a related command.
     skipped: Vec<Step>,
     /// Whether the server has ever reported its run ID or uptime.
     has_identified: bool,
@@ -76,12 +76,13 @@ pub struct Handshake {
     is_cluster_pass: bool,
     /// Number of replies received since the handshake started.
     replies: usize,
-    /// The first reason found to fail or repeat the handshake. It takes effect after the last reply
-    /// of the pipeline has been read.
+    /// The first reason found to fail or repeat the handshake. It normally takes effect after the
+    /// last reply of the pipeline has been read.
     refusal: Option<Refusal>,
     capabilities: NodeCapabilities,
-    /// Whether the connection goes directly to one server process, not through a proxy that shares
-    /// connections, and therefore closes when that process exits.
+    /// Whether the server accepted `CLIENT GETREDIR`. The connection is then assumed to go to one
+    /// server process, not through a proxy that shares connections, and so to close when that
+    /// process exits.
     is_direct: bool,
     /// Whether the ACL denied read access to the unused key on which permissions are tested.
     is_read_denied: bool,
@@ -93,11 +94,11 @@ pub struct Handshake {
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct NodeCapabilities {
     pub identity: Identity,
-    /// Whether the node can send key invalidation notifications.
+    /// Whether the node can send key invalidation notifications. `false` if that was not tested.
     pub supports_tracking: bool,
     /// The compare-and-delete command that the node supports, if any.
     pub compare_delete_support: CompareDeleteSupport,
-    /// The permissions that the user lacks.
+    /// The permissions that the user was found to lack. Not all permissions are tested.
     pub denied: Denied,
 }
 
@@ -166,9 +167,9 @@ impl Handshake {
     /// scripts. Returns an empty string if the ID is unknown or could change while the connection
     /// is open, as it can behind a proxy.
     ///
-    /// For a node that fails over, the ID comes from the failover marker key. That ID cannot change
-    /// during a connection, because a failover closes all connections to the old and the new
-    /// master.
+    /// For a Sentinel node, the ID comes from the failover marker key. It stays valid during a
+    /// connection, because the sentinels close client connections when they change a server's role.
+    /// For a cluster node, the ID is empty.
     pub fn run(&self) -> &str {
         let own = self.capabilities.identity.run_id.as_deref().filter(|_| self.is_direct);
         let marker = self.capabilities.identity.marker.as_ref().map(|marker| &*marker.run);
@@ -455,8 +456,10 @@ impl Handshake {
         })
     }
 
-    /// Makes later handshakes omit the command `step` if it is optional. Called after the peer
-    /// disconnected at that command or did not reply to it.
+    /// Makes later handshakes omit the command `step` and related ones, if they are optional.
+    /// `INFO` is omitted only after a second interruption, and only if the server has never
+    /// identified itself. Called after the peer disconnected at that command or did not reply to
+    /// it.
     fn skip(&mut self, step: Step) {
         match step {
             Step::Hello => self.use_resp2 = true,

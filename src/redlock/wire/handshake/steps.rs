@@ -34,7 +34,7 @@ pub struct HandshakeConfig {
     /// An unused key on which to test the user's ACL permissions, or `None` to skip those tests.
     pub probe_key: Option<Box<[u8]>>,
     /// The name of the failover marker, the key that records since when the server has been the
-    /// master. `None` for a node that does not fail over.
+    /// master. `None` if the handshake must not update it, as for a node that does not fail over.
     pub marker: Option<Box<[u8]>>,
 }
 
@@ -78,11 +78,12 @@ pub(super) enum Step {
     /// A test of the permission for `GET`, which the scripts call on a lock's key.
     Read,
     /// `CLIENT GETREDIR`, which detects whether the client is connected directly to the server. A
-    /// proxy that shares connections between clients rejects the command or does not support RESP3.
+    /// proxy that shares connections between clients is expected to reject the command or to lack
+    /// RESP3.
     GetRedir,
-    /// `EVALSHA` of a no-op script, which checks that the release script can run.
+    /// `EVALSHA` of a no-op script, to test whether scripts can be run by digest.
     RunDigest,
-    /// `EVAL` of a no-op script, which checks that the release script can run.
+    /// `EVAL` of a no-op script, to test whether scripts can be run from source.
     RunSource,
     Select,
     /// A request for the slot map, to count the masters of a server in cluster mode.
@@ -131,7 +132,8 @@ impl Step {
 
 impl HandshakeConfig {
     /// Adapts the settings to a cluster master that owns `slots`. The keys that the handshake uses
-    /// are renamed so that they hash to those slots.
+    /// are renamed so that they hash to those slots. If no such name is found, the commands on that
+    /// key are omitted.
     pub fn for_slots(self, slots: &[RangeInclusive<u16>]) -> Self {
         let in_slots = |key: Option<Box<[u8]>>| key_in_slots(slots, &key?);
         let (probe_key, marker) = (in_slots(self.probe_key), in_slots(self.marker));

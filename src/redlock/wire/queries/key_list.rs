@@ -30,9 +30,11 @@ pub(crate) struct HolderList {
 #[derive(Debug, Eq, PartialEq)]
 struct Entry {
     is_waiter: bool,
-    /// Expiry time in milliseconds on the server's clock.
+    /// Expiry time in milliseconds on the server's clock, or 0 for a sole holder that expires with
+    /// the key.
     expires_at: u64,
-    /// Arrival time in milliseconds on the server's clock.
+    /// Arrival time in milliseconds on the server's clock. If `expires_at` is 0, it is instead the
+    /// time from arrival to expiry.
     since: u64,
     token: Box<str>,
     label: Option<Box<str>>,

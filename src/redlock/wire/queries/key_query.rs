@@ -87,8 +87,8 @@ pub(crate) fn state(value: Value, pttl: i64) -> KeyState {
     }
 }
 
-/// Splits a key's value into a lock token and an optional label. A value that another library wrote
-/// is treated as a token without a label.
+/// Splits a key's value into a lock token and an optional label. A value that does not start with a
+/// token in quorlock's format is treated as a token without a label.
 fn split_label(value: &str) -> (&str, Option<&str>) {
     let parts = value.split_once(' ').filter(|(token, _)| is_quorlock_token(token.as_bytes()));
     parts.map_or((value, None), |(token, label)| (token, Some(label)))

@@ -61,9 +61,9 @@ pub(crate) fn encode_peek(out: &mut impl BufMut, key: &[u8]) {
     command(out, &[b"GETRANGE", key, b"0", b"40"]);
 }
 
-/// Parses the reply to [`encode_peek`]. Returns `true` if the key holds a quorlock lock token or
-/// the holder list of a shared lock or semaphore. Returns `false` if it holds anything else or the
-/// user may not read it.
+/// Parses the reply to [`encode_peek`]. Returns `true` if the value starts like a quorlock lock
+/// token or the holder list of a shared lock or semaphore. Returns `false` for any other value, or
+/// if the user may not access the key.
 pub(crate) fn is_lock(reply: Reply<'_>) -> Result<bool, NodeError> {
     match reply.kind() {
         ReplyKind::Bulk(start) => {

@@ -103,8 +103,8 @@ pub(crate) fn encode_test_lock(out: &mut impl BufMut, key: &[u8]) {
     command(out, &[b"SET", key, b"quorlock check", b"NX", b"PX", TTL_MILLIS]);
 }
 
-/// Appends a test command for each ACL permission that applies to the server. One of the commands
-/// deletes `key`.
+/// Appends the test command of each ACL permission that has one and applies to the server. One of
+/// the commands deletes `key`.
 ///
 /// Returns the permissions in the order of their replies.
 pub(crate) fn probe_permissions(
@@ -172,5 +172,5 @@ pub(crate) fn parse_probe(reply: Reply<'_>) -> Result<(), NodeError> {
 }
 
 /// TTL of the lock on which ACL permissions are tested. It is far longer than two round trips, so
-/// that the key exists for all of the tests.
+/// that the key still exists when the tests start.
 const TTL_MILLIS: &[u8] = b"60000";

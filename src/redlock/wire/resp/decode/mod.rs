@@ -112,7 +112,8 @@ struct Span {
     to: usize,
 }
 
-/// Size limits for replies. The decoder fails before it allocates for a reply that exceeds them.
+/// Size limits for replies. The decoder fails as soon as it finds that one is exceeded, without
+/// waiting for the rest of the reply.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// Maximum nesting depth of a reply. `COMMAND INFO` needs 6 levels, but a script can make an
@@ -122,7 +123,7 @@ pub struct Limits {
     pub elements: usize,
     /// Maximum length of a bulk string in bytes. `INFO` needs a few thousand.
     pub bulk: usize,
-    /// Maximum length of a line in bytes. Servers keep their lines below 64 KiB.
+    /// Maximum length of a line in bytes. Servers normally keep their lines below 64 KiB.
     pub line: usize,
     /// Maximum number of buffered bytes, counted from the start of the current reply.
     pub buffered: usize,
@@ -202,7 +203,8 @@ impl Decoder {
     }
 
     /// If the next buffered reply consists of exactly the bytes `reply`, consumes it and returns
-    /// `true`. This is a fast path that skips decoding for an expected reply.
+    /// `true`. This is a fast path that skips decoding for an expected reply. It returns `false` if
+    /// decoding of that reply has already consumed input.
     pub fn take(&mut self, reply: &[u8]) -> bool {
         // The comparison is valid only if no part of the next reply has been decoded.
         let is_at_start = self.error.is_none() && (self.complete || self.position == 0);
@@ -233,8 +235,8 @@ impl Decoder {
         }
     }
 
-    /// Returns `true` if the input ends inside a reply, so that closing the stream here would
-    /// truncate it.
+    /// Returns `true` if any input has not been returned as a reply yet. After
+    /// [`decode`](Self::decode) has returned `None`, this means that the input ends inside a reply.
     #[cfg(feature = "internals")]
     pub fn is_mid_reply(&self) -> bool {
         let consumed = if self.complete { self.position } else { 0 };
