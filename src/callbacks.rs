@@ -79,6 +79,7 @@ impl Deferred {
     }
 
     /// Stops postponing wakeups on this thread, and wakes the tasks whose wakeups were postponed.
+    /// At [`MAX_DEPTH`] nested calls, leaves those wakeups to an outer call.
     fn deliver(&self) {
         self.is_deferring.set(false);
         // A waker may re-enter this function and wake another task. At the depth limit, leave the

@@ -153,8 +153,8 @@ impl ClusterNode {
         self.router.set_credentials(credentials);
     }
 
-    /// Closes all connections to the cluster. Returns an error naming the unresponsive servers, if
-    /// there were any.
+    /// Closes all connections to the cluster. Returns an error naming the servers that were still
+    /// connecting, if there were any.
     pub(super) fn close(&mut self, now: Time, network: &mut Network) -> Option<NodeError> {
         let reason = self.router.timeout_reason();
         self.router.close(now);

@@ -35,7 +35,7 @@ pub(crate) fn quorum(config: &Config) -> Result<Driver, ConnectError> {
     Ok(driver)
 }
 
-/// A wait until a quorum of nodes is connected and ready. A short grace period follows, so that
+/// A wait until a quorum of nodes is connected and ready. A short grace period may follow, so that
 /// slower nodes can connect too and take part in the first locks.
 #[derive(Debug)]
 pub(crate) struct QuorumWait {

@@ -54,9 +54,9 @@ pub(super) struct Link {
     /// Number of sockets created so far. It is part of each mio token, so that an event for an old
     /// socket is not applied to a new one.
     sockets: usize,
-    /// Number of connections that closed before any data arrived. This count rotates the order in
-    /// which a host's addresses are tried, so that an address that accepts connections but never
-    /// replies cannot shut out the others.
+    /// Number of established connections that were closed before any Redis reply arrived. This
+    /// count rotates the order in which a host's addresses are tried, so that an address that
+    /// accepts connections but never replies cannot shut out the others.
     failures: usize,
 }
 
@@ -138,9 +138,11 @@ impl Link {
         tls.stale().cloned()
     }
 
-    /// Sets the address to that of the master that the sentinels report, and requests a fresh
-    /// report from them. Returns whether the address changed, or `None` if no master is known yet.
-    /// Without sentinels it returns `Some(false)`.
+    /// Points the next connection at the master that the sentinels last confirmed. Also requests a
+    /// new report from them, without waiting for it.
+    ///
+    /// Returns `Some(true)` if the address changed, and `Some(false)` if it did not or the node has
+    /// no sentinels. Returns `None` if no master has been confirmed recently.
     pub(super) fn follow_master(&mut self) -> Result<Option<bool>, NodeError> {
         let Some(master_state) = &self.master_state else {
             return Ok(Some(false));

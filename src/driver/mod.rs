@@ -50,7 +50,8 @@ use crate::{
 };
 
 /// The Redlock engine, which does no I/O, together with the connections to its nodes. The driver
-/// has no thread of its own and does I/O only when called.
+/// reads from and writes to the nodes only when called. Helper threads read files, resolve host
+/// names and query sentinels.
 #[derive(Debug)]
 pub(crate) struct Driver {
     engine: Engine,
@@ -101,8 +102,9 @@ impl Driver {
     }
 
     /// Prepares for a caller that waits until `deadline` for pending lock releases. A connection
-    /// that had been idle and does not reply may have been dropped silently, so it is replaced
-    /// early enough to resend its releases before `deadline`.
+    /// that had been idle and does not reply may have been dropped silently, so it is replaced if
+    /// there is time to resend its releases before `deadline`. A connection with an unanswered
+    /// acquire is kept, because the resent release could overtake that acquire.
     pub(crate) fn expedite_releases(&mut self, now: Time, deadline: Time) {
         if self.engine.releasing() == 0 {
             return;
@@ -146,8 +148,8 @@ impl Driver {
         &mut self.engine
     }
 
-    /// Returns `true` if an automatically extended lock is being restored on a node that lacks it,
-    /// and the next step of that repair must run as soon as the event loop runs or a reply arrives.
+    /// Returns `true` if an automatically extended lock is being brought to more nodes, and the
+    /// next step must run as soon as the event loop runs or a reply arrives.
     pub(crate) fn has_repair_step(&self) -> bool {
         self.engine.is_spreading()
     }
@@ -175,9 +177,9 @@ impl Driver {
         stats
     }
 
-    /// Polls the sockets if the event loop has not run recently. A server restart or an idle
-    /// timeout may have closed connections meanwhile, and this detects that before a command is
-    /// written to them.
+    /// Runs one iteration of the event loop, without sleeping, if the loop has not run recently. A
+    /// server restart or an idle timeout may have closed connections meanwhile, and this can detect
+    /// that before a command is written to them.
     pub(crate) fn resume(&mut self) {
         let now = clock::now();
         if now.since(self.checked_at) > MAX_POLL_AGE {
@@ -186,7 +188,7 @@ impl Driver {
     }
 
     /// Runs the event loop until the engine produces an event that `wanted` accepts, then writes
-    /// any pending commands and returns that event. Other engine events are discarded.
+    /// any pending commands and returns that event. Earlier engine events are discarded.
     ///
     /// Replies that are still unread are left for the next call, which reads them while it waits
     /// for its own.
@@ -338,8 +340,8 @@ impl Driver {
         }
     }
 
-    /// Handles expired timers. Returns `true` if any were due, in which case the engine may have
-    /// new events.
+    /// Starts the connection attempts that are due and handles the engine's expired timers. Returns
+    /// `true` if an engine timer was due, in which case the engine may have new events.
     ///
     /// Call this only after all pending input has been handled, so that a buffered reply is not
     /// counted as late.
@@ -364,7 +366,8 @@ impl Driver {
         self.engine.poll_timeout().is_some_and(|due| due <= self.checked_at)
     }
 
-    /// Blocks until a socket event arrives, the next deadline passes or `until` is reached.
+    /// Blocks until a socket event arrives, the next deadline passes or `until` is reached. May
+    /// return earlier.
     fn wait(&mut self, until: Option<Time>) {
         self.spin(until, || false);
         let due = self.due().into_iter().chain(until).min();

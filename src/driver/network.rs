@@ -56,10 +56,11 @@ pub(super) enum IoEvent {
     /// The connection's password and certificate files were read. Carries the credentials if there
     /// is a password file.
     FilesRead(Option<Credentials>),
-    /// The sentinels report a different master, at the given address, and the connection now
-    /// targets that master.
+    /// The connection now targets the master at the given address, which is the first master that
+    /// the sentinels have reported or differs from the previous one.
     MasterChanged(Box<str>),
-    /// The host name was resolved, or the sentinels reported a master.
+    /// A connection attempt that was waiting for a host name lookup, or for the sentinels to report
+    /// a master, has received the address.
     Resolved,
     Connected,
     /// This many bytes were read. [`Network::input`] returns them until the next event is taken.
@@ -71,13 +72,15 @@ pub(super) enum IoEvent {
     Disconnected(NodeError),
 }
 
-/// Counts of system calls, for tests and tuning.
+/// Counts of an event loop's I/O operations, for tests and tuning. With TLS, reads and writes do
+/// not map one to one to system calls.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 #[non_exhaustive]
 pub struct IoCounts {
     /// Polls for socket events.
     pub polls: u64,
-    /// Polls with a non-zero timeout, which may have slept.
+    /// Polls with a non-zero timeout, which may have slept. A `Locker`'s threads sleep on separate
+    /// pollers, which are not counted.
     pub sleeps: u64,
     /// Reads from sockets.
     pub reads: u64,
@@ -221,7 +224,7 @@ impl Network {
     }
 
     /// Starts to connect to `node`, whose connection must be closed. First reads its password and
-    /// certificate files, if it has any.
+    /// certificate files if [`Link::wants_files`] requires that.
     pub(super) fn open(&mut self, node: NodeId) {
         let link = &mut self.links[node.index()];
         if !link.wants_files() {
@@ -563,8 +566,8 @@ const WAKE: Token = Token(usize::MAX);
 /// If a poll returns this many, the sockets are polled again.
 const EVENTS_PER_POLL: usize = 16;
 /// Size of the read buffer. Most replies are a few bytes, and the replies to the connection
-/// handshake also fit.
+/// handshake usually fit too.
 const INPUT_BYTES: usize = 16 * 1024;
 /// Maximum number of reads for one readiness event, which limits how long one peer can occupy the
-/// loop.
+/// loop. A connection that needs more is closed.
 const READS_PER_EVENT: u32 = 256;

@@ -22,7 +22,7 @@ pub(super) struct Race {
     in_progress: Vec<(Target, Socket)>,
     /// When to try the next address even if earlier attempts are still in progress.
     next_at: Time,
-    /// The delay between the starts of two attempts.
+    /// The delay between the starts of two attempts. A failed attempt cuts it short.
     delay: Duration,
     /// Whether the addresses were resolved from a host name. Only then does an error need to name
     /// the address that failed.

@@ -141,8 +141,8 @@ fn lookups() -> MutexGuard<'static, (u32, Vec<Lookup>)> {
     lookups
 }
 
-/// The result of a host name lookup is cached for this many times as long as the lookup took. The
-/// result of a slow lookup is thus still cached when a client that timed out retries, because the
-/// client's backoff is no longer than the time already spent. The result of a fast lookup has
-/// expired by the next connection attempt, so DNS changes are followed.
+/// The result of a successful host name lookup is cached for this many times as long as the lookup
+/// took. The result of a slow lookup is thus usually still cached when a client that timed out
+/// retries, because the client's backoff is rarely longer than the time already spent. The result
+/// of a fast lookup expires soon, so DNS changes are followed.
 const CACHE_FACTOR: u32 = 4;

@@ -15,7 +15,7 @@ use crate::error::NodeError;
 pub(super) struct Transport {
     pub(super) socket: Socket,
     pub(super) tls: Option<Channel>,
-    /// `true` once any data has been read from the connection.
+    /// `true` once any data has been read from the connection, not counting the TLS handshake.
     pub(super) has_received: bool,
     /// The error from a failed write. It is reported only after the data that the peer has already
     /// sent is read.
@@ -35,8 +35,8 @@ impl Transport {
         }
     }
 
-    /// Writes as much as the socket accepts. Returns the number of bytes written and whether the
-    /// connection has failed.
+    /// Writes as much as the socket accepts. Returns how many of `bytes` were consumed and whether
+    /// the write failed. With TLS, some consumed bytes may still be buffered.
     pub(super) fn write(&mut self, bytes: &[u8], registry: &Registry) -> (usize, bool) {
         let (written, result) = match &mut self.tls {
             None => self.socket.write(bytes, registry),

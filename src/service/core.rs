@@ -63,7 +63,8 @@ pub(super) struct Core {
     driver: Driver,
     /// Messages taken from the inbox but not yet handled.
     messages: VecDeque<Message>,
-    /// Time that each node has to reply to a release.
+    /// Time that each node has to reply to a release for which the engine has no record of the
+    /// lock, such as a lost lock, or to the release of one resource of a multi-resource lock.
     release_timeout: Duration,
     /// The caller waiting for each acquire request, indexed by the slab slot of the [`RequestId`].
     pending: BySlot<Option<PendingAcquire>>,
@@ -76,8 +77,8 @@ pub(super) struct Core {
     held_pool: ArcPool<Held>,
     /// The caller waiting for each release, indexed by the slab slot of the lock's [`LeaseId`].
     releasing: BySlot<Option<Releaser>>,
-    /// Results of releases that no caller was waiting for, such as those started by closing the
-    /// locker. A result is kept in case the lock's guard is explicitly released later.
+    /// Release results that the engine reported while no caller was waiting, as it does when the
+    /// locker closes. A result is kept in case the lock's guard is explicitly released later.
     released: BySlot<Option<(LeaseId, Released)>>,
     flushes: Flushes,
     is_closing: bool,
@@ -187,8 +188,8 @@ impl Core {
     }
 
     /// Returns `true` if the nodes' replies must be read as they arrive. That is the case if a
-    /// caller is waiting for a result, or if an automatically extended lock is being restored on a
-    /// node that lacks it.
+    /// caller is waiting for a result, or if a reply may trigger the next step in bringing an
+    /// automatically extended lock to more nodes.
     pub(super) fn is_awaited(&self) -> bool {
         self.awaited_results > 0
             || !self.flushes.is_empty()

@@ -17,11 +17,11 @@ thread_local! {
 }
 
 /// The lockers that the main thread has connected. Dropping this list, when that thread exits,
-/// waits for the nodes to acknowledge the lockers' pending releases.
+/// waits up to each locker's linger time for its connected nodes to acknowledge pending releases.
 struct ExitFlush(RefCell<Vec<Weak<Handle>>>);
 
-/// Registers a locker, so that the main thread waits for the locker's pending releases before it
-/// exits. Does nothing if called on another thread.
+/// Registers a locker, so that the main thread waits a limited time for the locker's pending
+/// releases before it exits. Does nothing unless the calling thread is named `main`.
 pub(crate) fn flush_at_exit(handle: &Arc<Handle>) {
     if thread::current().name() != Some("main") {
         return;

@@ -83,8 +83,9 @@ impl ActiveFlush {
         self.flush.answer.complete(unconfirmed.count());
     }
 
-    /// Removes the lock releases that the nodes have acknowledged from the end of `self.releases`.
-    /// Stops at the first unacknowledged one, so that repeated calls do not rescan the list.
+    /// Removes the lock releases that the awaited nodes have acknowledged from the end of
+    /// `self.releases`. Stops at the first unacknowledged one, so that repeated calls do not rescan
+    /// the list.
     fn remove_confirmed(&mut self, engine: &Engine) {
         let disconnected = match self.flush.wait_for {
             WaitFor::All => NodeSet::default(),

@@ -103,8 +103,8 @@ impl Handle {
         config
     }
 
-    /// Logs in with new credentials on the node at the given index, or on all nodes if `node` is
-    /// `None`.
+    /// Sets new credentials for the node at the given index, or for all nodes if `node` is `None`.
+    /// Returns without waiting for the nodes to accept them.
     pub(crate) fn set_credentials(&self, node: Option<usize>, credentials: Credentials) {
         let mut changed = self.credentials.lock().unwrap_or_else(PoisonError::into_inner);
         let is_selected = |index| node.is_none_or(|node| node == index);
@@ -141,15 +141,16 @@ impl Handle {
     }
 
     /// Creates a one-shot channel, sends the message that `build` makes from the sending half, and
-    /// blocks until the result arrives. Returns `None` if the locker is closed.
+    /// blocks until the result arrives. Returns `None` if there is no result, for example because
+    /// the locker is closed or was inherited across `fork`.
     pub(crate) fn call<T>(&self, build: impl FnOnce(Promise<T>) -> Message) -> Option<T> {
         let (promise, completion) = Promise::new();
         self.request(build(promise), &completion, CallerKind::Blocking);
         completion.wait()
     }
 
-    /// Starts to wait, for at most `timeout`, until the nodes have confirmed all pending releases.
-    /// If `close` is set, this also closes the locker.
+    /// Starts to wait, for at most `timeout`, until the nodes that `wait_for` selects have
+    /// confirmed the pending releases. If `close` is set, this also closes the locker.
     pub(crate) fn begin_flush(
         &self,
         close: bool,
@@ -163,8 +164,8 @@ impl Handle {
     }
 
     /// Blocks until `flush`, a wait for pending lock releases, has ended. Returns the number of
-    /// locks whose release some node has not acknowledged, or `None` if the locker was already
-    /// closed.
+    /// locks whose release some node has not acknowledged, or `None` if the locker closed before it
+    /// could finish the wait or was inherited across `fork`.
     pub(crate) fn end_flush(&self, flush: &PendingFlush) -> Option<usize> {
         let unconfirmed = flush.answer.wait();
         self.join_if_closed();
@@ -172,8 +173,8 @@ impl Handle {
     }
 
     /// Blocks until `flush`, a wait for pending lock releases, has ended, and discards the result.
-    /// Returns shortly after the deadline of `flush` at the latest, in case the event loop has
-    /// stalled.
+    /// Stops waiting shortly after the deadline of `flush`, in case the event loop has stalled. If
+    /// the locker is closed by then, also joins the background thread.
     pub(super) fn linger(&self, flush: &PendingFlush) {
         let remaining = flush.deadline.since(clock::now());
         flush.answer.wait_for(remaining.saturating_add(RESULT_GRACE));

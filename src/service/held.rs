@@ -28,9 +28,9 @@ use crate::{
 #[derive(Default)]
 pub(crate) struct Held {
     resource: Vec<u8>,
-    /// End of the lock's validity, in nanoseconds on the monotonic clock, or zero once the lock has
-    /// ended. It is never too late: it is lowered before a shorter TTL is sent to the nodes, and
-    /// raised only after a quorum has confirmed a longer TTL.
+    /// End of the lock's validity, in nanoseconds on the monotonic clock, or zero once the lock is
+    /// marked as ended. To avoid overstating the validity, it is lowered before a shorter TTL is
+    /// sent to the nodes, and raised only after a quorum has confirmed an extension.
     valid_until: AtomicU64,
     end: Mutex<End>,
     ended: Condvar,
@@ -47,9 +47,9 @@ pub(crate) type Releaser = Promise<Released, Held>;
 /// The outcome of a lock's most recent extensions.
 #[derive(Clone, Default)]
 pub(crate) struct Extensions {
-    /// Time at which a quorum last granted an extension.
+    /// Time at which the event loop last recorded a successful extension, if there was one.
     pub(crate) granted_at: Option<Time>,
-    /// The nodes' votes on the latest extension, if it failed.
+    /// The nodes' votes on the latest extension that was put to a vote, if that extension failed.
     pub(crate) failed: Option<Box<Attempt>>,
 }
 
@@ -68,8 +68,8 @@ struct End {
 pub(crate) type WakerId = Id<Option<Waker>>;
 
 impl Held {
-    /// Creates the state of an already expired lock. Its only purpose is to carry the name
-    /// `resource` in a release message.
+    /// Creates the state of an already expired lock. It serves only a release, to carry the name
+    /// `resource` and to receive the result.
     pub(crate) fn untracked(resource: &[u8]) -> Arc<Self> {
         Arc::new(Self { resource: resource.into(), ..Self::default() })
     }

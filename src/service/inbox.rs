@@ -29,7 +29,7 @@ pub(super) struct Inbox {
     caller: PollerWaker,
     /// Wakes the background thread.
     background: PollerWaker,
-    /// Wakes the tokio task that can run the event loop. Set when that task is first polled.
+    /// Wakes the tokio task that can run the event loop. Set when that task first checks for work.
     runtime: OnceLock<Waker>,
 }
 
@@ -141,7 +141,7 @@ impl Inbox {
     }
 
     /// Locks the message queue and the record of which thread runs the event loop. Each critical
-    /// section is a few instructions and cannot panic.
+    /// section is short and runs no user code.
     fn ownership(&self) -> MutexGuard<'_, LoopOwnership<Message, Poller>> {
         self.ownership.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -82,7 +82,8 @@ pub(crate) enum Message {
     },
     /// Releases a lock.
     Release {
-        /// The engine's ID for the lock, or `None` if another process acquired the lock.
+        /// The engine's ID for the lock, or `None` if the lock is released by its token, without a
+        /// guard.
         lease: Option<LeaseId>,
         kind: LockKind,
         /// The lock's shared state, which supplies the resource names. They are needed to delete
@@ -126,8 +127,9 @@ impl Message {
 /// The result of an extension: the new end of the lock's validity, or the error.
 pub(crate) type Extended = Result<Time, ExtendError>;
 
-/// A request to wait until the nodes have confirmed all pending releases. Its result is the number
-/// of locks whose release is still unconfirmed when the wait ends.
+/// A request to wait until the nodes have confirmed the releases that are pending when the event
+/// loop handles it. Its result is the number of those locks that are still unconfirmed when the
+/// wait ends. A detached lock with unanswered commands counts as a pending release.
 #[derive(Debug)]
 pub(crate) struct Flush {
     /// `true` to also close the locker, which first releases all its locks.
@@ -142,7 +144,8 @@ pub(crate) struct Flush {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum WaitFor {
     All,
-    /// Only nodes that are connected or connecting.
+    /// Only nodes that are connected or connecting. The result of the flush may then leave out
+    /// releases that only the other nodes have not acknowledged.
     Connected,
 }
 

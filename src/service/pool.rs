@@ -4,8 +4,8 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-/// A pool that keeps a clone of each `Arc` it hands out, most recent last, and reuses those whose
-/// other references have been dropped.
+/// A pool that keeps clones of up to [`MAX_POOLED`] of the `Arc`s it hands out, and reuses those
+/// whose other references have been dropped.
 #[derive(Debug)]
 pub(super) struct ArcPool<T>(VecDeque<Arc<T>>);
 
@@ -14,8 +14,9 @@ impl<T: Default> ArcPool<T> {
         Self(VecDeque::new())
     }
 
-    /// Returns a pooled value that is no longer in use, or else a new one, after initializing it
-    /// with `init`. A reused value still has its previous contents when `init` is called.
+    /// Returns an unused pooled value if a short search finds one, or else a new one, after
+    /// initializing it with `init`. A reused value still has its previous contents when `init` is
+    /// called.
     pub(super) fn claim(&mut self, init: impl FnOnce(&mut T)) -> Arc<T> {
         let mut value = self.take().unwrap_or_default();
         init(Arc::get_mut(&mut value).expect("an unused value has no other references"));
@@ -24,7 +25,7 @@ impl<T: Default> ArcPool<T> {
     }
 
     /// Removes an unused value. Tries the most recent one first, because it is probably still in
-    /// the CPU cache, and then the oldest ones.
+    /// the CPU cache, and then a few others. Returns `None` if all of those are in use.
     fn take(&mut self) -> Option<Arc<T>> {
         for attempt in 0..MAX_PROBES.min(self.0.len()) {
             self.0.rotate_left(attempt.min(1));
@@ -39,11 +40,12 @@ impl<T: Default> ArcPool<T> {
     }
 }
 
-/// Number of pool entries that are checked for an unused value before a new one is allocated. If
-/// half of the entries are in use, about one search in 256 fails.
+/// Maximum number of pool entries that are checked for an unused value before a new one is
+/// allocated. If a random half of the entries is in use, about one search in 256 fails.
 const MAX_PROBES: usize = 8;
 
-/// Maximum number of pooled values. Enough for that many concurrent callers, and at most 120 kB.
+/// Maximum number of pooled values. Enough for that many concurrent callers. A full pool takes
+/// roughly 120 kB, plus the heap buffers that its values own.
 const MAX_POOLED: usize = 256;
 
 #[cfg(test)]

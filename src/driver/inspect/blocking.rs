@@ -44,7 +44,8 @@ pub(super) fn basic_handshake(
     })
 }
 
-/// A blocking connection to one server. No read or write waits beyond the current deadline.
+/// A blocking connection to one server. No read or write on its socket waits beyond the current
+/// deadline.
 pub(super) struct BlockingConnection {
     connection: Untracked,
     /// The socket, possibly wrapped in TLS. An empty placeholder while disconnected.
@@ -337,5 +338,5 @@ const SHARE_MIN: Duration = Duration::from_millis(1);
 /// that skip three kinds of optional commands; `INFO` is tried twice before it is skipped.
 const HANDSHAKE_ATTEMPTS_MAX: usize = 6;
 
-/// The size of the read buffer, which holds all replies to a handshake.
+/// The size of the read buffer, which usually holds all replies to a handshake.
 const INPUT_BYTES: usize = 16 * 1024;

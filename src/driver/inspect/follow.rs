@@ -38,7 +38,7 @@ pub(crate) struct Observation {
     pub(crate) node: usize,
     pub(crate) status: KeyStatus,
     /// Whether the node sends a client-tracking invalidation when the key changes. If not, the key
-    /// is polled. `None` if the node did not reply.
+    /// is polled. `None` if the key could not be read.
     pub(crate) sends_notifications: Option<bool>,
     /// Whether this read was triggered by the node's notification that the key had changed.
     pub(crate) was_notified: bool,
@@ -48,7 +48,7 @@ pub(crate) struct Observation {
 /// sender, so that receiving times out instead of failing if none of those threads is running.
 pub(crate) type ObservationChannel = (Sender<Observation>, Receiver<Observation>);
 
-/// Starts watching `key` on every node. Returns the first result of reading the key on each node,
+/// Starts watching `key` on every node. Returns an initial result of reading the key on each node,
 /// and the channel for later results.
 ///
 /// Blocks until every node has reported, or for slightly longer than the connect timeout.

@@ -33,7 +33,8 @@ use crate::{
 pub(crate) struct KeyStatus {
     /// The content of the key, or the error that prevented reading it.
     pub(crate) state: KeyState,
-    /// The reason why the node cannot vote although it replied, if any.
+    /// The error if the node replied but cannot vote because commands or ACL permissions are
+    /// missing. Other causes, such as a restart quarantine, are not reported here.
     pub(crate) unfit: Option<NodeError>,
     /// The address of the master that was queried, for a sentinel or cluster node.
     pub(crate) master: Option<Box<str>>,
@@ -107,8 +108,9 @@ fn read_keys(
 /// Runs `query` for each node on its own thread, with sentinel nodes resolved to their current
 /// master, and waits up to `timeout`. The results are in node order.
 ///
-/// A thread outlives the timeout only if it is blocked reading a password or certificate file,
-/// possibly forever. A node with [`STUCK_MAX`] such threads is skipped until one of them ends.
+/// A thread can outlive the timeout, even forever if it is blocked reading a password or
+/// certificate file. A node with [`STUCK_MAX`] such late threads is skipped until one of them ends.
+/// The result for a late or skipped node is [`read_timeout_error`], whatever the cause.
 fn on_each_node<T: Send + 'static>(
     config: &Config,
     timeout: Duration,
@@ -166,9 +168,9 @@ fn stuck() -> MutexGuard<'static, Vec<Stuck>> {
     stuck
 }
 
-/// The number of threads blocked on a node's password or certificate files at which that node is no
-/// longer queried. It is more than one, because the node may have been configured with other files
-/// since the first thread blocked.
+/// A node is no longer queried while this many of its query threads are running past their timeout.
+/// Such threads are typically blocked on a password or certificate file. The limit is more than
+/// one, because the node may have been configured with other files since the first thread blocked.
 const STUCK_MAX: usize = 8;
 
 /// Reads the state of each key in pipelined batches. An inner error is a cluster redirection for
@@ -206,7 +208,8 @@ fn state(connection: &mut BlockingConnection) -> Result<Result<KeyState, NodeErr
 const KEYS_PER_BATCH: usize = 400;
 
 /// Extra time for a thread that queries a node to report its own error after its deadline has
-/// passed. A thread takes longer only if it is blocked reading a password or certificate file.
+/// passed. A thread that takes longer is assumed to be blocked reading a password or certificate
+/// file.
 const GRACE: Duration = Duration::from_millis(500);
 
 #[cfg(test)]

@@ -27,7 +27,8 @@ pub(crate) struct Found {
 }
 
 /// Scans every node for keys that start with `prefix` and hold a lock. The results are in node
-/// order.
+/// order. A result is incomplete if it has an error, for example because the scan reached its time
+/// or count limit.
 pub(crate) fn search(config: &Config, prefix: &[u8]) -> Vec<Found> {
     let prefix: Box<[u8]> = prefix.into();
     let timeout = config.connect_timeout() + TIME_MAX + GRACE;
@@ -106,7 +107,8 @@ fn incomplete(reason: String) -> NodeError {
     io::Error::other(reason).into()
 }
 
-/// The number of locks at which the scan of one master stops.
+/// The number of locks at which the scan of one master stops. It is checked between `SCAN` pages,
+/// so the result can have more.
 const LOCKS_MAX: usize = 10_000;
 
 /// The time limit for scanning one master, enough for a few million keys on a nearby server.

@@ -35,10 +35,12 @@ use crate::{
     types::{Clock, NodeReport, Reached},
 };
 
-/// Examines all nodes concurrently, allowing the node's connect timeout for each connection.
+/// Examines all nodes concurrently, allowing the node's connect timeout for each connection, within
+/// an overall time limit.
 ///
 /// Returns the reports in node order. A cluster has one report per master, or one per seed if its
-/// slot map is unavailable. Any other node has one report.
+/// slot map is unavailable. Any other node has one report, as does a cluster that exceeds the
+/// overall limit.
 pub(crate) fn visit(config: &Config) -> Vec<Vec<NodeReport>> {
     let visits = 2 + u32::from(config.nodes.iter().any(NodeConfig::is_cluster));
     let timeout = config.connect_timeout() * visits + GRACE;

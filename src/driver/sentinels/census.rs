@@ -11,8 +11,9 @@ use crate::redlock::wire::failover::sentinel::Details;
 pub(crate) struct Census {
     /// Number of sentinel addresses in the node's URL.
     pub(super) listed: usize,
-    /// For each connection on which a sentinel replied: the address, and what that sentinel
-    /// reported, such as its run ID and the number of sentinels that it knows.
+    /// For each connection on which a sentinel last replied with a master: the sentinel's address,
+    /// and what that sentinel reported, such as its run ID and the number of sentinels that it
+    /// knows.
     pub(super) replies: Vec<(Box<str>, Details)>,
     /// Whether the query to every sentinel address has been answered or has failed.
     pub(super) is_complete: bool,
@@ -26,7 +27,7 @@ impl Census {
     }
 
     /// Returns `true` if the sentinel addresses in the URL could not be fully checked, because a
-    /// sentinel refused to report its run ID or the number of sentinels.
+    /// sentinel that replied did not report its run ID or the number of sentinels.
     pub(crate) fn is_unverified(&self) -> bool {
         self.replies.iter().any(|(_, it)| it.run_id.is_none() || it.sentinels.is_none())
     }

@@ -26,9 +26,10 @@ pub(in crate::driver) struct MasterState(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     status: Mutex<MasterStatus>,
-    /// Notified when `status` changes, for threads that block until a master is known.
+    /// Notified when the monitor thread replaces `status`, for threads that block until a master is
+    /// known.
     status_changed: Condvar,
-    /// Wakes the event loop that connects to the master when `status` changes.
+    /// Wakes the event loop that connects to the master when the monitor thread replaces `status`.
     listener: OnceLock<Arc<Waker>>,
     /// Wakes the monitor thread, which queries the sentinels.
     monitor: OnceLock<Arc<Waker>>,
@@ -41,10 +42,10 @@ struct Shared {
 /// What is currently known about a Sentinel node's master.
 #[derive(Clone, Debug)]
 pub(in crate::driver) enum MasterStatus {
-    /// A query to the sentinels is in progress. Holds the error from the previous query, if that
-    /// failed.
+    /// No usable master is known, and the result of a query to the sentinels is awaited. Holds the
+    /// error from the previous query, if that failed.
     Pending(Option<NodeError>),
-    /// The sentinels report no master, for the given reason.
+    /// No majority of the sentinels reports the same master, for the given reason.
     Unavailable(NodeError),
     Master(Master),
 }

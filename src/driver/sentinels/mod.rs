@@ -257,7 +257,8 @@ impl SentinelMonitor {
 
     /// Returns the master that a majority of sentinels reports: its address, the time until which
     /// it may be used, and how long the majority has been reporting it. Returns an error if there
-    /// is no such majority, or `None` while outstanding replies could still form one.
+    /// is no such majority, or `None` while replies are outstanding and a majority of the sentinels
+    /// has replied or may still reply.
     fn verdict(&self, now: Time) -> Option<Result<(&Address, Time, Duration), NodeError>> {
         let master = self.reports.master(STALE_MASTER_WINDOW).filter(|(_, until)| now < *until);
         if let Some((master, until)) = master {
@@ -305,5 +306,6 @@ impl Peer {
 }
 
 /// Interval at which the sentinels are queried for the master. A reply is trusted for five seconds
-/// ([`STALE_MASTER_WINDOW`]), so the master stays usable if one set of queries goes unanswered.
+/// from its query ([`STALE_MASTER_WINDOW`]). With the default connect timeout, that leaves time for
+/// another query if one goes unanswered.
 const QUERY_INTERVAL: Duration = Duration::from_secs(2);

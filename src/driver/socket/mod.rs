@@ -160,9 +160,9 @@ impl Stream {
     }
 }
 
-/// Enables TCP keepalive. It detects a vanished peer on an idle connection within 45 seconds, and
-/// stops firewalls and NATs from dropping idle connections, which would make the next acquire fail
-/// on every node.
+/// Enables TCP keepalive. It detects a vanished peer on an idle connection after about 45 seconds,
+/// and helps to stop firewalls and NATs from dropping idle connections, which would make the next
+/// acquire fail on every node.
 fn keep_alive(stream: &TcpStream) -> io::Result<()> {
     sockopt::set_socket_keepalive(stream, true)?;
     sockopt::set_tcp_keepidle(stream, KEEP_ALIVE_AFTER)?;

@@ -11,6 +11,8 @@ use rustls::{ClientConnection, StreamOwned};
 use crate::types::Encryption;
 
 /// Describes the TLS version and server certificate of a connection whose handshake has finished.
+/// Returns `None` if they cannot be determined, for example because the certificate cannot be
+/// parsed.
 pub(crate) fn encryption<S>(stream: &StreamOwned<ClientConnection, S>) -> Option<Encryption>
 where
     S: io::Read + io::Write,

@@ -24,8 +24,8 @@ pub(super) fn closed_in_handshake() -> io::Error {
     io::Error::new(io::ErrorKind::ConnectionAborted, "hung up in the TLS handshake")
 }
 
-/// Converts an I/O error to the error reported to callers. TLS failures that need a configuration
-/// change become `NodeError::Config`.
+/// Converts an I/O error to the error reported to callers. TLS failures that point to the
+/// configuration, such as a rejected certificate, become `NodeError::Config`.
 pub(crate) fn explained(error: io::Error) -> NodeError {
     let Some(tls) = error.get_ref().and_then(|error| error.downcast_ref::<Error>()) else {
         return error.into();
@@ -93,7 +93,8 @@ fn names(presented: &[String]) -> String {
     if names.is_empty() { "no name".into() } else { names.join(", ") }
 }
 
-/// Describes a TLS alert that needs a configuration change. Returns `None` for any other alert.
+/// Describes a TLS alert that usually calls for a configuration change. Returns `None` for any
+/// other alert.
 fn describe_alert(alert: AlertDescription) -> Option<String> {
     use AlertDescription as Alert;
     Some(match alert {

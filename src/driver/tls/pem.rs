@@ -47,7 +47,7 @@ pub(super) fn authorities(pem: &Pem) -> Result<Arc<RootCertStore>, String> {
 }
 
 /// Returns the system's trusted authorities. There are hundreds, so they are loaded once per
-/// process.
+/// process. A failure is cached too.
 pub(super) fn system_authorities() -> Result<Arc<RootCertStore>, String> {
     static STORE: OnceLock<Result<Arc<RootCertStore>, String>> = OnceLock::new();
     let load = || {

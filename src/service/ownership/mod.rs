@@ -31,8 +31,9 @@ pub(super) struct LoopOwnership<M, P> {
     messages: VecDeque<M>,
     is_closed: bool,
     owner: Owner,
-    /// `true` if callers have recently overlapped: a message was queued while other callers were
-    /// waiting. Cleared when `enqueue_async` next finds that no thread or task runs the event loop.
+    /// `true` if callers have recently overlapped: a message was queued while the event loop was
+    /// busy with other calls or messages. Cleared when `enqueue_async` next finds that no thread or
+    /// task runs the event loop.
     is_contended: bool,
     /// Poller lent to the caller that runs the event loop. `None` until that caller returns it,
     /// even if the background thread has taken over.
@@ -46,8 +47,8 @@ pub(super) struct LoopOwnership<M, P> {
     is_caller_notified: bool,
     background: BackgroundState,
     runtime: RuntimeState,
-    /// `true` if a caller or the tokio task has used the event loop since the background thread
-    /// last checked whether to take it over.
+    /// `true` if the background thread's next check must treat the event loop as recently used, and
+    /// so not take it over. Usually set because a caller or the tokio task has used the loop.
     has_activity: bool,
     /// Number of consecutive times that the background thread has checked on the event loop and
     /// found no new activity, not counting checks while it ran the loop itself. While a caller runs
@@ -168,8 +169,9 @@ impl<M, P> LoopOwnership<M, P> {
     /// loop if the loop is free.
     ///
     /// The loop is free if no thread or task is responsible for it, or if the tokio task is
-    /// responsible but is between iterations. If the poller is returned, the caller must run the
-    /// loop and then call [`release`](Self::release).
+    /// responsible but is between iterations. It is not free while an earlier caller still has the
+    /// poller. If this method returns the poller, the caller must run the loop and then call
+    /// [`release`](Self::release).
     pub(super) fn enqueue_blocking(&mut self, message: M) -> Result<(Option<P>, Wake), M> {
         let is_free = match self.owner {
             Owner::Vacant => true,
@@ -228,9 +230,9 @@ impl<M, P> LoopOwnership<M, P> {
         }
     }
 
-    /// Returns `true` if other callers are certainly using the event loop. It is not enough that
-    /// the background thread is awake and running the loop, because that thread may have just
-    /// completed every call.
+    /// Returns `true` if the event loop is busy with other calls or has queued messages. It is not
+    /// enough that the background thread is awake and running the loop, because that thread may
+    /// have just completed every call.
     fn has_other_callers(&self) -> bool {
         let is_awaited = match self.owner {
             Owner::Vacant => false,
@@ -280,9 +282,9 @@ impl<M, P> LoopOwnership<M, P> {
     /// lent to it. The caller must call this even if the background thread has already taken over.
     ///
     /// If messages are queued or other callers are waiting (`others_wait`), the tokio task or the
-    /// background thread becomes responsible for the loop; otherwise none is. A sleeping background
-    /// thread is woken only if it has work to do now or would sleep past `due`, the loop's next
-    /// deadline.
+    /// background thread becomes responsible for the loop; otherwise none is. If the background
+    /// thread has taken over, it is always made responsible. That thread is woken if it has work to
+    /// do now, must start to monitor the task, or would sleep past `due`, the loop's next deadline.
     pub(super) fn release(&mut self, poller: P, others_wait: bool, due: Option<Time>) -> Wake {
         self.caller_poller = Some(poller);
         (self.is_caller_asleep, self.is_caller_notified) = (false, false);
@@ -482,12 +484,13 @@ impl<M, P> LoopOwnership<M, P> {
 }
 
 /// Interval at which the background thread checks whether it must take over the event loop from a
-/// caller or the tokio task. Socket events can go unread for up to two intervals after the last
+/// caller or the tokio task. Socket events can go unread for about two intervals after the last
 /// caller returns.
 pub(super) const MONITOR_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Number of periodic checks without activity after which the background thread takes the event
-/// loop away from the caller that runs it. Such a caller is either in a long wait or suspended.
+/// Number of periodic checks without activity for which a caller may keep running the event loop.
+/// At the next such check, the background thread takes the loop away. Such a caller is either in a
+/// long wait or suspended.
 const MAX_QUIET_CHECKS: u32 = 5;
 
 #[cfg(test)]

@@ -527,8 +527,8 @@ impl World {
 }
 
 /// Explores all states reachable from `world` and returns their number. Returns a state as the
-/// error if it breaks a rule of the protocol, if some call can never complete from it, or if a
-/// waiting caller in it can make progress only after a timer fires.
+/// error if it breaks a rule of the protocol, if some call can never complete from it, or if no
+/// thread has stalled and a waiting caller in it can make progress only after a timer fires.
 fn explore(world: World, mutant: Mutant, stopped: Option<usize>) -> Result<usize, Box<World>> {
     let mut worlds = vec![world];
     let mut known = HashMap::from([(worlds[0].clone(), 0)]);
