@@ -39,7 +39,7 @@ pub(crate) struct Service {
 }
 
 impl Address {
-    /// Returns `true` if both addresses are known, without I/O, to refer to the same node.
+    /// Returns `true` if both addresses appear to refer to the same node, judged without I/O.
     ///
     /// Two Sentinel services match if they have the same name and share a sentinel. A cluster
     /// matches if any of its seeds does, because a server belongs to only one cluster.
@@ -58,7 +58,8 @@ impl Address {
     }
 
     /// Returns the form in which addresses are compared. Parsing has already normalized everything
-    /// except a host name's trailing dot and `..` in a path.
+    /// except a host name's trailing dot and `..` in a path. Sentinel and cluster addresses are
+    /// returned unchanged.
     pub(super) fn canonical(&self) -> Self {
         match self {
             Self::Tcp { host: Host::Name(name), port } => {

@@ -322,8 +322,8 @@ impl Builder {
         self
     }
 
-    /// Sets how often a caller that waits for a lock checks the lock's remaining TTL, as a fallback
-    /// for missed [notifications](Self::tracking).
+    /// Sets how often a caller that waits for a lock checks the lock again, as a fallback for
+    /// missed [notifications](Self::tracking).
     ///
     /// The check limits the delay if a notification never arrives, for example after `SWAPDB` or
     /// because of a server bug. A lost connection is detected without this check. While the lock
@@ -342,7 +342,7 @@ impl Builder {
     /// has the same [lock token](crate::LockGuard::token). That guard gets at least seven eighths
     /// of the validity that it requested, or at least half if it uses
     /// [keep-alive](crate::KeepAlive). If less validity remains, the waiter acquires the lock from
-    /// the nodes instead.
+    /// the nodes instead. Shared locks, semaphore permits and adopted locks are never handed over.
     ///
     /// After this many handoffs, or after one TTL, the locker releases the lock and pauses briefly
     /// so that other processes can acquire it. If no other process does, the next series of
@@ -362,9 +362,10 @@ impl Builder {
     /// Sets whether waiters subscribe to notifications that a lock has changed, using RESP3
     /// `CLIENT TRACKING`.
     ///
-    /// With tracking, a waiter sends nothing until it is notified, the holder's TTL elapses, or the
-    /// [`recheck`](Self::recheck) interval elapses. If tracking is disabled or the servers do not
-    /// support it, the waiter polls according to the [`retry`](Self::retry) policy.
+    /// With tracking, a waiter is normally idle until it is notified, the holder's TTL elapses, or
+    /// the [`recheck`](Self::recheck) interval elapses. If tracking is disabled or the servers do
+    /// not support it, the waiter polls according to the [`retry`](Self::retry) policy. Semaphore
+    /// waiters and writers that are blocked by readers poll even with tracking.
     ///
     /// The default is `true`.
     #[doc(alias = "notifications")]
@@ -446,8 +447,8 @@ impl Builder {
     ///
     /// Async lock operations on that runtime then wake no thread outside it. Blocking calls do not
     /// benefit, because the replies to their commands wake the runtime as well as the caller. If
-    /// the runtime stalls or shuts down, the locker's background thread takes over within a few
-    /// milliseconds.
+    /// the runtime stalls or shuts down, the locker's background thread takes over, normally within
+    /// a few milliseconds.
     ///
     /// By default, the background thread serves all async operations.
     ///

@@ -12,7 +12,8 @@ use crate::error::ConfigError;
 pub struct Credentials {
     /// The ACL user, or `None` for the server's default user.
     pub user: Option<Secret>,
-    /// The password, or `None` to skip authentication.
+    /// The password. `None` if there is no authentication, or if the password has yet to be read
+    /// from a file.
     pub password: Option<Secret>,
 }
 

@@ -56,8 +56,9 @@ use super::{
 ///
 /// # Escaping
 ///
-/// Any byte of a user, password, path or parameter value can be percent-encoded. `%`, `#`, `?`, `&`
-/// and whitespace must be encoded. In a user or password, `/`, `:` and `@` must be encoded too.
+/// Any byte of a user, password, file or socket path, client name or server name can be
+/// percent-encoded. Always encode `%`, `#`, `?`, `&`, `@` and whitespace in them. In a user or
+/// password, encode `/` and `:` too.
 ///
 /// # Examples
 ///

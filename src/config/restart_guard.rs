@@ -11,11 +11,12 @@
 /// holds are still extended and released.
 ///
 /// A node that [fails over](crate::manual::guarantees#failover) loses the locks that were not
-/// replicated, and its quarantine lasts five seconds longer. Every policy except `Off` applies this
-/// quarantine, even if the locker has never connected to the node before.
+/// replicated, and its quarantine lasts five seconds longer. Its votes on extensions may be ignored
+/// during that time too. Every policy except `Off` applies this quarantine, even if the locker has
+/// never connected to the node before.
 ///
 /// The locker reads the uptime from `INFO server` each time it connects. If the ACL user may not
-/// run that command, the node is trusted and
+/// run that command, a standalone node is trusted and
 /// [`NodeStats::identified`](crate::NodeStats::identified) is `false`.
 ///
 /// The default is [`AfterChange`](Self::AfterChange).
@@ -39,7 +40,8 @@
 #[non_exhaustive]
 #[doc(alias = "quarantine")]
 pub enum RestartGuard {
-    /// Lets a restarted node vote immediately. This is safe only if no server ever loses a key.
+    /// Lets a restarted node vote immediately. This is safe only if a server either keeps its keys
+    /// across a restart or stays down for the longest TTL.
     Off,
     /// Quarantines a node if this locker observes its restart. The node then does not vote on new
     /// locks until the longest TTL has elapsed.
@@ -53,10 +55,11 @@ pub enum RestartGuard {
     ///
     /// If all nodes start at the same time, no lock is granted until the longest TTL has elapsed.
     Always,
-    /// Keeps recently started nodes from voting, like [`Always`](Self::Always), but exempts nodes
-    /// with an append-only file. Those are trusted to keep their locks across a restart.
+    /// Keeps recently started nodes from voting, like [`Always`](Self::Always), but exempts
+    /// standalone nodes with an append-only file. Those are trusted to keep their locks across a
+    /// restart.
     ///
-    /// Locks survive a killed server process with any `appendfsync` setting. They survive a machine
-    /// failure only with `appendfsync always`.
+    /// Locks normally survive a killed server process with any `appendfsync` setting. They survive
+    /// a machine failure only with `appendfsync always`.
     TrustPersisted,
 }

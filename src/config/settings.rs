@@ -107,8 +107,8 @@ pub struct Settings {
     /// The minimum delay of the [`RetryPolicy`]. Defaults to 50 ms.
     #[serde(with = "time")]
     pub retry_min: Option<Duration>,
-    /// The name expected in server certificates. See [`Tls::server_name`]. Defaults to the host in
-    /// each node's URL.
+    /// The name expected in server certificates. See [`Tls::server_name`]. Defaults to the host
+    /// that the locker connects to.
     #[cfg(feature = "tls")]
     pub server_name: Option<String>,
     /// The time to busy-poll for replies. See [`Builder::spin`]. Defaults to zero.

@@ -25,12 +25,13 @@ pub struct Attempt {
 }
 
 impl Attempt {
-    /// Returns the time from the first byte sent until the vote that decided the attempt.
+    /// Returns the time from the start of the attempt until a vote or a timeout decided it.
     pub fn elapsed(&self) -> Duration {
         self.elapsed
     }
 
-    /// Returns the number of this attempt within its request, starting at 1.
+    /// Returns the number of this attempt within its acquire request, starting at 1. For an
+    /// extension or a release, the number is always 1.
     ///
     /// Returns 0 if the lock was [handed over](crate::Builder::hand_overs) by another guard of the
     /// same locker, without contacting the nodes. This record then describes the attempt that
@@ -65,7 +66,8 @@ impl Attempt {
         self.count(|vote| matches!(vote, Vote::Refused))
     }
 
-    /// Returns the number of nodes that replied with an error, timed out or were not reached.
+    /// Returns the number of nodes whose vote is an [error](Vote::error), for example because they
+    /// timed out or are quarantined after a restart.
     pub fn failed(&self) -> usize {
         self.count(|vote| vote.error().is_some())
     }
@@ -131,7 +133,8 @@ impl fmt::Debug for Attempt {
 #[cfg_attr(feature = "serde", serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
 pub enum Vote {
-    /// The node replied with an error and did not run the command.
+    /// The node failed with an error, or its grant cannot count towards the quorum. The command may
+    /// still have run.
     Failed(NodeError),
     /// The node granted the request.
     Granted,
@@ -139,8 +142,8 @@ pub enum Vote {
     NotSent(NodeError),
     /// The attempt was decided before the node replied.
     Pending,
-    /// The node refused. For an acquire, the key belongs to another holder. For an extension or a
-    /// release, the key does not contain this lock's token.
+    /// The node refused. For an acquire, the resource is held by or reserved for other clients. For
+    /// an extension or a release, the key does not contain this lock's token.
     Refused,
     /// The command was sent but no reply arrived, so it may or may not have run.
     Unknown(NodeError),

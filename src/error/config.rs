@@ -4,7 +4,7 @@ use std::{borrow::Cow, fmt};
 
 /// An error in a locker's configuration.
 ///
-/// These errors are detected before any connection is made. They never contain a password.
+/// These errors are detected without contacting the nodes. They never contain a password.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub enum ConfigError {
@@ -39,7 +39,7 @@ pub enum ConfigError {
     NoNodes,
     /// A setting has an invalid value.
     Setting {
-        /// The name of the method that sets the value.
+        /// The name of the setting, which is usually that of the method that sets it.
         name: &'static str,
         /// A description of the rejected value and the allowed range.
         reason: Box<str>,
@@ -105,8 +105,8 @@ pub(crate) fn truncated(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// Maximum number of characters of user input in an error message. Enough for any realistic host
-/// name.
+/// Maximum number of characters of user input that [`truncated`] keeps for an error message. Enough
+/// for any realistic host name.
 const DISPLAY_CHARS_MAX: usize = 100;
 
 /// Maximum number of nodes. Each extra node adds load and is one more server that may be slow. The

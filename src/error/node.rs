@@ -7,25 +7,27 @@ use std::{fmt, io, sync::Arc, time::Duration};
 #[non_exhaustive]
 pub enum NodeError {
     /// The server rejected the credentials, requires authentication, or denies this user a command
-    /// that locks need.
+    /// or key that locks need.
     ///
     /// The server's own message is omitted for login errors, because some servers echo the password
     /// in it.
     Auth(Arc<str>),
     /// The node closed the connection.
     Closed,
-    /// The server's configuration makes it unusable as a node. Retrying will not help.
+    /// The node is unusable because of how the server or the locker is set up, or because a fencing
+    /// token counter holds an invalid value. Retrying will not help.
     Config(Arc<str>),
     /// The connection to the node was still being established.
     Connecting,
-    /// The connection failed with an I/O error.
+    /// The connection failed with an I/O error. This variant also covers some other failures, such
+    /// as sentinels that report no master.
     Io(Arc<io::Error>),
     /// The node violated the protocol, and the connection was closed.
     Protocol(ProtocolError),
-    /// The server replied with an error.
+    /// The server replied with an error, or its reply shows that it cannot serve locks now.
     ///
-    /// Contains the server's message, escaped and truncated to 200 bytes. Its first word is the
-    /// error code, such as `LOADING`, `READONLY`, `OOM` or `NOPERM`.
+    /// Usually contains the server's message, truncated to 200 bytes and escaped. That message
+    /// starts with an error code, such as `LOADING`, `READONLY` or `OOM`.
     Server(Arc<str>),
     /// The node did not respond in time.
     Timeout,
@@ -58,8 +60,8 @@ pub enum NodeError {
 }
 
 impl NodeError {
-    /// Returns `true` if retrying cannot succeed until an operator changes the credentials or the
-    /// server's configuration.
+    /// Returns `true` for [`Auth`](Self::Auth) and [`Config`](Self::Config) errors, which normally
+    /// persist until an operator intervenes.
     pub fn is_permanent(&self) -> bool {
         matches!(self, Self::Auth(_) | Self::Config(_))
     }

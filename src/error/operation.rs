@@ -9,16 +9,19 @@ use super::{attempt::Attempt, config::ConfigError, request::InvalidRequest};
 /// The nodes' votes determine why an attempt failed. If more than `N - quorum` nodes failed, the
 /// error is [`NoQuorum`](Self::NoQuorum). If enough nodes worked but too few granted the lock, it
 /// is [`Contended`](Self::Contended). If a quorum granted the lock too late, it is
-/// [`Expired`](Self::Expired).
+/// [`Expired`](Self::Expired). A request that waits retries after these failures, and normally
+/// fails with [`DeadlineExceeded`](Self::DeadlineExceeded) instead.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum AcquireError {
     /// The locker is closed.
     Closed,
-    /// The resource is already locked on so many nodes that this request cannot get a quorum.
+    /// Enough nodes worked, but other clients that hold or want the resource kept this request from
+    /// getting a quorum.
     #[doc(alias("WouldBlock", "Busy"))]
     Contended(Box<Attempt>),
-    /// The request's timeout or deadline passed. Contains the last completed attempt, if any.
+    /// The request's timeout or deadline passed. Contains the last completed attempt, if any. If
+    /// the deadline cut that attempt short, the votes may be those of the previous one.
     #[doc(alias("Timeout", "TimedOut"))]
     DeadlineExceeded(Option<Box<Attempt>>),
     /// A quorum granted the lock too late: no validity was left, or less than the requested
@@ -28,9 +31,9 @@ pub enum AcquireError {
     InvalidRequest(InvalidRequest),
     /// Too many nodes failed or did not reply, so no quorum was possible.
     NoQuorum(Box<Attempt>),
-    /// The lock that [`adopt`](crate::LockRequest::adopt) tried to take over has expired or been
-    /// released. Another client may hold it now, which [`Builder::status`](crate::Builder::status)
-    /// can show.
+    /// Too few nodes hold the lock that [`adopt`](crate::LockRequest::adopt) tried to take over,
+    /// for example because it has expired or been released. Another client may hold it now, which
+    /// [`Builder::status`](crate::Builder::status) can show.
     NotHeld(Box<Attempt>),
 }
 
@@ -49,7 +52,9 @@ impl AcquireError {
 
     /// Returns `true` if the request failed because the resource was already locked.
     ///
-    /// This includes a timeout that expired while waiting for another holder.
+    /// This includes a timeout if nodes refused the last attempt and enough nodes worked to form a
+    /// quorum. It excludes a timeout without any attempt, as when the request was queued behind
+    /// other waiters on the same locker.
     pub fn is_contended(&self) -> bool {
         match self {
             Self::Contended(_) => true,
@@ -113,8 +118,8 @@ pub enum ExtendError {
     /// A quorum of nodes reported that it does not hold the lock. The lock is lost, regardless of
     /// its remaining validity.
     Lost(Box<Attempt>),
-    /// Too few nodes replied. The lock remains valid for `validity`, and you can retry within that
-    /// time.
+    /// Too few nodes confirmed the extension. The lock remains valid for `validity`, and you can
+    /// retry within that time.
     NoQuorum {
         /// The nodes' votes.
         attempt: Box<Attempt>,
@@ -168,9 +173,10 @@ impl Error for ExtendError {}
 pub enum ReleaseError {
     /// The locker is closed.
     Closed,
-    /// Too few nodes replied.
+    /// Too few nodes confirmed the release, for example because they did not reply.
     NoQuorum(Box<Attempt>),
-    /// Too few nodes still held the lock. It had already expired or been deleted.
+    /// A quorum of nodes reported that it no longer held the lock, which had already expired or
+    /// been deleted.
     NotHeld(Box<Attempt>),
 }
 

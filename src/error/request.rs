@@ -25,8 +25,9 @@ pub enum InvalidRequest {
     /// The resource cannot be released separately, because it is not part of the lock or is the
     /// lock's only resource.
     NotOneOfSeveral,
-    /// Shared (read) mode was requested for a lock that does not support it: a semaphore permit, a
-    /// numbered slot, a multi-resource lock or a [leader election](crate::LockRequest::campaign).
+    /// Shared (read) mode, or a downgrade to it, was requested for a lock that does not support it:
+    /// a semaphore permit, a numbered slot, a multi-resource lock or a [leader
+    /// election](crate::LockRequest::campaign).
     NotShared,
     /// The resource ends in a suffix that quorlock uses for its own keys: `:fencing-counter`,
     /// `:somebody-waits` or, if any node is a Sentinel service or a cluster, `quorlock:run`.

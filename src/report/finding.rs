@@ -40,7 +40,7 @@ pub(super) fn finding(
 pub enum Severity {
     /// A node cannot vote, or two clients could hold the same lock.
     Fault,
-    /// Locks work now, but are at risk.
+    /// Locks are at risk, or a node is temporarily barred from voting after a restart or failover.
     Warning,
     /// Information that requires no action.
     Remark,
@@ -75,7 +75,8 @@ pub enum FindingKind {
     WantsTls,
     /// The TLS handshake with a node failed.
     Tls,
-    /// Authentication failed because the user or password is wrong or missing.
+    /// Authentication failed because the user or password is wrong or missing, or the password file
+    /// cannot be read.
     Login,
     /// The ACL user lacks permissions that some or all lock operations need.
     #[doc(alias("permissions", "acl"))]
@@ -89,7 +90,7 @@ pub enum FindingKind {
     Slow,
     /// A node evicts keys when its memory is full.
     Eviction,
-    /// A node is close to its `maxmemory` limit.
+    /// A node that does not evict keys is close to its `maxmemory` limit.
     Memory,
     /// The clock of a node or of the local machine differs from the others by more than a second.
     Clock,

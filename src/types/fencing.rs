@@ -26,18 +26,21 @@ pub enum Fencing {
     /// No fencing token. The nodes store no counter for the lock.
     #[default]
     Off,
-    /// A fencing token that takes two round trips. A later holder always gets a higher token.
+    /// A fencing token that normally takes two round trips. A later holder gets a higher token,
+    /// within the limits described for [`FencingToken`]. Concurrent readers may get the same token.
     ///
     /// The first round trip acquires the lock. In the second, a quorum of the nodes that granted
     /// the lock accepts the proposed fencing token. The node timeout applies to each round trip. If
-    /// a node grants the lock and then stops replying, the locker waits for that node for as long
-    /// as the first round trip took.
+    /// a node grants the lock and then stops replying, the locker repeats the second round trip if
+    /// other nodes have granted the lock since. Before that, it waits for twice as long as the
+    /// first round trip took, and at least 1 ms.
     Confirmed,
     /// A fencing token that usually takes one round trip, with a weaker ordering guarantee.
     ///
-    /// A second round trip is needed only if the nodes' counters disagree. Tokens are unique, and a
-    /// lock requested after another was granted gets the higher token. However, of two concurrent
-    /// requests, the one that holds the lock first may get the higher token.
+    /// A second round trip is needed only if the nodes' counters disagree. Tokens are unique,
+    /// except among concurrent readers, and a lock requested after another was granted gets the
+    /// higher token. However, of two concurrent requests, the one that holds the lock first may get
+    /// the higher token.
     OneRoundTrip,
 }
 
@@ -47,7 +50,7 @@ pub enum Fencing {
 /// store must reject any token lower than the highest one it has seen. A holder that was paused
 /// past its lock's validity can then do no harm (Kleppmann, "How to do distributed locking", 2016).
 ///
-/// Tokens are below 2^53 and are not consecutive. Tokens of different resources are unrelated.
+/// Tokens are below 2^53 and need not be consecutive. Tokens of different resources are unrelated.
 ///
 /// A node that loses its counter, through a restart, `FLUSHALL` or eviction, starts a new counter
 /// at its wall-clock time in microseconds. Tokens keep increasing if that time exceeds the highest

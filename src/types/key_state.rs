@@ -14,8 +14,9 @@ use crate::error::NodeError;
 pub enum KeyState {
     /// The key does not exist, so the resource is free on this node.
     Free,
-    /// A client holds the resource exclusively on this node. The client holds the lock as a whole
-    /// only if a quorum of nodes stores the same lock token.
+    /// A client holds the resource exclusively on this node. Any string other than a list of
+    /// readers or permit holders counts as such a lock. The client holds the lock as a whole only
+    /// if a quorum of nodes stores the same lock token.
     Held {
         /// The holder's lock token, escaped like a Rust string because other libraries may store
         /// arbitrary bytes.
@@ -34,12 +35,13 @@ pub enum KeyState {
         )]
         remaining: Option<Duration>,
     },
-    /// The resource is held on this node by [readers](crate::LockRequest::shared).
+    /// The resource is held on this node by [readers](crate::LockRequest::shared), or is reserved
+    /// for a writer that waited for them.
     Shared {
         /// The readers, oldest first.
         holders: Vec<Holder>,
-        /// The waiting writer that blocks new readers. If several writers wait, one entry
-        /// represents them all.
+        /// The entries of waiting writers, which block new readers. They need not correspond one to
+        /// one with the writers that wait.
         waiting: Vec<Holder>,
     },
     /// The resource is a [semaphore](crate::Locker::semaphore) on this node.
@@ -47,11 +49,12 @@ pub enum KeyState {
         /// The permit holders, oldest first. A client that is still trying to acquire a permit
         /// appears here briefly.
         holders: Vec<Holder>,
-        /// The longest-waiting client, for which the next permit is reserved.
+        /// The entries of waiting clients. The next permit is reserved for the one that has waited
+        /// longest. Other waiters are usually not listed.
         waiting: Vec<Holder>,
     },
-    /// The key contains a value that is not a lock, which prevents locking the resource on this
-    /// node.
+    /// The key contains a value that is not a string, such as a hash, which prevents locking the
+    /// resource on this node.
     NotALock,
     /// The node could not be queried.
     Unknown(NodeError),

@@ -35,7 +35,7 @@ pub struct NodeReport {
         serde(rename = "stays_away_secs", serialize_with = "serialize::secs")
     )]
     pub stays_away: Option<Duration>,
-    /// The median time of ten round trips.
+    /// The median time of up to ten round trips.
     #[doc(alias("latency", "rtt"))]
     #[cfg_attr(
         feature = "serde",
@@ -79,7 +79,8 @@ pub struct NodeReport {
     pub eviction_policy: Option<Box<str>>,
     /// Whether the server lets this client run Lua scripts.
     pub scripts: Option<bool>,
-    /// Whether the server can notify waiters when a lock's key changes (`CLIENT TRACKING`).
+    /// Whether the server can notify waiters when a lock's key changes (`CLIENT TRACKING`). `None`
+    /// if unknown, or if [`Builder::tracking`](crate::Builder::tracking) is disabled.
     #[doc(alias("sends_notifications", "tracking"))]
     pub tells: Option<bool>,
     /// The ACL permissions that locks can use but the user lacks, in `ACL SETUSER` syntax.

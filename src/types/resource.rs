@@ -2,7 +2,8 @@
 
 use std::{borrow::Cow, fmt};
 
-/// The name of a resource to lock, which can be any sequence of 1 to 4096 bytes.
+/// The name of a resource to lock, which can be any sequence of 1 to 4096 bytes that does not end
+/// in a [reserved suffix](crate::InvalidRequest::ResourceReserved).
 ///
 /// You rarely need to construct this type. Methods such as [`Locker::lock`](crate::Locker::lock)
 /// accept strings and bytes, either borrowed or owned.

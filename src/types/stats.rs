@@ -18,21 +18,24 @@ use crate::error::{LostReason, NodeError, Vote};
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Stats {
-    /// The number of acquisition attempts started. Each sends one command to every node.
+    /// The number of acquisition attempts started. A request that waits can make many attempts.
     pub attempts: u64,
     /// The number of locks granted to callers.
     pub acquired: u64,
     /// The number of attempts that failed because the resource was already locked.
     pub contended: u64,
-    /// The number of attempts that failed because too few nodes replied.
+    /// The number of attempts that failed because too many nodes had errors, did not reply or were
+    /// quarantined after a restart.
     pub no_quorum: u64,
-    /// The number of attempts that reached a quorum too late to leave enough validity.
+    /// The number of attempts that reached a quorum too late to leave enough validity, or after the
+    /// request's deadline.
     pub expired: u64,
     /// The number of requests that were cancelled before they completed.
     pub cancelled: u64,
     /// The number of requests that reached their deadline without acquiring the lock.
     pub timed_out: u64,
-    /// The number of attempts triggered by the nodes' notification that the lock may be free.
+    /// The number of attempts that waiters made because the lock appeared to be free, for example
+    /// after a notification, a known expiry or a reconnect.
     #[doc(alias = "notified_attempts")]
     pub told: u64,
     /// The number of times that a waiting request queried a lock's remaining TTL, either after the
@@ -42,30 +45,32 @@ pub struct Stats {
     pub looks: u64,
     /// The number of successful extensions, including those by keep-alive.
     pub extended: u64,
-    /// The number of failed extensions.
+    /// The number of extensions that were started and failed.
     pub not_extended: u64,
-    /// The number of locks that were lost while held.
+    /// The number of locks that were lost while held, including those still held when the locker
+    /// was closed.
     pub lost: u64,
-    /// The number of locks released by their holders.
+    /// The number of releases, whether or not the nodes confirmed them. This includes releases of
+    /// locks that were already lost, and of single resources of a multi-resource lock.
     pub released: u64,
     /// The number of released locks that were handed to a waiter on the same locker without
     /// contacting the nodes. Each such handoff also increments both `released` and `acquired`.
     #[doc(alias = "handoffs")]
     pub handed_over: u64,
-    /// The number of replies that were discarded because their operation had already ended.
+    /// The number of replies that arrived after their operation had already ended.
     pub abandoned_replies: u64,
-    /// The number of connections closed because a reply did not match its command.
+    /// The number of connections closed because a reply was malformed or unexpected.
     pub protocol_errors: u64,
     /// The time from requesting each lock to acquiring it.
     pub waits: Histogram,
-    /// The time for which each lock was held, from the start of the successful attempt until the
-    /// release or loss.
+    /// The time for which each lock was held, from the start of the successful attempt or from the
+    /// handoff, until the lock was released, lost or detached from its guard.
     pub holds: Histogram,
     /// The statistics of each node, in the configured order.
     pub nodes: Vec<NodeStats>,
 }
 
-/// The connection state of one node, and its votes in all acquisition attempts.
+/// The connection state of one node, and its votes in the acquisition attempts that were decided.
 #[derive(Clone, Debug, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
@@ -80,19 +85,21 @@ pub struct NodeStats {
     pub sentinel_warning: Option<Box<str>>,
     /// Whether the connection to the node is ready for commands.
     pub ready: bool,
-    /// Whether the server has reported its run ID. If the server denies `INFO`, the locker cannot
-    /// detect a restart, or that two nodes are the same server.
+    /// Whether the server has reported its run ID or uptime. If the server denies `INFO`, the
+    /// locker cannot detect a restart, or that two nodes are the same server.
     pub identified: bool,
     /// Whether the server evicts keys when its memory is full, which can delete a held lock. This
     /// is the case if `maxmemory` is set and `maxmemory-policy` is not `noeviction`. The value is
     /// also `false` if the policy cannot be read.
     pub evicts: bool,
-    /// Whether the node notifies waiters when a lock's key changes. This is `false` if the node
-    /// does not support notifications or has failed to send one. Waiters then poll the node
-    /// according to [`Builder::retry`](crate::Builder::retry).
+    /// Whether the node notifies waiters when a lock's key changes. This is `false` if the node is
+    /// not connected, if tracking is disabled or unsupported, or if the node has repeatedly failed
+    /// to send a notification. If too few nodes send notifications, waiters poll according to
+    /// [`Builder::retry`](crate::Builder::retry).
     #[doc(alias("sends_notifications", "tracking"))]
     pub tells: bool,
-    /// The number of times that the server process changed, through a restart or a replacement.
+    /// The number of restarts, replacements and failovers of the node's servers that this locker
+    /// has observed.
     pub restarts: u64,
     /// How much longer the node is barred from voting on new locks after a restart or failover.
     /// `None` if the node is not in this quarantine. See [`RestartGuard`](crate::RestartGuard).
@@ -127,7 +134,7 @@ pub struct NodeStats {
     /// [`Locker::set_credentials`]: crate::Locker::set_credentials
     pub login_error: Option<NodeError>,
     /// The ACL rules that the locker's user was found to lack on this node, such as `+time`. The
-    /// locker tests only the commands needed to acquire, extend and release locks. `SECURITY.md`
+    /// list may be incomplete, because the locker does not test every permission. `SECURITY.md`
     /// lists the effect of each missing rule.
     #[doc(alias("missing_permissions", "acl"))]
     pub missing_rights: Vec<Box<str>>,

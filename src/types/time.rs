@@ -6,8 +6,8 @@
 
 use std::{fmt, time::Duration};
 
-/// A timestamp in nanoseconds, from a monotonic clock that keeps running during a suspend. Only
-/// differences between timestamps are meaningful.
+/// A timestamp in nanoseconds, from a monotonic clock. On Linux and macOS, that clock keeps running
+/// during a suspend. Only differences between timestamps are meaningful.
 #[derive(Clone, Copy, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Time {
     nanos: u64,
@@ -55,7 +55,7 @@ impl Time {
 }
 
 /// How late a deadline may be noticed before the delay is attributed to a stall of this process. A
-/// running thread checks the clock more often than this.
+/// process that is not stalled normally notices a deadline sooner than this.
 const LATENESS_TOLERANCE: Duration = Duration::from_millis(5);
 
 impl fmt::Debug for Time {

@@ -77,7 +77,7 @@ pub fn valid_until(started: Time, ttl: Ttl, drift: Drift) -> Time {
 }
 
 /// Returns the TTL plus the drift allowance. After this time, a lock has expired on every node,
-/// even on one with a slow clock.
+/// even on one whose clock is slow by as much as the allowance.
 pub fn max_lifetime(ttl: Ttl, drift: Drift) -> Duration {
     ttl.duration().saturating_add(allowance(ttl, drift))
 }

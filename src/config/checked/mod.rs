@@ -100,7 +100,8 @@ impl Config {
     }
 
     /// Returns how long to wait for replies when releasing a lock that has already expired or been
-    /// lost. The timeout is derived from the locker's default TTL, not from the TTL of that lock.
+    /// lost, or one resource of a multi-resource lock. The timeout is derived from the locker's
+    /// default TTL, not from the TTL of that lock.
     pub(crate) fn release_timeout(&self) -> Duration {
         self.node_timeout_for(self.ttl)
     }
@@ -142,9 +143,9 @@ impl Builder {
 
 /// Returns the reply timeout to use if none is configured.
 ///
-/// One twentieth of the TTL limits the validity lost by waiting for dead nodes to 5%. The 5 ms
-/// minimum keeps one late wake-up from failing a healthy node. The 50 ms maximum assumes that a
-/// slower node is not worth waiting for.
+/// With one twentieth of the TTL, a wait for dead nodes costs only about 5% of the validity. The
+/// 5 ms minimum keeps one late wake-up from failing a healthy node. The 50 ms maximum assumes that
+/// a slower node is not worth waiting for.
 fn default_node_timeout(ttl: Duration) -> Duration {
     (ttl / 20).clamp(Duration::from_millis(5), Duration::from_millis(50))
 }

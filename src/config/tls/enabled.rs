@@ -16,12 +16,12 @@ use crate::{config::credentials::Secret, error::ConfigError};
 /// The TLS configuration for nodes with a `rediss://` URL.
 ///
 /// By default, a node's certificate must be issued by an authority that the system trusts and must
-/// be valid for the host in the URL. No client certificate is presented. A node's URL can override
-/// these settings with the query parameters `ca`, `cert`, `key` and `server_name`.
+/// be valid for the host that the locker connects to. No client certificate is presented. A node's
+/// URL can override these settings with the query parameters `ca`, `cert`, `key` and `server_name`.
 ///
 /// All files are in PEM format. Changed files are reloaded each time a node is connected, so a
-/// renewed certificate needs no restart. Existing connections are not affected. If a file is
-/// invalid or cannot be read in time, the previous version stays in use and
+/// renewed certificate needs no restart. Existing connections are not affected. If a reload finds
+/// an invalid file or does not finish in time, the previous version stays in use and
 /// [`NodeStats::stale_certificates`](crate::NodeStats::stale_certificates) reports the reason.
 ///
 /// Connections use the process-wide rustls provider (`CryptoProvider::install_default`). If none is
@@ -45,7 +45,7 @@ pub struct Tls {
     /// Client certificate chain. After validation, `cert` and `key` are both set or both `None`.
     pub(crate) cert: Option<Pem>,
     pub(crate) key: Option<Pem>,
-    /// Name expected in the server certificate, or `None` for the host in the URL.
+    /// Name expected in the server certificate, or `None` for the host that is connected to.
     pub(crate) server_name: Option<String>,
     /// Whether TLS 1.2 is disabled.
     pub(crate) only_tls13: bool,
@@ -111,7 +111,8 @@ impl Tls {
 
     /// Sets the host name or IP address for which a node's certificate must be valid.
     ///
-    /// The default is the host in the node's URL.
+    /// The default is the host that the locker connects to. For a Sentinel or cluster node, that
+    /// can be a discovered host that is not in the URL.
     #[doc(alias = "sni")]
     pub fn server_name(mut self, name: impl Into<String>) -> Self {
         self.server_name = Some(name.into());

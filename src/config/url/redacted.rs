@@ -7,7 +7,7 @@
 /// them.
 ///
 /// This includes passwords that contain `/`, `?` or `@`, and passwords in a URL that lacks its
-/// host.
+/// host, unless they look like a port number.
 pub(super) fn redacted_url(url: &str) -> Box<str> {
     let (scheme, rest) = split_scheme(url);
     let (head, query) = split_before(rest, &['?', '&']);

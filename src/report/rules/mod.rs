@@ -93,8 +93,8 @@ fn no_vote(node: &NodeReport, config: &Config) -> Option<Finding> {
     Some(finding(Severity::Fault, kind, error.to_string(), means, remedy))
 }
 
-/// Classifies a node's error and returns the finding kind with its remedy. Returns `None` if the
-/// cause is a missing permission that `missing_permissions` already reports.
+/// Classifies a node's error and returns the finding kind with its remedy. Returns `None` if
+/// `missing_permissions` already reports a fault for the node, which is then taken to be the cause.
 fn classify_error(node: &NodeReport, error: &NodeError) -> Option<(Kind, &'static str)> {
     if missing_permissions(node).iter().any(|finding| finding.severity == Severity::Fault) {
         return None;
