@@ -3,7 +3,7 @@
 //! quorlock implements the [Redlock algorithm]. To acquire a lock, it writes
 //! `SET key token NX PX ttl` to all N servers, called *nodes*, before it reads any reply. The
 //! attempt succeeds as soon as a *quorum* of N/2+1 nodes has granted the lock, and fails as soon as
-//! a quorum is impossible. While a majority replies, a dead, silent or slow node affects neither
+//! a quorum is impossible. If a quorum grants the lock, a dead, silent or slow node affects neither
 //! the outcome nor the latency. With N = 1, this is the plain single-instance lock.
 //!
 //! # Examples
@@ -43,8 +43,8 @@
 //!
 //! Besides exclusive locks, each locker provides [shared (read) locks](LockRequest::shared),
 //! [semaphores](Locker::semaphore), [numbered slots](Locker::slots) and [multi-resource
-//! locks](Locker::lock_all). [`KeepAlive`] extends a lock automatically, and [`Leader`] implements
-//! leader election.
+//! locks](Locker::lock_all). With a `Locker` or `ShardedLocker`, [`KeepAlive`] extends a lock
+//! automatically, and [`Leader`] implements leader election.
 //!
 //! # Limitations
 //!

@@ -81,7 +81,7 @@ impl Campaign {
 
     /// Returns a handle on which the caller can wait for this candidate to be elected. If the
     /// candidate already leads, the handle yields the current term at once. Otherwise it yields the
-    /// result of the next acquisition that finishes.
+    /// result of the next acquisition that finishes, or no result if the campaign ends first.
     pub(super) fn outcome(&self) -> Arc<Completion<Outcome>> {
         let (promise, completion) = Promise::new();
         let mut state = self.state();

@@ -19,16 +19,16 @@ use crate::{
 /// time. The candidate waits for the lock, keeps it alive, and campaigns again whenever it loses
 /// the lock. The locker does this in the background, so you do not have to poll the candidate.
 ///
-/// Dropping the `Leader` resigns, and another candidate takes over about one round trip later. If
-/// the process is about to exit, call [`Locker::flush`] to wait until the nodes have received the
-/// release.
+/// Dropping the `Leader` resigns, and another candidate normally takes over a few round trips
+/// later. If the process is about to exit, call [`Locker::flush`] to wait until the nodes have
+/// received the release.
 ///
 /// # Takeover time
 ///
 /// If a leader dies without resigning, for example from `kill -9`, its lock has to expire. The next
-/// leader is elected within one TTL, plus the few milliseconds that servers need to expire a key,
-/// plus one attempt. That attempt takes two round trips, each limited by the node timeout. If the
-/// nodes do not send [notifications](crate::Builder::tracking), add one
+/// leader is normally elected within one TTL, plus the few milliseconds that servers need to expire
+/// a key, plus one attempt. That attempt takes two round trips, each limited by the node timeout.
+/// If the nodes do not send [notifications](crate::Builder::tracking), add one
 /// [`retry`](crate::LockRequest::retry) delay.
 ///
 /// A leader that is cut off from the nodes stops being the leader before another candidate is
@@ -94,6 +94,9 @@ impl LockRequest<'static, Locker> {
     /// All candidates must use the same resource name. The request's [`timeout`](Self::timeout) is
     /// ignored. The lock is always [kept alive](Self::keep_alive) and always has a [fencing
     /// token](Self::fencing), even if the request did not enable them.
+    ///
+    /// A [`slots`](Locker::slots) request elects one leader per slot, so several candidates can
+    /// lead at once.
     ///
     /// # Errors
     ///
@@ -186,7 +189,10 @@ impl Term {
     /// Returns the fencing token of this term of leadership, which is higher than those of all
     /// earlier terms.
     ///
-    /// A store can use it to reject writes from former leaders.
+    /// That order is weaker if the request chose
+    /// [`Fencing::OneRoundTrip`](crate::Fencing::OneRoundTrip).
+    ///
+    /// A store can use the token to reject writes from former leaders.
     pub fn fencing_token(&self) -> FencingToken {
         self.fencing_token
     }

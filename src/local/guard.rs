@@ -85,8 +85,9 @@ impl LocalGuard {
     ///
     /// # Errors
     ///
-    /// - [`ExtendError::NoQuorum`] if too few nodes replied. The lock keeps its validity, or the
-    ///   shorter validity that `ttl` implies. The error reports how long you have to retry.
+    /// - [`ExtendError::NoQuorum`] if too few nodes confirmed the extension. The lock keeps its
+    ///   validity, or the shorter validity that `ttl` implies. The error reports how long you have
+    ///   to retry.
     /// - [`ExtendError::Lost`] or [`ExtendError::Expired`] if the lock is no longer held.
     /// - [`ExtendError::InvalidRequest`] if `ttl` is out of range.
     /// - [`ExtendError::Closed`] if the guard was inherited across a `fork`.
@@ -96,7 +97,8 @@ impl LocalGuard {
     /// # Blocking
     ///
     /// Blocks for one round trip to the fastest quorum, at most for the node timeout or the
-    /// remaining validity.
+    /// remaining validity. If the nodes have a backlog of unanswered commands, the extension is
+    /// first queued until that backlog shrinks.
     #[doc(alias("renew", "refresh"))]
     pub fn extend(&self, ttl: Duration) -> Result<Duration, ExtendError> {
         self.extend_and_report(ttl, false)
@@ -210,14 +212,17 @@ impl LocalGuard {
     ///
     /// # Errors
     ///
-    /// - [`ReleaseError::NotHeld`] if the lock had already expired or been deleted.
-    /// - [`ReleaseError::NoQuorum`] if too few nodes replied. Queued releases are still sent, and
-    ///   any keys that they do not reach expire with their TTL.
+    /// - [`ReleaseError::NotHeld`] if the key had already expired or been deleted on a quorum of
+    ///   nodes.
+    /// - [`ReleaseError::NoQuorum`] if too few nodes confirmed the release. Queued releases are
+    ///   still sent, and any keys that they do not reach expire with their TTL.
     /// - [`ReleaseError::Closed`] if the guard was inherited across a `fork`.
     ///
     /// # Blocking
     ///
-    /// Blocks for one round trip to the fastest quorum, at most for the node timeout.
+    /// Blocks for one round trip to the fastest quorum, at most for the node timeout. If the nodes
+    /// have a backlog of unanswered commands, the release is first queued until that backlog
+    /// shrinks.
     #[doc(alias = "unlock")]
     pub fn release(mut self) -> Result<(), ReleaseError> {
         let mut step = OperationSpan::release(&self.shared.config.naming, self.resource());
@@ -297,7 +302,8 @@ impl LocalGuard {
 
     /// Returns the random token that identifies this lock on the nodes.
     ///
-    /// The value of each key is the token followed by the [label](crate::Builder::label).
+    /// For an exclusive lock, the value of each key is the token followed by the
+    /// [label](crate::Builder::label).
     pub fn token(&self) -> &Token {
         &self.state.token
     }
@@ -312,7 +318,7 @@ impl LocalGuard {
     /// Returns the lock's fencing token, if the request enabled
     /// [fencing](crate::LockRequest::fencing).
     ///
-    /// Extending the lock does not change the fencing token.
+    /// Extending the lock does not change the fencing token. An adopted lock has none.
     pub fn fencing_token(&self) -> Option<FencingToken> {
         self.state.fencing_token
     }

@@ -18,8 +18,9 @@ use crate::{
 /// A single-threaded client for distributed locks on N independent Redis or Valkey masters.
 ///
 /// A `LocalLocker` performs its I/O on the calling thread, so it has lower latency than a
-/// [`Locker`](crate::Locker). It uses one connection per node and can hold any number of locks.
-/// Neither the locker nor its guards can be sent to another thread.
+/// [`Locker`](crate::Locker). It uses one connection per node, or more for a Sentinel or cluster
+/// node, and can hold any number of locks. Neither the locker nor its guards can be sent to another
+/// thread.
 ///
 /// The locker makes progress only during method calls. Between calls, it does not read, write or
 /// reconnect. Short-lived helper threads handle blocking work, namely DNS lookups and reading
@@ -82,16 +83,17 @@ impl LocalLocker {
 
     /// Creates a request for an exclusive lock on `resource`.
     ///
-    /// The resource name can be any sequence of 1 to 4096 bytes. Nothing is sent until you call one
-    /// of the request's acquire methods.
+    /// The resource name can be any sequence of 1 to 4096 bytes that does not end in a [reserved
+    /// suffix](crate::InvalidRequest::ResourceReserved). Nothing is sent until you call one of the
+    /// request's acquire methods.
     pub fn lock<'a>(&self, resource: impl Into<Resource<'a>>) -> LockRequest<'a, Self> {
         LockRequest::new(self.clone(), resource.into())
     }
 
     /// Creates a request that locks 1 to 16 resources together.
     ///
-    /// The request acquires all of the resources or none, in one round trip, and returns a single
-    /// guard. See [`Locker::lock_all`](crate::Locker::lock_all) for details.
+    /// The request acquires all of the resources or none, in one step on each node, and returns a
+    /// single guard. See [`Locker::lock_all`](crate::Locker::lock_all) for details.
     ///
     /// # Examples
     ///
@@ -178,7 +180,8 @@ impl LocalLocker {
     ///
     /// # Blocking
     ///
-    /// Blocks until each release has a reply from every node it was sent to, for at most `timeout`.
+    /// Blocks until the nodes have acknowledged each release, for at most `timeout`. A node that
+    /// went down while it had a lock can use up the whole timeout.
     pub fn flush(&self, timeout: Duration) -> usize {
         let mut driver = self.shared.driver.borrow_mut();
         if driver.is_inherited() {

@@ -14,22 +14,24 @@ impl LockRequest<'_, LocalLocker> {
     /// Makes a single attempt to acquire the lock.
     ///
     /// Sends the request to all nodes, and returns as soon as a quorum has granted the lock or a
-    /// quorum has become impossible. It does not retry or wait for the current holder. If the
-    /// attempt fails, any keys that it set are released.
+    /// quorum has become impossible. It does not retry or wait for the current holder, but a
+    /// request for a slot may try every slot once. If the attempt fails, any keys that it set are
+    /// released.
     ///
     /// # Errors
     ///
-    /// - [`AcquireError::Contended`] if the resource is already locked.
-    /// - [`AcquireError::NoQuorum`] if too few nodes replied.
+    /// - [`AcquireError::Contended`] if the lock is held, or another attempt is competing for it.
+    /// - [`AcquireError::NoQuorum`] if too many nodes did not reply or could not vote.
     /// - [`AcquireError::Expired`] if the quorum came too late to leave enough validity.
     /// - [`AcquireError::InvalidRequest`] if the request is invalid. Nothing is sent.
     /// - [`AcquireError::Closed`] if the locker was inherited across a `fork`.
     ///
     /// # Blocking
     ///
-    /// Blocks for one round trip to the fastest quorum, at most for the
-    /// [node timeout](crate::Builder::node_timeout). [Fencing](LockRequest::fencing) in `Confirmed`
-    /// mode adds a second round trip with the same timeout.
+    /// Blocks for one round trip to the fastest quorum, at most for the [node
+    /// timeout](crate::Builder::node_timeout). [Fencing](LockRequest::fencing), semaphores and
+    /// slots can add more round trips, which also have that timeout. If the nodes have a backlog of
+    /// unanswered commands, the attempt is queued until that backlog shrinks.
     #[doc(alias = "try_lock")]
     pub fn try_acquire(self) -> Result<LocalGuard, AcquireError> {
         let spec = self.single_attempt_spec(&self.locker.shared.config);
@@ -40,8 +42,9 @@ impl LockRequest<'_, LocalLocker> {
     ///
     /// After a failed attempt, the request retries as soon as the nodes
     /// [notify](crate::Builder::tracking) it that the lock may be free. Without notifications, it
-    /// polls according to its [retry policy](Self::retry). The request holds no lock between
-    /// attempts. It may set the key `RESOURCE:somebody-waits` to signal contention to other
+    /// polls according to its [retry policy](Self::retry). Some requests poll in any case, such as
+    /// those for a semaphore permit and writers blocked by readers. The request holds no lock
+    /// between attempts. It may set the key `RESOURCE:somebody-waits` to signal contention to other
     /// processes, and that key expires after ten seconds.
     ///
     /// # Errors
@@ -77,7 +80,8 @@ impl LockRequest<'_, LocalLocker> {
     ///
     /// # Blocking
     ///
-    /// Blocks for one round trip to the fastest quorum, at most for the node timeout.
+    /// Blocks like [`try_acquire`](Self::try_acquire), normally for one round trip to the fastest
+    /// quorum.
     pub fn adopt(self, token: &Token) -> Result<LocalGuard, AcquireError> {
         let spec = self.adoption_spec(&self.locker.shared.config, token);
         self.locker.acquire(spec.map_err(AcquireError::InvalidRequest)?)

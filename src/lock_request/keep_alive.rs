@@ -19,7 +19,7 @@ use crate::{
 /// unreachable for longer than its validity. Watch the [`LostSignal`](crate::LostSignal) to detect
 /// this.
 ///
-/// Automatic extensions use the TTL that the holder requested last. After
+/// Automatic extensions use the TTL that the holder requested last. After a successful
 /// [`LockGuard::extend`](crate::LockGuard::extend), they use the new TTL, whether it is longer or
 /// shorter, and the interval scales in proportion.
 ///

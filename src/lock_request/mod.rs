@@ -131,14 +131,15 @@ impl<'a, L> LockRequest<'a, L> {
     /// that matches no other client's token. A shared lock is extended, kept alive, lost and
     /// released like any other lock.
     ///
-    /// A waiting writer blocks new readers until it has acquired the lock, so readers cannot starve
-    /// it. After that writer releases the lock, readers and writers compete equally. If a writer
-    /// stops waiting, it can block new readers for up to 0.75 s more.
+    /// Once a waiting writer finds that readers hold the lock, it blocks new readers until it has
+    /// acquired the lock, so that they cannot starve it. A multi-resource or slot request does not
+    /// do this. After the writer releases the lock, readers and writers compete equally. If a
+    /// writer stops waiting, it can block new readers for up to 0.75 s more.
     ///
     /// With [fencing](Self::fencing), concurrent readers may have the same fencing token, but a
-    /// reader never has the fencing token of a writer. The store should reject a write whose token
-    /// is below the highest token it has seen, and a read whose token is below the highest writer's
-    /// token.
+    /// reader has the fencing token of a writer only if it is that writer, after a downgrade. The
+    /// store should reject a write whose token is below the highest token it has seen, and a read
+    /// whose token is below the highest writer's token.
     ///
     /// # Examples
     ///
@@ -162,12 +163,14 @@ impl<'a, L> LockRequest<'a, L> {
 
     /// Sets the TTL, after which the lock's keys expire unless the lock is extended.
     ///
-    /// The TTL must be between 10 ms and 24 h and exceed the [drift allowance](crate::Drift). It is
-    /// rounded down to whole milliseconds.
+    /// The TTL must be between 10 ms and 24 h and exceed the [drift allowance](crate::Drift). It
+    /// must not exceed [`Builder::ttl_max`](crate::Builder::ttl_max), if that is set. It is rounded
+    /// down to whole milliseconds.
     ///
-    /// The guard's validity is slightly shorter than the TTL. The validity can be up to an eighth
-    /// shorter if the lock is [handed over](crate::Builder::hand_overs) by another guard of the
-    /// same locker; see [`min_validity`](Self::min_validity).
+    /// The guard's validity is slightly shorter than the TTL. If the lock is [handed
+    /// over](crate::Builder::hand_overs) by another guard of the same locker, the validity can be
+    /// up to an eighth shorter, or up to half with keep-alive; see
+    /// [`min_validity`](Self::min_validity).
     #[doc(alias("expiry", "lease_time"))]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
@@ -194,8 +197,9 @@ impl<'a, L> LockRequest<'a, L> {
 
     /// Sets the delay between attempts, overriding [`Builder::retry`](crate::Builder::retry).
     ///
-    /// `acquire` uses this delay if it has to poll because the nodes cannot notify it when the lock
-    /// is free.
+    /// `acquire` uses this delay if it has to poll, for example because the nodes cannot notify it
+    /// when the lock is free. A writer or semaphore client that has a reservation on the nodes
+    /// caps the delay at 250 ms, because each attempt renews that reservation.
     #[doc(alias = "backoff")]
     pub fn retry(mut self, retry: RetryPolicy) -> Self {
         self.retry = Some(retry);

@@ -31,15 +31,16 @@ use crate::{
 /// [`adopt_async`](crate::LockRequest::adopt_async).
 ///
 /// The future works on any executor, because the locker performs the I/O. Unlike most futures, it
-/// is not lazy: the acquisition starts when the future is created, whether or not it is polled. The
-/// call that creates the future also writes the command to the nodes, unless another thread is
-/// about to do so.
+/// is not lazy: the acquisition starts when the future is created, whether or not it is polled. If
+/// the locker is idle, the call that creates the future usually also writes the command to the
+/// nodes.
 ///
 /// # Cancel safety
 ///
-/// Dropping the future cancels the acquisition and does not block. A release follows the acquire
-/// command to every node that may have granted the lock. Cancelling `adopt_async` releases nothing,
-/// so the existing lock can still be taken over with its token.
+/// Dropping the future cancels the acquisition. It does not block, unless the future is the last
+/// reference to the locker, which then [shuts down](crate::Locker#shutdown). A release follows the
+/// acquire command to every node that may have granted the lock. Cancelling `adopt_async` releases
+/// nothing, so the existing lock can still be taken over with its token.
 #[derive(Debug)]
 #[must_use = "dropping it cancels the acquisition"]
 pub struct Acquire {

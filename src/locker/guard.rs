@@ -75,7 +75,7 @@ impl LockGuard {
     ///
     /// The TTL replaces the remaining time, so a short `ttl` can shorten the lock. Extensions of
     /// one lock run one at a time, including those made by [`KeepAlive`](crate::KeepAlive). If the
-    /// lock is kept alive, later automatic extensions use this TTL.
+    /// lock is kept alive and this extension succeeds, later automatic extensions use this TTL.
     ///
     /// An extension does not revive a lock, because another client may have held it in the
     /// meantime. Only nodes that still hold the lock count towards the quorum, and nothing is sent
@@ -83,8 +83,9 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// - [`ExtendError::NoQuorum`] if too few nodes replied. The lock keeps its validity, or the
-    ///   shorter validity that `ttl` implies. The error reports how long you have to retry.
+    /// - [`ExtendError::NoQuorum`] if too few nodes confirmed the extension. The lock keeps its
+    ///   validity, or the shorter validity that `ttl` implies. The error reports how long you have
+    ///   to retry.
     /// - [`ExtendError::Lost`] or [`ExtendError::Expired`] if the lock is no longer held.
     /// - [`ExtendError::InvalidRequest`] if `ttl` is out of range.
     /// - [`ExtendError::Closed`] if the locker is closed.
@@ -94,7 +95,8 @@ impl LockGuard {
     /// # Blocking
     ///
     /// Blocks for one round trip to the fastest quorum, at most for the node timeout or the
-    /// remaining validity.
+    /// remaining validity. The extension first waits for any earlier extension of this lock, and
+    /// for any backlog of unanswered commands to shrink.
     #[doc(alias("renew", "refresh"))]
     pub fn extend(&self, ttl: Duration) -> Result<Duration, ExtendError> {
         self.begin_extension(ttl, false, CallerKind::Blocking).wait()
@@ -119,9 +121,10 @@ impl LockGuard {
         self.held.extensions().granted_at.map(|at| clock::now().since(at))
     }
 
-    /// Returns the nodes' votes on the latest extension, if that extension failed.
+    /// Returns the nodes' votes on the latest failed extension, unless one has succeeded since.
     ///
-    /// The record remains available after the lock is lost. This does not contact the nodes.
+    /// An extension that fails with [`ExtendError::Expired`] records no votes. The record remains
+    /// available after the lock is lost. This does not contact the nodes.
     ///
     /// # Examples
     ///
@@ -195,14 +198,17 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// - [`ReleaseError::NotHeld`] if the lock had already expired or been deleted.
-    /// - [`ReleaseError::NoQuorum`] if too few nodes replied. Queued releases are still sent, and
-    ///   any keys that they do not reach expire with their TTL.
+    /// - [`ReleaseError::NotHeld`] if the key had already expired or been deleted on a quorum of
+    ///   nodes.
+    /// - [`ReleaseError::NoQuorum`] if too few nodes confirmed the release. Queued releases are
+    ///   still sent, and any keys that they do not reach expire with their TTL.
     /// - [`ReleaseError::Closed`] if the locker is closed.
     ///
     /// # Blocking
     ///
-    /// Blocks for one round trip to the fastest quorum, at most for the node timeout.
+    /// Blocks for one round trip to the fastest quorum, at most for the node timeout. If the nodes
+    /// have a backlog of unanswered commands, the release is first queued until that backlog
+    /// shrinks.
     #[doc(alias = "unlock")]
     pub fn release(self) -> Result<(), ReleaseError> {
         self.begin_release(CallerKind::Blocking).wait()
@@ -273,9 +279,9 @@ impl LockGuard {
 
     /// Returns the random token that identifies this lock on the nodes.
     ///
-    /// The value of each key is the token followed by the [label](crate::Builder::label). If the
-    /// lock is [handed over](crate::Builder::hand_overs) within a locker, consecutive guards have
-    /// the same token.
+    /// For an exclusive lock, the value of each key is the token followed by the
+    /// [label](crate::Builder::label). If the lock is [handed over](crate::Builder::hand_overs)
+    /// within a locker, consecutive guards have the same token.
     pub fn token(&self) -> &Token {
         &self.state.token
     }
@@ -289,7 +295,7 @@ impl LockGuard {
     /// Returns the lock's fencing token, if the request enabled
     /// [fencing](crate::LockRequest::fencing).
     ///
-    /// Extending the lock does not change the fencing token.
+    /// Extending the lock does not change the fencing token. An adopted lock has none.
     pub fn fencing_token(&self) -> Option<FencingToken> {
         self.state.fencing_token
     }
@@ -297,7 +303,8 @@ impl LockGuard {
     /// Returns the votes and the duration of the attempt that acquired the lock.
     ///
     /// A node that had not replied when the quorum was reached appears as
-    /// [`Vote::Pending`](crate::Vote::Pending).
+    /// [`Vote::Pending`](crate::Vote::Pending). If the lock was [handed
+    /// over](crate::Builder::hand_overs), the votes are those on the original acquisition.
     pub fn attempt(&self) -> &Attempt {
         &self.state.attempt
     }

@@ -19,7 +19,8 @@ use crate::{
 /// never resets. It fires at the first of these events:
 ///
 /// - The lock's validity ends, according to the local clock.
-/// - A quorum of nodes reports that it does not hold the lock.
+/// - A quorum of nodes reports that it does not hold the lock. The locker does not poll for this,
+///   so deleted keys normally go unnoticed until the next extension.
 /// - The lock is released.
 /// - The locker is closed or fails.
 ///

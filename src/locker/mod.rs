@@ -31,8 +31,9 @@ use crate::{
 /// returns another handle to the same locker.
 ///
 /// The locker uses one connection per node and one background thread, regardless of the number of
-/// callers and locks. A blocking call performs the I/O on the calling thread unless another thread
-/// is already doing so. Concurrent requests are batched into one write per node.
+/// callers and locks. Sentinel and cluster nodes need more connections, and Sentinel nodes also
+/// need threads of their own. A blocking call performs the I/O on the calling thread unless another
+/// thread is already doing so. Concurrent requests are batched into one write per node.
 ///
 /// For the lowest latency on a single thread, use [`LocalLocker`](crate::LocalLocker). For more
 /// throughput than one group of servers provides, use [`ShardedLocker`](crate::ShardedLocker).
@@ -42,12 +43,12 @@ use crate::{
 ///
 /// # Shutdown
 ///
-/// The locker closes when its last clone and its last guard have been dropped. That final drop
-/// **blocks** until the connected nodes have replied to all pending releases, which normally takes
-/// one round trip. It waits for at most [`Builder::linger`] (100 ms by default), plus 100 ms if the
-/// machine is too busy to run the background thread. In an async task, the drop blocks the executor
-/// for that time. To avoid this, [`close`](Self::close) the locker from a context that may block,
-/// or set the linger to zero.
+/// The locker closes when its last clone and its last guard have been dropped. Requests, leaders
+/// and most futures also keep it open. The final drop **blocks** until the connected nodes have
+/// replied to all pending releases, which normally takes one round trip. It waits for at most
+/// [`Builder::linger`] (100 ms by default), plus 100 ms if the machine is too busy to run the
+/// background thread. In an async task, the drop blocks the executor for that time. To avoid this,
+/// [`close`](Self::close) the locker from a context that may block, or set the linger to zero.
 ///
 /// A locker in a `static` is never dropped. If the main thread connected such a locker, that thread
 /// waits for pending releases in the same way when it returns from `main` or calls
@@ -107,8 +108,9 @@ impl Locker {
 
     /// Creates a request for an exclusive lock on `resource`.
     ///
-    /// The resource name can be any sequence of 1 to 4096 bytes. Nothing is sent until you call one
-    /// of the request's acquire methods.
+    /// The resource name can be any sequence of 1 to 4096 bytes that does not end in a [reserved
+    /// suffix](crate::InvalidRequest::ResourceReserved). Nothing is sent until you call one of the
+    /// request's acquire methods.
     #[doc(alias = "mutex")]
     pub fn lock<'a>(&self, resource: impl Into<Resource<'a>>) -> LockRequest<'a, Self> {
         LockRequest::new(self.clone(), resource.into())
@@ -116,18 +118,18 @@ impl Locker {
 
     /// Creates a request that locks 1 to 16 resources together.
     ///
-    /// The request acquires all of the resources or none, in one round trip, and returns a single
-    /// guard. Each resource is locked exclusively, as by [`lock`](Self::lock), and can be released
-    /// early with [`LockGuard::release_one`].
+    /// The request acquires all of the resources or none, in one step on each node, and returns a
+    /// single guard. Each resource is locked exclusively, as by [`lock`](Self::lock), and can be
+    /// released early with [`LockGuard::release_one`].
     ///
     /// The request holds nothing while it waits, so the order of the resources does not matter and
     /// overlapping requests cannot deadlock. It does not reserve resources that become free either,
     /// so it succeeds only when all resources are free at the same moment, and can starve if other
     /// clients always hold one of them, exclusively or shared.
     ///
-    /// The whole lock is lost as soon as one resource is lost on a majority of nodes. With
-    /// [fencing](crate::LockRequest::fencing), the guard has one fencing token, which is higher
-    /// than every earlier fencing token of any of the resources.
+    /// The whole lock is lost if an extension finds that one resource is lost on a majority of
+    /// nodes. With [fencing](crate::LockRequest::fencing), the guard has one fencing token. In
+    /// `Confirmed` mode, it is higher than every earlier fencing token of any of the resources.
     ///
     /// # Examples
     ///
@@ -157,7 +159,7 @@ impl Locker {
     /// number, use a new name. An exclusive [`lock`](Self::lock) on `name` excludes all permit
     /// holders.
     ///
-    /// Acquiring takes one round trip if no other client holds or wants a permit, and two
+    /// Acquiring takes one round trip if no other client holds or wants a permit, and usually two
     /// otherwise. A semaphore tolerates as many failed nodes as a lock does. The next free permit
     /// is reserved for the client that has waited longest. If that client stops waiting, its
     /// reservation expires within 0.75 s.
@@ -196,8 +198,8 @@ impl Locker {
     ///
     /// Unlike a [semaphore](Self::semaphore) permit, a slot can have a [fencing
     /// token](crate::LockRequest::fencing), and other clients can lock it by name. However, slots
-    /// are tried one at a time from a random starting point, so each occupied slot costs an extra
-    /// round trip.
+    /// are tried one at a time from a random starting point, so each occupied slot can cost an
+    /// extra round trip.
     ///
     /// # Examples
     ///
@@ -228,19 +230,20 @@ impl Locker {
     /// that releases a guard while the locker is closing still receives the nodes' result.
     ///
     /// A connection may have died unnoticed while it was idle. If such a connection does not reply
-    /// within half of `timeout` or the node timeout, whichever is longer, its releases are resent
-    /// on a new connection. [`flush`](Self::flush) does the same. So does dropping the locker, with
-    /// [`Builder::linger`] in place of `timeout`.
+    /// within half of `timeout` or the node timeout, whichever is longer, its releases are normally
+    /// resent on a new connection. [`flush`](Self::flush) does the same. So does dropping the
+    /// locker, with [`Builder::linger`] in place of `timeout`.
     ///
     /// # Errors
     ///
     /// - [`CloseError::Unconfirmed`] if some releases are still unconfirmed after `timeout`. They
-    ///   were either sent or lost with their connection. Any remaining keys expire with their TTL.
+    ///   may or may not have reached the nodes. Any remaining keys expire with their TTL.
     /// - [`CloseError::Closed`] if the locker was already closed or its event loop has failed.
     ///
     /// # Blocking
     ///
-    /// Blocks until each release has a reply from every node it was sent to, for at most `timeout`.
+    /// Blocks until the nodes have acknowledged each release, for at most `timeout`. A node that
+    /// went down while it had a lock can use up the whole timeout.
     #[doc(alias = "shutdown")]
     pub fn close(self, timeout: Duration) -> Result<(), CloseError> {
         self.end_close(&self.begin_close(timeout))
@@ -253,7 +256,8 @@ impl Locker {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future only stops the wait. The locker still closes.
+    /// The locker still closes if the future is dropped. If the future is the last reference to the
+    /// locker, that drop [can block](Locker#shutdown).
     pub fn close_async(
         self,
         timeout: Duration,
@@ -278,7 +282,8 @@ impl Locker {
     ///
     /// # Blocking
     ///
-    /// Blocks until each release has a reply from every node it was sent to, for at most `timeout`.
+    /// Blocks until the nodes have acknowledged each release, for at most `timeout`. A node that
+    /// went down while it had a lock can use up the whole timeout.
     pub fn flush(&self, timeout: Duration) -> usize {
         self.end_flush(&self.begin_flush(timeout))
     }

@@ -25,22 +25,23 @@ impl LockRequest<'_, Locker> {
     /// Makes a single attempt to acquire the lock.
     ///
     /// Sends the request to all nodes, and returns as soon as a quorum has granted the lock or a
-    /// quorum has become impossible. It does not retry or wait for the current holder. If the
-    /// attempt fails, any keys that it set are released.
+    /// quorum has become impossible. It does not retry or wait for the current holder, but a
+    /// request for a slot may try every slot once. If the attempt fails, any keys that it set are
+    /// released.
     ///
     /// # Errors
     ///
-    /// - [`AcquireError::Contended`] if the resource is already locked.
-    /// - [`AcquireError::NoQuorum`] if too few nodes replied.
+    /// - [`AcquireError::Contended`] if the lock is held, or another attempt is competing for it.
+    /// - [`AcquireError::NoQuorum`] if too many nodes did not reply or could not vote.
     /// - [`AcquireError::Expired`] if the quorum came too late to leave enough validity.
     /// - [`AcquireError::InvalidRequest`] if the request is invalid. Nothing is sent.
     /// - [`AcquireError::Closed`] if the locker is closed.
     ///
     /// # Blocking
     ///
-    /// Blocks for one round trip to the fastest quorum, at most for the
-    /// [node timeout](crate::Builder::node_timeout). [Fencing](LockRequest::fencing) in `Confirmed`
-    /// mode adds a second round trip with the same timeout. If the nodes have a backlog of
+    /// Blocks for one round trip to the fastest quorum, at most for the [node
+    /// timeout](crate::Builder::node_timeout). [Fencing](LockRequest::fencing), semaphores and
+    /// slots can add more round trips, which also have that timeout. If the nodes have a backlog of
     /// unanswered commands, the attempt is queued until that backlog shrinks.
     #[doc(alias = "try_lock")]
     pub fn try_acquire(self) -> Result<LockGuard, AcquireError> {
@@ -51,12 +52,14 @@ impl LockRequest<'_, Locker> {
     ///
     /// After a failed attempt, the request retries as soon as the nodes
     /// [notify](crate::Builder::tracking) it that the lock may be free. Without notifications, it
-    /// polls according to its [retry policy](Self::retry). The request holds no lock between
-    /// attempts. It may set the key `RESOURCE:somebody-waits` to signal contention to other
+    /// polls according to its [retry policy](Self::retry). Some requests poll in any case, such as
+    /// those for a semaphore permit and writers blocked by readers. The request holds no lock
+    /// between attempts. It may set the key `RESOURCE:somebody-waits` to signal contention to other
     /// processes, and that key expires after ten seconds.
     ///
-    /// Requests for the same resource on the same locker are served in FIFO order. There is no
-    /// order between different lockers.
+    /// Exclusive requests that wait for the same resource on the same locker are served in FIFO
+    /// order. Other requests, such as `try_acquire`, can overtake them. There is no order between
+    /// different lockers.
     ///
     /// # Errors
     ///
@@ -126,14 +129,14 @@ impl LockRequest<'_, Locker> {
     /// previous holder must have given up its guard. The [fencing token](crate::FencingToken) is
     /// not recovered, so pass it on separately.
     ///
-    /// Adopting a semaphore permit takes a second round trip if the semaphore has other holders.
-    /// Create the request with the semaphore's actual number of permits. With a lower number,
-    /// adoption succeeds only if at least one node knows all of the current holders.
+    /// Adopting a semaphore permit takes at least two round trips if the semaphore has other
+    /// holders. Create the request with the semaphore's actual number of permits. With a lower
+    /// number, adoption can fail because the semaphore seems to have too many holders.
     ///
     /// # Errors
     ///
     /// - [`AcquireError::NotHeld`] if the token does not hold the lock on a quorum of nodes.
-    /// - [`AcquireError::NoQuorum`] if too few nodes replied.
+    /// - [`AcquireError::NoQuorum`] if too many nodes did not reply or could not vote.
     /// - [`AcquireError::Expired`] if the quorum came too late to leave enough validity.
     /// - [`AcquireError::InvalidRequest`] if the request is invalid. Nothing is sent.
     /// - [`AcquireError::Closed`] if the locker is closed.
@@ -143,7 +146,8 @@ impl LockRequest<'_, Locker> {
     ///
     /// # Blocking
     ///
-    /// Blocks for one round trip to the fastest quorum, at most for the node timeout.
+    /// Blocks like [`try_acquire`](Self::try_acquire), normally for one round trip to the fastest
+    /// quorum.
     #[doc(alias("from_token", "attach"))]
     pub fn adopt(self, token: &Token) -> Result<LockGuard, AcquireError> {
         self.begin_adoption(token, CallerKind::Blocking).wait()
@@ -174,7 +178,9 @@ impl LockRequest<'_, Locker> {
     ///
     /// # Blocking
     ///
-    /// Blocks for one round trip to the fastest quorum, at most for the node timeout.
+    /// Blocks for one round trip to the fastest quorum, at most for the node timeout. If the nodes
+    /// have a backlog of unanswered commands, the release is first queued until that backlog
+    /// shrinks.
     ///
     /// # Examples
     ///

@@ -17,13 +17,15 @@ impl ShardedBuilder {
     /// # Errors
     ///
     /// - [`ConnectError::Config`] if the configuration is invalid. No connection is made.
-    /// - [`ConnectError::Group`], with each node's error, if a group has no quorum. If several
-    ///   groups fail, the error is for the first one by name.
+    /// - [`ConnectError::Group`], with each node's error, if a group has no quorum. The same
+    ///   variant reports a group that cannot be set up. If several groups fail, the error is for
+    ///   the first one by name.
     ///
     /// # Blocking
     ///
-    /// Blocks like [`Builder::connect`](crate::Builder::connect) until the slowest group is ready,
-    /// for at most the connect timeout.
+    /// Blocks like [`Builder::connect`](crate::Builder::connect) until the slowest group is ready.
+    /// The groups read their TLS certificate files one after another, and then wait for their nodes
+    /// concurrently, for at most the connect timeout.
     pub fn connect(self) -> Result<ShardedLocker, ConnectError> {
         let (locker, connecting) = self.begin_connect()?;
         locker.first_error(connecting.into_iter().map(Connecting::wait))?;
@@ -61,7 +63,8 @@ impl ShardedBuilder {
     /// # Errors
     ///
     /// - [`ConnectError::Config`] if the configuration is invalid.
-    /// - [`ConnectError::Group`] if a group's event loop or thread cannot be created.
+    /// - [`ConnectError::Group`] if a group's TLS certificates cannot be loaded, or its event loop
+    ///   or thread cannot be created.
     ///
     /// # Blocking
     ///

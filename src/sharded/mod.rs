@@ -28,8 +28,9 @@ use crate::{
 /// the order of groups or nodes, the addresses, the key prefix, the platform or the version of this
 /// crate.
 ///
-/// Clones refer to the same locker. When the last clone and the last guard have been dropped, the
-/// groups [shut down](Locker#shutdown) one after another.
+/// Clones refer to the same locker. When the last clone is dropped, the groups [shut
+/// down](Locker#shutdown) one after another. A group that still has guards or requests stays open
+/// until they are dropped too.
 ///
 /// # All processes must use the same groups
 ///
@@ -59,8 +60,8 @@ use crate::{
 /// in the order in which you will reach them, are:
 ///
 /// - **Server CPU.** Each acquire and release pair costs every server in the group one `SET` and
-///   one script call, and a server runs commands on one core. A group therefore handles at most 1 /
-///   (server CPU time per pair) pairs per second, which `cargo bench --bench scale` measures.
+///   one release command, and a server runs commands on one core. A group therefore handles at most
+///   1 / (server CPU time per pair) pairs per second, which `cargo bench --bench scale` measures.
 ///   Adding nodes to a group improves fault tolerance but not throughput.
 /// - **Client CPU.** Each process runs one thread per group and spends about 20 ns per lock on
 ///   choosing the group. A group's thread uses about as much CPU per pair as one server, in
@@ -127,7 +128,8 @@ impl ShardedLocker {
 
     /// Creates a request for an exclusive lock on `resource`, in the resource's group.
     ///
-    /// The resource name can be any sequence of 1 to 4096 bytes.
+    /// The resource name can be any sequence of 1 to 4096 bytes that does not end in a [reserved
+    /// suffix](crate::InvalidRequest::ResourceReserved).
     pub fn lock<'a>(&self, resource: impl Into<Resource<'a>>) -> LockRequest<'a, Locker> {
         let resource = resource.into();
         self.group(resource.as_ref()).locker.lock(resource)
@@ -166,7 +168,9 @@ impl ShardedLocker {
 
     /// Creates a request for any one of `slots` numbered locks. See [`Locker::slots`].
     ///
-    /// All of these locks are stored in the group that `name` belongs to.
+    /// All of these locks are stored in the group that `name` belongs to. Do not lock a slot by its
+    /// own name, such as `name:0`, through a `ShardedLocker`: that name can belong to another
+    /// group, and the two locks then do not exclude each other.
     pub fn slots<'n>(
         &self,
         name: impl Into<Resource<'n>>,
@@ -223,7 +227,8 @@ impl ShardedLocker {
     ///
     /// # Blocking
     ///
-    /// Blocks until each release has a reply from every node it was sent to, for at most `timeout`.
+    /// Blocks until the nodes have acknowledged each release, for at most `timeout`. A node that
+    /// went down while it had a lock can use up the whole timeout.
     pub fn close(self, timeout: Duration) -> Result<(), CloseError> {
         let closing: Vec<_> =
             self.groups.iter().map(|group| group.locker.begin_close(timeout)).collect();
@@ -253,7 +258,8 @@ impl ShardedLocker {
     ///
     /// # Blocking
     ///
-    /// Blocks until each release has a reply from every node it was sent to, for at most `timeout`.
+    /// Blocks until the nodes have acknowledged each release, for at most `timeout`. A node that
+    /// went down while it had a lock can use up the whole timeout.
     pub fn flush(&self, timeout: Duration) -> usize {
         let flushing: Vec<_> =
             self.groups.iter().map(|group| group.locker.begin_flush(timeout)).collect();

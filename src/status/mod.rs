@@ -33,7 +33,7 @@ impl Builder {
     /// # Blocking
     ///
     /// Blocks until every node has replied, for at most the [connect
-    /// timeout](Self::connect_timeout). A password or certificate file that cannot be read adds up
+    /// timeout](Self::connect_timeout). A read of a password or certificate file that hangs adds up
     /// to half a second. A file read or DNS lookup that takes longer is left to finish on its own
     /// thread.
     ///
@@ -91,7 +91,8 @@ fn parse_resource(resource: &[u8]) -> Result<&[u8], ConfigError> {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Locks {
-    /// The locked resources, each with its state on every node in the configured order.
+    /// The resources whose lock key exists on at least one node, each with its state on every node
+    /// in the configured order. Use [`NodeStatus::holders`] to find out whether a quorum holds it.
     pub found: BTreeMap<Box<[u8]>, Vec<NodeStatus>>,
     /// The name of each node that could not be scanned completely, with the reason. These nodes may
     /// have further locks.
@@ -107,9 +108,10 @@ impl Builder {
     /// diagnostic.
     ///
     /// It runs `SCAN` over all keys of each node, a few hundred at a time, and needs the ACL
-    /// permissions `+scan +getrange`. The scan of a node stops after 10,000 locks or five seconds.
-    /// Only keys that contain a lock token in this crate's format are listed, so fencing counters
-    /// and the locks of other libraries are skipped.
+    /// permissions `+scan +getrange`. The scan of a server stops after about 10,000 locks or five
+    /// seconds. Only keys that contain a lock token in this crate's format are listed, so fencing
+    /// counters and the locks of other libraries are skipped. So are keys that the ACL user may not
+    /// read.
     ///
     /// # Errors
     ///
@@ -117,8 +119,7 @@ impl Builder {
     ///
     /// # Blocking
     ///
-    /// Blocks for at most five seconds plus twice the [connect timeout](Self::connect_timeout). A
-    /// password or certificate file that cannot be read adds up to one second.
+    /// Blocks for at most six seconds plus twice the [connect timeout](Self::connect_timeout).
     ///
     /// # Examples
     ///

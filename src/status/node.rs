@@ -30,8 +30,8 @@ impl NodeStatus {
         &self.name
     }
 
-    /// Returns the address of the master that replied, if the node is a Sentinel service or a
-    /// cluster.
+    /// Returns the address of the master that was queried, if the node is a Sentinel service or a
+    /// cluster and its master was found.
     pub fn master(&self) -> Option<&str> {
         self.master.as_deref()
     }
@@ -41,8 +41,11 @@ impl NodeStatus {
         &self.state
     }
 
-    /// Returns the reason why the node cannot vote even though it replies, such as a missing ACL
-    /// permission.
+    /// Returns the reason why the node cannot vote even though it replies: it runs no scripts, or
+    /// an ACL permission is missing.
+    ///
+    /// `None` does not prove that the node can vote. For example, the quarantine after a restart is
+    /// not checked.
     pub fn unfit(&self) -> Option<&NodeError> {
         self.unfit.as_ref()
     }

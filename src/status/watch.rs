@@ -18,8 +18,9 @@ use crate::{
 
 /// A subscription to the state of a resource on all nodes. Returned by [`Builder::watch`].
 ///
-/// A watch runs one thread per node. After the watch is dropped, each thread exits when it next
-/// reads the key, which is within the [`recheck`](Builder::recheck) interval.
+/// A watch runs one thread per node. Dropping the watch does not wait for these threads. Each exits
+/// after its next attempt to read the key, which can be a [`recheck`](Builder::recheck) interval
+/// away, or longer if the node is polled or slow.
 #[derive(Debug)]
 pub struct Watch {
     nodes: Vec<NodeStatus>,
@@ -89,8 +90,8 @@ impl Watch {
     /// Waits for the resource to change, and updates [`nodes`](Self::nodes).
     ///
     /// Returns `true` if there was a change, and `false` if `timeout` expired first. An extension
-    /// counts as a change, but the normal countdown of the TTL does not. Reports of the same change
-    /// from different nodes are combined.
+    /// counts as a change, and so does a node that fails or recovers. The normal countdown of the
+    /// TTL does not. Reports that arrive within 100 ms of the first change are combined with it.
     ///
     /// # Blocking
     ///
