@@ -7,7 +7,7 @@ use crate::{
     error::{Attempt, ExtendError, LostReason, NodeError, Vote},
     redlock::{
         kind::{Verb, rwlock},
-        lease::{Extension, Lease, Phase},
+        lease::{Extension, Phase},
         quorum::Verdict,
         util::{LeaseId, NodeSet},
     },
@@ -75,8 +75,9 @@ impl Engine {
     #[cfg(feature = "testing")]
     pub fn lose_all(&mut self, now: Time, resource: &[u8]) -> bool {
         let key = [&self.settings.key_prefix, resource].concat();
-        let is_held = |lease: &Lease| lease.phase().is_held() && lease.keys().any(|it| it == key);
-        let held: Vec<_> = self.select_leases(is_held).collect();
+        let held: Vec<_> = self
+            .select_leases(|lease| lease.phase().is_held() && lease.keys().any(|it| it == key))
+            .collect();
         held.iter().for_each(|id| self.lose(now, *id, LostReason::Refused));
         !held.is_empty()
     }
