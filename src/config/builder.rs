@@ -345,8 +345,8 @@ impl Builder {
     /// the nodes instead. Shared locks, semaphore permits and adopted locks are never handed over.
     ///
     /// After this many handoffs, or after one TTL, the locker releases the lock and pauses briefly
-    /// so that other processes can acquire it. If no other process does, the next series of
-    /// handoffs may exceed `count`, but only during its first 50 ms.
+    /// so that other processes can acquire it. If no other process takes the lock, the next series
+    /// of handoffs may exceed `count`. That exception ends 50 ms after the series starts.
     ///
     /// Each guard that requests a [fencing token](crate::LockRequest::fencing) gets a distinct one.
     /// Acquiring from the nodes reserves up to 8 fencing tokens, one per holder, so the ninth
@@ -392,10 +392,12 @@ impl Builder {
     /// longer TTL are rejected. The value must be between the locker's [`ttl`](Self::ttl) and 24 h.
     ///
     /// The default is the longest TTL that this locker has requested so far, which is correct if
-    /// all clients use the same TTL. With this default, acquiring a lock with a longer TTL than
-    /// before can put a recently restarted node back into quarantine. A longer TTL in an extension
-    /// or in [`at_least`](crate::LockGuard::at_least) lengthens the quarantine only for later
-    /// restarts.
+    /// all clients use the same TTL. This default can grow in two ways:
+    ///
+    /// - An acquire uses a longer TTL than before. This can put a recently restarted node back into
+    ///   quarantine.
+    /// - An extension or [`at_least`](crate::LockGuard::at_least) uses a longer TTL. This lengthens
+    ///   the quarantine only for nodes that restart later.
     pub fn ttl_max(mut self, ttl: Duration) -> Self {
         self.ttl_max = Some(ttl);
         self
@@ -409,9 +411,9 @@ impl Builder {
     /// a server restart. The clocks of the nodes must therefore differ by less than this duration.
     ///
     /// The default is 7 days, and the valid range is 1 minute to 365 days. The value must also be
-    /// at least the time for which a restarted node may not vote, which is
-    /// [`ttl_max`](Self::ttl_max) (or [`ttl`](Self::ttl) if that is not set) plus the drift
-    /// allowance.
+    /// at least as long as a restarted node is kept from voting. That time is
+    /// [`ttl_max`](Self::ttl_max) plus the drift allowance. If `ttl_max` is not set,
+    /// [`ttl`](Self::ttl) takes its place.
     pub fn counter_ttl(mut self, ttl: Duration) -> Self {
         self.options.counter_ttl = ttl;
         self
@@ -419,14 +421,17 @@ impl Builder {
 
     /// Sets whether a held lock is restored on nodes that lack it. The default is `true`.
     ///
-    /// A node lacks a lock if a contender got there first, or if it was unreachable or restarted.
-    /// Without repair, such a lock can be lost to the failure of a minority of nodes.
+    /// A node lacks the lock if another client locked that node first, or if the node was
+    /// unreachable or restarted. Without repair, the failure of a minority of nodes can then be
+    /// enough to lose the lock.
     ///
     /// Repair covers every kind of lock and never displaces another holder. A
     /// [kept-alive](crate::KeepAlive) lock is repaired at once, and any other lock when it is
-    /// extended. A repaired node counts towards the lock's quorum only after the other nodes have
-    /// granted a later extension, and after any [restart quarantine](Self::restart_guard) of that
-    /// node has ended.
+    /// extended.
+    ///
+    /// A repaired node does not count towards the lock's quorum immediately. First, a later
+    /// extension must succeed without that node's vote. Any
+    /// [restart quarantine](Self::restart_guard) of the node must also have ended.
     pub fn repair(mut self, repair: bool) -> Self {
         self.options.repair = repair;
         self
@@ -445,10 +450,10 @@ impl Builder {
 
     /// Runs the event loop of a [`Locker`](crate::Locker) as a task on the given tokio runtime.
     ///
-    /// Async lock operations on that runtime then wake no thread outside it. Blocking calls do not
-    /// benefit, because the replies to their commands wake the runtime as well as the caller. If
-    /// the runtime stalls or shuts down, the locker's background thread takes over, normally within
-    /// a few milliseconds.
+    /// Async lock operations on that runtime then wake no thread outside it. This setting does not
+    /// help blocking calls: each reply to one wakes both the runtime and the blocked thread. If the
+    /// runtime stalls or shuts down, the locker's background thread takes over, normally within a
+    /// few milliseconds.
     ///
     /// By default, the background thread serves all async operations.
     ///

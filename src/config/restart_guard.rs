@@ -11,9 +11,9 @@
 /// holds are still extended and released.
 ///
 /// A node that [fails over](crate::manual::guarantees#failover) loses the locks that were not
-/// replicated, and its quarantine lasts five seconds longer. Its votes on extensions may be ignored
-/// during that time too. Every policy except `Off` applies this quarantine, even if the locker has
-/// never connected to the node before.
+/// replicated. It is quarantined for five seconds longer than a restarted node. During that
+/// quarantine, its votes on extensions may be ignored too. Every policy except `Off` quarantines a
+/// node after a failover, even if the locker has never connected to the node before.
 ///
 /// The locker reads the uptime from `INFO server` each time it connects. If the ACL user may not
 /// run that command, a standalone node is trusted and

@@ -47,18 +47,18 @@ impl Clusters {
         self.0.iter().find(|cluster| cluster.node == node)
     }
 
-    /// Returns the cluster state of `node`, or `None` if it is not a cluster.
+    /// Returns the `ClusterNode` for `node`, or `None` if that node is not a Redis Cluster.
     pub(super) fn get_mut(&mut self, node: NodeId) -> Option<&mut ClusterNode> {
         self.0.iter_mut().find(|cluster| cluster.node == node)
     }
 
-    /// Returns the earliest deadline of any cluster router.
+    /// Returns the earliest time at which any of the Redis Cluster nodes has a timeout to handle.
     pub(super) fn timeout(&self) -> Option<Time> {
         self.0.iter().filter_map(|cluster| cluster.router.poll_timeout()).min()
     }
 
-    /// Handles the timeouts of each cluster's router, then closes connections, opens connections
-    /// and writes commands as the router requests. Never blocks.
+    /// Handles the timeouts of each Redis Cluster node. Then closes connections, opens connections
+    /// and writes commands as that node's `router` requests. Never blocks.
     pub(super) fn flush(&mut self, now: Time, network: &mut Network) {
         for cluster in &mut self.0 {
             cluster.router.handle_timeout(now);
@@ -78,8 +78,8 @@ impl Clusters {
 }
 
 impl ClusterNode {
-    /// Passes an I/O event from the connection `link` to the cluster's router, and then passes the
-    /// router's output to the engine. The engine may have new events afterwards.
+    /// Passes an I/O event from the connection `link` to `self.router`, and the router's output to
+    /// `engine`. Afterwards, `engine` may have new events for the caller to handle.
     pub(super) fn handle_io_event(
         &mut self,
         now: Time,
@@ -95,7 +95,7 @@ impl ClusterNode {
         self.apply_actions(network);
     }
 
-    /// Passes an I/O event from the connection to `server` to the cluster's router.
+    /// Passes an I/O event from the connection to `server` on to `self.router`.
     fn route(&mut self, now: Time, server: ServerId, event: IoEvent, network: &mut Network) {
         match event {
             IoEvent::FilesRead(credentials) => {
@@ -109,7 +109,7 @@ impl ClusterNode {
         }
     }
 
-    /// Opens and closes the connections that the router has requested.
+    /// Opens and closes connections to the cluster's servers, as `self.router` has requested.
     fn apply_actions(&mut self, network: &mut Network) {
         while let Some(action) = self.router.poll_action() {
             match action {
@@ -162,8 +162,8 @@ impl ClusterNode {
         reason
     }
 
-    /// Passes the router's replies and connection events to the engine, as if they came from one
-    /// server.
+    /// Passes the replies and connection events from `self.router` to `engine`. To the engine, the
+    /// whole cluster looks like one server.
     fn forward_to_engine(&mut self, now: Time, engine: &mut Engine) {
         let replies = self.router.replies();
         if !replies.is_empty() {

@@ -141,8 +141,10 @@ fn lookups() -> MutexGuard<'static, (u32, Vec<Lookup>)> {
     lookups
 }
 
-/// The result of a successful host name lookup is cached for this many times as long as the lookup
-/// took. The result of a slow lookup is thus usually still cached when a client that timed out
-/// retries, because the client's backoff is rarely longer than the time already spent. The result
-/// of a fast lookup expires soon, so DNS changes are followed.
+/// The cache time of a successful host name lookup, as a multiple of the lookup's duration. For
+/// example, the result of a 2 s lookup is cached for 8 s.
+///
+/// A client may time out on a slow lookup and retry. It then usually finds the result cached,
+/// because its backoff is rarely longer than the time already spent. The result of a fast lookup
+/// expires soon, so DNS changes are followed.
 const CACHE_FACTOR: u32 = 4;

@@ -23,8 +23,8 @@ use crate::{
     types::Time,
 };
 
-/// A connection to a locker's event loop and background thread, shared by the locker, its guards
-/// and its futures. Dropping it closes the locker.
+/// A shared handle to a locker's event loop and background thread. The locker, its guards and its
+/// futures all use it. Dropping it closes the locker.
 pub(crate) struct Handle {
     config: Config,
     /// Credentials set since connecting, by node index. `None` if the configured ones still apply.
@@ -46,8 +46,8 @@ pub(crate) enum CallerKind {
     Blocking,
     /// The caller polls a future.
     Task,
-    /// The caller polls a future, as with `Task`, but the lock's tracing span does not become a
-    /// child of the calling thread's current span.
+    /// The caller polls a future, and the lock gets an independent tracing span. With `Task`, that
+    /// span would be a child of the calling thread's current span.
     Detached,
 }
 
@@ -149,8 +149,8 @@ impl Handle {
         completion.wait()
     }
 
-    /// Starts to wait, for at most `timeout`, until the nodes that `wait_for` selects have
-    /// confirmed the pending releases. If `close` is set, this also closes the locker.
+    /// Starts a wait of at most `timeout` for the nodes to acknowledge the pending lock releases.
+    /// `wait_for` selects which nodes must do so. If `close` is set, this also closes the locker.
     pub(crate) fn begin_flush(
         &self,
         close: bool,
@@ -164,8 +164,10 @@ impl Handle {
     }
 
     /// Blocks until `flush`, a wait for pending lock releases, has ended. Returns the number of
-    /// locks whose release some node has not acknowledged, or `None` if the locker closed before it
-    /// could finish the wait or was inherited across `fork`.
+    /// locks whose release some node has not acknowledged.
+    ///
+    /// Returns `None` if the locker was inherited across `fork`, or if it closed before it could
+    /// finish the wait.
     pub(crate) fn end_flush(&self, flush: &PendingFlush) -> Option<usize> {
         let unconfirmed = flush.answer.wait();
         self.join_if_closed();
@@ -218,6 +220,6 @@ impl fmt::Debug for Handle {
     }
 }
 
-/// Extra time for the event loop to deliver the result of a wait for pending releases, after the
-/// deadline of that wait has passed.
+/// How long `Handle::linger` keeps blocking after its deadline. This gives the event loop time to
+/// report the result of the pending lock releases.
 const RESULT_GRACE: Duration = Duration::from_millis(100);

@@ -49,7 +49,8 @@ pub(crate) type Releaser = Promise<Released, Held>;
 pub(crate) struct Extensions {
     /// Time at which the event loop last recorded a successful extension, if there was one.
     pub(crate) granted_at: Option<Time>,
-    /// The nodes' votes on the latest extension that was put to a vote, if that extension failed.
+    /// The nodes' votes on the latest extension, if it failed. An extension that was never sent
+    /// leaves this field unchanged.
     pub(crate) failed: Option<Box<Attempt>>,
 }
 
@@ -68,14 +69,13 @@ struct End {
 pub(crate) type WakerId = Id<Option<Waker>>;
 
 impl Held {
-    /// Creates the state of an already expired lock. It serves only a release, to carry the name
-    /// `resource` and to receive the result.
+    /// Creates a placeholder that stores the name `resource` and counts as an expired lock. A
+    /// release uses it to carry that name and to receive the result.
     pub(crate) fn untracked(resource: &[u8]) -> Arc<Self> {
         Arc::new(Self { resource: resource.into(), ..Self::default() })
     }
 
-    /// Reinitializes a value from the allocation pool for a new lock, reusing the buffer of the
-    /// resource name.
+    /// Reinitializes a recycled `Held` for a new lock. The buffer for the resource name is reused.
     pub(super) fn reset(&mut self, resource: &[u8], valid_until: Time) {
         let mut name = mem::take(&mut self.resource);
         name.clear();
@@ -102,7 +102,7 @@ impl Held {
         self.check_ended(&mut self.lock())
     }
 
-    /// Sets the end of the validity as computed by the engine, unless the lock has already ended.
+    /// Records that the lock is valid until `until`. Does nothing if the lock has already ended.
     pub(crate) fn set_valid_until(&self, until: Time) {
         let end = self.lock();
         if end.reason.is_none() {

@@ -70,9 +70,10 @@ impl Inbox {
         self.finish_enqueue(enqueued)
     }
 
-    /// Wakes the threads that must handle a newly queued message, or drops the message if the
-    /// closed locker rejected it. Returns the poller if the caller must run the event loop.
-    /// `self.ownership` must be unlocked.
+    /// Finishes sending a message. If it was queued, wakes the threads that must handle it. If it
+    /// was rejected because the locker is closed, drops it.
+    ///
+    /// Returns a poller if the caller must run the event loop. `self.ownership` must be unlocked.
     fn finish_enqueue(&self, enqueued: Result<(Option<Poller>, Wake), Message>) -> Option<Poller> {
         let (caller_poller, wake) = enqueued.ok()?;
         self.wake(wake);
@@ -149,8 +150,8 @@ impl Inbox {
 
 #[cfg(feature = "tokio")]
 impl Inbox {
-    /// Decides whether the tokio task, which has just been polled, runs the event loop, waits or
-    /// exits. The first call registers the task and its `waker`.
+    /// Returns the next action for the locker's tokio task: run the event loop, wait or exit. The
+    /// task calls this when it is polled. The first call registers the task and its `waker`.
     pub(super) fn runtime_check(&self, waker: &Waker) -> Action {
         self.runtime.get_or_init(|| {
             self.ownership().attach_runtime();
@@ -159,8 +160,10 @@ impl Inbox {
         self.ownership().runtime_check()
     }
 
-    /// Returns `true` if the tokio task that runs the event loop may go idle, or `false` if it must
-    /// run another iteration.
+    /// Tries to mark the locker's tokio task as idle after it has run an event loop iteration.
+    /// Returns `false` if the task must run another iteration.
+    ///
+    /// The task stays responsible for the loop only if callers are still waiting (`others_wait`).
     pub(super) fn runtime_try_idle(&self, others_wait: bool) -> bool {
         let idle = self.ownership().runtime_try_idle(others_wait);
         idle.map(|wake| self.wake(wake)).is_some()

@@ -72,8 +72,8 @@ pub struct Node {
 /// The simulated result of lock operations on a [`Cluster`] or on one of its [`Node`]s.
 ///
 /// [`Granted`](Self::Granted) and [`NoQuorum`](Self::NoQuorum) affect only exclusive locks on a
-/// single resource. Shared, semaphore and multi-resource locks then behave as with
-/// [`Exclusive`](Self::Exclusive).
+/// single resource. With either outcome, shared, semaphore and multi-resource locks work normally,
+/// as they do with [`Exclusive`](Self::Exclusive).
 ///
 /// # Examples
 ///

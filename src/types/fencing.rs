@@ -30,17 +30,20 @@ pub enum Fencing {
     /// within the limits described for [`FencingToken`]. Concurrent readers may get the same token.
     ///
     /// The first round trip acquires the lock. In the second, a quorum of the nodes that granted
-    /// the lock accepts the proposed fencing token. The node timeout applies to each round trip. If
-    /// a node grants the lock and then stops replying, the locker repeats the second round trip if
-    /// other nodes have granted the lock since. Before that, it waits for twice as long as the
-    /// first round trip took, and at least 1 ms.
+    /// the lock accepts the proposed fencing token. The node timeout applies to each round trip.
+    ///
+    /// A node may grant the lock and then stop replying. If more nodes have granted the lock
+    /// since, the locker repeats the second round trip to include them. Before repeating it, the
+    /// locker waits twice as long as the first round trip took, and at least 1 ms.
     Confirmed,
     /// A fencing token that usually takes one round trip, with a weaker ordering guarantee.
     ///
     /// A second round trip is needed only if the nodes' counters disagree. Tokens are unique,
-    /// except among concurrent readers, and a lock requested after another was granted gets the
-    /// higher token. However, of two concurrent requests, the one that holds the lock first may get
-    /// the higher token.
+    /// except among concurrent readers.
+    ///
+    /// If request B starts after request A was granted, B gets the higher token. If A and B are
+    /// concurrent, the tokens may be out of order: the one that holds the lock first may get the
+    /// higher token.
     OneRoundTrip,
 }
 

@@ -326,8 +326,9 @@ const SENTINEL_PORT_DEFAULT: u16 = 26379;
 /// Maximum length of a socket path. The system limit is 108 bytes including the terminating NUL.
 const PATH_LEN_MAX: usize = 107;
 
-/// Maximum length of a host name as text. The 255 bytes of RFC 1035, section 2.3.4, include one
-/// more length byte and the root label.
+/// Maximum length of a host name as text. RFC 1035, section 2.3.4, allows 255 bytes in the DNS
+/// encoding. That encoding is two bytes longer than the text: it adds the first label's length byte
+/// and the empty root label.
 const NAME_LEN_MAX: usize = 253;
 const LABEL_LEN_MAX: usize = 63;
 

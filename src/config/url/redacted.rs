@@ -6,8 +6,9 @@
 /// Returns `url` with `***` in place of the user, the password and anything that could be part of
 /// them.
 ///
-/// This includes passwords that contain `/`, `?` or `@`, and passwords in a URL that lacks its
-/// host, unless they look like a port number.
+/// A password is hidden even if it contains `/`, `?` or `@`. It is also hidden if the URL lacks its
+/// host, as in `redis://user:secret`. In such a URL, however, a password that looks like a port
+/// number stays visible.
 pub(super) fn redacted_url(url: &str) -> Box<str> {
     let (scheme, rest) = split_scheme(url);
     let (head, query) = split_before(rest, &['?', '&']);
@@ -47,9 +48,10 @@ fn is_authority(rest: &str) -> bool {
     !rest.starts_with('/') || rest.starts_with("//") && !rest.starts_with("///")
 }
 
-/// Hides the text after the colon in `host:port` unless that text looks like a port. In a URL that
-/// lacks its host, the text may be a password. Returns the part of `head` to show, and either `***`
-/// or an empty string to append to it.
+/// Hides the text after the colon in `host:port` if it does not look like a port. If the URL
+/// lacks its host, as in `redis://user:secret`, that text may be a password.
+///
+/// Returns the part of `head` to show, and a suffix to append: `***` or an empty string.
 fn without_bad_port(head: &str) -> (&str, &'static str) {
     let brackets = head.rfind(']').map_or(0, |end| end + 1);
     let Some(colon) = head.split_at(brackets).1.find(':') else {

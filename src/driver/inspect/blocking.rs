@@ -169,8 +169,8 @@ impl BlockingConnection {
         self.connection.handshake()
     }
 
-    /// Raises the reply size limits, so that a cluster's slot map fits. No reply may be
-    /// outstanding.
+    /// Raises the reply size limits, so that a cluster's slot map fits. Call this only after all
+    /// earlier replies have been read.
     pub(super) fn expect_slot_map(&mut self) {
         self.connection.set_limits(LIMITS);
     }
@@ -224,7 +224,7 @@ impl BlockingConnection {
         result.map_err(node_error)
     }
 
-    /// Blocks for one read from the socket and feeds the bytes to the state machine.
+    /// Blocks for one read from the socket, and passes the bytes to `self.connection` for decoding.
     fn read(&mut self) -> Result<(), NodeError> {
         let mut input = [0; INPUT_BYTES];
         match self.stream.read(&mut input) {
@@ -333,9 +333,12 @@ const NO_TIME: Time = Time::from_nanos(0);
 /// The shortest connect timeout for one address. A timeout of zero is invalid.
 const SHARE_MIN: Duration = Duration::from_millis(1);
 
-/// The number of Redis handshakes to try on a peer that keeps disconnecting, such as a proxy that
-/// rejects some commands. That is enough for the full handshake, a fallback to RESP2, and retries
-/// that skip three kinds of optional commands; `INFO` is tried twice before it is skipped.
+/// The maximum number of Redis handshakes to try if the peer keeps disconnecting. A proxy may do
+/// that when it rejects a command.
+///
+/// The attempts cover the full handshake, a fallback to RESP2, and one retry for each of three
+/// kinds of optional commands to skip. One more is needed because `INFO` is tried twice before it
+/// is skipped.
 const HANDSHAKE_ATTEMPTS_MAX: usize = 6;
 
 /// The size of the read buffer, which usually holds all replies to a handshake.

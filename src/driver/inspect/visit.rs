@@ -35,12 +35,12 @@ use crate::{
     types::{Clock, NodeReport, Reached},
 };
 
-/// Examines all nodes concurrently, allowing the node's connect timeout for each connection, within
-/// an overall time limit.
+/// Examines all nodes concurrently, and returns their reports in node order. Each connection is
+/// limited by its node's connect timeout. There is also an overall time limit.
 ///
-/// Returns the reports in node order. A cluster has one report per master, or one per seed if its
-/// slot map is unavailable. Any other node has one report, as does a cluster that exceeds the
-/// overall limit.
+/// A cluster has one report per master, or one per seed address if its slot map is unavailable. A
+/// cluster that exceeds the overall limit has a single report. So does every node that is not a
+/// cluster.
 pub(crate) fn visit(config: &Config) -> Vec<Vec<NodeReport>> {
     let visits = 2 + u32::from(config.nodes.iter().any(NodeConfig::is_cluster));
     let timeout = config.connect_timeout() * visits + GRACE;
@@ -151,9 +151,10 @@ fn query_server(
     Ok(())
 }
 
-/// Records in `report` the server's run ID and replication ID from the handshake. Also records the
-/// remaining restart quarantine: how long a new locker would ignore the server's votes because it
-/// may have lost locks in a restart or failover.
+/// Copies the server's run ID and replication ID from the handshake into `report`.
+///
+/// Also records the remaining quarantine, which is how long a new locker would ignore the server's
+/// votes. A server is quarantined because it may have lost locks in a restart or failover.
 fn identify(report: &mut NodeReport, identity: &Identity, config: &Config) {
     report.replication_id.clone_from(&identity.replication_id);
     report.run_ids.extend(identity.run_id.clone());

@@ -2,7 +2,7 @@
 
 use crate::types::Time;
 
-/// The index of a server among those that the router knows.
+/// The index of a server in the list of known servers of one Redis Cluster.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct ServerId(pub(super) u16);
 
@@ -20,16 +20,20 @@ impl ServerId {
     }
 }
 
-/// The sequence number of a command among those written to the cluster router.
+/// The sequence number of a command among all those submitted for one Redis Cluster, whichever
+/// server it goes to.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) struct CommandNumber(pub(super) u64);
 
-/// The origin of a slot map or redirection that names some server as a master. The router needs
-/// such reports from other servers, because a replaced master may not know that it was replaced.
+/// Records which server reported that another server is a master, and when. The report is a slot
+/// map or a redirection.
+///
+/// A server's own claim is not enough, because a replaced master may not know that it was replaced.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Witness {
-    /// The server that made the report.
+    /// The server that sent the slot map or redirection.
     pub(super) by: ServerId,
-    /// When the request that produced the report was sent. The report is no older than this.
+    /// When this client sent the command that the slot map or redirection answered. The information
+    /// in the answer is no older than this.
     pub(super) requested_at: Time,
 }

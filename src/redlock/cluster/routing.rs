@@ -28,12 +28,12 @@ use crate::{
     types::Time,
 };
 
-/// A server's response to a command that the router forwarded to it.
+/// A Redis Cluster server's response to a forwarded command: a redirection or an ordinary reply.
 #[derive(Debug)]
 pub(super) enum Answer {
     /// A `MOVED`, `ASK` or `TRYAGAIN` error.
     Redirected(Redirection),
-    /// Any other reply, as the RESP bytes to return to the router's caller.
+    /// A reply that is not a redirection, as raw RESP bytes to pass on to the command's sender.
     Reply(SmallVec<[u8; 64]>),
 }
 
@@ -106,8 +106,8 @@ impl Cluster {
         }
     }
 
-    /// Loads a script on every connected server. If a server misses it, later calls there fall back
-    /// to `EVAL`.
+    /// Loads a script on every connected server. On a server that does not get the script, later
+    /// calls of it fall back to `EVAL`.
     fn load_script(&mut self, now: Time, number: CommandNumber) {
         for server in self.servers.iter_mut().filter(|server| server.is_ready()) {
             server.send_encoded(now, Purpose::Discard, self.commands.bytes(number));
@@ -127,8 +127,10 @@ impl Cluster {
         }
     }
 
-    /// Sends a command along `route`. If the server is unavailable, the command waits if the server
-    /// may become available in time, and is otherwise answered with an error.
+    /// Sends a command to the server that `route` names.
+    ///
+    /// If that server is unavailable but may become available in time, the command waits. If it is
+    /// unavailable and waiting would not help, the command is answered with an error.
     fn send(&mut self, number: CommandNumber, route: Route) {
         let (now, to, effect) = (route.sent_at, route.server(), self.commands.get(number).effect);
         let available = self.check_available(to, effect);
@@ -195,8 +197,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Answers a pending `CLIENT CACHING` command with `OK` without sending it. The read that it
-    /// was meant for is not being sent now, so the server would apply it to the wrong command.
+    /// Answers a pending `CLIENT CACHING` command with `OK` without sending it.
+    ///
+    /// `CLIENT CACHING` applies to the next command on the connection, which should be a read. That
+    /// read is not being sent now, so the server would apply it to the wrong command.
     fn drop_prefix(&mut self) {
         if let Some(prefix) = self.prefix.take() {
             self.commands.settle(prefix, b"+OK\r\n", &mut self.replies);
@@ -212,8 +216,9 @@ impl Cluster {
     }
 
     /// Answers a command with an error that marks it as not executed, so that it may be retried.
-    /// This is also used for an abandoned release or read, which may still run but is safe to
-    /// repeat.
+    ///
+    /// A release or read also gets this error if it was sent but its reply is no longer awaited.
+    /// Such a command may still run, but is safe to repeat.
     pub(super) fn not_sent(&mut self, now: Time, number: CommandNumber, reason: &NodeError) {
         self.settle(now, number, router_error::encode(Fate::NotSent, reason).as_bytes());
     }
@@ -221,8 +226,10 @@ impl Cluster {
 
 // Handling replies.
 impl Cluster {
-    /// Handles a server's response to command `number`. Follows a redirection, and otherwise
-    /// returns the reply, holds it back until it can be trusted, or replaces it with an error.
+    /// Handles a server's response to command `number`. A redirection is followed.
+    ///
+    /// Any other reply is passed on, held back or replaced with an error. It is held back while
+    /// evidence is missing that it counts as a vote, for example that the server is still a master.
     pub(super) fn answered(&mut self, now: Time, number: CommandNumber, answer: Answer) {
         let command = self.commands.get(number);
         let effect = command.effect;
@@ -270,7 +277,9 @@ impl Cluster {
         self.settle(now, number, router_error::encode(Fate::Sent, reason).as_bytes());
     }
 
-    /// Fills in the host of a redirection that lacks one.
+    /// Fills in the target host of a `MOVED` or `ASK` reply that gives it as `?`. Uses the host of
+    /// the master that has the target port, or else that of the redirecting server `by`. Fails if
+    /// the port is ambiguous.
     fn resolve(&self, by: ServerId, redirection: &mut Redirection) -> Result<(), NodeError> {
         let (Redirection::Ask(to) | Redirection::Moved(to)) = redirection else {
             return Ok(());
@@ -410,7 +419,7 @@ impl Cluster {
         &self.servers[id.index()].endpoint
     }
 
-    /// Returns `true` if the router accepts commands.
+    /// Returns `true` if this cluster client accepts commands.
     pub(super) fn is_open(&self) -> bool {
         self.stage == Stage::Open
     }
@@ -430,8 +439,9 @@ fn cross_slot_error(command: &[u8]) -> NodeError {
     NodeError::Config(text.into())
 }
 
-/// The delay before retrying after `TRYAGAIN`. It is long enough for a few keys to migrate, and
-/// short because it also delays all later replies.
+/// The delay before retrying a command after `TRYAGAIN`. It is long enough for a few keys to
+/// migrate. It is kept short because replies are delivered in order, so the replies to all later
+/// commands wait too.
 const RETRY_DELAY: Duration = Duration::from_millis(5);
 
 const SPLIT_KEYS: &str = "its slot is moving, which blocks fenced and multi-resource locks; \

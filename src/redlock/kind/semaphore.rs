@@ -49,17 +49,17 @@ pub(super) const PROFILE: Profile = Profile {
     ..rwlock::READER_PROFILE
 };
 
-/// Returns the number of extra round trips after which an attempt that still finds no semaphore
-/// permit available gives up.
+/// Returns how many extra round trips an attempt may make to find a free semaphore permit.
 ///
-/// After a few of them, a client that arrived later has probably taken the permit, so this client
-/// backs off. A client that `adopts` (takes over) an existing permit gets more, because it does not
-/// give way to competing clients and its attempt is not retried.
+/// The limit is low because, after a few round trips, a later client has probably taken the permit.
+/// The attempt then backs off. The limit is higher if the attempt `adopts` (takes over) an existing
+/// permit. Such an attempt does not give way to other clients and is not retried.
 pub(super) fn max_rounds(adopts: bool) -> u32 {
     if adopts { 16 } else { 4 }
 }
 
-/// A node's reply that this client is on the semaphore's list, with the other clients on that list.
+/// A node's reply that it has this client on its list of a semaphore's holders and applicants. The
+/// reply also names the other clients on that list.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Listing {
     /// The sequence number of the round of commands that this reply answers.
@@ -75,8 +75,10 @@ pub struct Rival {
     pub token: Token,
 }
 
-/// The state from which one semaphore client decides which nodes may count towards its permit's
-/// quorum. A node's grant alone is not enough, because each holder may use a different quorum.
+/// Tracks which nodes may count towards the quorum for one client's semaphore permit.
+///
+/// Each node lists the clients that hold or want a permit, and this type compares those lists. A
+/// node's grant alone is not enough, because each holder may use a different quorum.
 #[derive(Clone, Debug, Default)]
 pub struct Admission {
     /// The nodes known to have this client on the semaphore's list, each with the earliest time at
@@ -92,7 +94,7 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// Resets the state for a new attempt.
+    /// Forgets what all nodes have replied, to start a new attempt to get a permit.
     pub fn begin(&mut self) {
         self.entries.clear();
         self.answers.clear();
@@ -100,16 +102,18 @@ impl Admission {
     }
 
     /// Starts another round of commands for the permit: the second round of an acquire, or an
-    /// extension. Its command makes this client's entries in the nodes' lists expire no earlier
-    /// than `until`.
+    /// extension.
+    ///
+    /// The round sets a new expiry time for this client's entry in each node's list of clients.
+    /// `until` is a lower bound on that time.
     pub fn begin_round(&mut self, until: Time) {
         self.answers.clear();
         self.entries.iter_mut().for_each(|(_, end)| *end = until.min(*end));
         self.prior = self.entries.iter().map(|(node, _)| *node).collect();
     }
 
-    /// Records that `node` has this client on the semaphore's list, and keeps it there at least
-    /// until `until`.
+    /// Records that `node` lists this client as holding or wanting a permit. That list entry does
+    /// not expire before `until`.
     pub fn record_entry(&mut self, now: Time, node: NodeId, until: Time) {
         match self.entries.iter_mut().find(|(of, end)| *of == node && now < *end) {
             Some((_, end)) => *end = until,
@@ -129,11 +133,12 @@ impl Admission {
         self.admitted.remove(node);
     }
 
-    /// Records the other clients that `node` listed in the current round of commands, for a
-    /// semaphore of `limit` permits.
+    /// Records the other clients that `node` listed in the current round of commands. The semaphore
+    /// has `limit` permits.
     ///
-    /// If the replies so far show that a permit is available on a quorum, and that quorum includes
-    /// a node that does not count yet, it replaces the set of nodes that count towards the permit.
+    /// The replies so far may show a permit available on a quorum of nodes. If any of those nodes
+    /// is not yet in `admitted` (the nodes that count towards the permit), they become the new
+    /// `admitted` set.
     pub fn record_reply(&mut self, node: NodeId, entry: Listing, limit: u32, quorum: Quorum) {
         self.answers.push((node, entry));
         if self.answers.iter().all(|(node, _)| self.admitted.contains(*node)) {
@@ -167,9 +172,11 @@ impl Admission {
         alone.map(|(node, _)| *node).collect()
     }
 
-    /// Picks nodes whose replies together list fewer than `limit` other clients, which leaves a
-    /// permit for this client. Nodes with shorter lists are tried first. Unless a quorum needs all
-    /// nodes, only those that listed this client before the current round are eligible.
+    /// Picks nodes whose replies together name fewer than `limit` other clients, which leaves a
+    /// permit for this client. Nodes that name the fewest clients are tried first.
+    ///
+    /// A node is eligible only if it had this client's entry before the current round began. That
+    /// condition does not apply if a quorum needs all nodes.
     fn collected(&self, limit: u32, quorum: Quorum) -> NodeSet {
         let is_eligible = |node: &NodeId| self.prior.contains(*node) || quorum.spare() == 0;
         let mut set = NodeSet::default();
@@ -203,8 +210,8 @@ mod tests {
 
     const END: Time = Time::from_nanos(100);
 
-    /// Simulates one round of replies from up to three nodes, where `named` has the other clients
-    /// that each node lists. Returns the nodes that then count towards the permit's quorum.
+    /// Simulates one round of replies from up to three nodes. Node `i` reports the other clients in
+    /// `named[i]`. Returns the nodes that then count towards the permit's quorum.
     fn round(permits: &mut Admission, limit: u32, named: &[&[u8]]) -> Vec<usize> {
         permits.begin_round(END);
         for (node, named) in NodeId::all(3).zip(named) {

@@ -48,7 +48,8 @@ use crate::{
 pub struct Lease {
     phase: Phase,
     kind: KindState,
-    /// The key with its prefix, or the encoded list of keys.
+    /// The lock's Redis key, including the key prefix. For a multi-resource lock, all of its keys
+    /// encoded as one list.
     key: Vec<u8>,
     owner: Owner,
     /// The TTL that the latest acquire or extension sets.
@@ -98,8 +99,10 @@ pub enum Phase {
     /// The lock was left on the nodes for another process to take over. The lease remains until the
     /// nodes have answered its outstanding commands, or the lock's validity ends.
     Detached,
-    /// The lock must not be relied on, and the engine is about to free the lease. If the holder
-    /// releases the lock later, [`Lease::recover`] sets up a new lease, which starts in this phase.
+    /// The lock must not be relied on, and the engine is about to free the lease.
+    ///
+    /// This is also the first phase of a lease that [`Lease::recover`] creates. That happens if the
+    /// holder releases a lost lock after its original lease was freed.
     #[default]
     Lost,
     /// The keys are being deleted. `reported` is `true` while a caller waits for the outcome.
@@ -114,8 +117,8 @@ impl Phase {
         matches!(self, Self::Held | Self::Extending { .. })
     }
 
-    /// Returns `true` if the lock or failed attempt is being released, or if the lock was left to
-    /// another process.
+    /// Returns `true` if the keys are being deleted, after a release or a failed attempt. Also
+    /// returns `true` if the lock was left for another process to take over.
     pub fn is_given_up(self) -> bool {
         matches!(self, Self::Detached | Self::Releasing { .. })
     }
@@ -130,8 +133,8 @@ struct Owner {
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Origin {
-    /// This engine generated the lock token, so the value of an exclusive lock's key is known: the
-    /// token with this engine's configured label.
+    /// This engine generated the lock token. For an exclusive lock, the engine therefore knows the
+    /// exact value in the key: the token plus the engine's configured label.
     Acquired,
     /// Another process acquired the lock, and this engine took it over. That process still knows
     /// the lock token, and any node may have the key.
@@ -151,8 +154,8 @@ impl Default for Owner {
 pub struct DeferredSend {
     /// How long each node will have to reply once the command is sent.
     pub node_timeout: Duration,
-    /// The time at which to check whether the nodes have stopped replying, in which case the
-    /// command is sent anyway. `None` if no caller waits for the outcome.
+    /// When to check whether the nodes have stopped replying. If they have, the postponed extension
+    /// or release is sent anyway. `None` if no caller waits for the outcome.
     pub recheck_at: Option<Time>,
 }
 
@@ -199,7 +202,8 @@ impl Lease {
         self.kind.kind()
     }
 
-    /// Returns the key with its prefix, or the encoded list of keys.
+    /// Returns the lock's Redis key, including the key prefix. For a multi-resource lock, returns
+    /// all of its keys encoded as one list.
     pub fn key(&self) -> &[u8] {
         &self.key
     }
@@ -213,7 +217,7 @@ impl Lease {
         &self.owner.token
     }
 
-    /// Returns `true` if another process acquired the lock.
+    /// Returns `true` if this lease takes over a lock that another process originally acquired.
     pub fn is_adopted(&self) -> bool {
         self.owner.origin == Origin::Adopted
     }
@@ -226,8 +230,8 @@ impl Lease {
         self.valid_until
     }
 
-    /// Returns the codes that refusing nodes sent to explain why they refused the acquire, for
-    /// example which of several resources was taken.
+    /// Returns the reasons that nodes gave for refusing the acquire, as numeric codes. For example,
+    /// a code can identify which of several resources was taken.
     pub fn conflicts(&self) -> &Conflicts {
         self.kind.conflicts()
     }
@@ -236,14 +240,15 @@ impl Lease {
         self.deferred
     }
 
-    /// Marks the next extension or the release as postponed by flow control, or clears that mark if
-    /// `deferred` is `None`. Returns `true` if the mark was set before the call.
+    /// Marks the next extension or the release as postponed because the nodes have too many
+    /// unanswered commands. `None` clears the mark. Returns `true` if the mark was set before the
+    /// call.
     pub fn set_deferred(&mut self, deferred: Option<DeferredSend>) -> bool {
         std::mem::replace(&mut self.deferred, deferred).is_some()
     }
 
-    /// Returns the nodes' votes on the acquire, and their votes on the latest command after it,
-    /// such as an extension, if there was one.
+    /// Returns the nodes' votes on the acquire. If later commands were sent, such as extensions,
+    /// also returns the votes on the latest one.
     #[cfg(feature = "internals")]
     pub fn votes(&self, now: Time, settings: &Settings) -> Votes {
         let change = (self.round > 0).then(|| self.change.record(now, 1, &settings.names));
@@ -276,7 +281,8 @@ impl Lease {
         (verdict != Verdict::Open).then_some(verdict)
     }
 
-    /// Decides the second round of an acquire, or an extension, after a quorum has granted it.
+    /// Returns the outcome of a vote in which a quorum has already granted the lock. The vote is on
+    /// an extension or on the second round of an acquire.
     ///
     /// A semaphore permit also needs a quorum of *admitted* nodes: nodes whose replies together
     /// show that the number of holders is within the limit. Other lock kinds admit every granting
@@ -321,11 +327,11 @@ impl Lease {
         }
     }
 
-    /// Gives the nodes more time to reply if this process was stalled when their deadline passed.
-    /// This happens at most once for each acquire, extension or release, and never for the second
-    /// round of an acquire.
+    /// Postpones the deadline for the nodes' replies if this process was stalled when it passed.
+    /// Returns `true` if the deadline moved.
     ///
-    /// An acquire is not prolonged beyond `request_deadline`. Returns `true` if the deadline moved.
+    /// The deadline moves at most once for each acquire, extension or release, and never for the
+    /// second round of an acquire. For an acquire, it does not move beyond `request_deadline`.
     pub fn excuse(&mut self, now: Time, request_deadline: Option<Time>) -> bool {
         let (round, limit) = match self.phase {
             _ if self.deferred.is_some() => return false,
@@ -338,8 +344,8 @@ impl Lease {
     }
 }
 
-/// The nodes' votes on a lock's acquire, and their votes on the latest command after it, such as an
-/// extension, if there was one.
+/// Two sets of node votes on a lock. The first is for the acquire. The second is for the latest
+/// command since then, such as an extension, and is `None` if no such command was sent.
 #[cfg(feature = "internals")]
 pub type Votes = (crate::error::Attempt, Option<crate::error::Attempt>);
 
@@ -347,11 +353,11 @@ pub type Votes = (crate::error::Attempt, Option<crate::error::Attempt>);
 /// between steps.
 #[cfg(feature = "internals")]
 impl Lease {
-    /// Creates a lease for the model checker. The lock has a fencing token and an extension in
-    /// progress, and no node's reply to the acquire is awaited any longer.
+    /// Creates a lease for the model checker. The lock has a fencing token, and an extension is in
+    /// progress. The lease has stopped waiting for replies to the acquire.
     ///
-    /// `nodes` has one pair per node: its [`Membership`], and `true` if a command that creates the
-    /// key (an acquire or repair) may still run there.
+    /// `nodes` has one pair per node: its [`Membership`] and a flag. The flag is `true` if an
+    /// acquire or repair may still run on that node and create the key.
     pub fn extending(nodes: &[(Membership, bool)]) -> Self {
         let start = Time::default();
         let mut lease = Self { phase: Phase::Extending { until: start }, ..Self::default() };

@@ -64,8 +64,8 @@ impl<T: Default, Tag> Slab<T, Tag> {
         Id::new(id.slot(), slot.generation)
     }
 
-    /// Returns the current ID of a value, given any ID that it has had since its slot was
-    /// allocated, including one that `renew` has replaced. Returns `None` if the value was freed.
+    /// Returns the current ID of the value that `id` refers to, or `None` if that value was freed.
+    /// `id` may be an old ID of the value, which `renew` has since replaced.
     pub fn latest(&self, id: Id<Tag>) -> Option<Id<Tag>> {
         let slot = self.slots.get(index_of(id.slot())).filter(|slot| slot.used)?;
         let age = |generation: u32| generation.wrapping_sub(slot.first_generation);

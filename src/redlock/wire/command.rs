@@ -33,17 +33,18 @@ pub struct CommandArgs<'a> {
     /// The TTL that a release leaves on the lock instead of deleting it, so that the lock lasts for
     /// its minimum hold time. Zero deletes the lock at once.
     pub keep_for: Duration,
-    /// The value to which the fencing counter is raised, by the second round of an acquire or when
-    /// the lock is restored on a node that lacks it. Zero for a lock without fencing tokens.
+    /// The value to raise the node's fencing counter to, or zero for a lock without fencing tokens.
+    /// The second round of an acquire uses it. So does a repair, which restores the lock on a node
+    /// that lacks it.
     pub count: u64,
-    /// An ID of the server process or of its period as master, by which the fencing scripts detect
-    /// a restart or failover. Empty if the client cannot be sure of the ID, in which case the
-    /// script looks it up.
+    /// An ID that changes when the server restarts or fails over, so that the fencing scripts can
+    /// detect either event. It identifies the server process, or the server's current term as
+    /// master. Empty if the client cannot be sure of the ID. The script then looks it up.
     pub run_id: &'a str,
     pub script_args: ScriptArgs,
 }
 
-/// The form in which a lock command is sent.
+/// The Redis command that carries out a lock operation, such as `EVALSHA`, `EVAL` or `DELEX`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Invocation {
     /// `EVALSHA`, or a plain `SET` if the operation has no script.

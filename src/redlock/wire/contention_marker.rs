@@ -58,7 +58,8 @@ fn marker_key(key: &[u8]) -> SmallVec<[u8; 128]> {
     marker
 }
 
-/// TTL of the contention marker, the key by which a waiter asks for a turn with a lock. The marker
-/// must still exist when the holder releases the lock, so this exceeds the usual hold time of a
-/// lock that is reacquired repeatedly.
+/// TTL of the contention marker, the key that a waiter sets to ask for a turn with a lock.
+///
+/// The marker must still exist when the holder releases the lock. The TTL is therefore longer than
+/// a process usually holds a lock that it keeps reacquiring.
 const MARKER_TTL: Duration = Duration::from_secs(10);

@@ -72,7 +72,8 @@ enum Outcome {
 pub(crate) enum Loss {
     /// The lock's validity ran out.
     Expired,
-    /// The locker failed.
+    /// The lock ended for a reason that no other variant covers, such as a failure of the locker's
+    /// event loop.
     Failed,
     /// The `--max-hold` limit was reached.
     MaxHold,
@@ -118,8 +119,9 @@ impl RunRecord {
         self.votes = attempt.votes().map(vote).collect();
     }
 
-    /// Records a failure to connect to a quorum. No acquire was sent, so nodes with an error are
-    /// reported as `not-sent` and the others as `pending`.
+    /// Records a failure to connect to a quorum of nodes. No acquire was sent, so no node has
+    /// voted. The report shows `not-sent` for each node that had an error, and `pending` for the
+    /// rest.
     pub(crate) fn record_connect_failure(&mut self, attempt: &Attempt) {
         self.record_votes(attempt);
         self.votes.iter_mut().for_each(|vote| {
@@ -185,8 +187,9 @@ const PENDING: &str = "pending";
 /// Resolves the report's path and checks that it is writable, so that a bad path is reported before
 /// waiting for the lock.
 ///
-/// Writing the report replaces the file, so devices and quorlock's own stdout and stderr are
-/// rejected. Replacing those would lose the command's output, as in `--report /dev/stdout >log`.
+/// Writing the report replaces the file. The path is therefore rejected if it is a device, or the
+/// file that quorlock's own stdout or stderr goes to. For example, `--report /dev/stdout >log`
+/// would replace `log` and lose the command's output.
 pub(crate) fn resolve_path(file: &Path) -> Result<PathBuf, Failure> {
     let invalid = |what: &dyn fmt::Display| {
         let file = file.to_string_lossy();

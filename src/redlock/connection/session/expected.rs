@@ -25,8 +25,8 @@ use crate::{
     types::Time,
 };
 
-/// The identity of a lock command, used to apply its reply to the lock or acquire attempt that sent
-/// it.
+/// Identifies a lock command that awaits its reply, so that the reply is applied to the right lock
+/// or acquire attempt.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Command {
     pub lease: LeaseId,
@@ -56,11 +56,11 @@ pub enum Purpose {
     /// Deletion of a lock's contention marker, the key that shows that another client is waiting.
     /// The number is a hash of the lock's key.
     TakeContentionMarker(u64),
-    /// A read that checks whether the lock that this request waits for is held as a shared (read)
-    /// lock.
+    /// A query on behalf of a waiting request, to check whether readers hold the lock that it
+    /// wants.
     ReaderProbe(RequestId),
-    /// Creation of a lock's contention marker, the key that shows the holder that this request is
-    /// waiting.
+    /// A `SET` of a lock's contention marker, on behalf of a waiting request. The marker is a key
+    /// from which the lock's holder learns that a client is waiting.
     SetContentionMarker(RequestId),
 }
 
@@ -77,16 +77,17 @@ pub struct TtlQuery {
 pub struct Expected {
     /// The reason for which the command was sent.
     pub purpose: Purpose,
-    /// The form in which a script was invoked: as an equivalent native command, `EVALSHA` or
-    /// `EVAL`. The other forms can fall back to `EVAL`, which has no fallback itself. A command
-    /// that has no script uses `Digest` as a placeholder.
+    /// How the command was sent: as `EVALSHA`, as `EVAL`, or as a native command that replaces the
+    /// script. `EVALSHA` and native commands can fall back to `EVAL`, which has no fallback. A
+    /// command without a script uses `Digest` as a placeholder.
     pub by: Invocation,
     /// The offset in the outgoing stream at which the command starts.
     pub(super) start: u64,
     /// The offset in the outgoing stream at which the command ends.
     pub(super) end: u64,
-    /// The time at which the connection is considered dead if the reply has not arrived. It applies
-    /// once the command is the oldest unanswered one, and may be postponed then.
+    /// The deadline for the reply, after which the connection is considered dead. Only the deadline
+    /// of the oldest unanswered command is checked. It may be postponed once this command is the
+    /// oldest.
     pub(super) deadline: Time,
 }
 
@@ -151,8 +152,8 @@ pub enum Output {
     /// The result of testing one ACL permission. `is_denied` is `None` if the test was
     /// inconclusive.
     Permission { permission: Permission, is_denied: Option<bool> },
-    /// The result of checking whether a lock is held as a shared (read) lock. Contains the waiting
-    /// request if it is, and otherwise `None`.
+    /// The result of checking whether readers hold a lock that a request is waiting for. Contains
+    /// that request if readers hold the lock, and otherwise `None`.
     BlockedByReaders(Option<RequestId>),
     /// The handshake has completed.
     Ready,
@@ -164,13 +165,15 @@ pub enum Output {
     },
     /// The reply to a command that configures key tracking.
     Tracking { is_refused: bool },
-    /// The result of deleting a lock's contention marker, the key that shows that another client is
-    /// waiting. Contains the hash of the lock's key if the marker existed. `None` requires no
-    /// action, and also stands for the reply to `SCRIPT LOAD`.
+    /// The result of deleting a lock's contention marker, the key that a waiting client sets.
+    /// Contains the hash of the lock's key if the marker existed.
+    ///
+    /// `None` requires no action. For that reason, a reply to `SCRIPT LOAD` is also reported as
+    /// `ContentionMarkerTaken(None)`.
     ContentionMarkerTaken(Option<u64>),
-    /// The result of setting a lock's contention marker, the key that shows the holder that a
-    /// client is waiting. Contains the request that set it, or `None` if it existed already or
-    /// could not be set.
+    /// The result of setting a lock's contention marker, a key from which the holder learns that a
+    /// client is waiting. Contains the request that created the marker. `None` if the marker
+    /// already existed or could not be set.
     ContentionMarkerSet(Option<RequestId>),
 }
 
