@@ -42,7 +42,8 @@ impl Address {
     /// Returns `true` if both addresses appear to refer to the same node, judged without I/O.
     ///
     /// Two Sentinel services match if they have the same name and share a sentinel. A cluster
-    /// matches if any of its seeds does, because a server belongs to only one cluster.
+    /// matches another address if any of its seed servers matches that address. One seed is enough,
+    /// because a server belongs to only one cluster.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Service(one), Self::Service(other)) => {
@@ -57,9 +58,9 @@ impl Address {
         }
     }
 
-    /// Returns the form in which addresses are compared. Parsing has already normalized everything
-    /// except a host name's trailing dot and `..` in a path. Sentinel and cluster addresses are
-    /// returned unchanged.
+    /// Returns the form in which addresses are compared. Removes a host name's trailing dot and
+    /// resolves `..` in a path. Parsing has already normalized everything else. Sentinel and
+    /// cluster addresses are returned unchanged.
     pub(super) fn canonical(&self) -> Self {
         match self {
             Self::Tcp { host: Host::Name(name), port } => {

@@ -56,8 +56,8 @@ use crate::{
 pub(crate) struct Driver {
     engine: Engine,
     network: Network,
-    /// The routers for the nodes that are Redis Clusters. Each makes its cluster look like one
-    /// server.
+    /// One in-process router for each node that is a Redis Cluster. A router sends each command to
+    /// the right server, so that the engine can treat the cluster as a single server.
     clusters: Clusters,
     /// Per-node tracing and metrics.
     nodes: Nodes,
@@ -101,10 +101,13 @@ impl Driver {
         }
     }
 
-    /// Prepares for a caller that waits until `deadline` for pending lock releases. A connection
-    /// that had been idle and does not reply may have been dropped silently, so it is replaced if
-    /// there is time to resend its releases before `deadline`. A connection with an unanswered
-    /// acquire is kept, because the resent release could overtake that acquire.
+    /// Helps pending lock releases to complete by `deadline`, because a caller is about to wait for
+    /// them.
+    ///
+    /// An idle connection may have been dropped silently. If such a connection does not reply, it
+    /// is replaced, provided that there is time to resend its releases before `deadline`. A
+    /// connection with an unanswered acquire is kept, because a resent release could overtake that
+    /// acquire.
     pub(crate) fn expedite_releases(&mut self, now: Time, deadline: Time) {
         if self.engine.releasing() == 0 {
             return;
@@ -148,8 +151,8 @@ impl Driver {
         &mut self.engine
     }
 
-    /// Returns `true` if an automatically extended lock is being brought to more nodes, and the
-    /// next step must run as soon as the event loop runs or a reply arrives.
+    /// Returns `true` if a repair has a step that is due as soon as the event loop runs or a reply
+    /// arrives. A repair here stores an automatically extended lock on nodes that lack it.
     pub(crate) fn has_repair_step(&self) -> bool {
         self.engine.is_spreading()
     }
@@ -177,9 +180,10 @@ impl Driver {
         stats
     }
 
-    /// Runs one iteration of the event loop, without sleeping, if the loop has not run recently. A
-    /// server restart or an idle timeout may have closed connections meanwhile, and this can detect
-    /// that before a command is written to them.
+    /// Runs one iteration of the event loop if the loop has not run recently. Does not sleep.
+    ///
+    /// While the loop was not running, a server restart or an idle timeout may have closed
+    /// connections. The iteration can detect that before a command is written to them.
     pub(crate) fn resume(&mut self) {
         let now = clock::now();
         if now.since(self.checked_at) > MAX_POLL_AGE {
@@ -190,8 +194,8 @@ impl Driver {
     /// Runs the event loop until the engine produces an event that `wanted` accepts, then writes
     /// any pending commands and returns that event. Earlier engine events are discarded.
     ///
-    /// Replies that are still unread are left for the next call, which reads them while it waits
-    /// for its own.
+    /// Some replies may still be unread on return. The next call reads them while it waits for its
+    /// event.
     pub(crate) fn run(&mut self, mut wanted: impl FnMut(&Event) -> bool) -> Event {
         loop {
             while let Some(event) = self.engine.poll_event() {
@@ -503,8 +507,9 @@ mod tests {
         assert_eq!(driver.counts().sleeps, before);
     }
 
-    /// Two extensions of one lock are requested. Writing the first to the nodes fails. The second
-    /// has a shorter TTL, so it reduces the lock's validity.
+    /// Requests two extensions of one lock. The first fails, because two of the three servers were
+    /// killed. The second has a shorter TTL, so the driver must report the reduced validity before
+    /// it writes that extension.
     #[test]
     fn shortened_validity_is_reported_before_the_extension_is_written() {
         let mut servers = Servers::start(3).unwrap();

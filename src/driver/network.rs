@@ -56,8 +56,8 @@ pub(super) enum IoEvent {
     /// The connection's password and certificate files were read. Carries the credentials if there
     /// is a password file.
     FilesRead(Option<Credentials>),
-    /// The connection now targets the master at the given address, which is the first master that
-    /// the sentinels have reported or differs from the previous one.
+    /// The sentinels have reported a new master, and the connection now targets its address. The
+    /// first master that they report also counts as new.
     MasterChanged(Box<str>),
     /// A connection attempt that was waiting for a host name lookup, or for the sentinels to report
     /// a master, has received the address.
@@ -65,8 +65,9 @@ pub(super) enum IoEvent {
     Connected,
     /// This many bytes were read. [`Network::input`] returns them until the next event is taken.
     Input(usize),
-    /// A node that is a Redis Cluster has replies or connection events for the engine. They come
-    /// from the cluster's router, because such a node has no socket of its own.
+    /// A node that is a Redis Cluster has replies or connection events for the engine. Such a node
+    /// has no socket of its own. Its output comes from the in-process router that talks to the
+    /// cluster's servers.
     RouterOutput,
     /// The connection was closed or could not be established.
     Disconnected(NodeError),
@@ -79,8 +80,8 @@ pub(super) enum IoEvent {
 pub struct IoCounts {
     /// Polls for socket events.
     pub polls: u64,
-    /// Polls with a non-zero timeout, which may have slept. A `Locker`'s threads sleep on separate
-    /// pollers, which are not counted.
+    /// Polls with a non-zero timeout, which may have slept. The threads of a `Locker` sleep in a
+    /// poll instance other than the event loop's, so their sleeps are not counted.
     pub sleeps: u64,
     /// Reads from sockets.
     pub reads: u64,
@@ -212,9 +213,10 @@ impl Network {
         }
     }
 
-    /// Continues the attempt to connect to `node` after an [`IoEvent::FilesRead`] for its password
-    /// and certificate files. Returns `false` if the attempt has already ended, in which case the
-    /// next attempt uses the file contents.
+    /// Continues the attempt to connect to `node` after [`IoEvent::FilesRead`] has reported that
+    /// its password and certificate files were read.
+    ///
+    /// Returns `false` if the attempt has already ended. The next attempt then uses what was read.
     pub(super) fn resume_after_files(&mut self, node: NodeId) -> bool {
         let is_waiting = self.links[node.index()].is_reading();
         if is_waiting {
@@ -240,9 +242,9 @@ impl Network {
         }
     }
 
-    /// Continues a connection attempt once any password and certificate files are read. Waits for
-    /// the sentinels to report a master or for a host name lookup if necessary, and otherwise
-    /// connects.
+    /// Continues a connection attempt after any password and certificate files have been read.
+    /// Connects if the server's address is known. Otherwise the attempt waits for a host name
+    /// lookup, or for the sentinels to report a master.
     fn continue_connect(&mut self, node: NodeId) {
         let link = &mut self.links[node.index()];
         match link.follow_master() {
@@ -328,8 +330,8 @@ impl Network {
         self.links[node.index()].set_address(address)
     }
 
-    /// Queues an event that makes the driver pass pending replies and connection events from the
-    /// router of the Redis Cluster `node` to the engine.
+    /// Queues a `RouterOutput` event for `node`, which is a Redis Cluster. The driver responds by
+    /// passing the cluster's pending replies and connection events to the engine.
     pub(super) fn notify_router_output(&mut self, node: NodeId) {
         self.queue.push_back((node, IoEvent::RouterOutput));
     }
@@ -337,8 +339,8 @@ impl Network {
 
 // Results from the file, resolver and sentinel threads.
 impl Network {
-    /// Returns how long a majority of sentinels has reported the server connected as `node` to be
-    /// the master. Returns zero if that is unknown or the node has no sentinels.
+    /// Returns how long the server that `node` connects to has been the master, according to a
+    /// majority of the sentinels. Returns zero if that is unknown or the node has no sentinels.
     pub(super) fn tenure(&self, node: NodeId) -> Duration {
         let link = &self.links[node.index()];
         match link.master_status() {
@@ -397,9 +399,9 @@ impl Network {
         }
     }
 
-    /// Handles changes in the masters that sentinels report. Resumes the connection attempts that
-    /// wait for a master, and disconnects from masters that were replaced or not confirmed
-    /// recently.
+    /// Applies the sentinels' latest reports on which server is the master. Resumes the connection
+    /// attempts that were waiting for such a report. Disconnects from a master if the sentinels
+    /// have replaced it or have not confirmed it recently.
     fn handle_master_changes(&mut self) {
         for index in 0..self.links.len() {
             let link = &self.links[index];
@@ -471,8 +473,9 @@ impl Network {
         Some(())
     }
 
-    /// Reads once from the connection to `node`. Queues another read if the buffer was filled or
-    /// the peer has closed; otherwise a short read means that the socket is empty.
+    /// Reads once from the connection to `node`. Queues another read if this one filled the buffer,
+    /// or if the peer has closed the connection. A read that does not fill the buffer has emptied
+    /// the socket.
     fn read(&mut self, node: NodeId, readiness: Readiness) {
         let State::Open(transport) = &mut self.links[node.index()].state else {
             return;

@@ -29,8 +29,9 @@ pub enum InvalidRequest {
     /// a semaphore permit, a numbered slot, a multi-resource lock or a [leader
     /// election](crate::LockRequest::campaign).
     NotShared,
-    /// The resource ends in a suffix that quorlock uses for its own keys: `:fencing-counter`,
-    /// `:somebody-waits` or, if any node is a Sentinel service or a cluster, `quorlock:run`.
+    /// The resource name ends in a suffix that quorlock uses for its own keys. `:fencing-counter`
+    /// and `:somebody-waits` are always reserved. `quorlock:run` is reserved if any node is a
+    /// Sentinel service or a cluster.
     ResourceReserved,
     /// The resource name is longer than 4 KiB. Contains its length in bytes.
     ResourceTooLong(usize),

@@ -8,8 +8,8 @@ use crate::{
     types::{FencingToken, Token, Ttl},
 };
 
-/// The identity and release settings of a held lock, as stored in a
-/// [`LockGuard`](crate::LockGuard) or a [`LocalGuard`](crate::LocalGuard).
+/// The fields that [`LockGuard`](crate::LockGuard) and [`LocalGuard`](crate::LocalGuard) have in
+/// common. They identify the held lock and control how it is released.
 pub(crate) struct GuardState {
     pub(crate) lease: LeaseId,
     pub(crate) kind: LockKind,

@@ -37,10 +37,12 @@ use crate::{
 ///
 /// # Cancel safety
 ///
-/// Dropping the future cancels the acquisition. It does not block, unless the future is the last
-/// reference to the locker, which then [shuts down](crate::Locker#shutdown). A release follows the
-/// acquire command to every node that may have granted the lock. Cancelling `adopt_async` releases
-/// nothing, so the existing lock can still be taken over with its token.
+/// Dropping the future cancels the acquisition, and a release is sent to every node that may have
+/// granted the lock. Cancelling `adopt_async` releases nothing, so the existing lock can still be
+/// taken over with its token.
+///
+/// Dropping does not block, unless the future is the last reference to the locker. In that case the
+/// locker [shuts down](crate::Locker#shutdown).
 #[derive(Debug)]
 #[must_use = "dropping it cancels the acquisition"]
 pub struct Acquire {
@@ -109,8 +111,8 @@ impl Drop for Acquire {
     }
 }
 
-/// Changes a request's setting so that the engine watches for the lock's expiry, even if keep-alive
-/// is off. The guard's `LostSignal` then fires without the holder having to poll.
+/// Returns `supervision`, changed if necessary so that the engine watches for the lock's expiry
+/// even without keep-alive. The guard's `LostSignal` then fires without the holder having to poll.
 fn with_expiry_tracking(supervision: Supervision) -> Supervision {
     match supervision {
         Supervision::Holder => Supervision::Engine { keep_alive: None },

@@ -20,15 +20,16 @@ use crate::{
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Spec<'a> {
     pub kind: LockKind,
-    /// The resource name without the key prefix. For a multi-resource or slot request, this is an
-    /// [encoded list](LockKind::split) of such names.
+    /// The resource name without the key prefix. A request can also name several resources, to lock
+    /// all of them (multi-resource) or any one of them (slots). This is then an
+    /// [encoded list](LockKind::split) of their names.
     pub resource: &'a [u8],
     /// The lock token of an already held lock that this request takes over (adopts), or `None` to
     /// acquire a new lock.
     pub token: Option<Token>,
     pub ttl: Ttl,
-    /// When to stop retrying. `None` allows a single attempt, or one per slot if the request is for
-    /// any one of several slots.
+    /// When to stop retrying. With `None`, the request makes a single attempt. The exception is a
+    /// `slots` request, which needs any one of several numbered locks and may try each once.
     pub deadline: Option<Time>,
     /// The delay before the first attempt. It is ignored if the request has no deadline, or queues
     /// behind another request in this process.
@@ -41,7 +42,7 @@ pub struct Spec<'a> {
     /// How long each round trip of an attempt waits for a node's reply. The request's deadline can
     /// shorten the wait.
     pub node_timeout: Duration,
-    /// Determines whether the engine, once the lock is held, reports its loss and extends it
+    /// Whether the engine reports the loss of the acquired lock, and whether it extends the lock
     /// automatically.
     pub supervision: Supervision,
     pub fencing: Fencing,
@@ -54,16 +55,17 @@ impl Spec<'_> {
     /// Returns the time by which a request that starts at `now` must end, or `None` if it has no
     /// deadline and so does not retry.
     ///
-    /// This can be later than the caller's `deadline`, which only limits the wait for other
-    /// holders. A very early deadline is postponed, so that healthy nodes have time to answer an
-    /// attempt that starts at `now`.
+    /// The result is normally `self.deadline`. If that is very early, the result is later, so that
+    /// healthy nodes have time to answer an attempt that starts at `now`. This is allowed because
+    /// `self.deadline` only limits the wait for other holders.
     pub fn final_deadline(&self, now: Time) -> Option<Time> {
         let first = now.after(self.node_timeout.min(FIRST_ATTEMPT_MIN));
         self.deadline.map(|deadline| deadline.max(first))
     }
 }
 
-/// The state of a request from its start until it is granted, fails or is cancelled.
+/// One caller's request for a lock: its parameters, its Redis key and its attempts so far. The
+/// request lasts until it is granted, fails or is cancelled.
 #[derive(Debug, Default)]
 pub struct Request {
     /// The caller's parameters. Their `resource` is left empty, because the `key` field stores the
@@ -106,14 +108,14 @@ impl Request {
         self.spec.kind
     }
 
-    /// Changes the lock kind that all later attempts request, such as when a writer finds readers
-    /// and starts to block new ones.
+    /// Changes the lock kind for all later attempts. For example, a writer that finds the lock held
+    /// by readers switches to a kind that blocks new readers.
     pub fn set_kind(&mut self, kind: LockKind) {
         self.spec.kind = kind;
     }
 
-    /// Returns the lock's Redis key, including the key prefix. For a multi-resource or slot
-    /// request, returns the encoded list of keys.
+    /// Returns the lock's Redis key, including the key prefix. If the request names several
+    /// resources or numbered locks (slots), returns all their keys as one encoded list.
     pub fn key(&self) -> &[u8] {
         &self.key
     }
@@ -122,8 +124,8 @@ impl Request {
         &self.slots
     }
 
-    /// Returns the lock kind and key that the current attempt tries to acquire. For a request for
-    /// any one of several slots, this is the slot that is being tried.
+    /// Returns the lock kind and key that the current attempt tries to acquire. A `slots` request
+    /// tries one of its numbered locks per attempt, so the result describes only that lock.
     pub fn target(&self) -> (LockKind, &[u8]) {
         slots::select(self.kind(), &self.key, self.slots.current())
     }
@@ -170,8 +172,8 @@ impl Request {
         std::mem::replace(&mut self.is_deferred, is_deferred) != is_deferred
     }
 
-    /// Records the start of the next attempt, whose votes `lease` tracks. A request for any one of
-    /// several slots uses `random` to pick the slot to try.
+    /// Records the start of the next attempt. `lease` tracks the attempt's votes. A `slots` request
+    /// uses `random` to pick which of its numbered locks to try.
     pub fn begin_attempt(&mut self, lease: LeaseId, random: impl FnOnce() -> usize) {
         self.slots.advance(random);
         self.attempts += 1;
@@ -194,11 +196,12 @@ impl Request {
         std::mem::replace(&mut self.last_failure, attempt)
     }
 
-    /// Returns how long a node that refuses the current attempt may keep newcomers out, so that
-    /// this waiting writer or semaphore client is not starved. This is three retry delays of at
-    /// most [`RESERVATION_RETRY_MAX`] each, or zero if the request does not retry.
+    /// Returns the TTL of the reservation that a node may store if it refuses the current attempt.
+    /// A reservation keeps new clients out, so that a waiting writer or semaphore client is not
+    /// starved.
     ///
-    /// The attempt must have [begun](Self::begin_attempt).
+    /// The TTL is three retry delays, each capped at [`RESERVATION_RETRY_MAX`]. It is zero if the
+    /// request does not retry. The attempt must have [begun](Self::begin_attempt).
     pub fn reservation_ttl(&self) -> Duration {
         let delay = |_| self.spec.retry.max_delay(self.attempts - 1).min(RESERVATION_RETRY_MAX) * 3;
         self.spec.deadline.map_or(Duration::ZERO, delay)
@@ -210,11 +213,12 @@ impl Request {
         self.final_deadline.map_or(deadline, |last| last.min(deadline))
     }
 
-    /// Returns the latest time at which another attempt should start in order to finish by the
-    /// request's deadline. Returns `None` if it is too late for one, or if there is no deadline.
+    /// Returns the latest time at which a retry should start in order to finish by the request's
+    /// deadline. Returns `None` if it is too late to retry, or if there is no deadline.
     ///
-    /// This is one node timeout before the deadline. Once that time has passed, a shorter margin
-    /// applies: twice the duration of the previous attempt, but at least `LAST_ATTEMPT_MIN`.
+    /// The result is normally one node timeout before the deadline. Once that time has passed, the
+    /// margin before the deadline shrinks to twice the duration of the previous attempt, but at
+    /// least `LAST_ATTEMPT_MIN`.
     pub fn latest_retry(&self, now: Time) -> Option<Time> {
         let (deadline, node_timeout) = (self.spec.deadline?, self.spec.node_timeout);
         let short = (self.elapsed * 2).max(LAST_ATTEMPT_MIN).min(node_timeout);
@@ -246,21 +250,21 @@ impl Request {
     }
 }
 
-/// The upper limit on the retry delay of a writer or semaphore client that has a reservation, by
-/// which the nodes keep newcomers out while it waits.
+/// The longest retry delay for a waiting writer or semaphore client that has a reservation. A
+/// reservation makes the nodes keep new clients out.
 ///
-/// Attempts renew the reservation for three retry delays at a time, so this also bounds how long a
-/// client that has stopped waiting still blocks others.
+/// Each attempt renews the reservation for three retry delays. This limit therefore also bounds how
+/// long a client still blocks others after it has stopped waiting.
 pub const RESERVATION_RETRY_MAX: Duration = Duration::from_millis(250);
 
-/// The time that a request gets for its first attempt even if the caller's deadline is earlier. If
-/// the node timeout is shorter, the request gets only that. This value is the longest default node
+/// The minimum time allowed for a request's first attempt, even if the caller's deadline is
+/// earlier. A shorter node timeout replaces this minimum. The value equals the longest default node
 /// timeout.
 const FIRST_ATTEMPT_MIN: Duration = Duration::from_millis(50);
 
-/// The time before its deadline at which a request stops planning retries, however fast its
-/// attempts are, because a busy machine may need this long for one. If the node timeout is shorter,
-/// that applies instead.
+/// The minimum time between the planned start of a retry and the request's deadline. Even if
+/// earlier attempts were fast, a busy machine may need this long for the next one. A shorter node
+/// timeout replaces this minimum.
 const LAST_ATTEMPT_MIN: Duration = Duration::from_millis(10);
 
 #[cfg(test)]

@@ -147,8 +147,8 @@ impl<T> Completion<T> {
         }
     }
 
-    /// Stores `answer` as the result and wakes the receiver. If the receiver's wait has already
-    /// ended, returns `answer` instead.
+    /// Stores `answer` as the result, wakes the receiver and returns `None`. If the receiver's wait
+    /// has already ended, stores nothing and gives `answer` back.
     fn end(&self, answer: Option<T>) -> Option<T> {
         let mut state = self.lock();
         let State::Pending(waiter) = &mut *state else {
@@ -185,8 +185,8 @@ impl<T> AsRef<Self> for Completion<T> {
 }
 
 impl<T> State<T> {
-    /// Returns `true` if the result is still pending, and in that case registers a blocked thread
-    /// as the waiter.
+    /// Returns `true` if the result is still pending. In that case, also records that the calling
+    /// thread is about to block and must be woken when the result arrives.
     fn register_if_pending(&mut self) -> bool {
         match self {
             Self::Pending(waiter) => {

@@ -16,8 +16,9 @@ thread_local! {
     static EXIT_FLUSH: ExitFlush = const { ExitFlush(RefCell::new(Vec::new())) };
 }
 
-/// The lockers that the main thread has connected. Dropping this list, when that thread exits,
-/// waits up to each locker's linger time for its connected nodes to acknowledge pending releases.
+/// The lockers that were created on the main thread. The list is dropped when that thread exits.
+/// The drop waits for each locker's connected nodes to acknowledge its pending releases, for at
+/// most that locker's linger time.
 struct ExitFlush(RefCell<Vec<Weak<Handle>>>);
 
 /// Registers a locker, so that the main thread waits a limited time for the locker's pending

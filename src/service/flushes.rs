@@ -16,8 +16,8 @@ use crate::{
     types::Time,
 };
 
-/// The waits in progress for one of two conditions: that the nodes have acknowledged the pending
-/// lock releases (a flush), or that a quorum of nodes is connected.
+/// The callers that are waiting for a flush or for a quorum of nodes to be connected. A flush waits
+/// for the nodes to acknowledge the pending lock releases.
 #[derive(Default)]
 pub(super) struct Flushes {
     releases: Vec<ActiveFlush>,
@@ -27,8 +27,8 @@ pub(super) struct Flushes {
 /// A wait in progress for the nodes to acknowledge lock releases, with the list of those releases.
 pub(super) struct ActiveFlush {
     flush: Flush,
-    /// The locks whose release some node may not have acknowledged yet. Until the wait ends,
-    /// entries are checked and removed only at the end of the list.
+    /// The locks whose release some node may not have acknowledged yet. While the flush is in
+    /// progress, entries are checked and removed only from the back of this list.
     releases: Vec<LeaseId>,
 }
 
@@ -56,9 +56,9 @@ impl Flushes {
         self.releases.iter().map(|active| active.flush.deadline).chain(nodes).min()
     }
 
-    /// Checks which waits have ended, because their condition holds or their deadline has passed.
-    /// Delivers the results of the ended waits for a connected quorum. Removes and returns the
-    /// ended waits for lock releases, which the caller must complete.
+    /// Removes every wait whose condition holds or whose deadline has passed. A wait for a
+    /// connected quorum gets its result here. Waits for lock releases are returned instead, and the
+    /// caller must complete them.
     pub(super) fn take_ended(&mut self, now: Time, engine: &Engine) -> Vec<ActiveFlush> {
         for (mut quorum, answer) in mem::take(&mut self.nodes) {
             match quorum.check(now, engine) {
@@ -83,9 +83,9 @@ impl ActiveFlush {
         self.flush.answer.complete(unconfirmed.count());
     }
 
-    /// Removes the lock releases that the awaited nodes have acknowledged from the end of
-    /// `self.releases`. Stops at the first unacknowledged one, so that repeated calls do not rescan
-    /// the list.
+    /// Pops entries off the back of `self.releases` as long as all awaited nodes have acknowledged
+    /// them. Stops at the first unacknowledged release, so that repeated calls do not rescan the
+    /// list.
     fn remove_confirmed(&mut self, engine: &Engine) {
         let disconnected = match self.flush.wait_for {
             WaitFor::All => NodeSet::default(),

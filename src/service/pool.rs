@@ -14,9 +14,9 @@ impl<T: Default> ArcPool<T> {
         Self(VecDeque::new())
     }
 
-    /// Returns an unused pooled value if a short search finds one, or else a new one, after
-    /// initializing it with `init`. A reused value still has its previous contents when `init` is
-    /// called.
+    /// Returns a value that `init` has initialized. Reuses a pooled value if a short search finds
+    /// an unused one, and allocates otherwise. A reused value still has its previous contents when
+    /// `init` is called.
     pub(super) fn claim(&mut self, init: impl FnOnce(&mut T)) -> Arc<T> {
         let mut value = self.take().unwrap_or_default();
         init(Arc::get_mut(&mut value).expect("an unused value has no other references"));

@@ -41,8 +41,8 @@ impl NodeStatus {
         &self.state
     }
 
-    /// Returns the reason why the node cannot vote even though it replies: it runs no scripts, or
-    /// an ACL permission is missing.
+    /// Returns the reason why the node cannot vote even though it replies. Either it does not allow
+    /// Lua scripts, or an ACL permission is missing.
     ///
     /// `None` does not prove that the node can vote. For example, the quarantine after a restart is
     /// not checked.
@@ -59,8 +59,8 @@ impl NodeStatus {
         self.tells
     }
 
-    /// Returns the key state that describes the holder of an exclusive lock, or `None` if no lock
-    /// token is stored on a quorum of `nodes`.
+    /// Finds the holder of an exclusive lock, and returns the key's state on a node that stores the
+    /// holder's lock token. Returns `None` if no lock token is stored on a quorum of `nodes`.
     ///
     /// `nodes` must contain the status of every configured node. The `remaining` time in the result
     /// is how long the token will stay on a quorum.

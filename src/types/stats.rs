@@ -38,9 +38,9 @@ pub struct Stats {
     /// after a notification, a known expiry or a reconnect.
     #[doc(alias = "notified_attempts")]
     pub told: u64,
-    /// The number of times that a waiting request queried a lock's remaining TTL, either after the
-    /// holder extended the lock or after a long time without notifications. Such a query is cheaper
-    /// than an attempt to acquire the lock.
+    /// The number of times that a waiting request queried a lock's remaining TTL. A waiter does
+    /// this after the holder extends the lock, or after a long time without notifications. The
+    /// query is cheaper than an attempt to acquire the lock.
     #[doc(alias = "ttl_checks")]
     pub looks: u64,
     /// The number of successful extensions, including those by keep-alive.
@@ -63,14 +63,16 @@ pub struct Stats {
     pub protocol_errors: u64,
     /// The time from requesting each lock to acquiring it.
     pub waits: Histogram,
-    /// The time for which each lock was held, from the start of the successful attempt or from the
-    /// handoff, until the lock was released, lost or detached from its guard.
+    /// How long each lock was held. The time runs from the start of the successful attempt, or from
+    /// the moment when another holder on the same locker handed the lock over. It ends when the
+    /// lock is released, lost or detached from its guard.
     pub holds: Histogram,
     /// The statistics of each node, in the configured order.
     pub nodes: Vec<NodeStats>,
 }
 
-/// The connection state of one node, and its votes in the acquisition attempts that were decided.
+/// One node's connection status and vote counts. The counts cover the attempts to acquire a lock
+/// that have succeeded or failed.
 #[derive(Clone, Debug, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
@@ -79,9 +81,10 @@ pub struct NodeStats {
     pub name: Box<str>,
     /// The address of the last known master, if this is a Sentinel node.
     pub master: Option<Box<str>>,
-    /// A warning if the sentinel addresses in the node's URL do not match the actual sentinels. A
-    /// minority of sentinels can then choose the master. To fix this, list each sentinel once, by
-    /// its own address.
+    /// A warning if the sentinel addresses in the node's URL do not match the actual sentinels. For
+    /// example, two addresses may lead to the same sentinel. With such a URL, a minority of the
+    /// sentinels can determine which master the locker uses. To fix this, list each sentinel once,
+    /// by its own address.
     pub sentinel_warning: Option<Box<str>>,
     /// Whether the connection to the node is ready for commands.
     pub ready: bool,
@@ -113,7 +116,7 @@ pub struct NodeStats {
     pub granted: u64,
     /// The number of attempts that the node refused.
     pub refused: u64,
-    /// The number of attempts that were decided before the node replied.
+    /// The number of attempts that succeeded or failed without waiting for this node's reply.
     pub not_waited_for: u64,
     /// The number of attempts to which the node replied with an error.
     pub errors: u64,

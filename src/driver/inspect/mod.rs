@@ -28,7 +28,7 @@ use crate::{
     types::KeyState,
 };
 
-/// The state of one key on one node.
+/// The result of reading one key on one node: the key's content, and details about the node.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyStatus {
     /// The content of the key, or the error that prevented reading it.
@@ -155,7 +155,8 @@ fn on_each_node<T: Send + 'static>(
 struct Stuck {
     process: u32,
     node: Box<str>,
-    /// A reference that expires when the thread finishes its query.
+    /// Shows whether the query is still running. The query's thread holds the only strong
+    /// reference, and drops it when the query ends.
     running: Weak<()>,
 }
 
@@ -168,13 +169,13 @@ fn stuck() -> MutexGuard<'static, Vec<Stuck>> {
     stuck
 }
 
-/// A node is no longer queried while this many of its query threads are running past their timeout.
-/// Such threads are typically blocked on a password or certificate file. The limit is more than
-/// one, because the node may have been configured with other files since the first thread blocked.
+/// A node is skipped while this many of its query threads are running past their timeout. Such
+/// threads are typically blocked on a password or certificate file. One blocked thread is not
+/// enough to skip the node, because a later query may be configured with other files.
 const STUCK_MAX: usize = 8;
 
-/// Reads the state of each key in pipelined batches. An inner error is a cluster redirection for
-/// that key, and the outer error is any other failure.
+/// Reads the state of each key in pipelined batches. If a cluster redirects a key, that key's entry
+/// is an error. Any other failure fails the whole call.
 fn states(
     connection: &mut BlockingConnection,
     keys: &[&[u8]],
@@ -189,8 +190,8 @@ fn states(
     Ok(states)
 }
 
-/// Reads the replies to the queries for one key's value and TTL. The inner error is a cluster
-/// redirection, which affects no other key. The outer error is any other failure.
+/// Reads the replies to the queries for one key's value and TTL. Returns `Ok(Err(_))` for a cluster
+/// redirection, which affects no other key, and `Err(_)` for any other failure.
 fn state(connection: &mut BlockingConnection) -> Result<Result<KeyState, NodeError>, NodeError> {
     fn split<T>(reply: Result<T, NodeError>) -> Result<Result<T, NodeError>, NodeError> {
         match reply {

@@ -25,7 +25,8 @@ pub(crate) enum Target {
     Unix(PathBuf),
 }
 
-/// A non-blocking stream that keeps its mio registration in step with its state.
+/// A non-blocking TCP or Unix stream. It updates its own mio registration as it connects and as its
+/// send buffer fills and drains.
 #[derive(Debug)]
 pub(crate) struct Socket {
     stream: Stream,
@@ -109,9 +110,11 @@ impl Socket {
         }
     }
 
-    /// Writes as much as the socket accepts, which may be nothing; a writable event follows a
-    /// partial write. Returns the number of bytes written even with an error, because the peer will
-    /// still receive them.
+    /// Writes as much of `bytes` as the socket accepts, which may be nothing. After a partial
+    /// write, a writable event signals that there is room again.
+    ///
+    /// Returns the number of bytes written even if there is also an error, because the peer will
+    /// still receive those bytes.
     pub(crate) fn write(&mut self, bytes: &[u8], registry: &Registry) -> (usize, io::Result<()>) {
         let written = match &mut self.stream {
             Stream::Tcp(stream) => stream.write(bytes),

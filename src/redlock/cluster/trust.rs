@@ -38,13 +38,14 @@ pub(super) enum Verdict {
     Rejected(NodeError),
 }
 
-/// The evidence that the router still needs before it can trust a server's reply.
+/// The evidence that is still needed before a cluster server's reply can be trusted as a vote.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Missing {
     /// A recent check of the server's role and failover history.
     Probe,
-    /// An entry for the command's hash slot in the owner's slot record, which shows whether the
-    /// slot underwent a failover before it migrated there.
+    /// The history of the command's hash slot, which shows whether the slot underwent a failover
+    /// before it migrated to its current master. Each master stores this in its slot record, a key
+    /// that lists its slots. The record does not list this slot yet.
     SlotHistory,
     /// A recent report from another master that the server is a master. A cluster's only master may
     /// report on itself.
@@ -81,9 +82,11 @@ impl Cluster {
         self.quarantine(failover, effect, route.sent_at).map_or(Verdict::Counts, Verdict::Rejected)
     }
 
-    /// Prepares to send a command along `route`, by refreshing any ageing evidence that its servers
-    /// are still masters. Fails if the command acquires a lock and a known restart or failover
-    /// already rules out trusting its reply.
+    /// Prepares to send a command along `route`. Requests new evidence that the route's servers are
+    /// still masters if the existing evidence is getting old.
+    ///
+    /// Fails if the command acquires a lock too soon after a known restart or failover, because its
+    /// reply could not be trusted.
     pub(super) fn prepare(&mut self, route: Route, effect: Effect) -> Result<(), NodeError> {
         if effect == Effect::None {
             return Ok(());
@@ -101,9 +104,9 @@ impl Cluster {
         self.quarantine(failover, effect, now).map_or(Ok(()), Err)
     }
 
-    /// Reviews the replies that are held back until they can be trusted as votes. Accepts or
-    /// rejects each one for which there is now enough evidence, and requests the missing evidence
-    /// for the others.
+    /// Reviews all held-back replies. A reply is held back while there is too little evidence to
+    /// trust it as a vote. Each reply is accepted or rejected if the evidence now suffices.
+    /// Otherwise the missing evidence is requested.
     pub(super) fn review_held(&mut self, now: Time) {
         for number in self.commands.numbers() {
             if !self.commands.has_held() {
@@ -113,8 +116,9 @@ impl Cluster {
         }
     }
 
-    /// Accepts or rejects the held-back reply to command `number` if the router can now decide
-    /// whether to trust it. Otherwise requests the missing evidence.
+    /// Reviews the reply to command `number` if it was held back for lack of evidence that it can
+    /// be trusted. Accepts or rejects the reply if the evidence now suffices. Otherwise requests
+    /// what is still missing.
     fn review(&mut self, now: Time, number: CommandNumber) {
         let Some(command) = self.commands.find(number) else {
             return;
@@ -151,9 +155,12 @@ impl Cluster {
         }
     }
 
-    /// Returns the longest time for which any master or hash slot still may not grant locks after a
-    /// restart or failover, or `None` if no such quarantine is known. A failover that is only
-    /// assumed is left out until the master's failover marker has been read.
+    /// Returns the longest remaining quarantine of any master or hash slot, or `None` if none is
+    /// known. A quarantine is the period after a restart or failover in which no locks are granted.
+    ///
+    /// A failover can be assumed without proof, for example if a master appears to have been
+    /// promoted. Such a failover counts here only once that master's failover marker key has been
+    /// read.
     pub fn quarantine_remaining(
         &self,
         now: Time,
@@ -168,8 +175,9 @@ impl Cluster {
         quarantine_policy.quarantine_remaining(now, &self.restart_state(failovers.max()?, now)?)
     }
 
-    /// Returns the time of the latest recorded failover that affects `route`: a failover of one of
-    /// its servers, or one that its hash slot underwent before migrating.
+    /// Returns the time of the latest recorded failover that affects `route`. This covers failovers
+    /// of the route's servers. If the route's hash slot has migrated, it also covers failovers that
+    /// the slot underwent on earlier masters.
     fn known_failover(&self, route: Route) -> Option<Moment> {
         let inherited = self.servers[route.owner.index()].history.inherited(route.slot);
         let own = route.servers().filter_map(|id| self.servers[id.index()].history.failover);
@@ -196,15 +204,16 @@ impl Cluster {
     }
 }
 
-/// How long after a check of a server's role and failover history its replies are trusted without a
-/// new check. To go unnoticed, a master would have to be replaced, resynchronized and promoted
-/// again within this time.
+/// How long a check of a server's role and failover history stays valid. During this time the
+/// server's replies need no new check. A failover goes unnoticed only if a master is replaced,
+/// resynchronized and promoted again within this time.
 ///
-/// It also limits how often a mismatch between a slot record and the slot map triggers a map
-/// request.
+/// This is also a rate limit for slot map requests. It applies to those that are sent because a
+/// master's slot record (the key that lists its slots) disagrees with the known slot map.
 pub(super) const PROBE_VALIDITY: Duration = Duration::from_millis(500);
 
-/// The age after which another server's report that a server is a master needs renewal. The next
-/// command that acquires or extends a lock there triggers a slot map refresh. The age is less than
-/// half of [`STALE_MASTER_WINDOW`], so that one slot map reply may be lost.
+/// How often a master's role should be confirmed by another server's slot map. If the last
+/// confirmation is older, the next command that acquires or extends a lock on that master triggers
+/// a slot map refresh. The interval is less than half of [`STALE_MASTER_WINDOW`], so that one slot
+/// map reply may be lost.
 const WITNESS_INTERVAL: Duration = Duration::from_secs(2);

@@ -19,8 +19,8 @@ use crate::{
 };
 
 impl Lease {
-    /// Returns the record that links a node's reply back to this lease, the operation `verb` and
-    /// the current voting round. `id` is this lease's ID.
+    /// Creates a `Command` for the operation `verb` in the current voting round. It is used later
+    /// to match a node's reply to this lease, operation and round. `id` is this lease's ID.
     pub fn command(&self, id: LeaseId, verb: Verb) -> Command {
         Command { lease: id, kind: self.kind(), verb, round: self.round }
     }
@@ -72,28 +72,29 @@ impl Lease {
         Some(counters.into())
     }
 
-    /// Returns `true` if this engine generated the lock token, and no minimum hold time requires
-    /// the key to stay. Only then can a release use a native compare-and-delete command, which
-    /// needs the key's exact value.
+    /// Returns `true` if a release may use a native compare-and-delete command. Such a command
+    /// needs the key's exact value, so this engine must have generated the lock token. There must
+    /// also be no minimum hold time that still requires the key to stay.
     pub fn knows_value(&self, now: Time) -> bool {
         self.owner.origin == Origin::Acquired && self.keep_for(now).is_zero()
     }
 
-    /// Returns the time at which to close a node's connection as dead if the node has not answered
-    /// a command that is sent at `now`. Replies to earlier commands can postpone that time.
+    /// Returns the reply deadline for a command that is sent at `now`. If a node has not answered
+    /// by then, its connection is closed as dead. Replies to earlier commands can postpone this.
     ///
-    /// The connection must outlast the attempt: an acquire in the server's buffer still runs, so
-    /// its release has to be written after it on the same connection.
+    /// The deadline is late enough for the connection to outlast an attempt to acquire the lock. An
+    /// acquire in the server's buffer still runs after the attempt has ended, so its release must
+    /// follow it on the same connection.
     pub fn overdue(&self, now: Time, connect_timeout: Duration) -> Time {
         let rounds = if self.fencing.is_on() { 2 } else { 1 };
         now.after(connect_timeout.max(self.node_timeout.saturating_mul(rounds + 1)))
     }
 
-    /// Starts a new vote among the nodes: the second round of the acquire, an extension or the
-    /// release. Returns the nodes to send the command to.
+    /// Starts a new vote among the nodes, and returns the nodes to send its command to. The vote is
+    /// on an extension, on the release, or on confirming an acquire that takes two rounds.
     ///
-    /// These are the `candidates` that the acquire may have reached. Every other node is recorded
-    /// at once as having refused or failed.
+    /// The result contains each node in `candidates` that the acquire command may have reached.
+    /// Every other node is recorded at once as having refused or failed.
     pub fn begin_round(&mut self, now: Time, deadline: Time, candidates: NodeSet) -> NodeSet {
         self.round += 1;
         self.strays.begin_round(self.round, self.ttl);
@@ -136,8 +137,9 @@ impl Lease {
         }
     }
 
-    /// Returns `true` if the lease has not moved past the step that sent `command`. Otherwise the
-    /// statistics count the reply as abandoned, although it can still update the node's state.
+    /// Returns `true` if the lease still expects the reply to `command`, and `false` if it has
+    /// moved on to a later step. The statistics then count the reply as abandoned, although it can
+    /// still update what the lease knows about the node.
     pub fn awaits(&self, command: Command) -> bool {
         match command.verb {
             Verb::Acquire | Verb::AcquireFenced | Verb::Adopt | Verb::Repair => {
@@ -191,8 +193,8 @@ impl Lease {
         }
     }
 
-    /// Records that `node` lacks the lock. For a semaphore, this also removes the node from those
-    /// that may count towards the permit's quorum.
+    /// Records that `node` lacks the lock. If the lock is a semaphore permit, the node also stops
+    /// counting towards the permit's quorum.
     pub(super) fn deny(&mut self, node: NodeId) {
         self.nodes[node].deny();
         self.kind.admission().forget(node);
@@ -204,9 +206,11 @@ impl Lease {
         self.kind.record_conflict(node, code);
     }
 
-    /// Records that `node` had this client in a semaphore's list of holders when it ran the command
-    /// of `round`, and the earliest time at which that entry can expire. Ignores a reply that is
-    /// neither to the acquire nor to the current round.
+    /// Records that `node` listed this client as a holder of the semaphore when it ran the command
+    /// of `round`. Also records the earliest time at which the client's entry in that list can
+    /// expire.
+    ///
+    /// Does nothing unless `round` is the acquire's round (0) or the current round.
     pub fn record_listed(&mut self, now: Time, node: NodeId, round: u32, drift: Drift) {
         let started = match round {
             0 => self.claim.started(),
@@ -219,11 +223,11 @@ impl Lease {
         }
     }
 
-    /// Records the other semaphore holders that `node` listed in its reply. They decide whether
-    /// this client is within the limit on permits.
+    /// Records the other semaphore holders that `node` listed in its reply. The lease uses these
+    /// lists to decide whether a permit is left for this client.
     ///
-    /// The list does not count if it answers an earlier round, or if the node got the permit late
-    /// and cannot vote yet.
+    /// A list from an earlier voting round does not count. Neither does a list from a node that
+    /// stored this client's permit late and cannot vote yet.
     pub fn record_holders(&mut self, node: NodeId, entry: Listing, quorum: Quorum) {
         if self.is_adopted() {
             self.kind.infer_max_holders(&entry);

@@ -12,8 +12,8 @@ pub(super) struct Strays {
     /// For each node with unanswered extensions that may still run, the shortest TTL that they can
     /// set.
     by_node: Vec<(NodeId, Ttl)>,
-    /// The TTL of the latest acquire or extension. It has not changed since the voting round
-    /// numbered `latest_since`.
+    /// The TTL of the latest acquire or extension. Every voting round from number `latest_since`
+    /// onwards has used this TTL.
     latest: Ttl,
     latest_since: u32,
     /// The shortest TTL that the acquire or any extension has sent.
@@ -21,7 +21,7 @@ pub(super) struct Strays {
 }
 
 impl Strays {
-    /// Creates the record for a lease that is acquired with `ttl`.
+    /// Creates an empty set of stray extensions for a lock that is acquired with `ttl`.
     pub(super) fn new(ttl: Ttl) -> Self {
         Self { by_node: Vec::new(), latest: ttl, latest_since: 0, shortest: ttl }
     }
@@ -48,9 +48,9 @@ impl Strays {
         self.by_node.retain(|(of, _)| *of != node);
     }
 
-    /// Returns the least time for which `node` keeps the lock after running the command of `round`.
-    /// This can be less than that command's TTL, because an unanswered extension may run
-    /// afterwards.
+    /// Returns a lower bound on how long `node` keeps the lock after it runs the command of
+    /// `round`. The bound can be below that command's TTL, because an unanswered extension may run
+    /// later and set a shorter one.
     pub(super) fn assured_ttl(&self, node: NodeId, round: u32) -> Ttl {
         let sent = if round >= self.latest_since { self.latest } else { self.shortest };
         let stray = self.by_node.iter().find(|(of, _)| *of == node);

@@ -36,11 +36,12 @@ pub enum Scope {
     All,
     /// Servers in cluster mode.
     Cluster,
-    /// The masters and replicas of Sentinel and cluster nodes.
+    /// Masters and replicas that are monitored by Redis Sentinel or belong to a Redis Cluster.
     Failover,
     /// The sentinels themselves.
     Sentinel,
-    /// Servers that have the command. Older ones reject the rule in `ACL SETUSER`.
+    /// Servers whose version has the command that the feature uses. Older servers reject the rule
+    /// for that command in `ACL SETUSER`.
     Version,
 }
 
@@ -82,8 +83,8 @@ const MULTI_RESOURCE: Feature = Feature {
     without: "Multi-resource locks are refused.",
 };
 
-/// The permissions for maintaining the failover marker, the key in which clients record since when
-/// a server has been the master.
+/// The permissions for maintaining the failover marker. That is a key in which clients record when
+/// a server became the master.
 pub const FAILOVER: Feature = Feature {
     name: "failover detection",
     scope: Scope::Failover,
@@ -93,8 +94,8 @@ pub const FAILOVER: Feature = Feature {
 
 /// The permission for following `ASK` redirections.
 ///
-/// A missing `+asking` is reported but does not cost the node its vote, because existing ACL users
-/// lack it and their locks work as long as no slot migrates.
+/// If `+asking` is missing, that is reported but the node can still vote. ACL users that are
+/// already deployed lack this permission, and their locks work as long as no slot migrates.
 pub const SLOT_MIGRATION: Feature = Feature {
     name: "slot migration",
     scope: Scope::Cluster,
@@ -321,9 +322,10 @@ permissions! {
     SwitchMasterChannel "&+switch-master" [],
 }
 
-/// Placeholder, in a command that tests a permission, for the key on which the test runs.
+/// Placeholder for the key argument of a command that tests a permission.
 const KEY: &str = "KEY";
-/// Placeholder, in a command that tests a permission, for the SHA-1 digest of the no-op script.
+/// Placeholder for the SHA-1 digest in the `EVALSHA` command that tests a permission. The digest is
+/// that of a script without effect.
 const DIGEST: &str = "DIGEST";
 
 impl Permission {
@@ -388,10 +390,12 @@ impl Denied {
         feature.needs.iter().copied().filter(|permission| self.contains(*permission))
     }
 
-    /// Returns an error if `verb` would acquire, adopt or restore a lock, and one of the extra
-    /// permissions of its `kind` is denied. A fenced acquire also needs the permissions for
-    /// fencing. This keeps the user from taking a lock that it may be unable to extend or release.
-    /// The permissions that all locks need are not checked here.
+    /// Returns an error if the ACL user lacks a permission that is specific to locks of this
+    /// `kind`. This keeps the user from taking a lock that it may be unable to extend or release.
+    ///
+    /// The check applies only if `verb` acquires, adopts or restores a lock. For a fenced acquire,
+    /// it also covers the permissions for fencing. It does not cover the permissions that all locks
+    /// need.
     pub fn refusal(&self, kind: LockKind, verb: Verb) -> Option<NodeError> {
         if self.0.is_empty() || !(verb.is_claim() || verb == Verb::Repair) {
             return None;
@@ -415,9 +419,9 @@ pub fn rules(permissions: impl IntoIterator<Item = Permission>) -> String {
 /// Interprets the reply to the command that tests `permission`. Returns `Some(true)` if the ACL
 /// denies the command, `Some(false)` if it does not, and `None` if the reply is inconclusive.
 ///
-/// Only a `NOPERM` for the command itself is a denial. A proxy may reject a command that scripts
-/// can still call, and a user may have access to the keys of its locks but not to the key used for
-/// the test.
+/// Only a `NOPERM` for the command itself is a denial. A rejection by a proxy is not, because
+/// scripts may still be able to call the command. Nor is a `NOPERM` for the test's key, because the
+/// user may still have access to the keys of its locks.
 pub fn denies(permission: Permission, reply: Reply<'_>) -> Result<Option<bool>, ProtocolError> {
     match (permission, reply.kind()) {
         (_, ReplyKind::Error(text) | ReplyKind::BulkError(text)) => {
@@ -459,7 +463,8 @@ mod tests {
         needs.map(|permission| permission.rule_for(b"locks/")).collect()
     }
 
-    /// Returns the rules for the commands that `source` passes to `function`.
+    /// Returns an ACL rule, such as `+get`, for each Redis command that the Lua script `source`
+    /// runs through `function`.
     fn calls(source: &str, function: &str) -> BTreeSet<String> {
         let rule = |call: &str| {
             let name = call.strip_prefix("('").expect("the command name is a literal");

@@ -16,8 +16,8 @@ pub enum ServerError {
     /// The server's cluster is temporarily unable to serve the slot, as during a migration or a
     /// failover.
     ClusterUnavailable,
-    /// A script cannot advance the fencing counter, because the counter's value is invalid or the
-    /// server's `INFO` does not identify its process.
+    /// A script cannot advance the fencing counter. Either the counter's value is invalid, or
+    /// `INFO` gives the script no way to identify the server process, such as a `run_id`.
     BadCounter,
     /// The ACL user may not run the command, or a script may not call the command. Denials of
     /// `EVAL` and `EVALSHA` have their own variants.
@@ -44,8 +44,9 @@ pub enum ServerError {
     NotLoggedIn,
     /// The server is in protected mode and accepts only local clients.
     Protected,
-    /// The server is a replica, possibly a demoted master. The lock keys may still be on this
-    /// server, or on the master that the node's hostname resolves to after a reconnect.
+    /// The server is a replica, possibly a demoted master. The lock's keys may still exist, either
+    /// on this server or on the master. A reconnect resolves the node's hostname again and may
+    /// reach that master.
     Replica,
     /// An unrecognised error, which is assumed to affect only this command.
     Unknown,
@@ -105,8 +106,9 @@ impl ServerError {
         )
     }
 
-    /// Returns `true` if the error shows that the handshake's results no longer hold: the server is
-    /// not the key's master, rejects `EVAL`, or has logged the connection out.
+    /// Returns `true` if the error contradicts what was established when the connection was set up.
+    /// That is the case if the server is not the key's master, rejects `EVAL`, or has logged the
+    /// connection out.
     ///
     /// Reconnecting may help, because it resolves the hostname again and repeats the handshake.
     pub fn is_stale(self) -> bool {
@@ -160,8 +162,8 @@ const CODES: [(&str, ServerError); 20] = [
     ("WRONGTYPE", ServerError::NotALock),
 ];
 
-/// The errors without a specific code, which are recognised by the start of their text after an
-/// optional `ERR`.
+/// The opening phrases that identify errors without a specific error code. A leading `ERR` is
+/// skipped before the comparison.
 const PHRASES: [(&str, ServerError); 8] = [
     // The ACL denies a command inside a script: first Redis 8 and Valkey, then Redis 6 and 7.
     ("ACL failure in script", ServerError::Denied),

@@ -42,8 +42,9 @@ pub enum Answer {
     Set(i64),
     /// `acquire.lua` found the lock held.
     Taken,
-    /// `confirm.lua` found that the caller still holds the lock. The value is the fencing counter
-    /// after the script raised it to at least the proposed fencing token.
+    /// `confirm.lua` found that the caller still holds the lock. The script raised the fencing
+    /// counter to at least the fencing token that the caller proposed. Contains the resulting
+    /// count.
     Count(i64),
     /// `confirm.lua` found that the caller does not hold the lock, or that the server has restarted
     /// since it advanced the fencing counter.
@@ -56,8 +57,8 @@ pub enum Answer {
 }
 
 impl Answer {
-    /// Encodes the result as a RESP reply. `id` is the start of the caller's lock token, which some
-    /// replies include so that the client can match them to its call.
+    /// Encodes the result as a RESP reply. `id` is the start of the client's lock token. Some
+    /// replies include it, so that the client can match them to its commands.
     pub fn reply(self, id: &[u8]) -> Vec<u8> {
         let id = id.escape_ascii();
         match self {
@@ -93,10 +94,12 @@ impl Counter {
         }
     }
 
-    /// Returns the value to which an acquire adds `step` to get the new count, or an error if the
-    /// counter cannot be advanced. Unless the current server process (`run`) was the last to
-    /// advance the counter, the value is at least the clock reading `time`, because a restart may
-    /// have lost counts.
+    /// Returns the base value for an acquire, whose new count will be the base plus `step`. Fails
+    /// if the counter cannot be advanced.
+    ///
+    /// The base is the stored count if the current server process (`run`) was the last to advance
+    /// the counter. Otherwise a restart may have lost counts, so the base is the greater of the
+    /// stored count and the clock reading `time`.
     pub(super) fn base(
         self,
         step: i64,

@@ -31,10 +31,11 @@ impl Endpoint {
         (port > 0).then(|| Self::new(host, port))
     }
 
-    /// Replaces the unknown host `?` in a redirection from `source` with the host of the master
-    /// that has the same port, or with the host of `source` if no master has that port.
+    /// Fills in the host if a redirection from `source` gave it as `?` (unknown). Uses the host of
+    /// the master that has this endpoint's port. If no master has that port, uses the host of
+    /// `source`.
     ///
-    /// Fails if the port is ambiguous, because several masters have it or `source` itself does.
+    /// Fails if the port is ambiguous: several masters have it, or `source` has it.
     pub(crate) fn resolve<'a>(
         &mut self,
         source: &Self,
