@@ -22,7 +22,8 @@ thread_local! {
 /// postponed because a waker may call back into the locker.
 struct Deferred {
     is_deferring: Cell<bool>,
-    /// Number of nested [`defer_wakeups`] calls on this thread's stack that are delivering wakeups.
+    /// The number of [`defer_wakeups`] calls that are delivering wakeups on this thread right now.
+    /// They nest if a waker calls back into the locker.
     depth: Cell<u8>,
     wakers: RefCell<VecDeque<Waker>>,
 }

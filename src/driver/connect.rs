@@ -43,8 +43,8 @@ pub(crate) struct QuorumWait {
     /// Time at which to stop waiting. Shortened to the end of the grace period once there is a
     /// quorum.
     pub(crate) deadline: Time,
-    /// Longest time to wait for the remaining nodes once a quorum has connected. That wait is also
-    /// never longer than the quorum took to connect.
+    /// The longest time to wait for the remaining nodes once a quorum has connected. If the quorum
+    /// connected in less time than this, that shorter time is the limit.
     grace: Duration,
     has_quorum: bool,
 }
@@ -156,8 +156,8 @@ pub(super) fn handshake_config(
     }
 }
 
-/// Creates the router for a node that is a Redis Cluster. The router makes the cluster look like
-/// one server to the engine.
+/// Creates the client for a node that is a Redis Cluster. It routes each command to the master that
+/// owns the key, so that the locking code can treat the cluster as one server.
 fn router(node: &NodeConfig, config: &Config, seeds: &[Address], probe_key: Box<[u8]>) -> Cluster {
     Cluster::new(cluster::Settings {
         seeds: seeds.iter().filter_map(endpoint).collect(),

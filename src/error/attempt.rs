@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 use super::node::NodeError;
 
-/// Pairs of a node index and the resource that was already locked on that node.
+/// The resource that was already locked on each refusing node, as `(node index, resource name)`.
 type ContendedResources = Arc<[(usize, Box<[u8]>)]>;
 
 /// The record of one attempt to acquire, extend or release a lock, with each node's [`Vote`].
@@ -82,7 +82,8 @@ impl Attempt {
         self.count(|vote| vote.error().is_some_and(NodeError::is_permanent))
     }
 
-    /// Returns `true` if at least one node refused and enough nodes worked to form a quorum.
+    /// Returns `true` if at least one node refused, and the failed nodes alone do not prevent a
+    /// quorum.
     pub(crate) fn is_contended(&self) -> bool {
         self.refused() > 0 && self.failed() <= self.votes.len() - self.quorum()
     }

@@ -186,13 +186,12 @@ impl Term {
         Self { fencing_token, lost: guard.lost_signal() }
     }
 
-    /// Returns the fencing token of this term of leadership, which is higher than those of all
-    /// earlier terms.
+    /// Returns the fencing token of this term of leadership. A store can use the token to reject
+    /// writes from former leaders.
     ///
-    /// That order is weaker if the request chose
-    /// [`Fencing::OneRoundTrip`](crate::Fencing::OneRoundTrip).
-    ///
-    /// A store can use the token to reject writes from former leaders.
+    /// The token is higher than those of all earlier terms, unless the request chose
+    /// [`Fencing::OneRoundTrip`](crate::Fencing::OneRoundTrip). In that mode, if two candidates
+    /// request the lock concurrently, the one that leads first may get the higher token.
     pub fn fencing_token(&self) -> FencingToken {
         self.fencing_token
     }

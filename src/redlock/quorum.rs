@@ -75,10 +75,10 @@ impl Quorum {
 
     /// Returns the outcome of a release for `tally`.
     ///
-    /// Unlike with [`verdict`](Self::verdict), an unsuccessful release stays undecided while the
-    /// missing votes could still show that a quorum of nodes did not have the lock. In that case
-    /// the caller has worked without the lock, and must learn of that regardless of the order of
-    /// the replies.
+    /// This is [`verdict`](Self::verdict) with one exception. An unsuccessful release stays
+    /// undecided while the missing votes could still bring the refusals up to a quorum. A quorum of
+    /// refusals means that the caller has worked without the lock. The caller must learn that,
+    /// regardless of the order of the replies.
     pub fn verdict_on_release(self, tally: Tally) -> Verdict {
         let max_refusals = self.nodes - tally.granted - tally.failed;
         match self.verdict(tally) {

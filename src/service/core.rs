@@ -27,16 +27,17 @@ use crate::{
     types::{Time, Ttl},
 };
 
-/// The circumstances of an event loop iteration, which decide the order of its steps.
+/// The kind of an event loop iteration. It depends on who runs the loop, and decides whether the
+/// iteration writes commands or reads replies first.
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub(super) enum Iteration {
     /// The first iteration that a blocking caller runs. It writes commands before it reads replies,
     /// so that the caller's own command is sent as early as possible.
     First,
-    /// An iteration that a blocking caller runs after its first, or any that the background thread
-    /// runs. It polls the sockets and reads replies before it writes commands.
+    /// Any iteration of the background thread, or a blocking caller's second or later iteration. It
+    /// polls the sockets and reads replies before it writes commands.
     Next,
-    /// An iteration run by the tokio task that can run the event loop. It reads replies before it
+    /// An iteration in the tokio task that `Builder::runtime` enables. It reads replies before it
     /// writes commands. It never busy-polls the sockets, because that would block other tasks.
     InRuntime,
     /// The one iteration that a caller runs when it creates a future. It writes commands, then
@@ -63,8 +64,9 @@ pub(super) struct Core {
     driver: Driver,
     /// Messages taken from the inbox but not yet handled.
     messages: VecDeque<Message>,
-    /// Time that each node has to reply to a release for which the engine has no record of the
-    /// lock, such as a lost lock, or to the release of one resource of a multi-resource lock.
+    /// The time that each node has to reply to two kinds of release. One is the release of a lock
+    /// that the engine no longer tracks, such as a lost lock. The other is the release of one
+    /// resource of a multi-resource lock.
     release_timeout: Duration,
     /// The caller waiting for each acquire request, indexed by the slab slot of the [`RequestId`].
     pending: BySlot<Option<PendingAcquire>>,
@@ -72,8 +74,8 @@ pub(super) struct Core {
     awaited_results: usize,
     /// The record of each held lock, indexed by the slab slot of its [`LeaseId`].
     holders: BySlot<Option<Holder>>,
-    /// Reusable allocations for the per-lock state that the event loop shares with guards and with
-    /// code that waits for a lock to be lost.
+    /// Reusable allocations for `Held`, which stores a lock's validity and the reason why it ended.
+    /// The event loop shares each `Held` with the lock's guard and its `LostSignal`s.
     held_pool: ArcPool<Held>,
     /// The caller waiting for each release, indexed by the slab slot of the lock's [`LeaseId`].
     releasing: BySlot<Option<Releaser>>,
@@ -148,12 +150,14 @@ impl Core {
         Some(self.outcome(may_sleep))
     }
 
-    /// Takes and handles `message` if it needs no I/O: an acquire that joins an existing in-process
-    /// wait queue, or a release that hands the lock to a waiter in such a queue. Leaves any other
-    /// message in place. Returns `true` if the event loop's next deadline is now earlier.
+    /// Takes `message` out of its `Option` and handles it, if it needs no I/O. Returns `true` if
+    /// the event loop's next deadline is now earlier.
     ///
-    /// An acquire never overtakes a message that is already queued, so waiters keep their order. A
-    /// release may overtake, and queued messages about the same lock then find the lock released.
+    /// Two messages qualify: an acquire that joins an existing in-process wait queue, and a release
+    /// that hands the lock to a waiter in such a queue. Any other message is left in place.
+    ///
+    /// An acquire is never handled ahead of a queued message, so waiters keep their order. A
+    /// release can be, and queued messages about the same lock then find the lock released.
     pub(super) fn try_inline(&mut self, inbox: &Inbox, message: &mut Option<Message>) -> bool {
         let engine = self.driver.engine();
         let is_inline = match message {
@@ -187,9 +191,11 @@ impl Core {
         self.driver.due().into_iter().chain(self.flushes.deadline()).min()
     }
 
-    /// Returns `true` if the nodes' replies must be read as they arrive. That is the case if a
-    /// caller is waiting for a result, or if a reply may trigger the next step in bringing an
-    /// automatically extended lock to more nodes.
+    /// Returns `true` if the nodes' replies must be read as they arrive.
+    ///
+    /// That is the case while a caller is waiting for a result. It is also the case while an
+    /// automatically extended lock is being set on more nodes, if a reply may trigger the next
+    /// step.
     pub(super) fn is_awaited(&self) -> bool {
         self.awaited_results > 0
             || !self.flushes.is_empty()
@@ -230,9 +236,10 @@ impl Core {
         }
     }
 
-    /// Completes the waits for pending releases, and for a connected quorum, that have succeeded or
-    /// timed out. Returns `true` if the locker was closing and is now closed, because no wait
-    /// remains.
+    /// Wakes the callers whose flush has finished or timed out. A flush waits for pending releases,
+    /// or for a quorum of nodes to connect.
+    ///
+    /// Returns `true` if the locker was closing and no flush remains, so that it is now closed.
     fn end_flushes(&mut self, inbox: &Inbox) -> bool {
         let ended = self.flushes.take_ended(clock::now(), self.driver.engine());
         let is_closed = self.is_closing && self.flushes.is_empty();
@@ -551,9 +558,9 @@ mod tests {
         }
     }
 
-    /// A node that grants a fenced lock after the quorum can vote only after an extension, so its
-    /// reply must be read promptly. `Core::is_awaited` must then return `true`, because otherwise
-    /// no thread watches the sockets for a while after the caller returns.
+    /// Here a node grants a fenced lock after the quorum has been reached. That node can vote only
+    /// once the lock has been extended, so its reply must be read promptly. `Core::is_awaited` must
+    /// return `true`, or no thread would watch the sockets for a while after the caller returns.
     #[test]
     fn late_grant_is_awaited_only_if_it_needs_an_extension() {
         for fencing in [Fencing::Off, Fencing::OneRoundTrip, Fencing::Confirmed] {

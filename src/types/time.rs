@@ -42,8 +42,8 @@ impl Time {
         Duration::from_nanos(self.nanos.saturating_sub(earlier.nanos))
     }
 
-    /// Returns a later deadline for a node's reply, if the event loop is checking this deadline
-    /// more than `LATENESS_TOLERANCE` after it passed. Returns `None` otherwise.
+    /// Extends a reply deadline, `self`, that the event loop noticed late. Returns the new deadline
+    /// if `now` is more than `LATENESS_TOLERANCE` past `self`, and `None` otherwise.
     ///
     /// Such a late check suggests that this process was stalled. Its commands may have been sent
     /// only just now, so the node is not at fault. The new deadline is `now` plus either the
@@ -54,8 +54,8 @@ impl Time {
     }
 }
 
-/// How late a deadline may be noticed before the delay is attributed to a stall of this process. A
-/// process that is not stalled normally notices a deadline sooner than this.
+/// The longest normal delay in noticing that a deadline has passed. After a longer delay, this
+/// process is assumed to have stalled.
 const LATENESS_TOLERANCE: Duration = Duration::from_millis(5);
 
 impl fmt::Debug for Time {

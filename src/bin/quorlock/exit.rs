@@ -40,8 +40,8 @@ pub(crate) enum Exit {
 }
 
 impl Exit {
-    /// Returns `false` for the exit codes that mean "not found" and "not executable", even if the
-    /// command ran and returned such a code itself.
+    /// Returns `true` unless the exit code is 126 (not executable) or 127 (not found). A command
+    /// that ran and returned one of these codes itself also counts as not executed.
     pub(crate) fn was_executed(self) -> bool {
         !matches!(self, Self::Code(NOT_EXECUTABLE | NOT_FOUND))
     }

@@ -156,9 +156,8 @@ impl Follower {
         }
     }
 
-    /// Returns how long to wait for a change notification before reading the key again anyway:
-    /// until the first of the holders and waiters in `state` expires, and at most the recheck
-    /// interval.
+    /// Returns how long to wait for a change notification before reading the key again anyway. This
+    /// is the recheck interval, or less if a holder or waiter in `state` expires sooner.
     ///
     /// Notifications alone are not enough. The server reports an expired key only when it notices
     /// the expiry. It never reports the expiry of one holder of a shared lock, or its own failure.

@@ -40,19 +40,21 @@ pub(super) struct Server {
     pub(super) connection: Connection<Expected>,
     /// When the last connection ended.
     pub(super) disconnected_at: Time,
-    /// When another server last confirmed that this one is a master, measured at the sending of the
-    /// request that it answered. A cluster's only master may confirm itself.
+    /// When another server last confirmed that this one is a master. This is the send time of the
+    /// request, not the arrival time of the reply. A cluster's only master may confirm itself.
     pub(super) witnessed_at: Option<Time>,
-    /// Whether a handshake has started on this connection since the server became known as a
-    /// master. Only such a handshake tests the ACL user's permissions, because that needs a key in
-    /// the server's slots.
+    /// Whether this connection has started a handshake with the server already known to be a
+    /// master. Only such a handshake tests the ACL user's permissions, because the test needs a key
+    /// in the server's slots.
     pub(super) has_master_handshake: bool,
     /// The error with which a connection or connection attempt last failed. Cleared by a successful
     /// handshake and at the start of discovery.
     pub(super) error: Option<NodeError>,
     /// Whether the server is presumed down, because it has timed out, stayed silent for long or
-    /// failed twice in a row. The router then opens without it, and does not let a command that
-    /// waits for its connection block later replies.
+    /// failed twice in a row.
+    ///
+    /// Connecting to the cluster then finishes without this server. A command that is waiting for
+    /// this server to connect does not hold up the replies to later commands.
     pub(super) is_unreachable: bool,
     /// Whether the router has stopped waiting for an overdue reply from this server, and no reply
     /// has arrived since.
@@ -60,27 +62,30 @@ pub(super) struct Server {
     pub(super) history: History,
     pub(super) probe: Probe,
     pub(super) survey: Option<Survey>,
-    /// When the server's own slot map was last requested in order to update the stored record of
-    /// its slots.
+    /// When this server was last asked for its slot map in order to update its slot record, the
+    /// Redis key that lists its slots.
     pub(super) surveyed_at: Option<Time>,
-    /// The start of the server's current silence: when it last replied to a command or was sent one
-    /// while idle. Advanced while the oldest unanswered command is not fully written.
+    /// When the server's current silence began: at its last reply, or when it was sent a command
+    /// with no reply outstanding. This time moves forward until the oldest unanswered command is
+    /// fully written.
     active_at: Time,
     /// When the last message from the server arrived.
     pub(super) replied_at: Time,
-    /// The period in which the router closes all connections if this server leaves a forwarded
-    /// command unanswered, because its idle connection may have been dropped. Cleared by any reply.
+    /// Set if this server's connection was idle and so may have been dropped silently. If the
+    /// server leaves a forwarded command unanswered during this period, all connections to the
+    /// cluster are closed. Any reply clears it.
     pub(super) replace_during: Option<Range<Time>>,
 }
 
-/// A pending update of the record that lists one master's slots. A new slot may have come from any
-/// master, so the update waits until each master has been checked for failovers or has proved
-/// unavailable.
+/// A pending update of a master's slot record, the Redis key that lists the master's slots.
+///
+/// A slot that is new to this master may have migrated from any other. The update therefore waits
+/// until each master has been checked for failovers or has proved unavailable.
 #[derive(Debug)]
 pub(super) struct Survey {
     /// The slots that the master reported as its own.
     pub(super) slots: Vec<RangeInclusive<u16>>,
-    /// The servers to check for failovers: all that were masters when this update started.
+    /// The servers to check for failovers: all that were masters at `started_at`.
     pub(super) masters: Vec<ServerId>,
     pub(super) started_at: Time,
 }
@@ -88,7 +93,8 @@ pub(super) struct Survey {
 /// The reason for which a command was sent to a server, which determines how its reply is used.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Purpose {
-    /// A command that was written to the router, whose reply goes back to the router's caller.
+    /// A command that the node's `Session` submitted to the cluster. The reply is passed back to
+    /// that session.
     Command(CommandNumber),
     /// A command whose reply is discarded.
     Discard,
@@ -146,8 +152,8 @@ impl Server {
         self.connection.is_ready()
     }
 
-    /// Returns `true` if the server is disconnected and owns no slots. Its entry may then be reused
-    /// once no command refers to it.
+    /// Returns `true` if the server is disconnected and owns no slots. Its place in the list of
+    /// servers may then be reused once no command refers to it.
     pub(super) fn is_reusable(&self) -> bool {
         self.is_disconnected() && !self.is_master()
     }
@@ -167,9 +173,10 @@ impl Server {
         (!self.is_idle()).then_some(self.active_at)
     }
 
-    /// Returns the time since which the server has been silent, if the oldest outstanding reply is
-    /// one that only the router awaits. Those are the replies to its own commands and to commands
-    /// that it has abandoned. The node's session times out all other commands.
+    /// Returns when the server's silence began, if the oldest unanswered command is one that the
+    /// node's `Session` does not time out. Returns `None` otherwise.
+    ///
+    /// Such a command is either internal, like a slot map request, or was passed to `abandon`.
     pub(super) fn awaited_since(&self) -> Option<Time> {
         let is_routers = !matches!(self.purposes().next()?, Purpose::Command(_));
         is_routers.then_some(self.active_at)
@@ -183,8 +190,8 @@ impl Server {
         }
     }
 
-    /// Returns `true` if this server has yet to answer a command that the router forwarded to it. A
-    /// command that the router has abandoned counts only until the server's next reply.
+    /// Returns `true` if this server has yet to answer a command from the node's `Session`. A
+    /// command that was passed to `abandon` counts only until the server's next reply.
     pub(super) fn has_unanswered_command(&self) -> bool {
         self.is_stalled || self.purposes().any(|it| matches!(it, Purpose::Command(_)))
     }
@@ -194,8 +201,8 @@ impl Server {
         self.purposes().any(|purpose| purpose == Purpose::Command(number))
     }
 
-    /// Arranges for the outstanding reply to command `number`, if any, to be discarded. If there is
-    /// one, also marks the server as stalled.
+    /// Stops waiting for the reply to command `number`, and sets `is_stalled`. The reply is
+    /// discarded when it arrives. Does nothing if that reply is not outstanding.
     pub(super) fn abandon(&mut self, number: CommandNumber) {
         let purpose = Purpose::Command(number);
         if let Some(expected) = self.connection.find_mut(|it| it.purpose == purpose) {
@@ -251,7 +258,8 @@ impl Server {
         self.expect(now, purpose, |out| out.extend_from_slice(bytes));
     }
 
-    /// Encodes and queues one of the router's own commands.
+    /// Encodes and queues a command that `Cluster` sends for its own use, such as a slot map
+    /// request.
     pub(super) fn send(&mut self, now: Time, purpose: Purpose, args: &[&[u8]]) {
         self.expect(now, purpose, |out| command(out, args));
     }
@@ -281,9 +289,10 @@ impl Server {
         self.is_unreachable = false;
     }
 
-    /// Records a closed connection or a failed connection attempt. Returns `true` if the router was
-    /// still waiting for the reply to a command that it had forwarded, which may or may not have
-    /// run.
+    /// Records a closed connection or a failed connection attempt.
+    ///
+    /// Returns `true` if a command from the node's `Session` was still awaiting this server's
+    /// reply. That command may or may not have run.
     pub(super) fn failed(&mut self, now: Time, error: NodeError) -> bool {
         let error = self.connection.diagnose(error);
         let is_in_doubt = self.purposes().any(|it| matches!(it, Purpose::Command(_)));

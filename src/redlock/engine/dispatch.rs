@@ -111,8 +111,8 @@ impl Engine {
         }
     }
 
-    /// Keeps a release to send when `node` is available again. Drops the release instead if the
-    /// node cannot have the key, or if too many commands already wait for that node.
+    /// Queues a release to be sent when `node` is available again. Drops the release instead if the
+    /// lock cannot have reached that node, or if too many commands already wait for the node.
     fn requeue_release(&mut self, now: Time, node: NodeId, command: Command) {
         match self.leases.get_mut(command.lease) {
             Some(lease) if lease.has_reached(node) => {
@@ -123,9 +123,10 @@ impl Engine {
         }
     }
 
-    /// Returns `command` with the current ID of its lease, which changes when the lock is handed to
-    /// a local waiter. A reply to a command from before the handoff concerns the same keys, so it
-    /// applies to the new holder.
+    /// Returns `command` with its lease ID brought up to date.
+    ///
+    /// A lock gets a new lease ID when it is handed to a waiter in this process. Its keys stay the
+    /// same, so a reply to an earlier command applies to the new holder.
     fn current(&self, command: Command) -> Command {
         Command { lease: self.leases.latest(command.lease).unwrap_or(command.lease), ..command }
     }
@@ -219,9 +220,8 @@ impl Engine {
         }
     }
 
-    /// Returns `true` if the reply `ballot` shows that it belongs to a command other than
-    /// `command`. Only some replies can show this: those that include the start of the lock token
-    /// or the round number.
+    /// Returns `true` if the reply `ballot` cannot be the answer to `command`. This can be detected
+    /// only if the reply echoes the start of the lock token, or the command's `round`.
     fn is_foreign(&self, command: Command, ballot: &Ballot) -> bool {
         let id = match ballot {
             Ballot::Listed { entry, .. } if entry.round != command.round => return true,
@@ -233,11 +233,11 @@ impl Engine {
         self.leases.get(command.lease).is_some_and(|it| !it.token().as_bytes().starts_with(id))
     }
 
-    /// Returns an error if a grant of `command` from `node` must not count, because the node failed
-    /// over recently and its old master may have given the lock to another client.
+    /// Returns an error if `node` granted `command` too soon after a failover for the grant to
+    /// count. The node's old master may have given the lock to another client.
     ///
-    /// Only extensions and the second round of an acquire are checked. [`outlasts`](Self::outlasts)
-    /// exempts some extensions.
+    /// Only extensions and `Verb::Confirm`, the second round of an acquire, are checked.
+    /// [`outlasts`](Self::outlasts) exempts some extensions.
     fn doubt(&self, now: Time, node: NodeId, command: Command) -> Option<NodeError> {
         self.quarantines
             .doubt(now, node, command.verb)
@@ -247,9 +247,10 @@ impl Engine {
     /// Returns `true` if an extension can be accepted even though the master that granted it was
     /// promoted only recently. This is possible only if the locker has a single node.
     ///
-    /// `doubt` says how much longer clients may still use the old master. If the lock's current
-    /// validity outlasts that period, the old master refuses the lock to all of them. Accepting the
-    /// grant now is then equivalent to reading it at the end of the period.
+    /// `doubt` contains the period for which clients may still use the old master. If the lock is
+    /// already valid beyond that period, the old master refuses it to all of those clients.
+    /// Accepting the extension now is then as safe as accepting the same reply when the period
+    /// ends.
     fn outlasts(&self, now: Time, command: Command, doubt: &NodeError) -> bool {
         let NodeError::Restarted { stays_away } = doubt else {
             return false;

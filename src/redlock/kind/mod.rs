@@ -28,8 +28,8 @@ pub enum LockKind {
     /// A standard Redlock lock: one key whose value is the holder's lock token.
     #[default]
     Exclusive,
-    /// An exclusive lock requested by a writer that has found readers. Its attempts also ask the
-    /// nodes to admit no new readers.
+    /// An exclusive lock whose request was blocked by readers. Its attempts also ask the nodes to
+    /// admit no new readers.
     WriteIntent,
     /// An exclusive lock on several resources, which each node grants together or not at all.
     MultiResource,
@@ -55,11 +55,11 @@ struct Profile {
     is_exclusive: bool,
     /// `true` if the lock's name is a list of resource names, encoded by [`names`].
     has_many_keys: bool,
-    /// `true` if the `acquire_fenced` script can reserve several fencing tokens, for later holders
-    /// in this process that take over the lock directly.
+    /// `true` if the `acquire_fenced` script can reserve several fencing tokens. The spare tokens
+    /// are for waiters in this process that are later handed the lock without a new acquire.
     reserves_tokens: bool,
-    /// `true` if a quorum of grants is not enough: the granting nodes must also list few enough
-    /// other holders, as [`semaphore`] describes.
+    /// `true` if a quorum of grants is not enough to hold the lock. Each grant also names the other
+    /// clients on that node, and there must not be too many of them. See [`semaphore`].
     has_admission_rule: bool,
 }
 
@@ -92,15 +92,16 @@ impl LockKind {
         self.is_exclusive() && !self.has_many_keys()
     }
 
-    /// Returns `true` if one acquire can reserve several fencing tokens, for later holders in this
-    /// process that take over the lock directly.
+    /// Returns `true` if one acquire can reserve several fencing tokens. The spare tokens are for
+    /// waiters in this process that are later handed the lock without a new acquire.
     pub fn reserves_tokens(self) -> bool {
         self.profile().reserves_tokens
     }
 
-    /// Returns `true` if a quorum of grants is not enough to hold the lock. This is the case for a
-    /// semaphore, where a quorum of the granting nodes must together list fewer other clients than
-    /// there are permits.
+    /// Returns `true` if a quorum of grants is not enough to hold the lock.
+    ///
+    /// This is the case for a semaphore, where each grant also names the other clients on that
+    /// node. Across a quorum of grants, fewer other clients must be named than there are permits.
     pub fn has_admission_rule(self) -> bool {
         self.profile().has_admission_rule
     }

@@ -32,7 +32,8 @@ use crate::{
     types::{Fencing, FencingToken},
 };
 
-/// The state from which one attempt derives its fencing token.
+/// The fencing counter values that the nodes returned to one attempt, and the fencing token that
+/// the attempt proposes from them.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Fence {
     mode: Fencing,
@@ -42,8 +43,8 @@ pub struct Fence {
     /// The fencing token that the second round of the acquire asks the nodes to confirm, or zero
     /// before that round.
     proposed: u64,
-    /// The nodes that had granted the lock before the second round of the acquire began or was last
-    /// repeated. Only they can confirm the fencing token.
+    /// The nodes that had granted the lock when `propose` was last called. Only they can confirm
+    /// the fencing token.
     members: NodeSet,
 }
 
@@ -76,11 +77,11 @@ impl Fence {
         }
     }
 
-    /// Returns the fencing token and the nodes whose counters have that value, if the token can be
-    /// issued without a second round trip to confirm it.
+    /// Returns a fencing token if one can be issued without a second round trip to confirm it. Also
+    /// returns the nodes whose counters equal that token.
     ///
-    /// This requires [`Fencing::OneRoundTrip`], and a quorum within `granted` that agrees on the
-    /// highest counter value. `granted` contains the nodes whose grants are valid.
+    /// `granted` contains the nodes whose grants are valid. A quorum of them must agree on the
+    /// highest counter value, and the mode must be [`Fencing::OneRoundTrip`].
     pub fn one_round_token(
         &self,
         granted: NodeSet,
@@ -109,8 +110,8 @@ impl Fence {
         self.proposed
     }
 
-    /// Returns the nodes that are asked to confirm the fencing token: those that had granted the
-    /// lock before the second round of the acquire began or was last repeated.
+    /// Returns the nodes that are asked to confirm the fencing token. They are the nodes that had
+    /// granted the lock when `propose` was last called.
     pub fn members(&self) -> NodeSet {
         self.members
     }
@@ -159,8 +160,8 @@ impl TokenBlock {
     /// The maximum number of fencing tokens that one attempt reserves.
     ///
     /// A node that has lost its fencing counter restarts it from its clock in microseconds. To stay
-    /// below that clock, a counter must grow by less than one per microsecond. It does, provided
-    /// that no node grants and releases one resource as often as every 8 µs.
+    /// below that clock, a counter must grow by less than one per microsecond. With 8 tokens per
+    /// grant, a node's grants of one resource must therefore be more than 8 µs apart.
     pub const LEN_MAX: u32 = 8;
 
     /// Creates a block of `count` consecutive fencing tokens that ends with `last`.

@@ -18,12 +18,13 @@ use crate::{
     types::Time,
 };
 
-/// The first request of each of one or more wait queues.
+/// A list of requests, each of which is first in its wait queue.
 type Heads = SmallVec<[RequestId; 1]>;
 
 impl Waiting<'_> {
-    /// Updates the waiting requests from a message of `node`: a key change notification, a refusal
-    /// to track keys, or the reply to a query about a contended key. Any other `output` is ignored.
+    /// Passes a message from `node` on to the waiting requests. Handles a key change notification,
+    /// a refusal to track keys, and the reply to a query about a contended key. Any other `output`
+    /// is ignored.
     pub(crate) fn message_received(&mut self, now: Time, node: NodeId, output: Output) {
         match output {
             Output::Invalidated(key) => self.invalidated(now, node, key.as_deref()),
@@ -150,9 +151,11 @@ impl Waiting<'_> {
         }
     }
 
-    /// Makes an exclusive request that is blocked by readers ask the nodes to admit no new readers
-    /// in its later attempts, and retry at once if it is between attempts. Does nothing if too few
-    /// nodes' ACLs allow that.
+    /// Changes the exclusive request `id` to `WriteIntent`, because readers block it. Its later
+    /// attempts then ask the nodes to admit no new readers. If the request is between attempts, it
+    /// retries at once.
+    ///
+    /// Does nothing if the ACLs of too many nodes forbid `WriteIntent`.
     fn readers_found(&mut self, now: Time, id: RequestId) {
         // If the ACL forbids the intent's script, the writer keeps waiting for a plain lock.
         let checks = self.sessions.iter_mut().filter_map(|session| {
@@ -190,9 +193,11 @@ impl Waiting<'_> {
         }
     }
 
-    /// Schedules a prompt attempt for `head`, the first request in a wait queue, because a reader,
-    /// permit holder or slot holder may have made room for it. An attempt that is in progress, or
-    /// was fixed for a certain time, is left as it is.
+    /// Schedules a prompt attempt for `head`, the first request in a wait queue. A reader, permit
+    /// holder or slot holder may have left and made room for it.
+    ///
+    /// Does not reschedule an attempt that is in progress, that is about to start or that
+    /// `attempt_at` has set to a fixed time.
     pub(super) fn holder_departed(&mut self, now: Time, head: RequestId) {
         self.waiter(head).holder_departed = true;
         // Repeated news must not postpone an attempt that is about to start.

@@ -18,8 +18,8 @@ use crate::{redlock::rules::HandoffStreak, types::Time};
 #[derive(Debug)]
 pub(super) struct RecentReleases([RecentRelease; CAPACITY]);
 
-/// A record of the latest time that this process released one lock while none of its own requests
-/// was waiting for it.
+/// A record of this process's latest release of one lock. A release is recorded only if no request
+/// in this process was waiting for the lock.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RecentRelease {
     key_hash: u64,

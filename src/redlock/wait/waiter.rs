@@ -21,8 +21,8 @@ pub(super) struct Waiter {
     pub(super) is_queued: bool,
     /// The action to take when the request's timer fires.
     pub(super) next: Action,
-    /// `true` if a notification or reply about the key may change the request's next action or its
-    /// time.
+    /// `true` if a notification or reply about the key may reschedule the request's timer or change
+    /// `next`.
     pub(super) is_listening: bool,
     pub(super) availability: Availability,
     /// The reasons that nodes gave for refusing the latest attempt, such as that readers hold the
@@ -37,8 +37,8 @@ pub(super) struct Waiter {
     pub(super) recheck_at: Time,
     /// The current interval between TTL checks.
     pub(super) recheck: Duration,
-    /// The time at which the key may be free on a quorum. Set only if the next attempt was
-    /// scheduled because of that time.
+    /// The time at which the key may be free on a quorum, if the next attempt is timed to follow
+    /// it. `None` if that attempt was scheduled for another reason, such as polling.
     pub(super) free_at: Option<Time>,
     /// The number of consecutive attempts that failed although the key seemed to be free on a
     /// quorum.
@@ -46,8 +46,8 @@ pub(super) struct Waiter {
     /// `true` if, on some node, this waiter was the first to set the contention marker: the key
     /// that tells the holding process that another process is waiting.
     pub(super) owns_marker: bool,
-    /// The history of consecutive handoffs within this process that the lock inherits if the next
-    /// attempt succeeds.
+    /// The record of how the lock has recently passed between holders in this process. If the next
+    /// attempt succeeds, the new lock continues this record.
     pub(super) streak: HandoffStreak,
 }
 
@@ -72,9 +72,10 @@ impl Waiter {
             (Duration::ZERO, None, 0, HandoffStreak::NONE);
     }
 
-    /// Returns `true` if the request waits for a place among several holders (slots, permits or
-    /// readers), or is a reader that a waiting writer keeps out. A change can then make room
-    /// without the awaited keys being deleted.
+    /// Returns `true` if room for the request can open up while keys that it waits for still exist.
+    ///
+    /// That is the case for a request for a slot or a permit. It is also the case for a reader that
+    /// is kept out by the limit on readers or by a waiting writer.
     pub(super) fn is_blocked_by_group(&self, kind: LockKind) -> bool {
         matches!(kind, LockKind::AnySlot | LockKind::Permit)
             || kind == LockKind::Shared && !self.conflicts.is_empty()
@@ -83,16 +84,19 @@ impl Waiter {
     /// Returns `true` if this waiter must retry periodically, even if the nodes notify it of
     /// changes to the key.
     ///
-    /// A reservation, by which the nodes keep newcomers out for a waiter, must be renewed by
-    /// attempts and expires without a notification. Servers also do not notify a connection of its
-    /// own changes, such as the release of another permit in this process.
+    /// One reason is reservations, which keep newcomers out while a client waits. That client must
+    /// renew its reservation with further attempts, and a reservation expires without a
+    /// notification. Another reason is that servers do not notify a connection of its own changes,
+    /// such as the release of another permit in this process.
     pub(super) fn must_poll(&self, kind: LockKind) -> bool {
         kind == LockKind::Permit || kind != LockKind::MultiResource && !self.conflicts.is_empty()
     }
 
-    /// Returns `true` if some node's latest refusal showed that this waiter may have newcomers kept
-    /// out (a reservation). That is the case for a writer that is blocked by readers, and for the
-    /// client that has waited longest for a semaphore permit.
+    /// Returns `true` if this waiter may have a reservation, which makes the nodes keep newcomers
+    /// out. This is judged from the nodes' latest refusals.
+    ///
+    /// A reservation is for a writer that is blocked by readers, or for the client that has waited
+    /// longest for a semaphore permit.
     pub(super) fn has_reservation(&self, kind: LockKind) -> bool {
         matches!(kind, LockKind::WriteIntent | LockKind::Permit) && !self.conflicts.is_empty()
     }
@@ -109,11 +113,11 @@ impl Waiter {
     }
 
     /// Returns the longest random delay between a notification and the attempt that follows it.
+    /// Without a delay, waiters that are notified together would split the votes repeatedly.
     ///
-    /// Without it, waiters that are notified together would split the votes repeatedly. The delay
-    /// is zero at first and grows fourfold, up to a limit, with each attempt that fails although
-    /// the key seemed free. It returns to zero periodically, so that newcomers do not always win.
-    /// It stays short for a waiter that is due to get the lock next.
+    /// The delay starts at zero. It grows fourfold, up to a limit, each time an attempt fails
+    /// although the key seemed free. It returns to zero periodically, so that newcomers do not
+    /// always win. A waiter that is due to get the lock next keeps a short delay.
     pub(super) fn max_jitter(&self, request: &Request) -> Duration {
         let round_trip = request.elapsed().clamp(JITTER_MIN, JITTER_MAX);
         let has_permit_reserved = request.kind() == LockKind::Permit && !self.conflicts.is_empty();
@@ -125,14 +129,14 @@ impl Waiter {
     }
 }
 
-/// The bounds on the measured round-trip time from which the random delay before a retry is
-/// derived.
+/// The bounds to which the measured round-trip time is clamped. The clamped time sets the scale of
+/// the random delay before a retry.
 const JITTER_MIN: Duration = Duration::from_micros(100);
 const JITTER_MAX: Duration = Duration::from_millis(10);
 
-/// The number of consecutive lost races for a freed lock after which a waiter's random retry delay
-/// returns to zero.
+/// The length of the cycle of a waiter's random retry delay. The delay returns to zero after the
+/// waiter has lost this many races in a row for a freed lock.
 ///
-/// Of a hundred waiters, about twelve then retry without delay, which is few enough for one of them
-/// to win a quorum.
+/// With a cycle of 8, about twelve of a hundred waiters retry without delay. That is few enough for
+/// one of them to win a quorum.
 const JITTER_CYCLE: u32 = 8;

@@ -93,8 +93,10 @@ fn no_vote(node: &NodeReport, config: &Config) -> Option<Finding> {
     Some(finding(Severity::Fault, kind, error.to_string(), means, remedy))
 }
 
-/// Classifies a node's error and returns the finding kind with its remedy. Returns `None` if
-/// `missing_permissions` already reports a fault for the node, which is then taken to be the cause.
+/// Classifies a node's error and returns the finding kind with its remedy.
+///
+/// Returns `None` if `missing_permissions` already reports a fault for the node. The missing
+/// permissions are then assumed to have caused the error.
 fn classify_error(node: &NodeReport, error: &NodeError) -> Option<(Kind, &'static str)> {
     if missing_permissions(node).iter().any(|finding| finding.severity == Severity::Fault) {
         return None;
@@ -214,8 +216,8 @@ fn memory(node: &NodeReport) -> Option<Finding> {
     })
 }
 
-/// Warns if a certificate has less than 14 days and less than a fifth of its lifetime left. Routine
-/// renewal happens earlier than that, for both yearly and daily certificates.
+/// Warns if a certificate expires soon: in less than 14 days, and also within a fifth of its total
+/// lifetime. Routine renewal happens earlier than that, for both yearly and daily certificates.
 fn certificate(node: &NodeReport) -> Option<Finding> {
     let tls = node.tls.as_ref().filter(|tls| tls.left < DAY * 14 && tls.left < tls.lifetime / 5)?;
     let left = match tls.left.as_secs() / DAY.as_secs() {
@@ -233,10 +235,10 @@ fn certificate(node: &NodeReport) -> Option<Finding> {
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// Reports persistence settings with which a restart can lose locks, unless the configured
-/// [`RestartGuard`] reliably keeps the restarted node from voting.
+/// Reports persistence settings with which a restart can lose locks. Reports nothing if the
+/// configured [`RestartGuard`] reliably keeps a restarted node from voting.
 ///
-/// With `TrustPersisted`, nothing is reported for a Sentinel or cluster node, because no
+/// With `RestartGuard::TrustPersisted`, Sentinel and cluster nodes are not reported either. No
 /// persistence setting preserves writes that were not replicated.
 fn persistence(node: &NodeReport, config: &Config) -> Option<Finding> {
     let loses_locks = !node.append_only?;
@@ -387,8 +389,8 @@ fn even_node_count(nodes: usize) -> Option<Finding> {
 }
 
 /// Returns the finding kind and remedy if the master of a Sentinel or cluster node could not be
-/// found. The general classification would misreport such an error as an unknown host, or as a
-/// cluster member that is configured as a standalone server.
+/// found. `classify_error` would misreport such an error as an unknown host, or as a cluster member
+/// that is configured as a standalone server.
 fn discovery_failure(node: &NodeReport, config: &Config) -> Option<(Kind, &'static str)> {
     let configured = config.nodes.iter().find(|configured| configured.name() == &*node.name)?;
     let server_error = node.error.as_ref().and_then(ServerError::from_node_error);
@@ -406,8 +408,8 @@ fn discovery_failure(node: &NodeReport, config: &Config) -> Option<(Kind, &'stat
     ))
 }
 
-/// Warns if a node can fail over while the [`RestartGuard`] is off, which lets the new master vote
-/// at once although it may lack locks that are still held.
+/// Warns if a node can fail over and the [`RestartGuard`] is off. Without the guard, a new master
+/// votes at once, although it may lack locks that are still held.
 fn unguarded_failover(node: &NodeReport, config: &Config) -> Option<Finding> {
     let is_unguarded = node.master.is_some() && config.restart_guard == RestartGuard::Off;
     is_unguarded.then(|| {
@@ -435,8 +437,9 @@ fn lone_replica(node: &NodeReport) -> Option<Finding> {
     })
 }
 
-/// Reports a Sentinel URL whose addresses do not match the actual sentinels, as observed in
-/// `census`. With such a URL, a minority of the sentinels could determine the master.
+/// Reports a Sentinel URL that lists the sentinels incorrectly, for example with two addresses for
+/// the same sentinel. With such a URL, a minority of the sentinels could choose the master.
+/// `census` holds the sentinels' replies.
 pub(super) fn sentinel_addresses(node: &NodeReport, census: &Census) -> Option<Finding> {
     let found = match census.warning() {
         Some(warning) => finding(
@@ -458,7 +461,8 @@ pub(super) fn sentinel_addresses(node: &NodeReport, census: &Census) -> Option<F
     Some(for_node(node, found))
 }
 
-/// Returns one finding for each group of missing ACL rules that have the same effect.
+/// Reports the ACL rules that the node's user lacks. Rules share one finding if lacking them has
+/// the same consequence.
 fn missing_permissions(node: &NodeReport) -> Vec<Finding> {
     let mut groups: Vec<(Severity, String, Vec<&str>)> = Vec::new();
     for rule in &node.missing_rights {

@@ -14,8 +14,8 @@ use crate::types::Time;
 pub struct List {
     /// The entries of all other clients.
     lines: Vec<Line>,
-    /// The calling client's entry. It is not written back to the key unless the caller appends it
-    /// again with `add`.
+    /// The entry of the client that runs the script. It is written back to the key only if it is
+    /// appended again with `add`.
     pub own: Option<Line>,
 }
 
@@ -75,8 +75,8 @@ impl List {
         self.lines.retain(is_kept);
     }
 
-    /// Returns the earliest time at which any other waiter that has reserved its turn started
-    /// waiting, or `None` if there is no such waiter.
+    /// Returns the earliest `since` among other clients' reservations, or `None` if there are none.
+    /// A reservation is a `w` entry, which keeps a waiter's turn.
     pub fn earliest_reservation(&self) -> Option<u64> {
         self.lines.iter().filter(|line| line.kind == 'w').map(|line| line.since).min()
     }
@@ -86,8 +86,8 @@ impl List {
         self.lines.iter().filter(|line| line.kind != 'w').count()
     }
 
-    /// Returns the latest expiry time among the entries by which other waiters reserve their turn,
-    /// or 0 if there are none.
+    /// Returns when the last of the other clients' reservations expires, or 0 if there are none. A
+    /// reservation is a `w` entry, which keeps a waiter's turn.
     pub fn reserved_until(&self) -> u64 {
         self.latest_expiry(|kind| kind == 'w')
     }
@@ -120,9 +120,10 @@ impl List {
 }
 
 impl Line {
-    /// Converts an entry that was stored with relative times to absolute times. A script stores
-    /// such an entry when it creates the key: `ends` is 0, meaning that the entry expires with the
-    /// key at `until`, and `since` counts backwards from `until`.
+    /// Converts an entry's relative times to absolute times. `until` is when the key expires.
+    ///
+    /// A script stores relative times when it creates the key. In such an entry, `ends` is 0,
+    /// meaning that the entry expires with the key. `since` counts backwards from `until`.
     fn expand(self, until: Time) -> Self {
         let (ends, since) = (millis(until), millis(until).saturating_sub(self.since));
         let (_, token_and_label) = self.rest.split_once(' ').expect("an entry should have a token");

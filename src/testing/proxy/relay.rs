@@ -93,8 +93,8 @@ impl Shared {
     }
 }
 
-/// The state for forwarding one direction of a proxied connection. A reader thread and a writer
-/// thread each have a clone.
+/// A forwarder for one direction of a proxied connection. Its reader thread and its writer thread
+/// each have a clone.
 #[derive(Clone)]
 struct Relay {
     shared: Arc<Shared>,

@@ -47,8 +47,9 @@ pub struct Session {
     silent_since: Time,
     /// The latest measured round-trip time, until `take_round_trip` returns it.
     round_trip: Option<Duration>,
-    /// The error that ended the last connection or attempt, or `Timeout` if none has ended yet. New
-    /// credentials replace a permanent error with `Connecting`.
+    /// The error that ended the last connection or connection attempt, or `Timeout` if none has
+    /// ended yet. Setting new credentials changes a permanent error to `Connecting`, because they
+    /// may fix it.
     last_error: NodeError,
     /// Whether any connection or connection attempt has ended.
     has_disconnected: bool,
@@ -76,8 +77,8 @@ struct PerConnection {
     tracking: Tracking,
     /// The Lua scripts loaded on this connection in addition to those that the handshake loads.
     loaded_scripts: Vec<Script>,
-    /// Number of times that a tracked key has changed without an invalidation message, since the
-    /// server last sent one.
+    /// The number of changes to tracked keys that the server failed to report. Each invalidation
+    /// message from the server resets it to zero.
     missed_notifications: u8,
     /// When to reconnect because the idle connection may have been dropped silently. Any input
     /// cancels this.
@@ -126,7 +127,9 @@ impl Session {
     }
 
     /// Returns `true` if a reply is outstanding and the node has been silent for `node_timeout`.
-    /// Silence counts from the last reply, or from a later lock command on an idle connection.
+    ///
+    /// Silence is measured from the last reply. The measurement restarts when a lock command is
+    /// submitted while no reply is outstanding.
     pub fn is_silent(&self, now: Time, node_timeout: Duration) -> bool {
         self.has_pending_replies() && now.since(self.silent_since) >= node_timeout
     }
@@ -136,7 +139,7 @@ impl Session {
         !self.connection.pending().is_empty()
     }
 
-    /// Returns the entry of the oldest unanswered command.
+    /// Returns the purpose, deadline and byte offsets of the oldest unanswered command.
     fn oldest(&self) -> Option<&Expected> {
         self.connection.pending().front()
     }
@@ -150,8 +153,9 @@ impl Session {
         &self.last_error
     }
 
-    /// Returns the error that ended the last connection or attempt, or `None` if none has ended
-    /// yet. New credentials replace a permanent error with `Connecting`.
+    /// Returns the error that ended the last connection or connection attempt, or `None` if none
+    /// has ended yet. Setting new credentials changes a permanent error to `Connecting`, because
+    /// they may fix it.
     pub fn disconnect_reason(&self) -> Option<&NodeError> {
         self.has_disconnected.then_some(&self.last_error)
     }
@@ -182,9 +186,11 @@ impl Session {
         &self.connection.capabilities().identity
     }
 
-    /// Returns an identifier of the server's current run: its process or, for a node that can fail
-    /// over, its period as master. It is empty if unknown, or if the server behind the connection
-    /// can change, as with a proxy or a cluster.
+    /// Returns an identifier of the server's current run. A run is the lifetime of one server
+    /// process or, for a node that can fail over, one period as master.
+    ///
+    /// The identifier is empty if it is unknown. It is also empty if the server behind the
+    /// connection can change, as with a proxy or a cluster.
     pub fn run(&self) -> &str {
         self.connection.handshake().run()
     }
@@ -223,9 +229,10 @@ impl Session {
         self.timeout().is_some_and(|at| at <= now)
     }
 
-    /// Returns `true` if the connection is ready and no reply is overdue. If
-    /// [`timeout`](Self::timeout) has passed even so, it only means that temporarily rejected
-    /// commands should be resent.
+    /// Returns `true` if the connection is ready and no reply is overdue.
+    ///
+    /// A responsive session can still be past its [`timeout`](Self::timeout). That only means that
+    /// it is time to resend commands that the node rejected temporarily.
     pub fn is_responsive(&self, now: Time) -> bool {
         self.is_ready() && self.reply_deadline().is_none_or(|at| at > now)
     }
@@ -245,8 +252,9 @@ impl Session {
         }
     }
 
-    /// Returns `true` if the node has yet to answer a command that takes a lock: an acquire, the
-    /// adoption of a detached lock, or a repair that sets a held lock's missing key.
+    /// Returns `true` if the node has yet to answer a command that takes a lock. There are three
+    /// such commands. An acquire takes a new lock, an adoption takes over a lock that its holder
+    /// detached, and a repair sets a held lock's missing key.
     pub fn has_claim(&self) -> bool {
         self.connection.pending().iter().any(|it| match it.purpose {
             Purpose::Command(sent) => sent.verb.is_claim() || sent.verb == Verb::Repair,
@@ -255,11 +263,11 @@ impl Session {
     }
 
     /// Schedules a reconnect at `at` if a reply is outstanding on a connection that had been idle.
-    /// Any input before then cancels the reconnect.
+    /// A firewall or NAT may have dropped such a connection without notifying either end. Any input
+    /// before `at` cancels the reconnect.
     ///
-    /// A firewall or NAT may have dropped an idle connection without notifying either end. A
-    /// connection with an unanswered acquire is kept: a paused server could run that acquire after
-    /// the release on the new connection.
+    /// Does nothing if an acquire is unanswered. That lock's release would go over the new
+    /// connection, and a paused server could run the release first and the acquire afterwards.
     pub fn replace_if_idle(&mut self, now: Time, at: Time) {
         // Time spent waiting for a reply is not idle time: that connection may only be slow.
         let idle_until = self.silent_since.min(now);
@@ -287,8 +295,8 @@ impl Session {
 
     /// Records that a connection attempt has completed a step.
     ///
-    /// If the deadline has passed by then, the client failed to check it in time. That is not the
-    /// node's fault, so the connect timeout restarts.
+    /// Restarts the connect timeout if it has already expired. This process then failed to check
+    /// the timeout in time, which is not the node's fault.
     pub fn record_connect_progress(&mut self, now: Time) {
         if self.connect_deadline <= now {
             self.connect_deadline = now.after(self.connect_timeout);
@@ -301,8 +309,8 @@ impl Session {
         self.connection.handshake_mut().forget_server();
     }
 
-    /// Sets how long the sentinels have named the server as the master. The next handshake passes
-    /// this to the script that records the time of the server's last failover.
+    /// Sets how long the server has been the master according to the sentinels. The next handshake
+    /// passes `tenure` to the script that records the time of the server's last failover.
     pub fn set_tenure(&mut self, tenure: Duration) {
         self.connection.handshake_mut().set_tenure(tenure);
     }
@@ -318,8 +326,9 @@ impl Session {
         }
     }
 
-    /// Makes the session ready for a node that is a Redis Cluster. The cluster router has already
-    /// run the handshake with each server, and `capabilities` combines the results.
+    /// Marks the session as ready without a handshake, for a node that is a Redis Cluster.
+    /// `Cluster` has already run the handshake with each server, and `capabilities` combines the
+    /// results.
     pub fn cluster_connected(&mut self, now: Time, capabilities: NodeCapabilities) {
         self.connection.handshake_mut().set_capabilities(capabilities);
         self.connection.skip_handshake(now);
@@ -339,8 +348,8 @@ impl Session {
         (self.connection.close(retry_at), written)
     }
 
-    /// Returns the most specific cause of a disconnect that was observed as `observed`. An error
-    /// that the server sent during the handshake takes precedence.
+    /// Returns the most specific cause of a disconnect. `observed` is the error with which the
+    /// connection ended. An error that the server sent during the handshake takes precedence.
     pub fn diagnose(&mut self, observed: NodeError) -> NodeError {
         let is_handshaking = matches!(self.connection.state(), State::Handshaking { .. });
         match self.connection.diagnose(observed) {
@@ -468,9 +477,11 @@ impl Session {
         }
     }
 
-    /// Resets the reconnect backoff, schedules a reconnect or rechecks the ACL permissions,
-    /// depending on the result of a lock command. A reply alone does not show that the node works,
-    /// because replicas and busy servers reply too.
+    /// Updates the connection's health from the result of a lock command.
+    ///
+    /// A result that shows a working master resets the reconnect backoff. Not every reply does,
+    /// because replicas and busy servers reply too. Some errors schedule a reconnect or a new test
+    /// of the ACL permissions.
     fn update_health(&mut self, now: Time, verb: Verb, ballot: &Ballot) {
         let backoff = self.connection.backoff_mut();
         match ballot {

@@ -71,8 +71,8 @@ impl Parked {
     }
 }
 
-/// The number of commands waiting for one node at which further commands are refused. Releases are
-/// refused only at twice this number, and their keys are then left to expire.
+/// The limit on commands that wait for one node. Further commands are refused, except for releases,
+/// whose limit is twice as high. If a release is refused, its keys are left to expire.
 const COMMANDS_MAX: usize = 4096;
 
 /// The delay before resending a release that the node rejected temporarily. It is short compared

@@ -135,9 +135,11 @@ impl Session {
         self.send_optional(purpose, deadline, |out| contention_marker::encode_set(out, key));
     }
 
-    /// Deletes the contention marker for `key`, a separate key that waiting clients set, to learn
-    /// whether any client is waiting. `lock` identifies the lock in the resulting event. Does
-    /// nothing if the connection is not ready, is about to close or has a large backlog.
+    /// Deletes the contention marker for `key`. The marker is a separate key that waiting clients
+    /// set, so the reply shows whether any client is waiting. `lock` identifies the lock in the
+    /// event that reports the reply.
+    ///
+    /// Does nothing if the connection is not ready, is about to close or has a large backlog.
     pub fn take_contention_marker(&mut self, key: &[u8], lock: u64, deadline: Time) {
         let purpose = Purpose::TakeContentionMarker(lock);
         self.send_optional(purpose, deadline, |out| contention_marker::encode_take(out, key));
@@ -218,7 +220,8 @@ impl Session {
         self.expect(purpose, Invocation::Digest, deadline, |out| encode::command(out, args));
     }
 
-    /// Queues the command that `write` encodes, together with the entry for its reply.
+    /// Queues the command that `write` encodes, and appends it to the list of commands that await a
+    /// reply.
     fn expect(
         &mut self,
         purpose: Purpose,
@@ -241,9 +244,11 @@ impl Session {
         self.parked.schedule_retry(now);
     }
 
-    /// Returns `true` if there are commands waiting for this node that should be sent now that it
-    /// has replied. Always returns `false` for a cluster, because one server's reply does not show
-    /// that the others work.
+    /// Returns `true` if the commands that were held back for this node should be sent now. Call
+    /// this after the node has replied.
+    ///
+    /// Always returns `false` for a cluster, because one server's reply does not show that the
+    /// others work.
     pub fn can_send_parked(&self) -> bool {
         !self.parked.is_empty() && self.current.stale.is_none() && !self.is_cluster
     }
@@ -263,9 +268,11 @@ impl Session {
 // Permissions. The handshake probes them first. The session probes again after a refused lock, a
 // denied command or a login, so an ACL change takes effect without a reconnect.
 impl Session {
-    /// Returns an error if `verb` would acquire, adopt or repair a lock, and the ACL user is known
-    /// to lack one of the extra permissions that the lock's kind or a fenced acquire needs. It then
-    /// also tests those permissions again. Always succeeds if the connection is not ready.
+    /// Checks the extra ACL permissions that some lock kinds and fenced acquires need. The check
+    /// applies only if the connection is ready and `verb` acquires, adopts or repairs a lock.
+    ///
+    /// If the user is known to lack a permission that this command needs, returns an error and
+    /// tests the extra permissions on the node again.
     pub fn check_permissions(
         &mut self,
         now: Time,
@@ -286,16 +293,18 @@ impl Session {
         self.connection.capabilities().denied.iter()
     }
 
-    /// Tests again the ACL permissions that only some kinds of lock need, unless a test is already
-    /// in flight.
+    /// Repeats the tests of the ACL permissions that only some kinds of lock need. Does nothing if
+    /// a test is already in flight.
     pub(super) fn refresh_permissions(&mut self, now: Time) {
         if self.current.pending_probes == 0 {
             self.probe_permissions(now);
         }
     }
 
-    /// Sends a test command for each ACL permission that only some kinds of lock need, if the
-    /// connection accepts optional commands and the handshake has not ruled out the test.
+    /// Sends a test command for each ACL permission that only some kinds of lock need.
+    ///
+    /// Skips a test if there is no key to run it on, or if the server does not support its command.
+    /// Does nothing if the connection is not ready, is about to close or has a large backlog.
     fn probe_permissions(&mut self, now: Time) {
         if !self.accepts_optional_commands() {
             return;

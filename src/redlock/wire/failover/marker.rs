@@ -35,9 +35,11 @@ impl Marker {
         run_id.get(..RUN_ID_PREFIX_LEN).is_some_and(|process| self.run.starts_with(process))
     }
 
-    /// Returns `true` if `run` can be an earlier name for the period as master that this marker
-    /// describes: it names the same process, and the server's `master_replid2` is now clear. The
-    /// server can clear that field without a failover, which changes the name.
+    /// Returns `true` if `run` may be an older value of `self.run`, with no failover in between.
+    ///
+    /// These names include the server's `master_replid2`, which the server can clear without a
+    /// failover. So the result is `true` if both name the same server process and `master_replid2`
+    /// is clear in `self.run`.
     pub fn is_renamed_from(&self, run: &str) -> bool {
         self.belongs_to(run) && self.run.bytes().skip(RUN_ID_PREFIX_LEN).all(|digit| digit == b'0')
     }

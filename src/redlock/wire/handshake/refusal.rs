@@ -57,8 +57,8 @@ pub(super) fn refusal(step: Step, text: &[u8], db: u32) -> Option<Refusal> {
     }
 }
 
-/// Interprets the reply to `AUTH`. The inner error is the server's rejection, without the server's
-/// own text, which may contain the password.
+/// Interprets the reply to `AUTH`. Returns `Ok(Err(_))` if the server rejected the login. That
+/// error omits the server's message, because the message may contain the password.
 pub fn parse_auth_reply(reply: Reply<'_>) -> Result<Result<(), NodeError>, ProtocolError> {
     match reply.kind() {
         ReplyKind::Simple(b"OK") => Ok(Ok(())),

@@ -50,8 +50,8 @@ fn tree(reply: Reply<'_>) -> Tree {
 
 type Outcome = (Vec<Tree>, Result<bool, ProtocolError>);
 
-/// Decodes a stream that arrives in `pieces`. Returns the replies, and either the protocol error or
-/// whether the stream ended inside a reply.
+/// Decodes a stream that arrives in `pieces`. Returns the replies and how the stream ended: `Err`
+/// at a protocol error, `Ok(true)` inside a reply, or `Ok(false)` between replies.
 fn decode_with<'a>(limits: Limits, pieces: impl IntoIterator<Item = &'a [u8]>) -> Outcome {
     let mut decoder = Decoder::new(limits);
     let mut replies = Vec::new();
