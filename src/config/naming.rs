@@ -8,7 +8,8 @@ use std::{
     sync::Arc,
 };
 
-/// The naming callbacks of a locker. `None` selects the default naming.
+/// A locker's callbacks for naming resources in traces and metrics. A field that is `None` selects
+/// the default names.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Naming {
     #[cfg(feature = "tracing")]

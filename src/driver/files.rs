@@ -75,8 +75,8 @@ pub(super) fn read_timeout_error() -> NodeError {
     io::Error::new(io::ErrorKind::TimedOut, text).into()
 }
 
-/// Builds the TLS client for each node that uses TLS. Waits for the configured certificate files
-/// for at most the longest connect timeout of any node.
+/// Builds the TLS client for each node that uses TLS. Blocks while the configured certificate files
+/// are read. The time limit is the longest connect timeout of any node.
 pub(super) fn tls_clients(config: &Config) -> Result<Vec<Option<Client>>, ConnectError> {
     let load = |nodes: &[NodeConfig]| {
         let client = |node: &NodeConfig| {

@@ -14,9 +14,9 @@ impl LockRequest<'_, LocalLocker> {
     /// Makes a single attempt to acquire the lock.
     ///
     /// Sends the request to all nodes, and returns as soon as a quorum has granted the lock or a
-    /// quorum has become impossible. It does not retry or wait for the current holder, but a
-    /// request for a slot may try every slot once. If the attempt fails, any keys that it set are
-    /// released.
+    /// quorum has become impossible. It does not retry or wait for the current holder. A request
+    /// for one of several numbered locks (slots) may try each of them once. If the attempt fails,
+    /// any keys that it set are released.
     ///
     /// # Errors
     ///

@@ -39,8 +39,8 @@ use crate::{
 pub struct LockGuard {
     handle: Arc<Handle>,
     state: GuardState,
-    /// The names of the resources that are still locked after `release_one`. This `Held` serves
-    /// only as a container for the names. `None` if no resource has been released separately.
+    /// The names of the resources that are still locked after `release_one`, or `None` if no
+    /// resource has been released separately. Only the names in this value are used.
     remaining: Option<Arc<Held>>,
     held: Arc<Held>,
 }
@@ -121,7 +121,8 @@ impl LockGuard {
         self.held.extensions().granted_at.map(|at| clock::now().since(at))
     }
 
-    /// Returns the nodes' votes on the latest failed extension, unless one has succeeded since.
+    /// Returns the nodes' votes on the latest failed extension. Returns `None` if there is no such
+    /// record, or if a later extension has succeeded.
     ///
     /// An extension that fails with [`ExtendError::Expired`] records no votes. The record remains
     /// available after the lock is lost. This does not contact the nodes.

@@ -375,8 +375,8 @@ impl Server {
         self.send_to_supervisor("reap")
     }
 
-    /// Stops the shell that runs the server, and makes that shell leave the server's directory in
-    /// place.
+    /// Stops the supervisor, the shell process that launches the server and cleans up after it.
+    /// Tells the supervisor not to remove the server's directory.
     fn stop_supervisor(&mut self) -> io::Result<()> {
         self.send_to_supervisor("keep")?;
         self.shell.take().map_or(Ok(()), |mut shell| shell.wait().map(drop))

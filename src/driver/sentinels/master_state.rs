@@ -29,7 +29,8 @@ struct Shared {
     /// Notified when the monitor thread replaces `status`, for threads that block until a master is
     /// known.
     status_changed: Condvar,
-    /// Wakes the event loop that connects to the master when the monitor thread replaces `status`.
+    /// Wakes the event loop that connects to the master. The monitor thread uses it after replacing
+    /// `status`.
     listener: OnceLock<Arc<Waker>>,
     /// Wakes the monitor thread, which queries the sentinels.
     monitor: OnceLock<Arc<Waker>>,
@@ -42,8 +43,8 @@ struct Shared {
 /// What is currently known about a Sentinel node's master.
 #[derive(Clone, Debug)]
 pub(in crate::driver) enum MasterStatus {
-    /// No usable master is known, and the result of a query to the sentinels is awaited. Holds the
-    /// error from the previous query, if that failed.
+    /// No usable master is known yet, and the sentinels are being queried. Holds the error from the
+    /// previous query, if that query failed.
     Pending(Option<NodeError>),
     /// No majority of the sentinels reports the same master, for the given reason.
     Unavailable(NodeError),
@@ -57,9 +58,9 @@ pub(in crate::driver) struct Master {
     /// How long a majority of sentinels has been reporting this server as the master. Zero if
     /// unknown.
     pub(in crate::driver) tenure: Duration,
-    /// Time until which commands may be sent to this master unless the sentinels confirm it again,
-    /// in nanoseconds on the monotonic clock. Shared by all clones, and set to zero when the master
-    /// is replaced.
+    /// The deadline for sending commands to this master, in nanoseconds on the monotonic clock. It
+    /// is renewed when the sentinels confirm the master again, and set to zero when the master is
+    /// replaced. All clones share it.
     trusted_until: Arc<AtomicU64>,
 }
 
@@ -94,8 +95,8 @@ impl MasterState {
         self.0.status().clone()
     }
 
-    /// Makes the monitor thread query the sentinels immediately, without waiting for their replies.
-    /// Returns the current master if the sentinels have confirmed it recently enough to be used.
+    /// Makes the monitor thread query the sentinels immediately. This method does not wait for the
+    /// result. It returns the current master, if the sentinels have confirmed it recently enough.
     pub(in crate::driver) fn refresh(&self) -> Option<Master> {
         let mut status = self.0.status();
         let (master, why) = match &*status {

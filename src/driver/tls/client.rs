@@ -97,8 +97,8 @@ impl Client {
         self.tls.has_files()
     }
 
-    /// Returns the reason why changed certificate files could not be loaded, if the previous
-    /// certificates are still in use for that reason.
+    /// Returns the error from the last reload of changed certificate files, if that reload failed.
+    /// The previous certificates are then still in use.
     pub(crate) fn stale(&self) -> Option<&Arc<str>> {
         self.stale.as_ref()
     }

@@ -24,9 +24,10 @@ impl Cluster {
         self.refresh_map(now);
     }
 
-    /// Requests a new slot map if the current one is stale and the rate limit allows. Up to three
-    /// servers are queried, because one may be silent and a server cannot confirm its own role as
-    /// master.
+    /// Requests a new slot map if the current one is stale and the rate limit allows.
+    ///
+    /// Up to three servers are queried, because one may not reply. Also, a server's claim to be a
+    /// master needs confirmation from another server's map.
     pub(super) fn refresh_map(&mut self, now: Time) {
         if !self.is_map_stale || now.since(self.map_requested_at) < MAP_INTERVAL_MIN {
             return;
@@ -47,11 +48,14 @@ impl Cluster {
         self.is_timer_stale = true;
     }
 
-    /// Requests the slot map from a newly connected server while the router is opening.
+    /// Requests the slot map from a newly connected server, while this client is still connecting
+    /// to the cluster.
     ///
-    /// The request is sent only if fewer than two servers have one outstanding, and either no map
-    /// has arrived since the router began to open or some master's role has not been confirmed by
-    /// another server.
+    /// Does nothing if two map requests are already outstanding. Otherwise it sends the request in
+    /// either of these cases:
+    ///
+    /// - No map has arrived since this client began to connect.
+    /// - Some master has not yet been named as a master by another server.
     pub(super) fn request_initial_map(&mut self, now: Time, id: ServerId) {
         let pending =
             self.servers.iter().filter(|server| server.map_pending_since().is_some()).count();
@@ -73,9 +77,11 @@ impl Cluster {
 
 // Applying the slot map.
 impl Cluster {
-    /// Applies the slot map that the server `witness.by` has returned. An invalid or empty map is
-    /// an error only while the router is opening. Once open, the router ignores such a map, and any
-    /// map from a server that it does not know to be a master.
+    /// Applies the slot map that the server `witness.by` has returned.
+    ///
+    /// While this client is still connecting to the cluster, an invalid or empty map is an error.
+    /// Afterwards such a map is ignored. So is any map from a server that is not known to be a
+    /// master.
     pub(super) fn apply_map(
         &mut self,
         now: Time,
@@ -143,8 +149,10 @@ impl Cluster {
         self.mark_detoured();
     }
 
-    /// Sets the hash slots that one server owns. If `slots` is empty, the server is no longer a
-    /// master, so its slot record and other servers' reports of its role are forgotten.
+    /// Sets the hash slots that one server owns.
+    ///
+    /// If `slots` is empty, the server is no longer a master. This then forgets that other servers
+    /// named it as a master, and discards the cached copy of the slot list that is stored on it.
     fn set_slots(&mut self, id: ServerId, slots: &[RangeInclusive<u16>]) {
         let server = &mut self.servers[id.index()];
         if server.slots == slots {
@@ -213,5 +221,6 @@ impl Cluster {
 /// The shortest interval between refreshes of a stale slot map. It is long compared with the
 /// server's cost of producing a map and short compared with a failover.
 ///
-/// It does not limit the map requests made while the router opens or to update a slot record.
+/// Two kinds of map request are exempt: those made while first connecting to the cluster, and those
+/// made to update the slot list that is stored on a master.
 const MAP_INTERVAL_MIN: Duration = Duration::from_millis(100);

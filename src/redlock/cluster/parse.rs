@@ -32,8 +32,10 @@ pub(super) enum Target {
     Slot(u16),
 }
 
-/// The effect that a command has on a lock if it succeeds. It determines which failover checks the
-/// reply must pass before it counts as a vote.
+/// The effect that a command has on a lock if it succeeds.
+///
+/// A cluster server may have been replaced as master, or may have lost locks in a failover. The
+/// effect determines which of these must be ruled out before the server's reply counts as a vote.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Effect {
     /// The command acquires, adopts or repairs a lock, or is not known to be harmless. Its success
@@ -95,8 +97,10 @@ impl<'a> ParsedCommand<'a> {
         self.keys().len() > 1 && self.effect() == Effect::Acquires
     }
 
-    /// Returns what a successful reply to the command means for a lock. Unknown commands count as
-    /// acquires, so that only those listed as harmless skip the failover checks.
+    /// Returns the command's effect on a lock if it succeeds.
+    ///
+    /// An unknown command counts as an acquire, so its reply is distrusted after a failover. Only
+    /// commands that are known to be harmless skip that check.
     pub(super) fn effect(&self) -> Effect {
         match self.args[..] {
             [b"EVAL" | b"EVALSHA", script, ..] => match Script::named(script) {

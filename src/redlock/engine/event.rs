@@ -34,9 +34,10 @@ pub enum Event {
         request: RequestId,
         error: AcquireError,
     },
-    /// A lock that the engine monitors for its holder was lost. The engine discards its record of
-    /// the lock, so the holder must release any remaining keys with
-    /// [`release_owned`](super::Engine::release_owned).
+    /// A lock was lost. Sent for a lock that the engine monitors on behalf of its holder.
+    ///
+    /// The engine discards its record of the lock, so the holder must release any remaining keys
+    /// with [`release_owned`](super::Engine::release_owned).
     Lost {
         lease: LeaseId,
         reason: LostReason,

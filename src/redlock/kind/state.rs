@@ -16,10 +16,10 @@ use crate::{
     types::{Time, Token},
 };
 
-/// The state of one attempted or held lock that depends on its lock kind: the kind itself, the
-/// extra script arguments and, for a semaphore, which nodes may count towards the quorum.
+/// The kind of one attempted or held lock, and the data that only some kinds need.
 ///
-/// For all other kinds, every node that grants the lock may count.
+/// It holds the extra script arguments. For a semaphore, it also tracks which nodes may count
+/// towards the quorum. For any other kind, every node that grants the lock may count.
 #[derive(Debug, Default)]
 pub struct KindState {
     kind: LockKind,
@@ -38,11 +38,13 @@ pub struct ScriptArgs {
     /// How long the client has been waiting. A node reserves the next semaphore permit for the
     /// longest waiter that it knows of.
     pub waited: Duration,
-    /// How long a node may keep newcomers out after refusing a writer or semaphore client, so that
-    /// the client is not starved.
+    /// How long a node may reserve the lock for a writer or semaphore client that it has refused.
+    /// The reservation blocks clients that arrive later, so that they do not starve the refused
+    /// one.
     pub reservation_ttl: Duration,
-    /// The sequence number of this round of commands for the lock. Semaphore scripts include it in
-    /// their replies, so that replies to an earlier round can be recognized.
+    /// The number of the lock's current round. A round sends one command, such as an acquire or an
+    /// extension, to the nodes. Semaphore scripts echo the number, so that a reply to an earlier
+    /// round can be recognized.
     pub round: u32,
     /// The number of fencing tokens to reserve. Zero is treated as one.
     pub fencing_block_len: u32,
@@ -50,10 +52,11 @@ pub struct ScriptArgs {
 
 /// The numeric codes that nodes sent to explain why they refused an attempt.
 ///
-/// For a multi-resource lock, a code is the 1-based index of the first taken resource, and is
-/// omitted if that index is 1. For a reader or writer, 1 means that the key is a reader list. For a
-/// permit, 1 means that this client counts as the longest waiter, and so may reserve the next free
-/// permit.
+/// - Multi-resource lock: the code is the 1-based index of the first resource that is taken. It is
+///   omitted if that index is 1.
+/// - Read or write lock: 1 means that the key stores a list of readers.
+/// - Semaphore: 1 means that this client counts as the longest waiter, so it may reserve the next
+///   free permit.
 #[derive(Clone, Debug, Default)]
 pub struct Conflicts(SmallVec<[(NodeId, u16); 0]>);
 
@@ -110,8 +113,8 @@ impl KindState {
         }
     }
 
-    /// Stops later commands from asking the nodes to keep newcomers out on behalf of this waiting
-    /// client.
+    /// Stops later commands from reserving the lock for this client. A reservation makes the nodes
+    /// refuse clients that arrive later.
     pub fn cancel_reservation(&mut self) {
         self.reservation_ttl = Duration::ZERO;
     }
@@ -133,32 +136,38 @@ impl KindState {
         if self.kind.has_admission_rule() { nodes.within(self.admission.admitted()) } else { nodes }
     }
 
-    /// Returns the state that decides which nodes may count towards a semaphore permit's quorum. It
-    /// has no effect for other lock kinds.
+    /// Returns the record of which nodes list this client in the semaphore, and which other clients
+    /// they list. It decides which nodes may count towards the quorum. Other lock kinds are not
+    /// affected by it.
     pub fn admission(&mut self) -> &mut Admission {
         &mut self.admission
     }
 
-    /// Raises the assumed number of semaphore permits to the number of clients that a node lists in
-    /// `entry`. This is for a permit taken over from another process, whose limit may be unknown.
+    /// Raises the assumed number of semaphore permits if a node lists more clients than that. For
+    /// example, if `entry` lists two clients besides this one, there are at least three permits.
     ///
-    /// This is safe because no node lists more clients than there are permits, as long as all
-    /// clients use the same number.
+    /// This is needed after taking over a permit from another process, because the real number may
+    /// be unknown. It is safe because no node lists more clients than there are permits, as long as
+    /// all clients use the same number.
     pub fn infer_max_holders(&mut self, entry: &Listing) {
         self.max_holders = self.max_holders.max(u32::try_from(entry.others.len() + 1).unwrap_or(0));
     }
 
-    /// Records the other semaphore clients that `node` listed in its reply to the current round of
-    /// commands, and updates which nodes may count towards the permit's quorum.
+    /// Records the reply of `node` to the latest semaphore command. The reply lists the other
+    /// clients that hold or want a permit. Then updates which nodes may count towards the quorum.
     pub fn record_holders(&mut self, node: NodeId, entry: Listing, quorum: Quorum) {
         self.admission.record_reply(node, entry, self.max_holders, quorum);
     }
 
-    /// Returns `true` if a semaphore client that got no permit in `round`, because the nodes listed
-    /// too many other clients, should query the nodes again at once.
+    /// Returns `true` if this client should query the nodes again at once, after they listed too
+    /// many other clients for it to get a semaphore permit.
     ///
-    /// It does so for a limited number of rounds, if enough of those clients have waited less and
-    /// are expected to withdraw, or if it `adopts` (takes over) an existing permit.
+    /// `round` counts the queries, and their number is limited. Within that limit, this client
+    /// retries in two cases:
+    ///
+    /// - Enough of the other clients have waited less than it has, so they are expected to
+    ///   withdraw.
+    /// - It is taking over an existing permit (`adopts`).
     pub fn retries_admission(&self, now: Time, round: u32, token: &Token, adopts: bool) -> bool {
         let waited = now.since(self.requested_at).as_millis().try_into().unwrap_or(u64::MAX);
         let yields = || !adopts && self.admission.yields(self.max_holders, waited, token);

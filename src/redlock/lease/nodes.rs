@@ -33,18 +33,19 @@ pub enum Membership {
     /// The node has neither granted nor refused the lock.
     #[default]
     Absent,
-    /// The node refused the acquire, its second round or an extension. It counts as lacking the
-    /// lock until a repair command succeeds there.
+    /// The node refused to grant, confirm or extend the lock. It counts as lacking the lock until a
+    /// repair command writes the lock to it.
     Denied,
-    /// The node got the lock from a repair command, or is not among the nodes that agreed on the
-    /// fencing token. It cannot vote on extensions yet, because another client may have held the
-    /// lock there meanwhile.
+    /// The node has the lock, but cannot vote on extensions yet. Either a repair command wrote the
+    /// lock to it afterwards, or the fencing token was chosen without this node. Another client may
+    /// have held the lock on this node in the meantime.
     Late,
-    /// The node got the lock late, but before the latest extension began. It may vote on later
-    /// extensions once the other nodes have made one succeed.
+    /// The node was `Late`: it had the lock but could not vote. An extension has begun since then.
+    /// If the other nodes' votes make that extension succeed, this node may vote on later ones.
     Joining,
-    /// The node granted the acquire in time, or got the lock late and an extension has succeeded
-    /// since. Its grants of extensions can count towards a quorum.
+    /// The node has the lock, and its votes on extensions can count towards a quorum. Either it
+    /// granted the original acquire in time, or it got the lock later and an extension has
+    /// succeeded since.
     Voting,
 }
 
@@ -55,16 +56,17 @@ enum Repair {
     #[default]
     Never,
     Sent,
-    /// The node accepted the repair while it was quarantined after a restart. Before the restart it
-    /// may have granted the lock to another client, which still relies on that grant. The node
-    /// therefore cannot vote until the quarantine ends.
+    /// The held lock was written to the node during its quarantine after a restart. Before the
+    /// restart, the node may have granted the lock to another client, which still relies on that
+    /// grant. The node therefore cannot vote until the quarantine ends.
     InQuarantine,
 }
 
 /// The progress of the release on a node.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 enum Release {
-    /// No release has started, or the node has answered it or needs none.
+    /// No release is outstanding on the node. The release has not started, was already answered, or
+    /// is not needed there.
     #[default]
     NotPending,
     Pending,
@@ -72,21 +74,25 @@ enum Release {
     Forbidden,
 }
 
-/// The state of one lease on one node.
+/// One node's part in one attempted or held lock: whether the node has the lock, whether it may
+/// vote, and which commands it has not answered yet.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct NodeState {
     membership: Membership,
-    /// `true` if a release is needed, because an acquire or repair may have reached the node. Also
-    /// set for a lock that was adopted or is known only by its token, since any node may have it.
+    /// `true` if the node needs a release, because an acquire or repair may have reached it.
+    ///
+    /// It is also `true` if the lock was taken over from another process, or if this state was
+    /// rebuilt from the lock's token. Any node may have the lock in those cases.
     is_reached: bool,
     /// `true` while a command that creates the key (an acquire or repair) is unanswered on the
     /// current connection.
     is_setting: bool,
-    /// `true` while the node has not answered the latest command that acts on the existing key: the
-    /// second round of the acquire, an extension or the release.
+    /// `true` while the node has not answered the latest command that acts on the existing key.
+    /// Such a command confirms, extends or releases the lock.
     is_changing: bool,
-    /// `true` if the node granted the latest extension, even after the deadline, and no delayed
-    /// command can cut the key's TTL there to less than that extension set.
+    /// `true` if the node granted the latest extension and is sure to keep the key for that
+    /// extension's whole TTL. A grant that arrived after the deadline counts too. `false` if a
+    /// delayed command could still shorten the TTL on this node.
     is_fully_extended: bool,
     repair: Repair,
     release: Release,
@@ -128,10 +134,11 @@ impl NodeState {
         self.release != Release::NotPending
     }
 
-    /// Returns `true` if the node may have the key even if its acquire failed with an error.
+    /// Returns `true` if there is a reason to think that the node may have the key. Used for a node
+    /// whose acquire failed with an error.
     ///
-    /// This includes a node that has replied that it lacks the lock, because it may lack only one
-    /// of the lock's several keys.
+    /// The result is also `true` if the node has replied that it lacks the lock. A lock can have
+    /// several keys, and the node may lack only one of them.
     pub(super) fn may_have_key(self) -> bool {
         self.membership != Membership::Absent || self.is_setting || self.repair != Repair::Never
     }
@@ -159,8 +166,9 @@ impl NodeState {
         }
     }
 
-    /// Records whether the key may exist on the node, if the commands sent do not show that. For
-    /// example, any node may have a lock that another process acquired.
+    /// Sets whether the key may exist on the node. Normally this follows from the commands sent to
+    /// the node, but not always. For example, any node may have a lock that another process
+    /// acquired.
     pub(super) fn set_reached(&mut self, is_reached: bool) {
         self.is_reached = is_reached;
     }
@@ -174,15 +182,15 @@ impl NodeState {
         }
     }
 
-    /// Stops a node that has the lock from voting on extensions for now, because it is not among
-    /// the nodes that agreed on the fencing token.
+    /// Suspends the node's vote on extensions, because the lock's fencing token was chosen without
+    /// this node. Does nothing if the node lacks the lock.
     pub(super) fn demote(&mut self) {
         if self.holds() {
             self.membership = Membership::Late;
         }
     }
 
-    /// Records that the node has refused the acquire, its second round or an extension.
+    /// Records that the node has refused to grant, confirm or extend the lock.
     pub(super) fn deny(&mut self) {
         self.membership = Membership::Denied;
     }
@@ -196,8 +204,8 @@ impl NodeState {
         }
     }
 
-    /// Prepares the node's state for a new vote: the second round of the acquire, an extension or
-    /// the release. A node that got the lock late becomes [`Membership::Joining`].
+    /// Prepares the node's state for a new vote on confirming, extending or releasing the lock. A
+    /// `Late` node, which has the lock but cannot vote yet, becomes [`Membership::Joining`].
     pub(super) fn begin_round(&mut self) {
         self.is_changing = false;
         if self.membership == Membership::Late {
@@ -205,9 +213,10 @@ impl NodeState {
         }
     }
 
-    /// Returns the vote to record for a node that has granted an extension. The grant counts
-    /// towards the quorum only if the node is [`Membership::Voting`], and is not in a quarantine
-    /// during which it was repaired.
+    /// Returns the vote to record for a node that has granted an extension.
+    ///
+    /// The grant counts towards the quorum only if the node is [`Membership::Voting`]. If a repair
+    /// wrote the lock to the node during a quarantine, that quarantine must also have ended.
     ///
     /// `quarantine` is set while the node is quarantined after a restart. `is_adopted` is `true` if
     /// another process acquired the lock.
@@ -236,8 +245,10 @@ impl NodeState {
         std::mem::replace(&mut self.is_fully_extended, is_fully_extended)
     }
 
-    /// Lets the node vote from now on if it got the lock late but before the current extension
-    /// began. Called when that extension succeeds, which proves that the lock was held throughout.
+    /// Lets a `Joining` node vote from now on. Called when an extension succeeds.
+    ///
+    /// Such a node could not vote, but already had the lock when the extension began. The
+    /// extension's success proves that the lock was held throughout.
     pub(super) fn join(&mut self) {
         if self.membership == Membership::Joining {
             self.membership = Membership::Voting;
@@ -269,7 +280,7 @@ impl NodeState {
     }
 }
 
-/// The state of one lease on every node.
+/// The `NodeState` of every node for one attempted or held lock, indexed by node ID.
 #[derive(Debug, Default)]
 pub(super) struct NodeStates(SmallVec<[NodeState; 15]>);
 

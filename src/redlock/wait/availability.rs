@@ -12,16 +12,16 @@ use crate::{
     types::Time,
 };
 
-/// One waiting request's knowledge of its key on each node, used to estimate when the lock may be
-/// free.
+/// The data from which a waiting request estimates when its lock may be free. For each node, it
+/// records whether the key seems to be taken and when it expires.
 #[derive(Debug, Default)]
 pub(super) struct Availability {
     nodes: SmallVec<[NodeView; 7]>,
     /// The time of the latest notification that the key changed, and the TTL that the key had left
     /// then.
     changed: Option<(Time, Duration)>,
-    /// The TTL that the key had left when its holder last appeared to extend it. A later
-    /// notification at the same remaining TTL is taken to be another extension.
+    /// The TTL that the key had left when its holder last appeared to extend it. For example, if
+    /// that was 7 s, a later notification with about 7 s left is taken to be another extension.
     extends_at: Option<Duration>,
     /// The time at which the key's expiry was last seen to change, and the new expiry.
     moved: Option<(Time, Time)>,
@@ -45,12 +45,14 @@ enum NodeView {
     Failing,
 }
 
-/// The state of a subscription to a key's changes. Each `PTTL` subscribes to one notification.
+/// Whether a node will notify the waiter when the key changes. With `CLIENT TRACKING`, reading the
+/// key with `PTTL` subscribes to its next change only.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Tracking {
     None,
     Active,
-    /// The notification has arrived, so the subscription must be renewed.
+    /// The node has reported a change of the key. That ends the subscription, so the waiter must
+    /// subscribe again.
     Fired,
 }
 
@@ -63,8 +65,8 @@ impl Availability {
         self.refusals = 0;
     }
 
-    /// Marks all nodes as able to grant the lock, and counts one more refused attempt. The caller
-    /// then records that attempt's votes.
+    /// Prepares to record the votes on an attempt that was refused, and counts that refusal. Every
+    /// node is assumed able to grant the lock until the caller records its vote.
     pub(super) fn begin(&mut self, nodes: usize) {
         self.nodes.clear();
         self.nodes.resize(nodes, NodeView::Open);
@@ -87,8 +89,8 @@ impl Availability {
         self.set(node, NodeView::Disconnected);
     }
 
-    /// Records that the key is gone from `node`, or may have changed without a notification. Does
-    /// nothing if the node is failing.
+    /// Assumes from now on that the key is free on `node`. Called if the key is gone there, or if
+    /// it may have changed without a notification. Does nothing if the node is failing.
     pub(super) fn freed(&mut self, node: NodeId) {
         if self.view(node) != NodeView::Failing {
             self.set(node, NodeView::Open);
@@ -126,8 +128,10 @@ impl Availability {
         self.set(node, NodeView::Taken { until, tracking });
     }
 
-    /// Infers from the key's newly read expiry, `until`, whether the latest notification was caused
-    /// by an extension, so that later extensions can be recognized by their timing.
+    /// Learns the timing of the holder's extensions, so that later ones can be recognized.
+    ///
+    /// `until` is the key's expiry, which was just read. It is used to infer whether an extension
+    /// caused the latest notification.
     fn learn_timing(&mut self, now: Time, until: Time) {
         if let Some((at, left)) = self.changed {
             // A key that still had nearly its whole TTL changed holders; it was not extended.
@@ -142,13 +146,14 @@ impl Availability {
         }
     }
 
-    /// Handles a notification from `node` that the key has changed. The notification does not say
-    /// whether the key was deleted or extended. It is ignored, with the result `None`, unless the
-    /// waiter has an active subscription on that node.
+    /// Handles a notification from `node` that the key has changed. If the change looks like an
+    /// extension, returns the TTL that the key had left. Otherwise assumes that the key is free on
+    /// `node`, and returns `None`.
     ///
-    /// An automatically extended lock is normally extended at about the same remaining TTL each
-    /// time. If the key's remaining TTL matches the one at the previous extension, this returns
-    /// that TTL. Otherwise it assumes that the key is free on `node`, and returns `None`.
+    /// The notification does not say whether the key was deleted or extended, so this guesses from
+    /// the timing. Automatic extensions normally happen with about the same TTL left each time.
+    ///
+    /// If the waiter has no active subscription on `node`, this does nothing and returns `None`.
     pub(super) fn changed(&mut self, now: Time, node: NodeId) -> Option<Duration> {
         // Without an active subscription, a newer reply is on its way or the node is unreliable.
         let NodeView::Taken { until, tracking: Tracking::Active } = self.view(node) else {
@@ -173,8 +178,9 @@ impl Availability {
         }
     }
 
-    /// Returns `true` if `node`, on which the key was found to be gone at `now`, failed to send a
-    /// notification: the waiter was subscribed, and the key was not yet due to expire.
+    /// Returns `true` if `node` should have notified the waiter that the key was deleted. Call this
+    /// after finding the key gone at `now`. A notification was due if the waiter was subscribed and
+    /// the key had not reached its expiry time.
     pub(super) fn missed_notification(&self, now: Time, node: NodeId) -> bool {
         matches!(
             self.view(node),
@@ -182,9 +188,10 @@ impl Availability {
         )
     }
 
-    /// Returns the nodes to ask for the key's TTL again: those on which the key seems free, and
-    /// those that have notified of an extension. If no node has notified of one, all nodes on which
-    /// the key is taken are included as well.
+    /// Returns the nodes on which to read the key's TTL again.
+    ///
+    /// The nodes on which the key seems free are always included. If some nodes have signalled an
+    /// extension, those are added. Otherwise all nodes on which the key is taken are added.
     pub(super) fn nodes_to_query(&mut self) -> NodeSet {
         let (mut known, mut fired, mut open) = Default::default();
         for node in self.all() {
@@ -228,9 +235,10 @@ impl Availability {
         ends.get(too_many - 1).copied()
     }
 
-    /// Returns `true` if the waiter can rely on notifications instead of polling: unless a
-    /// notification is lost, the key cannot become free on a quorum earlier than expected without
-    /// the waiter being informed.
+    /// Returns `true` if the waiter can rely on notifications instead of polling.
+    ///
+    /// In that case, the waiter will be informed if the key becomes free on a quorum earlier than
+    /// expected. This assumes that no notification is lost.
     pub(super) fn is_notified(&self, quorum: Quorum) -> bool {
         let is_watched = |view: &&NodeView| match view {
             NodeView::Disconnected | NodeView::Quarantined { .. } => true,
@@ -258,8 +266,8 @@ impl Availability {
 /// The tolerance for comparing expiry times, which servers report in whole milliseconds.
 const PRECISION: Duration = Duration::from_millis(2);
 
-/// The number of refused attempts, with no change in the key's expiry, after which a waiter treats
-/// the nodes' notifications as spurious and polls instead.
+/// The limit on refused attempts while the key's expiry stays the same. At this limit, a waiter
+/// treats the nodes' notifications as spurious and polls instead.
 ///
 /// A lock is unlikely to change holders this often without a visible change in its expiry.
 const REFUSALS_MAX: u32 = 16;

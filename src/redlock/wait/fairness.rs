@@ -19,8 +19,8 @@ use crate::{
     types::Time,
 };
 
-/// The request in this process that is first in the wait queue for a lock that has just been
-/// released, lost or detached.
+/// The request in this process that is next in the queue for a lock. The previous holder has just
+/// released the lock, lost it, or left it for another process to take over.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Successor {
     pub(crate) request: RequestId,
@@ -32,13 +32,15 @@ pub(crate) struct Successor {
 }
 
 impl Waiting<'_> {
-    /// Updates the waiting requests after a lock of this process is released, lost or detached.
-    /// Returns the request that should try for the lock next, if the engine has to resume one.
-    /// Other waiters are rescheduled here or by the nodes' replies.
+    /// Updates the waiting requests after this process stops holding a lock, whether it released
+    /// the lock, lost it or left it for another process to take over.
     ///
-    /// The engine must then abandon and release any attempt that this request has in progress, and
-    /// call [`resume`](Self::resume). The nodes are likely to refuse such an attempt, because it
-    /// was sent before the lock's release.
+    /// Returns the request that should try next, if the engine has to wake one. Any other waiter is
+    /// rescheduled by this method, or later when the nodes reply.
+    ///
+    /// If the returned request has an attempt in progress, the engine must abandon that attempt and
+    /// release its keys. It was sent before the lock's release, so the nodes are likely to refuse
+    /// it. In either case, the engine must then call [`resume`](Self::resume).
     pub(crate) fn lock_ended(&mut self, now: Time, id: LeaseId) -> Option<Successor> {
         let lease = self.leases.get(id)?;
         let heads =
@@ -82,8 +84,8 @@ impl Waiting<'_> {
         Some(Successor { request, continues_streak, round_trip: lease.round_trip() })
     }
 
-    /// Lets `successor`, the next request in the queue for a lock that has just ended, try at once
-    /// or after a pause in which other processes can take the lock.
+    /// Schedules an attempt for the next queued request after this process stops holding a lock.
+    /// The request either tries at once, or first pauses so that other processes can take the lock.
     pub(crate) fn resume(&mut self, now: Time, successor: Successor) -> Step {
         let id = successor.request;
         if successor.continues_streak {
@@ -122,8 +124,11 @@ impl Waiting<'_> {
         }
     }
 
-    /// Sets the contention marker on `nodes`, which tells the holding process that another process
-    /// is waiting. Does so only if the request was refused although the lock seemed to be free.
+    /// Sets the contention marker on `nodes`. This key tells the process that holds the lock that
+    /// another process is waiting.
+    ///
+    /// The marker is set only if the request has lost a race: the lock seemed free, but the attempt
+    /// failed.
     pub(super) fn set_contention_marker(&mut self, now: Time, id: RequestId, nodes: NodeSet) {
         // The other kinds get their turn by a reservation, or can hold the lock together.
         let request = self.requests.get(id);
@@ -148,7 +153,8 @@ impl Waiting<'_> {
     }
 }
 
-/// The range, on a fast network, of the pause in which other processes can take a released lock. It
-/// is longer than a round trip and shorter than the default retry backoff.
+/// The bounds of the random pause that lets other processes take a released lock. They apply on a
+/// fast network, where the pause is longer than a round trip and shorter than the default retry
+/// backoff.
 const TURN_MIN: Duration = Duration::from_millis(1);
 const TURN_MAX: Duration = Duration::from_millis(5);

@@ -31,7 +31,7 @@ use crate::{
 /// which holds the engine and the sockets.
 pub(crate) struct EventLoop {
     pub(super) inbox: Inbox,
-    /// `None` once the locker is closed.
+    /// The engine and the sockets, or `None` once the locker is closed.
     core: Mutex<Option<Core>>,
 }
 
@@ -53,9 +53,12 @@ impl EventLoop {
     /// Sends a message to the event loop. If no other thread or task is running the loop, runs it
     /// on this thread until `is_done` returns `true`.
     ///
-    /// Returns earlier if [`try_inline`](Self::try_inline) handles the message, another thread or
-    /// task runs the loop or takes it over, or the locker closes. The caller must then wait for the
-    /// message's result itself.
+    /// This method can return before `is_done` is `true`. The caller must then wait for the
+    /// message's result itself. That happens in these cases:
+    ///
+    /// - [`try_inline`](Self::try_inline) handles the message.
+    /// - Another thread or task is running the loop, or takes it over.
+    /// - The locker closes.
     pub(super) fn send_blocking(&self, message: Message, is_done: impl Fn() -> bool) {
         let message = self.try_inline(message);
         let Some(mut poller) = message.and_then(|message| self.inbox.send_blocking(message)) else {
@@ -80,9 +83,10 @@ impl EventLoop {
         }
     }
 
-    /// Sends a message whose result a future will await. If this thread is allowed to run the event
-    /// loop, it runs one iteration, which writes the commands and polls the sockets once without
-    /// blocking.
+    /// Sends a message whose result a future will await.
+    ///
+    /// If the event loop is free, this thread may run one iteration of it. That iteration writes
+    /// the commands and polls the sockets once, without blocking.
     pub(super) fn send_async(&self, message: Message) {
         let message = self.try_inline(message);
         let Some(poller) = message.and_then(|message| self.inbox.send_async(message)) else {

@@ -179,8 +179,8 @@ impl Server {
         self.keys.get(key).filter(|(_, until)| now <= *until)
     }
 
-    /// Returns `true` if the lock has no holder: `key` is absent, or stores only entries by which
-    /// waiters reserve their turn.
+    /// Returns `true` if the lock has no holder. That is the case if `key` is absent, or if it
+    /// stores only the reservations of waiting clients.
     pub fn is_vacant(&self, now: Time, key: &[u8]) -> bool {
         self.live(now, key).is_none_or(|(value, _)| List::has_only_reservations(value))
     }

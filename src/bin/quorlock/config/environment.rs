@@ -25,9 +25,11 @@ pub(crate) const SECRETS: [&str; 2] = [NODES, PASSWORD];
 /// Reads settings from the `QUORLOCK_*` environment variables. Returns the name of each variable
 /// that is set, with the settings parsed from it.
 ///
-/// Skips the variables that the command-line settings `args` override, so that an invalid value in
-/// such a variable is not an error. If `selects_nodes` is `true`, an argument selects the nodes,
-/// directly or through a configuration file, so the variables that list nodes are skipped too.
+/// `args` holds the settings from the command line. A variable that they override is skipped, so an
+/// invalid value in it is not an error.
+///
+/// `selects_nodes` is `true` if the command line selects the nodes, directly or through a
+/// configuration file. The variables that list nodes are then skipped too.
 pub(super) fn settings(
     args: &Settings,
     selects_nodes: bool,
@@ -73,8 +75,8 @@ fn has_carriage_return(variable: impl AsRef<OsStr>) -> bool {
     env::var_os(variable).is_some_and(|value| value.into_vec().ends_with(b"\r"))
 }
 
-/// Makes an option read its environment variable as [`value`] does: an empty variable counts as
-/// unset, and trailing carriage returns are stripped.
+/// Applies the rules of [`value`] to the environment variable behind a clap option. An empty
+/// variable counts as unset, and trailing carriage returns are stripped.
 pub(crate) fn normalize_variable(option: clap::Arg) -> clap::Arg {
     let Some(variable) = option.get_env() else {
         return option;

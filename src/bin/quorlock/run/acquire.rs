@@ -22,8 +22,10 @@ use crate::{
     resource::Target,
 };
 
-/// Connects to a quorum of nodes. Retries until `wait` times out, except after a configuration
-/// error, a system error or permanent errors that rule out a quorum.
+/// Connects to a quorum of nodes, retrying until `wait` times out.
+///
+/// A configuration error or a system error is not retried. Retries also stop if so many nodes have
+/// permanent errors that a quorum is impossible.
 pub(super) fn connect(
     builder: &Builder,
     connect_timeout: Duration,
@@ -96,9 +98,10 @@ pub(super) fn acquire(
     }
 }
 
-/// Returns a hint for the user if the acquire failed while a node was quarantined, which means that
-/// the node may not vote for a time after a restart or failover. The hint suggests a `--wait` that
-/// outlasts the quarantine. Returns `None` if the cause of the failure was contention.
+/// Returns a hint that suggests a `--wait` long enough to outlast a node's quarantine. A quarantine
+/// is the time after a restart or failover in which a node may not vote.
+///
+/// Returns `None` if no node was quarantined, or if the acquire failed because of contention.
 fn quarantine_hint(error: &AcquireError) -> Option<String> {
     let votes = error.attempt().filter(|_| !error.is_contended())?.votes();
     let remaining = votes.filter_map(|(_, vote)| match vote.error()? {
@@ -153,10 +156,10 @@ pub(super) fn enclosing_lock<'a>(
     Ok(None)
 }
 
-/// Returns `true` if an enclosing `quorlock run` may hold `resource`.
+/// Returns `true` if this process runs under a `quorlock run` that may hold `resource`.
 ///
-/// `QUORLOCK_RESOURCE` names only the resources of the innermost enclosing lock. If there are
-/// several enclosing locks, any resource may therefore be held.
+/// Such commands can be nested, and `QUORLOCK_RESOURCE` names only the resources of the innermost
+/// one. If this process runs under several, the result is therefore `true` for any resource.
 fn may_be_enclosing(resource: &OsStr) -> bool {
     let held = env::var_os(RESOURCE).unwrap_or_default();
     let mut lines = held.as_bytes().split(|byte| *byte == b'\n');
@@ -206,15 +209,18 @@ struct FailureTracker {
     /// The number of connected nodes at the last check. A waiter makes no attempts while too few
     /// nodes are connected, so `count` alone would miss an outage.
     ready: usize,
-    /// The kinds of node error that have been logged. All are remembered because successive
-    /// attempts can report different ones: an attempt ends as soon as enough nodes have failed to
-    /// rule out a quorum.
+    /// The kinds of node error that have been logged so far.
+    ///
+    /// Remembering only the last attempt's errors would not be enough. An attempt ends as soon as a
+    /// quorum is impossible, so successive attempts can report the errors of different nodes.
     logged_causes: BTreeSet<String>,
 }
 
 impl FailureTracker {
-    /// Returns `true` if, since the last call, an attempt has failed for lack of a quorum or the
-    /// number of connected nodes has dropped and is now below a quorum.
+    /// Returns `true` if either of these has happened since the last call:
+    ///
+    /// - An attempt failed for lack of a quorum.
+    /// - The number of connected nodes dropped, and is now below a quorum.
     fn has_new_failures(&mut self, locker: &Locker) -> bool {
         let Some(stats) = locker.stats() else {
             return false;

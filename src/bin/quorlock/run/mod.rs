@@ -114,8 +114,8 @@ pub(crate) fn with_lock(
     result
 }
 
-/// Warns about nodes that could lose a lock because of their configuration or missing ACL
-/// permissions.
+/// Logs a warning for each node whose setup puts locks at risk. For example, the node may evict
+/// keys, or the ACL user may lack a permission.
 fn warn_about_nodes(locker: &Locker, guard: RestartGuard) {
     let nodes = locker.stats().unwrap_or_default().nodes;
     for node in nodes.iter().filter(|node| node.ready && node.evicts) {

@@ -6,10 +6,11 @@ pub(crate) mod probe;
 pub(crate) mod router_error;
 pub(crate) mod slot_record;
 
-/// A prefix byte that marks a command for the client's own cluster router. It precedes the adoption
-/// of a lock from another process, and the second round of an acquire.
+/// A prefix byte that makes this crate's Redis Cluster router treat a command as an acquire. A
+/// server may not grant an acquire during its quarantine after a restart or failover. The router
+/// removes the byte before it sends the command.
 ///
-/// These commands complete a new lock but can look like an extension. The router removes the byte
-/// and treats the command like an acquire, which a server may not grant during the quarantine after
-/// a restart or failover.
+/// Two commands need the prefix, because they complete a new lock but can look like an extension.
+/// One takes over a lock from another process. The other confirms an acquire that needs a second
+/// round trip.
 pub const CLAIM: u8 = b'!';

@@ -8,20 +8,20 @@ use std::{io, time::Duration};
 
 use crate::{error::NodeError, redlock::wire::server_error::sanitize};
 
-/// The way to treat a command that the client's cluster router answered with an error of its own:
-/// as possibly run, or as safe to send again.
+/// Whether a failed command may have run on a Redis Cluster, or is safe to send again. This crate's
+/// cluster router includes it in the error replies that it generates itself.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Fate {
-    /// The command was sent and may have run, but its reply was late or could not be trusted as the
-    /// node's vote. After [`NodeError::Timeout`] the command may still run.
+    /// The command was sent and may have run. Its reply was late, or could not be trusted, for
+    /// example because of a failover. After [`NodeError::Timeout`] the command may still run.
     Sent,
-    /// The command is safe to send again. It was not sent, was only redirected, or timed out but is
-    /// harmless to repeat, as a release is.
+    /// The command is safe to send again. Either it was never sent, or the server only redirected
+    /// it. This also covers a command that timed out but is harmless to repeat, such as a release.
     NotSent,
 }
 
-/// Returns the RESP error that the client's cluster router substitutes for a server's reply. It
-/// encodes whether the command counts as sent (`fate`) and why it failed (`cause`).
+/// Returns a RESP error that this crate's Redis Cluster router uses in place of a server's reply.
+/// The error encodes whether the command counts as sent (`fate`) and why it failed (`cause`).
 pub(crate) fn encode(fate: Fate, cause: &NodeError) -> String {
     let prefix = match fate {
         Fate::Sent => "DONE",
@@ -39,8 +39,8 @@ pub(crate) fn encode(fate: Fate, cause: &NodeError) -> String {
     }
 }
 
-/// Parses an error reply that the client's cluster router generated with [`encode`]. Returns `None`
-/// for any other error, such as one from a real server.
+/// Parses an error reply that this crate generated with [`encode`]. Returns `None` for any other
+/// error, such as one from a real server.
 pub(crate) fn parse(text: &[u8]) -> Option<(Fate, NodeError)> {
     match std::str::from_utf8(text).ok()?.split_once(' ')? {
         ("DONE", cause) => Some((Fate::Sent, parse_cause(cause)?)),

@@ -9,9 +9,11 @@
 
 use std::{fmt::Write, ops::RangeInclusive};
 
-/// The contents of a slot record: a key on each cluster master in which clients list the hash slots
-/// that they have seen there. It reveals slots that migrated in after a failover elsewhere and may
-/// therefore lack locks.
+/// The contents of a slot record, a key that clients maintain on each cluster master. It lists the
+/// hash slots that they have seen on that master.
+///
+/// A master can lose locks in a failover, and its slots can then migrate to another master. The
+/// record lets clients recognize such slots on their new master.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct SlotRecord {
     /// Time of the latest known failover of any master in the cluster, in milliseconds on the clock
@@ -26,8 +28,9 @@ pub(crate) struct SlotRecord {
 pub(crate) struct Entry {
     from: u16,
     to: u16,
-    /// Time of the latest failover in which these slots may have lost locks before they migrated to
-    /// this master, in milliseconds on this master's clock.
+    /// The time of the latest failover that may have lost locks in these slots. That failover
+    /// happened before the slots migrated to this master. The time is in milliseconds on this
+    /// master's clock.
     pub(crate) failover: Option<i64>,
 }
 
@@ -36,8 +39,9 @@ impl SlotRecord {
     /// from which `value` was read, and `now` is that server's time in milliseconds. Returns `None`
     /// if `value` is malformed.
     ///
-    /// The slot ranges are discarded if the record was written for another process, as after a
-    /// migration, failover or restart. Times are capped at `now`, in case the clock was set back.
+    /// `value` names the server process that it was written for. If that is not `process`, the slot
+    /// ranges are discarded. This can happen after a migration, failover or restart. Times are
+    /// capped at `now`, in case the clock was set back.
     pub(crate) fn parse(value: &[u8], process: &str, now: i64) -> Option<Self> {
         let time = |word: &str| match word {
             "-" => Some(None),
@@ -71,8 +75,8 @@ impl SlotRecord {
         self.entry_from(slot).filter(|entry| entry.from <= slot)
     }
 
-    /// Returns the time of the latest failover in which any listed slot may have lost locks before
-    /// it migrated to this master.
+    /// Returns the latest `failover` time of any entry. Slots that have since migrated to this
+    /// master may have lost locks in that failover.
     pub(crate) fn latest_inherited(&self) -> Option<i64> {
         self.entries.iter().filter_map(|entry| entry.failover).max()
     }
@@ -107,9 +111,9 @@ impl SlotRecord {
         self.entries.get(self.entries.partition_point(|entry| entry.to < slot)).copied()
     }
 
-    /// Appends a range of slots. It is merged with an adjacent range whose failover time is in the
-    /// same second, to keep the record short although each client dates a failover slightly
-    /// differently.
+    /// Appends a range of slots. To keep the record short, merges it with an adjacent range whose
+    /// failover time is in the same second. The times need not be equal, because each client
+    /// computes a slightly different time for the same failover.
     fn push(&mut self, entry: Entry) {
         let second = |entry: &Entry| entry.failover.map(|millis| millis / 1000);
         match self.entries.last_mut() {

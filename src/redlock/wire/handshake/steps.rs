@@ -33,14 +33,15 @@ pub struct HandshakeConfig {
     pub is_cluster_member: bool,
     /// An unused key on which to test the user's ACL permissions, or `None` to skip those tests.
     pub probe_key: Option<Box<[u8]>>,
-    /// The name of the failover marker, the key that records since when the server has been the
-    /// master. `None` if the handshake must not update it, as for a node that does not fail over.
+    /// The name of the failover marker, a key that records when the server became the master.
+    /// `None` if the handshake must not update that key, for example because the node does not fail
+    /// over.
     pub marker: Option<Box<[u8]>>,
 }
 
 impl HandshakeConfig {
-    /// Returns the minimal settings for `node`. The handshake then does not test `CLIENT TRACKING`,
-    /// test permissions on a key, or update the failover marker key.
+    /// Returns the minimal settings for `node`. They turn off the optional steps of the handshake,
+    /// such as testing `CLIENT TRACKING`, testing permissions on a key and recording failovers.
     pub(crate) fn for_node(node: &NodeConfig, config: &Config) -> Self {
         Self {
             credentials: node.credentials.clone(),
@@ -70,8 +71,8 @@ pub(super) enum Step {
     ClientInfo,
     /// `SCRIPT LOAD` for a commonly used script.
     Load,
-    /// The script that reads and updates the failover marker, the key that records since when the
-    /// server has been the master.
+    /// The script that reads and updates the failover marker, a key that records when the server
+    /// became the master.
     Mark,
     /// A test of an ACL permission that only some features need.
     Probe(Permission),
@@ -131,9 +132,10 @@ impl Step {
 }
 
 impl HandshakeConfig {
-    /// Adapts the settings to a cluster master that owns `slots`. The keys that the handshake uses
-    /// are renamed so that they hash to those slots. If no such name is found, the commands on that
-    /// key are omitted.
+    /// Adapts the settings to a cluster master that owns `slots`.
+    ///
+    /// Renames `probe_key` and `marker` so that each hashes to one of those slots. If no suitable
+    /// name is found for a key, the handshake skips the commands that use it.
     pub fn for_slots(self, slots: &[RangeInclusive<u16>]) -> Self {
         let in_slots = |key: Option<Box<[u8]>>| key_in_slots(slots, &key?);
         let (probe_key, marker) = (in_slots(self.probe_key), in_slots(self.marker));
@@ -207,9 +209,10 @@ impl HandshakeConfig {
         }
     }
 
-    /// Returns the error text for a server that is a replica although its sentinels or its cluster
-    /// name it as a master. Returns `None` if no failover marker key is configured, as for a node
-    /// that does not fail over.
+    /// Returns the error text for a server that turns out to be a replica, although its sentinels
+    /// or its cluster name it as a master.
+    ///
+    /// Returns `None` if `self.marker` is unset, for example because the node does not fail over.
     pub(super) fn replica_error(&self) -> Option<&'static str> {
         self.marker.as_ref()?;
         Some(match self.is_cluster_member {
@@ -218,16 +221,18 @@ impl HandshakeConfig {
         })
     }
 
-    /// Returns `true` if the handshake must send a second pipeline after finding the server in
-    /// cluster mode, to count the cluster's masters or to repeat the script tests with a key.
+    /// Returns `true` if a server in cluster mode needs a second pipeline of handshake commands.
+    /// That pipeline counts the cluster's masters, tests whether scripts run when given a key, or
+    /// does both.
     pub(super) fn needs_cluster_pass(&self) -> bool {
         !self.is_cluster_member || self.probe_key.is_some()
     }
 
     /// Calls `emit` with each command of the extra handshake pipeline for a server in cluster mode.
     ///
-    /// The tests of `EVAL` and `EVALSHA` are repeated with a key, because some servers reject
-    /// scripts without one (ElastiCache Serverless).
+    /// The main pipeline tests `EVAL` and `EVALSHA` with a script that has no key. Some servers,
+    /// such as ElastiCache Serverless, reject those scripts, so this pipeline tests both again with
+    /// a key.
     pub(super) fn emit_cluster_steps(&self, emit: &mut impl FnMut(Step, &[&[u8]])) {
         if !self.is_cluster_member {
             emit(Step::Shards, SLOTS_COMMAND);
