@@ -213,8 +213,9 @@ impl NodeConfig {
 
     /// Overrides [`Builder::node_timeout`](crate::Builder::node_timeout) for this node.
     ///
-    /// An attempt applies the longest timeout of any node to all nodes, so a value below that of
-    /// another node has no effect.
+    /// When acquiring a lock, the locker gives all nodes the same time to reply: the longest
+    /// timeout of any node. This setting therefore has no effect if another node has a longer
+    /// timeout.
     pub fn node_timeout(mut self, timeout: Duration) -> Self {
         self.node_timeout = Some(timeout);
         self

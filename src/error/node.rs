@@ -35,22 +35,26 @@ pub enum NodeError {
     Backlog,
     /// The node holds the lock but does not count towards the quorum yet.
     ///
-    /// The node's grant arrived late, or the locker restored the lock on it afterwards (see
-    /// [`Builder::repair`](crate::Builder::repair)). The node starts to count once the other nodes
-    /// have granted an extension. For a semaphore permit, this error can also mean that the nodes
-    /// list too many other clients that hold or want a permit.
+    /// This happens if the node's grant arrived late, or if the locker later restored the lock on
+    /// the node (see [`Builder::repair`](crate::Builder::repair)). The node starts to count once
+    /// the other nodes have granted an extension.
+    ///
+    /// For a semaphore permit, this error can also mean that too many other clients hold or want a
+    /// permit, according to the nodes.
     Joining,
-    /// The node cannot count towards the quorum of this operation. Either the node did not grant
-    /// the lock in time, or an earlier extension with a shorter TTL may still reach the node and
-    /// make the key expire too soon.
+    /// The node cannot count towards the quorum of this operation, for one of two reasons:
+    ///
+    /// - The node did not grant the lock in time.
+    /// - An earlier extension with a shorter TTL may still be on its way to the node. It could make
+    ///   the key expire too soon.
     LeftOut,
     /// The node is quarantined, because its server restarted and may have lost its locks.
     ///
     /// A quarantined node receives no requests for new locks while a lock that it lost may still be
     /// held. See [`RestartGuard`](crate::RestartGuard).
     ///
-    /// After a [failover](crate::manual::guarantees#failover), this quarantine may start only when
-    /// the first client connects. Acquire with a timeout longer than `stays_away`.
+    /// After a [failover](crate::manual::guarantees#failover), the quarantine might not start until
+    /// the first client connects. To wait it out, acquire with a timeout longer than `stays_away`.
     #[doc(alias = "Quarantined")]
     Restarted {
         /// The time until the restarted node may vote on new locks again.

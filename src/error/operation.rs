@@ -16,12 +16,13 @@ use super::{attempt::Attempt, config::ConfigError, request::InvalidRequest};
 pub enum AcquireError {
     /// The locker is closed.
     Closed,
-    /// Enough nodes worked, but other clients that hold or want the resource kept this request from
-    /// getting a quorum.
+    /// The request got no quorum because other clients hold the resource or are trying to acquire
+    /// it. Enough nodes were working for a quorum to be possible.
     #[doc(alias("WouldBlock", "Busy"))]
     Contended(Box<Attempt>),
-    /// The request's timeout or deadline passed. Contains the last completed attempt, if any. If
-    /// the deadline cut that attempt short, the votes may be those of the previous one.
+    /// The request's timeout or deadline passed. Contains the votes of the last attempt, or `None`
+    /// if no attempt completed. If the deadline cut the last attempt short, the votes may come from
+    /// the attempt before it.
     #[doc(alias("Timeout", "TimedOut"))]
     DeadlineExceeded(Option<Box<Attempt>>),
     /// A quorum granted the lock too late: no validity was left, or less than the requested
@@ -52,9 +53,10 @@ impl AcquireError {
 
     /// Returns `true` if the request failed because the resource was already locked.
     ///
-    /// This includes a timeout if nodes refused the last attempt and enough nodes worked to form a
-    /// quorum. It excludes a timeout without any attempt, as when the request was queued behind
-    /// other waiters on the same locker.
+    /// A timeout also returns `true` if, in the last attempt, at least one node refused the lock
+    /// and at least a quorum of nodes was working. A timeout without any attempt returns `false`.
+    /// That happens, for example, if the request stayed queued behind other waiters on the same
+    /// locker.
     pub fn is_contended(&self) -> bool {
         match self {
             Self::Contended(_) => true,

@@ -132,14 +132,16 @@ impl<'a, L> LockRequest<'a, L> {
     /// released like any other lock.
     ///
     /// Once a waiting writer finds that readers hold the lock, it blocks new readers until it has
-    /// acquired the lock, so that they cannot starve it. A multi-resource or slot request does not
-    /// do this. After the writer releases the lock, readers and writers compete equally. If a
-    /// writer stops waiting, it can block new readers for up to 0.75 s more.
+    /// acquired the lock. Readers therefore cannot starve the writer. A waiting multi-resource or
+    /// slot request does not block new readers. After the writer releases the lock, readers and
+    /// writers compete equally. If a writer stops waiting, new readers can stay blocked for up to
+    /// 0.75 s more.
     ///
-    /// With [fencing](Self::fencing), concurrent readers may have the same fencing token, but a
-    /// reader has the fencing token of a writer only if it is that writer, after a downgrade. The
-    /// store should reject a write whose token is below the highest token it has seen, and a read
-    /// whose token is below the highest writer's token.
+    /// With [fencing](Self::fencing), concurrent readers may have the same fencing token. A reader
+    /// and a writer share a token only after a downgrade, in which the writer becomes that reader.
+    /// The store that the lock protects should reject a write if its token is below the highest
+    /// token seen so far. It should reject a read if its token is below the highest token seen from
+    /// a writer.
     ///
     /// # Examples
     ///
@@ -179,9 +181,10 @@ impl<'a, L> LockRequest<'a, L> {
 
     /// Sets how long `acquire` waits for the lock.
     ///
-    /// With a timeout of zero, `acquire` makes a single attempt, like `try_acquire`. Even if
-    /// `timeout` is very short, the first attempt may wait for replies for the node timeout or
-    /// 50 ms, whichever is less.
+    /// With a timeout of zero, `acquire` makes a single attempt, like `try_acquire`.
+    ///
+    /// The first attempt may take longer than a very short `timeout`. The nodes still get 50 ms to
+    /// reply to it, or the node timeout if that is shorter.
     #[doc(alias = "wait")]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.wait = Some(Wait::For(timeout));
@@ -198,8 +201,11 @@ impl<'a, L> LockRequest<'a, L> {
     /// Sets the delay between attempts, overriding [`Builder::retry`](crate::Builder::retry).
     ///
     /// `acquire` uses this delay if it has to poll, for example because the nodes cannot notify it
-    /// when the lock is free. A writer or semaphore client that has a reservation on the nodes
-    /// caps the delay at 250 ms, because each attempt renews that reservation.
+    /// when the lock is free.
+    ///
+    /// A waiting writer may leave a reservation on the nodes to block new readers, and a semaphore
+    /// client may leave one for the next permit. Each attempt renews the reservation, so the delay
+    /// is then capped at 250 ms.
     #[doc(alias = "backoff")]
     pub fn retry(mut self, retry: RetryPolicy) -> Self {
         self.retry = Some(retry);
@@ -214,8 +220,8 @@ impl<'a, L> LockRequest<'a, L> {
     /// [invalid](InvalidRequest::MinValidity).
     ///
     /// The minimum also applies to a lock that is [handed over](crate::Builder::hand_overs) by
-    /// another guard of the same locker. In addition, such a lock has at least seven eighths of its
-    /// full validity left, or half if it is kept alive.
+    /// another guard of the same locker. Whatever the minimum, such a lock has at least seven
+    /// eighths of its full validity left. With keep-alive, it has at least half left.
     pub fn min_validity(mut self, min: Duration) -> Self {
         self.min_validity = min;
         self

@@ -96,15 +96,16 @@ pub enum FindingKind {
     Clock,
     /// A node's TLS certificate expires soon.
     Certificate,
-    /// A node can lose locks in a failover, and its new master may vote immediately because the
-    /// [`RestartGuard`](crate::RestartGuard) is off.
+    /// A node can lose locks in a failover, and the [`RestartGuard`](crate::RestartGuard) is off.
+    /// The new master is therefore allowed to vote at once, while those locks may still be held.
     Failover,
     /// A node requires a replica for writes (`min-replicas-to-write`) but has at most one. A
     /// failover promotes that replica, and the node then cannot vote until another one is attached.
     LoneReplica,
     /// A node can lose locks in a restart because of its persistence settings.
     NoPersistence,
-    /// The number of nodes is even, which tolerates no more failures than one node fewer.
+    /// The number of nodes is even, so the last node adds no fault tolerance. For example, three
+    /// nodes and four nodes both tolerate one failure.
     EvenNodes,
     /// The addresses in a Sentinel URL do not correspond one to one with the actual sentinels, for
     /// example because of a load balancer. Also reported if this cannot be verified.

@@ -86,8 +86,9 @@ pub(crate) enum Message {
         /// guard.
         lease: Option<LeaseId>,
         kind: LockKind,
-        /// The lock's shared state, which supplies the resource names. They are needed to delete
-        /// the keys if the lock was lost and the engine has already forgotten it.
+        /// The data that the guard shares with the event loop. Only its resource names are used. If
+        /// the lock was lost, the engine may no longer have those names, but needs them to delete
+        /// the keys.
         names: Arc<Held>,
         token: Token,
         /// Minimum time for which the lock stays taken, counted from its acquisition.
@@ -110,9 +111,12 @@ pub(crate) enum Message {
 }
 
 impl Message {
-    /// Returns the message that releases a granted lock whose caller has stopped waiting. If the
-    /// lock was adopted from another process by its lock token, the message only stops tracking it,
-    /// so that the lock stays with its previous holder.
+    /// Returns the message that gives back a lock that was granted after the caller stopped
+    /// waiting.
+    ///
+    /// The message normally releases the lock. If the request adopted the lock from another
+    /// process, the message only makes the event loop stop tracking it. The lock then stays with
+    /// its previous holder.
     pub(crate) fn decline(undelivered: Granted) -> Self {
         let Granted { grant: Grant { lease, kind, token, adopted, .. }, held: names } = undelivered;
         if adopted {
@@ -127,9 +131,12 @@ impl Message {
 /// The result of an extension: the new end of the lock's validity, or the error.
 pub(crate) type Extended = Result<Time, ExtendError>;
 
-/// A request to wait until the nodes have confirmed the releases that are pending when the event
-/// loop handles it. Its result is the number of those locks that are still unconfirmed when the
-/// wait ends. A detached lock with unanswered commands counts as a pending release.
+/// A request to wait until the nodes have confirmed pending lock releases. It covers the releases
+/// that are pending when the event loop handles the request. Its result is the number of them that
+/// are still unconfirmed when the wait ends.
+///
+/// A lock that was detached, so that another process can take it over, counts as a pending release
+/// while it has unanswered commands.
 #[derive(Debug)]
 pub(crate) struct Flush {
     /// `true` to also close the locker, which first releases all its locks.
@@ -144,8 +151,9 @@ pub(crate) struct Flush {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum WaitFor {
     All,
-    /// Only nodes that are connected or connecting. The result of the flush may then leave out
-    /// releases that only the other nodes have not acknowledged.
+    /// Only nodes that are connected or connecting. If all of these have acknowledged a release,
+    /// the flush may count it as confirmed, even though a disconnected node has not acknowledged
+    /// it.
     Connected,
 }
 
@@ -180,8 +188,8 @@ pub(crate) struct Granted {
 }
 
 impl Acquisition {
-    /// Creates the shared state for a new request to acquire `resource`, reusing a pooled
-    /// allocation if possible. Returns the sender for the request's result, and that state.
+    /// Creates the `Acquisition` for a new request to lock `resource`, and returns it with the
+    /// sender for the request's result. Reuses a pooled allocation if possible.
     pub(crate) fn for_resource(resource: &[u8]) -> (Acquirer, Arc<Self>) {
         let init = |pooled: &mut Self| {
             pooled.resource.clear();

@@ -56,8 +56,8 @@ use crate::{
 /// # Choosing the number of groups
 ///
 /// Capacity grows linearly with the number of groups if there are many resources with similar load.
-/// A single resource is never split, and a group that expects n resources gets n ± √n. The limits,
-/// in the order in which you will reach them, are:
+/// A single resource is never split. If the groups have n resources on average, each has about
+/// n ± √n. The limits, in the order in which you will reach them, are:
 ///
 /// - **Server CPU.** Each acquire and release pair costs every server in the group one `SET` and
 ///   one release command, and a server runs commands on one core. A group therefore handles at most
@@ -70,10 +70,11 @@ use crate::{
 /// - **Connections.** Every process connects to every node of every group. Servers accept 10,000
 ///   clients by default, which limits the number of processes regardless of the number of groups.
 ///
-/// Divide your peak pairs per second by half the capacity of one group. The other half is headroom
-/// for resources that are busier than others. Figures for more than four groups are extrapolated:
-/// eight groups of three nodes should handle twice the load of four groups, with 24 servers, and
-/// eight threads and 24 connections per process.
+/// To find the number of groups, divide your peak rate of acquire and release pairs by half the
+/// capacity of one group. The other half is headroom for resources that are busier than others.
+/// Figures for more than four groups are extrapolated. Eight groups of three nodes should handle
+/// twice the load of four groups. They need 24 servers, and each process needs eight threads and 24
+/// connections.
 ///
 /// Because changing the groups requires downtime, start with as many as you will need. More groups
 /// never help with contention on a single resource. In that case, hold the lock for less time or

@@ -40,8 +40,8 @@ pub enum KeyState {
     Shared {
         /// The readers, oldest first.
         holders: Vec<Holder>,
-        /// The entries of waiting writers, which block new readers. They need not correspond one to
-        /// one with the writers that wait.
+        /// The reservations that waiting writers have stored in the key. They block new readers.
+        /// There is not necessarily exactly one reservation for each waiting writer.
         waiting: Vec<Holder>,
     },
     /// The resource is a [semaphore](crate::Locker::semaphore) on this node.
@@ -49,8 +49,8 @@ pub enum KeyState {
         /// The permit holders, oldest first. A client that is still trying to acquire a permit
         /// appears here briefly.
         holders: Vec<Holder>,
-        /// The entries of waiting clients. The next permit is reserved for the one that has waited
-        /// longest. Other waiters are usually not listed.
+        /// The clients that the key lists as waiting for a permit. Usually only the longest-waiting
+        /// client is listed. The next permit is reserved for that client.
         waiting: Vec<Holder>,
     },
     /// The key contains a value that is not a string, such as a hash, which prevents locking the

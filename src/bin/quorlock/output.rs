@@ -19,8 +19,8 @@ use rustix::{
 
 use crate::{exit::Failure, system::terminal};
 
-/// Whether `--quiet` is in effect, which suppresses diagnostics except for usage errors and a
-/// command that cannot be executed.
+/// Whether `--quiet` is in effect. It suppresses all diagnostics except two kinds: usage errors,
+/// and failures to execute the child command.
 static IS_QUIET: AtomicBool = AtomicBool::new(false);
 
 pub(crate) fn set_quiet() {
@@ -34,8 +34,10 @@ pub(crate) fn log(message: impl fmt::Display) {
     }
 }
 
-/// Writes a diagnostic to stderr, even with `--quiet`. The message is dropped if stderr is closed
-/// or stays unwritable for 100 ms, or if writing would stop the process.
+/// Writes a diagnostic to stderr, even with `--quiet`.
+///
+/// The message is dropped if stderr is closed or stays unwritable for 100 ms. It is also dropped if
+/// the write would raise `SIGTTOU`, as it does in a background job under `stty tostop`.
 pub(crate) fn log_always(message: impl fmt::Display) {
     let mut stderr = stderr();
     if terminal::would_stop_on_write(&stderr) || is_full(&stderr) {

@@ -11,9 +11,9 @@ use crate::redlock::wire::failover::sentinel::Details;
 pub(crate) struct Census {
     /// Number of sentinel addresses in the node's URL.
     pub(super) listed: usize,
-    /// For each connection on which a sentinel last replied with a master: the sentinel's address,
-    /// and what that sentinel reported, such as its run ID and the number of sentinels that it
-    /// knows.
+    /// One entry per connection whose sentinel named a master in its latest reply. An entry has the
+    /// sentinel's address and the details that it reported, such as its run ID and how many
+    /// sentinels it knows.
     pub(super) replies: Vec<(Box<str>, Details)>,
     /// Whether the query to every sentinel address has been answered or has failed.
     pub(super) is_complete: bool,
@@ -26,8 +26,8 @@ impl Census {
         self.ambiguous_address().or_else(|| self.unlisted_sentinels()).map(Into::into)
     }
 
-    /// Returns `true` if the sentinel addresses in the URL could not be fully checked, because a
-    /// sentinel that replied did not report its run ID or the number of sentinels.
+    /// Returns `true` if some sentinel replied but did not report its run ID or how many sentinels
+    /// it knows. The sentinel addresses in the node's URL then cannot be fully checked.
     pub(crate) fn is_unverified(&self) -> bool {
         self.replies.iter().any(|(_, it)| it.run_id.is_none() || it.sentinels.is_none())
     }
@@ -52,9 +52,9 @@ impl Census {
         })
     }
 
-    /// Returns a warning if the URL does not list a majority of the sentinels that are known to
-    /// monitor the master. An unlisted minority is tolerated, because sentinels remember peers that
-    /// were removed.
+    /// Returns a warning if the node's URL lists at most half of the sentinels that are known to
+    /// monitor the master. The URL need not list them all, because sentinels keep counting peers
+    /// that were removed.
     fn unlisted_sentinels(&self) -> Option<String> {
         let known = self.replies.iter().filter_map(|(_, details)| details.sentinels).max()?;
         let listed = self.listed;

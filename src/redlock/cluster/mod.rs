@@ -52,19 +52,22 @@ use crate::{
     types::Time,
 };
 
-/// The configuration of a cluster router.
+/// The configuration of `Cluster`, this crate's client-side router for a Redis Cluster.
 #[derive(Debug, Default)]
 pub struct Settings {
     /// The servers from which the first slot map is requested.
     pub seeds: Vec<Endpoint>,
-    /// The handshake settings for every server. For each master, the key names in them normally get
-    /// a hash tag that places them in one of that master's slots.
+    /// The handshake settings for every server. They include the names of keys that the handshake
+    /// uses. For a master, each name normally gets a hash tag, so that the key is in a slot that
+    /// the master owns.
     pub handshake: HandshakeConfig,
     pub restart_guard: RestartGuard,
     pub connect_timeout: Duration,
-    /// How long commands wait for a server to become usable. The router gives up after three
-    /// quarters of this time on a command that blocks later replies, or on a reply that it cannot
-    /// yet trust as a vote.
+    /// How long commands wait for a server to become usable.
+    ///
+    /// Two other waits end after three quarters of this time. One is for a slow command that blocks
+    /// the replies to later commands. The other is for evidence that a reply may count as a vote,
+    /// such as confirmation that its sender is still a master.
     pub node_timeout: Duration,
 }
 
@@ -82,8 +85,10 @@ pub struct Cluster {
     candidates: Vec<Endpoint>,
     /// Whether the slot map should be requested again.
     is_map_stale: bool,
-    /// When the slot map was last requested, for the rate limit on refreshes. Requests that serve
-    /// to update a master's slot record are not counted.
+    /// When the slot map was last requested. Used to limit the rate of refreshes.
+    ///
+    /// Clients also request the map to update a master's slot record, a key in which they list that
+    /// master's slots. Those requests do not change this time.
     map_requested_at: Time,
     /// When the last slot map was applied.
     map_received_at: Time,
@@ -92,17 +97,16 @@ pub struct Cluster {
     commands: Commands,
     /// A `CLIENT CACHING` command that must go to the same server as the next command.
     prefix: Option<CommandNumber>,
-    /// The latest `CLIENT TRACKING` command written to the router, which is replayed on new
-    /// connections.
+    /// The latest `CLIENT TRACKING` command passed to `write`. It is sent again on new connections.
     tracking: Vec<u8>,
     /// The policy that determines how long a server may not vote after a restart or failover, as
     /// passed to the last `write`.
     quarantine_policy: QuarantinePolicy,
-    /// Number of restarts observed on former servers, whose entries in `servers` have since been
-    /// reused for other addresses.
+    /// Number of observed restarts of servers that are no longer in `servers`. A server's count is
+    /// added here when its entry is reused for another address.
     restarts: u64,
-    /// The time of the latest failover that this client has read from any master's failover marker
-    /// key.
+    /// The time of the latest failover that this client has found on any master. It comes from the
+    /// failover marker, a key in which clients record when a server became a master.
     latest_failover: Option<Moment>,
     actions: VecDeque<IoAction>,
     event: Option<Event>,
@@ -115,7 +119,7 @@ pub struct Cluster {
     is_timer_stale: bool,
 }
 
-/// The state of the router as a whole.
+/// How far the client has got in connecting to a Redis Cluster as a whole.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 enum Stage {
     /// There are no connections.
@@ -123,14 +127,15 @@ enum Stage {
     Closed,
     /// The router waits for a slot map. It tries the next seed address at `next_at`.
     Discovering { next_at: Time },
-    /// The router has a slot map and connects to the masters. It waits for slow ones until `until`,
-    /// which is `None` once that time has passed.
+    /// The slot map has arrived, and connections to the masters are being opened. `until` is the
+    /// time at which to stop waiting for slow masters. It is `None` once that time has passed.
     Connecting { until: Option<Time> },
     /// The router accepts commands.
     Open,
 }
 
-/// An I/O operation that the router needs the driver to perform.
+/// A request to open or close the connection to one server of a cluster. `Cluster` does no I/O, so
+/// the driver, which owns the sockets, carries out the request.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum IoAction {
     /// Close the connection to this server, if there is one.
@@ -139,20 +144,22 @@ pub enum IoAction {
     Open(ServerId, Endpoint),
 }
 
-/// A notification that the cluster as a whole has connected or disconnected. The node's session
-/// handles it like the same event on a connection to a single server.
+/// A notification that the cluster as a whole has connected or disconnected. The cluster counts as
+/// one node, so its `Session` handles this as if a single server had connected or disconnected.
 #[derive(Clone, Debug)]
 pub enum Event {
     /// The cluster accepts commands. The value holds the capabilities that all connected masters
-    /// share. The server identity in it is that of the owner of slot 0, if that master is
-    /// connected, except that `evicts` is set if any connected master evicts keys.
+    /// share.
+    ///
+    /// Its `identity` is copied from one connected master, preferably the owner of slot 0. However,
+    /// `identity.evicts` is set if any connected master evicts keys.
     Ready(Box<NodeCapabilities>),
     /// All connections were closed because of this error.
     Ended(NodeError),
 }
 
 impl Cluster {
-    /// Creates a closed router.
+    /// Creates a `Cluster` without connections. Call `open` to start connecting.
     pub fn new(settings: Settings) -> Self {
         Self { settings, ..Self::default() }
     }
@@ -190,11 +197,12 @@ impl Cluster {
         self.update_timer();
     }
 
-    /// Routes the commands in `bytes`. Returns the number of bytes accepted, which is zero if the
-    /// router is not open or too many bytes are waiting to be written to a server.
+    /// Routes the commands in `bytes` to the cluster's servers, and returns the number of bytes
+    /// accepted. Returns zero if the cluster is not open, or if a server's write buffer is too
+    /// full.
     ///
-    /// `quarantine_policy` determines how long a server may not vote after a restart or failover in
-    /// which it may have lost locks.
+    /// A server may lose locks in a restart or failover. `quarantine_policy` determines how long it
+    /// is then barred from voting.
     pub fn write(&mut self, now: Time, bytes: &[u8], quarantine_policy: QuarantinePolicy) -> usize {
         if self.stage != Stage::Open || self.is_full() {
             return 0;
@@ -214,7 +222,7 @@ impl Cluster {
         &self.replies
     }
 
-    /// Discards the buffered replies after the session has read them.
+    /// Discards the buffered replies. Call this after processing the bytes from `replies`.
     pub fn clear_replies(&mut self) {
         self.replies.clear();
     }
@@ -224,8 +232,9 @@ impl Cluster {
         !self.replies.is_empty() || self.event.is_some()
     }
 
-    /// Returns `true` if some server has too many unwritten bytes for the router to accept more
-    /// commands. A server that is marked as stalled is ignored, so that it cannot block the others.
+    /// Returns `true` if some server's write buffer is too full, so that `write` must refuse more
+    /// commands. Ignores a stalled server (one whose overdue reply is no longer awaited), so that
+    /// it cannot block the others.
     fn is_full(&self) -> bool {
         self.servers.iter().any(|server| {
             !server.is_stalled && server.connection.outgoing().len() > UNWRITTEN_BYTES_MAX
@@ -361,7 +370,9 @@ fn id_of(index: usize) -> ServerId {
     ServerId::at(index).unwrap_or(ServerId::NONE)
 }
 
-/// The number of unwritten bytes for one server, a few hundred commands, above which the router
-/// accepts no more commands. Those stay in the node's session, which has its own limit. A server
-/// that is marked as stalled is exempt.
+/// The limit on unwritten bytes for one server of a cluster. It equals a few hundred commands.
+///
+/// While a server is over the limit, `Cluster::write` accepts no commands. They stay queued in the
+/// node's `Session`, which has its own limit. A stalled server (one whose overdue reply is no
+/// longer awaited) is exempt.
 const UNWRITTEN_BYTES_MAX: usize = 1 << 16;

@@ -25,11 +25,11 @@ impl Engine {
         id
     }
 
-    /// Cancels a request for a lock without emitting an event, and releases any keys that its
-    /// current attempt has set.
+    /// Cancels a request for a lock, and releases any keys that its current attempt has set. The
+    /// cancellation itself emits no event.
     ///
-    /// If the request has already ended, its event is still delivered. If that event grants the
-    /// lock, the receiver must pass the grant to [`decline`](Self::decline).
+    /// If the request has already ended, the event with its outcome is still delivered. If that
+    /// event grants the lock, the receiver must pass the grant to [`decline`](Self::decline).
     pub fn cancel(&mut self, now: Time, id: RequestId) {
         let Some(request) = self.requests.get_mut(id) else {
             return;
@@ -98,9 +98,9 @@ impl Engine {
         self.settle(now, lease_id);
     }
 
-    /// Starts the second round of the acquire of lease `id`, which confirms a fencing token or a
-    /// semaphore permit. Returns `false` if no time is left for that round. `by` is the request
-    /// that the lease belongs to.
+    /// Starts a second round of voting, in which the nodes confirm a fencing token or a semaphore
+    /// permit. `id` is the lease that request `by` is acquiring. Returns `false` if no time is left
+    /// for the round.
     pub(super) fn begin_confirmation(&mut self, now: Time, id: LeaseId, by: RequestId) -> bool {
         let (Some(lease), Some(request)) = (self.leases.get_mut(id), self.requests.get(by)) else {
             return false;
@@ -112,9 +112,11 @@ impl Engine {
         true
     }
 
-    /// Acts on the `verdict` of the nodes' vote on an acquire. Either starts another round to
-    /// confirm a fencing token or semaphore permit, or grants the lock to request `by`, or releases
-    /// the keys of the failed attempt and then retries or fails the request.
+    /// Acts on the `verdict` of the nodes' vote on an acquire. It does one of three things:
+    ///
+    /// - Starts another round, to confirm a fencing token or semaphore permit.
+    /// - Grants the lock to request `by`.
+    /// - Releases the keys of the failed attempt, and then retries or fails the request.
     pub(super) fn settle_claim(&mut self, now: Time, id: LeaseId, by: RequestId, verdict: Verdict) {
         let Some(lease) = self.leases.get_mut(id) else {
             return;
@@ -222,8 +224,8 @@ impl Engine {
         self.end_request(now, id, None);
     }
 
-    /// Removes a request from the local queue of waiters for its lock, and frees the request.
-    /// `granted` is the lease of the lock that it acquired, if any.
+    /// Removes a request from the local queue of waiters for its lock, and frees the request. If
+    /// the request succeeded, `granted` is the lease that it acquired.
     fn end_request(&mut self, now: Time, id: RequestId, granted: Option<LeaseId>) {
         self.waiting().request_ended(now, id, granted);
         self.request_timers.reset(id.slot());

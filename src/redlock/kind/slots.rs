@@ -13,8 +13,9 @@ pub(super) const PROFILE: Profile = Profile {
     ..exclusive::PROFILE
 };
 
-/// The progress of a request for any one of several exclusive locks (slots) through its list of
-/// candidates. It is empty for all other kinds of request.
+/// A cursor over numbered locks (slots), for a request that accepts any one of them. It tracks
+/// which slot the request is trying and how many it has tried. For other kinds of request, it has
+/// no slots.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SlotCursor {
     count: u16,
@@ -60,10 +61,10 @@ impl SlotCursor {
     }
 }
 
-/// Returns the kind and name of the lock that one attempt tries to acquire. If `slot` is given,
-/// that is the exclusive lock at this index in the encoded list `name`.
+/// Returns the kind and name of the lock that one attempt tries to acquire.
 ///
-/// Otherwise `kind` and `name` are returned unchanged.
+/// If `slot` is `Some(i)`, `name` is an encoded list of lock names, and the result is the exclusive
+/// lock at index `i`. If `slot` is `None`, `kind` and `name` are returned unchanged.
 pub fn select(kind: LockKind, name: &[u8], slot: Option<usize>) -> (LockKind, &[u8]) {
     match slot {
         Some(slot) => {

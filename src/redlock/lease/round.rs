@@ -20,7 +20,8 @@ use crate::{
 pub(super) struct Round {
     started: Time,
     deadline: Time,
-    /// `true` if the deadline was postponed because this process was stalled when it passed.
+    /// `true` if the deadline has been postponed. That happens if the deadline passes while this
+    /// process is stalled.
     excused: bool,
     votes: SmallVec<[Vote; 7]>,
     /// The totals of `votes`, without those that are `Pending`.
@@ -28,7 +29,8 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// Resets the round for `nodes` voters. `started` must be earlier than the first write.
+    /// Resets the round for `nodes` voters. `started` must be a time before the round's command is
+    /// written to any node.
     pub(super) fn begin(&mut self, nodes: usize, started: Time, deadline: Time) {
         self.started = started;
         self.deadline = deadline;
@@ -46,8 +48,8 @@ impl Round {
         self.deadline
     }
 
-    /// Postpones the deadline if this process was stalled when it passed, because the nodes are
-    /// then not at fault. The new deadline is at most `longest` after `now`, and not later than
+    /// Postpones the deadline if it passed while this process was stalled. The nodes are not at
+    /// fault in that case. The new deadline is no later than `now + longest`, and no later than
     /// `last`.
     ///
     /// Returns `true` if the deadline moved, which happens at most once per round.
@@ -112,8 +114,9 @@ impl Round {
         &self.votes[node.index()]
     }
 
-    /// Turns grants of a semaphore permit into failed votes if the check on the number of holders
-    /// has not accepted those nodes. Does nothing for other lock kinds.
+    /// Turns a node's grant of a semaphore permit into a failed vote if the node is not admitted. A
+    /// node is admitted when the replies to a round, including its own, show that a permit is
+    /// available. Does nothing for other lock kinds.
     pub(super) fn revoke_unadmitted(&mut self, kind: &KindState) {
         let granted = self.granted();
         for node in granted.without(kind.admitted(granted)) {

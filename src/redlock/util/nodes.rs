@@ -2,8 +2,9 @@
 
 /// The index of a node in the configuration.
 ///
-/// A configured node can consist of several servers, such as the masters of a cluster. Indices
-/// after the last configured node identify those individual servers.
+/// A configured node can consist of several servers, such as the masters of a cluster. Those
+/// servers get IDs of their own, after the configured nodes. With three nodes, IDs 0 to 2 are the
+/// nodes, and IDs from 3 are individual servers.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct NodeId(u16);
 

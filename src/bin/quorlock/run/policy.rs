@@ -23,11 +23,12 @@ pub(crate) enum OnLost {
 }
 
 impl HoldPolicy {
-    /// Returns the time between `TERM` and `KILL`: `--kill-after`, capped at a quarter of the TTL.
+    /// Returns how long the child command has to exit after `TERM`, before it is sent `KILL`. This
+    /// is `--kill-after`, capped at a quarter of the TTL.
     ///
-    /// The cap leaves time to retry a failed extension before `TERM` must be sent; the first
-    /// extension is due after a third of the TTL. If the lock is already lost, the cap limits how
-    /// long the command keeps running while another client may hold the lock.
+    /// The first extension is due after a third of the TTL. If it fails, the cap leaves time to
+    /// retry it before `TERM` must be sent. If the lock is already lost, the cap limits how long
+    /// the command keeps running while another client may hold the lock.
     pub(crate) fn grace(self) -> Duration {
         self.kill_after.min(self.ttl / 4)
     }
@@ -38,14 +39,14 @@ impl HoldPolicy {
         (self.ttl / 10).min(MARGIN_MAX)
     }
 
-    /// Returns the lock's remaining validity at which the child command must be sent `TERM`, so
-    /// that the command is dead before the lock expires.
+    /// Returns how long before the lock's expiry the child command must be sent `TERM`. This leaves
+    /// enough time for the command to be dead when the lock expires.
     pub(crate) fn term_threshold(self) -> Duration {
         self.grace() + self.margin()
     }
 
-    /// Returns how long extensions can keep failing before the child command is sent `TERM`,
-    /// counted from the time at which the first of them is due.
+    /// Returns how long lock extensions can keep failing before the child command is sent `TERM`.
+    /// The period starts when the first failing extension is due.
     ///
     /// The result is slightly too high, because the allowance for clock drift is not subtracted.
     pub(crate) fn tolerated_outage(self) -> Duration {
@@ -75,6 +76,7 @@ pub(crate) fn time_until(until: Instant) -> Duration {
     until.saturating_duration_since(Instant::now())
 }
 
-/// The upper limit of the safety margin between sending `KILL` to the child command and the lock's
-/// expiry. A killed process normally exits within this time, unless it is blocked in the kernel.
+/// The longest safety margin for `KILL`. The margin is how long before the lock's expiry the child
+/// command is killed. A killed process normally exits within this time, unless it is blocked in the
+/// kernel.
 const MARGIN_MAX: Duration = Duration::from_secs(2);

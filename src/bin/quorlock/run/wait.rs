@@ -61,9 +61,9 @@ impl Wait {
         self.events.try_iter().find_map(handle_event)
     }
 
-    /// Sleeps after a failed connection attempt. The delay bound doubles each time, up to
-    /// [`BACKOFF_MAX`], so a server that is starting is found quickly and one that stays down is
-    /// retried less often.
+    /// Sleeps for a random time after a failed connection attempt. The longest possible sleep
+    /// doubles with each call, up to [`BACKOFF_MAX`]. A server that is starting is therefore found
+    /// quickly, and one that stays down is retried less often.
     pub(crate) fn backoff(&mut self) -> Backoff {
         if let Some(signal) = self.signalled() {
             return Backoff::Signalled(signal);

@@ -38,8 +38,9 @@ pub(crate) fn hold(options: &AcquireOptions) -> Result<Exit, Failure> {
     acquire_and_print(options, Settings::default(), Some(KeepAlive::default()), hold_until_eof)
 }
 
-/// Acquires the lock, prints the handle by which other commands refer to it, and calls `work` with
-/// the guard. `defaults` supplies the settings that are not configured elsewhere.
+/// Acquires the lock, prints its handle, and calls `work` with the guard. The handle is a string
+/// that identifies the lock to `quorlock extend` and `quorlock release`. `defaults` supplies the
+/// settings that are not configured elsewhere.
 fn acquire_and_print(
     AcquireOptions { lock_args, json }: &AcquireOptions,
     defaults: Settings,

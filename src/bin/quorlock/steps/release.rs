@@ -69,9 +69,9 @@ pub(crate) fn main(options: &Options) -> Result<Exit, Failure> {
     release(&config()?, &token, &[target])
 }
 
-/// Releases the lock that has the lock token `token`. A token alone does not identify the kind of
-/// lock, so `candidates` may list several kinds. If the token does not hold the first, the others
-/// are tried in turn.
+/// Releases the lock that is held with `token`. A token does not show whether the lock is, for
+/// example, exclusive or shared, so `candidates` may list several kinds. If releasing the first
+/// candidate fails with `NotHeld`, the others are tried in turn.
 fn release(config: &Config, token: &Token, candidates: &[Target]) -> Result<Exit, Failure> {
     let locker = connect(config, &candidates[0])?;
     let mut results = candidates.iter().map(|target| target.request(&locker).release(token));
@@ -112,9 +112,11 @@ fn force(config: &Config, resource: &OsStr, is_confirmed: bool) -> Result<Exit, 
     Ok(Exit::Code(0))
 }
 
-/// Returns the lock tokens of all holders on any node. The list is empty if no node reports a
-/// holder and a quorum reports the lock as free. Fails in other cases without a holder, and if a
-/// token is not one of quorlock's.
+/// Returns the lock tokens of all holders on any node. Fails if a token is not in quorlock's
+/// format.
+///
+/// If no node reports a holder, a quorum must report the lock as free. The list is then empty.
+/// Without such a quorum, the function fails.
 fn tokens(nodes: &[NodeStatus]) -> Result<Vec<Token>, Failure> {
     let held = nodes.iter().flat_map(|node| node.state().holders());
     let held: BTreeSet<_> = held.map(|holder| holder.token).collect();

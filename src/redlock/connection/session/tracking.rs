@@ -19,8 +19,8 @@ pub(super) struct Tracking {
     pub(super) is_refused: bool,
 }
 
-/// The `CLIENT TRACKING` mode, which determines the reads whose keys the server watches for
-/// changes.
+/// The `CLIENT TRACKING` mode: which read commands are tracked. After a tracked read, the server
+/// notifies the client when the key changes.
 #[derive(Clone, Copy, Debug, Default)]
 enum Reads {
     /// Tracking is off.
@@ -76,8 +76,9 @@ const SCRIPTS_MAX: u8 = 2;
 mod tests {
     use super::*;
 
-    /// Returns the tracking commands sent for a sequence of TTL queries (`?`), script calls (`s`)
-    /// and queries that follow a rejected tracking command (`!`).
+    /// Returns the tracking commands that are sent for `events`. Each character is one event: `?`
+    /// is a `PTTL` query, `s` is a script call, and `!` is a `PTTL` query after the server has
+    /// rejected a tracking command.
     fn transcript(events: &str) -> String {
         let mut tracking = Tracking::default();
         let transcript = events.chars().map(|event| {

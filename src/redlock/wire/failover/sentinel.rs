@@ -52,11 +52,12 @@ pub struct Details {
 
 impl Details {
     /// Returns how long the sentinel has reported `master` as the master without interruption.
-    /// Returns zero if that is unknown or if its `SENTINEL MASTER` reply describes another address.
+    /// Returns zero if that is unknown, or if the `SENTINEL MASTER` reply describes an address
+    /// other than `master`.
     ///
-    /// The addresses can differ during a failover: the sentinel that leads it already returns the
-    /// new address from `GET-MASTER-ADDR-BY-NAME`, while `SENTINEL MASTER` still describes the old
-    /// master.
+    /// Such a mismatch can occur during a failover. The sentinel that leads the failover already
+    /// returns the new address from `GET-MASTER-ADDR-BY-NAME`, while `SENTINEL MASTER` still
+    /// describes the old master.
     pub fn tenure_of(&self, master: &HostPort) -> Duration {
         let tenure = self.tenure.as_ref().filter(|(address, _)| address == master);
         tenure.map_or(Duration::ZERO, |(_, tenure)| *tenure)
@@ -96,8 +97,8 @@ enum Expected {
 /// A reply or notification from a sentinel.
 #[derive(Debug, Eq, PartialEq)]
 pub enum SentinelMessage {
-    /// The master's address at some time after the query was sent. `master` is `None` if the
-    /// sentinel does not know the service.
+    /// The reply to a query for the master's address. It shows what the sentinel knew at some
+    /// moment after `requested_at`. `master` is `None` if the sentinel does not know the service.
     Master { master: Option<HostPort>, requested_at: Time },
     /// A `+switch-master` notification, which may be for any service that the sentinel monitors.
     Switched,

@@ -59,34 +59,38 @@ pub struct Handshake {
     steps: VecDeque<(Step, usize)>,
     /// Whether to use RESP2 without `HELLO`. Remembered for later connections.
     use_resp2: bool,
-    /// Whether a handshake has completed since the last interrupted one. If so, the next
-    /// interruption adds nothing to `skipped`, because the same commands have worked before.
+    /// Whether a handshake has completed since the last time one was cut short, for example by a
+    /// disconnect. If so, the same commands have worked before. The next handshake that is cut
+    /// short then adds no command to `skipped`.
     has_completed: bool,
-    /// The optional handshake commands that later connections omit, because a handshake was
-    /// interrupted at them or at a related command.
+    /// The optional commands to omit from later handshakes. A command is added if the peer
+    /// disconnected at it or did not reply to it. Related commands are added with it.
     skipped: Vec<Step>,
     /// Whether the server has ever reported its run ID or uptime.
     has_identified: bool,
     /// Whether a handshake was already interrupted at `INFO`, on a server that has never reported
     /// its run ID or uptime. After a second such interruption, later handshakes omit `INFO`.
     was_cut_at_info: bool,
-    /// Whether the next pipeline to send is the extra one that a server in cluster mode needs.
+    /// Whether the next `start` sends the cluster pass. That is an extra pipeline of handshake
+    /// commands for a server that turns out to be in cluster mode.
     starts_cluster_pass: bool,
-    /// Whether the pipeline in progress is the extra one that a server in cluster mode needs.
+    /// Whether the pipeline in progress is the cluster pass. That is an extra pipeline of handshake
+    /// commands for a server that turns out to be in cluster mode.
     is_cluster_pass: bool,
     /// Number of replies received since the handshake started.
     replies: usize,
-    /// The first reason found to fail or repeat the handshake. It normally takes effect after the
-    /// last reply of the pipeline has been read.
+    /// Why the handshake must fail or be repeated, such as a wrong password or no support for
+    /// `HELLO`. Only the first reason is kept. It is normally acted on after the pipeline's last
+    /// reply has been read.
     refusal: Option<Refusal>,
     capabilities: NodeCapabilities,
-    /// Whether the server accepted `CLIENT GETREDIR`. The connection is then assumed to go to one
-    /// server process, not through a proxy that shares connections, and so to close when that
-    /// process exits.
+    /// Whether the server accepted `CLIENT GETREDIR`. If it did, the client assumes that the peer
+    /// is one server process and not a proxy that shares connections. Such a direct connection
+    /// closes when the server process exits.
     is_direct: bool,
-    /// Whether the ACL denied read access to the unused key on which permissions are tested.
+    /// Whether the ACL denied reading `config.probe_key`, an unused key for testing permissions.
     is_read_denied: bool,
-    /// Whether the ACL allowed deleting the unused key on which permissions are tested.
+    /// Whether the ACL allowed deleting `config.probe_key`, an unused key for testing permissions.
     is_write_allowed: bool,
 }
 
@@ -127,8 +131,9 @@ impl Handshake {
         self.skipped.clear();
     }
 
-    /// Sets how long sentinels have named the server as the master. The next handshake passes this
-    /// to the script that records on the server when it became the master.
+    /// Sets how long sentinels have been reporting this server as the master. The next handshake
+    /// passes this duration to a script, which stores the time at which the server became the
+    /// master in a key on that server.
     pub fn set_tenure(&mut self, tenure: Duration) {
         self.tenure = tenure;
     }
@@ -150,9 +155,9 @@ impl Handshake {
         (self.is_direct, self.capabilities.identity.marker) = (false, None);
     }
 
-    /// Sets the keys for the next handshake: `probe_key` to test ACL permissions on, and `marker`
-    /// to record since when the server has been the master. `None` skips the commands that use that
-    /// key.
+    /// Sets the keys that the next handshake uses. `probe_key` is for testing ACL permissions.
+    /// `marker` stores the time at which the server became the master. If a key is `None`, the
+    /// handshake skips the commands that need it.
     pub fn set_keys(&mut self, probe_key: Option<Box<[u8]>>, marker: Option<Box<[u8]>>) {
         (self.config.probe_key, self.config.marker) = (probe_key, marker);
     }
@@ -167,9 +172,9 @@ impl Handshake {
     /// scripts. Returns an empty string if the ID is unknown or could change while the connection
     /// is open, as it can behind a proxy.
     ///
-    /// For a Sentinel node, the ID comes from the failover marker key. It stays valid during a
-    /// connection, because the sentinels close client connections when they change a server's role.
-    /// For a cluster node, the ID is empty.
+    /// For a Sentinel node, the ID comes from the failover marker, a key that clients maintain to
+    /// detect failovers. That ID stays valid for the whole connection, because sentinels close
+    /// client connections when they change a server's role. For a cluster node, the ID is empty.
     pub fn run(&self) -> &str {
         let own = self.capabilities.identity.run_id.as_deref().filter(|_| self.is_direct);
         let marker = self.capabilities.identity.marker.as_ref().map(|marker| &*marker.run);
@@ -354,18 +359,20 @@ impl Handshake {
         self.capabilities.denied.set(permission, is_denied);
     }
 
-    /// Returns the unused key on which to test `permission`. Returns `None` if no such key is set,
-    /// or if the test is skipped because the server or proxy does not support its command.
+    /// Returns a key on which to test `permission`. The key is otherwise unused.
+    ///
+    /// Returns `None` if no test key is configured. Also returns `None` if this test is skipped
+    /// because the server or proxy does not support the command that it sends.
     pub fn probe_key(&self, permission: Permission) -> Option<&[u8]> {
         let is_skipped = self.skipped.iter().any(|step| step.permission() == Some(permission));
         self.config.probe_key.as_deref().filter(|_| !is_skipped)
     }
 
-    /// Returns an error if the user lacks commands or permissions without which no lock on this
-    /// server could be extended and released.
+    /// Returns an error if the ACL user lacks a command or permission that every lock on this
+    /// server needs in order to be extended and released.
     ///
-    /// Having no access to the key used for the permission tests is not an error, because the user
-    /// may have access to other keys.
+    /// The handshake tests permissions on one key. Having no access to that key is not an error,
+    /// because the user may have access to other keys.
     pub fn unusable_reason(&self) -> Option<NodeError> {
         let denied = &self.capabilities.denied;
         let lacks = |permission| denied.contains(permission);
@@ -386,9 +393,11 @@ impl Handshake {
         Some(NodeError::Auth(text.into()))
     }
 
-    /// Interprets the error reply `text` from the script that updates the failover marker key.
-    /// Returns an error that names the missing permissions if the ACL caused the failure, and
-    /// otherwise `None`.
+    /// Returns an error that names the missing permissions, if the ACL caused the error reply
+    /// `text`. Otherwise returns `None`.
+    ///
+    /// `text` must come from the script that updates the failover marker, a key that clients
+    /// maintain to detect failovers.
     pub fn marker_error(&self, text: &[u8]) -> Option<NodeError> {
         let denied = &self.capabilities.denied;
         let known = rules(denied.of(&LOCKS).chain(denied.of(&FAILOVER)));
@@ -410,9 +419,9 @@ impl Handshake {
 impl Handshake {
     /// Handles a disconnect during the handshake and returns its most specific cause.
     ///
-    /// `observed` is the error that the client saw. If the server had already rejected the
-    /// handshake, that rejection is returned instead. If the peer seems not to support a command,
-    /// the next handshake avoids that command if possible.
+    /// `observed` is the error with which the connection ended. If the server had already rejected
+    /// the handshake, that rejection is returned instead. If the server seems not to support a
+    /// command, the next handshake avoids that command if possible.
     pub fn interrupted(&mut self, observed: NodeError) -> NodeError {
         match self.refusal.take() {
             Some(Refusal::Node(error)) => return error,
@@ -456,10 +465,11 @@ impl Handshake {
         })
     }
 
-    /// Makes later handshakes omit the command `step` and related ones, if they are optional.
-    /// `INFO` is omitted only after a second interruption, and only if the server has never
-    /// identified itself. Called after the peer disconnected at that command or did not reply to
-    /// it.
+    /// Handles a peer that disconnected at the command `step` or did not reply to it. Later
+    /// handshakes omit that command and related ones, if they are optional.
+    ///
+    /// `INFO` is omitted only when this happens for the second time, and only if the server has
+    /// never reported its run ID or uptime.
     fn skip(&mut self, step: Step) {
         match step {
             Step::Hello => self.use_resp2 = true,
@@ -504,8 +514,8 @@ fn aborted(text: String) -> NodeError {
     io::Error::new(io::ErrorKind::ConnectionAborted, text).into()
 }
 
-/// Returns the error for a reply that arrived before its command was written. A server that rejects
-/// new clients sends its reason that early.
+/// Returns the error for a reply that arrived before its command was written. This can happen when
+/// a server rejects a new client, because it sends the reason without waiting for a command.
 fn unsolicited_error(step: Step, reply: Reply<'_>, db: u32) -> NodeError {
     match reply.kind() {
         ReplyKind::Error(text) => match refusal(step, text, db) {

@@ -103,10 +103,11 @@ pub(crate) fn encode_test_lock(out: &mut impl BufMut, key: &[u8]) {
     command(out, &[b"SET", key, b"quorlock check", b"NX", b"PX", TTL_MILLIS]);
 }
 
-/// Appends the test command of each ACL permission that has one and applies to the server. One of
-/// the commands deletes `key`.
+/// Appends commands that test the user's ACL permissions, one command per permission. Skips a
+/// permission if it has no test command or does not apply to this server. One of the commands
+/// deletes `key`.
 ///
-/// Returns the permissions in the order of their replies.
+/// Returns the tested permissions, in the order in which the replies will arrive.
 pub(crate) fn probe_permissions(
     out: &mut BytesMut,
     key: &[u8],
@@ -158,9 +159,9 @@ pub(crate) fn record_probe(
     }
 }
 
-/// Converts the reply to a command that tests an ACL permission, including the `SET` of the test
-/// lock, into a result. `WRONGTYPE` counts as success, because it shows that the command was
-/// allowed.
+/// Parses the reply to a command that tests an ACL permission. This includes the `SET` that creates
+/// a temporary lock for the other tests. `WRONGTYPE` counts as success, because it shows that the
+/// command was allowed.
 pub(crate) fn parse_probe(reply: Reply<'_>) -> Result<(), NodeError> {
     match reply.kind() {
         ReplyKind::Error(text) | ReplyKind::BulkError(text) => match ServerError::classify(text) {
@@ -171,6 +172,6 @@ pub(crate) fn parse_probe(reply: Reply<'_>) -> Result<(), NodeError> {
     }
 }
 
-/// TTL of the lock on which ACL permissions are tested. It is far longer than two round trips, so
-/// that the key still exists when the tests start.
+/// TTL of a temporary lock that is created to test ACL permissions. It is far longer than two round
+/// trips, so that the key still exists when the test commands arrive.
 const TTL_MILLIS: &[u8] = b"60000";
