@@ -36,8 +36,8 @@ pub(crate) fn nap_until(due: Time) -> Duration {
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const CLOCK: ClockId = ClockId::Boottime;
 
-/// The monotonic clock. On macOS it keeps counting while the machine is suspended, and the
-/// remaining systems offer no better clock.
+/// The clock for systems other than Linux and Android. On macOS it keeps counting while the machine
+/// is suspended. The other systems offer no better clock.
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 const CLOCK: ClockId = ClockId::Monotonic;
 

@@ -129,7 +129,8 @@ impl Campaign {
         Poll::Ready(())
     }
 
-    /// Handles the result of an acquisition: moves to the next stage and notifies the waiters.
+    /// Handles the result of an acquisition. Moves to the next stage, and passes the result to the
+    /// callers that are waiting for this candidate to be elected.
     fn handle_result(
         &self,
         mut state: MutexGuard<'_, State>,

@@ -35,8 +35,8 @@ impl Builder {
     ///
     /// # Blocking
     ///
-    /// Blocks until a quorum of nodes is ready, and then waits for the remaining nodes for at most
-    /// as long as the quorum took. The total is limited by the
+    /// Blocks until a quorum of nodes is ready. If that took 10 ms, for example, it then waits up
+    /// to another 10 ms for the remaining nodes. The total is limited by the
     /// [connect timeout](Self::connect_timeout). Fails early if
     /// [permanent errors](crate::NodeError::is_permanent), such as rejected credentials, rule out a
     /// quorum.

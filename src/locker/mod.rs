@@ -50,8 +50,8 @@ use crate::{
 /// background thread. In an async task, the drop blocks the executor for that time. To avoid this,
 /// [`close`](Self::close) the locker from a context that may block, or set the linger to zero.
 ///
-/// A locker in a `static` is never dropped. If the main thread connected such a locker, that thread
-/// waits for pending releases in the same way when it returns from `main` or calls
+/// A locker in a `static` is never dropped. If it was created on the main thread, the same wait for
+/// pending releases happens when that thread returns from `main` or calls
 /// [`exit`](std::process::exit). This requires a platform that runs thread-local destructors at
 /// exit, such as Linux with glibc. In all other cases, call [`flush`](Self::flush) before exiting,
 /// or recently dropped locks may stay locked until their TTL expires.
@@ -230,9 +230,9 @@ impl Locker {
     /// that releases a guard while the locker is closing still receives the nodes' result.
     ///
     /// A connection may have died unnoticed while it was idle. If such a connection does not reply
-    /// within half of `timeout` or the node timeout, whichever is longer, its releases are normally
-    /// resent on a new connection. [`flush`](Self::flush) does the same. So does dropping the
-    /// locker, with [`Builder::linger`] in place of `timeout`.
+    /// in time, its releases are normally resent on a new connection. The time allowed is the
+    /// longer of `timeout / 2` and the node timeout. [`flush`](Self::flush) does the same. So does
+    /// dropping the locker, with [`Builder::linger`] in place of `timeout`.
     ///
     /// # Errors
     ///

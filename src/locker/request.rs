@@ -25,9 +25,9 @@ impl LockRequest<'_, Locker> {
     /// Makes a single attempt to acquire the lock.
     ///
     /// Sends the request to all nodes, and returns as soon as a quorum has granted the lock or a
-    /// quorum has become impossible. It does not retry or wait for the current holder, but a
-    /// request for a slot may try every slot once. If the attempt fails, any keys that it set are
-    /// released.
+    /// quorum has become impossible. It does not retry or wait for the current holder. However, a
+    /// request from `Locker::slots` may try each of its numbered locks once. If the attempt fails,
+    /// any keys that it set are released.
     ///
     /// # Errors
     ///
@@ -52,10 +52,12 @@ impl LockRequest<'_, Locker> {
     ///
     /// After a failed attempt, the request retries as soon as the nodes
     /// [notify](crate::Builder::tracking) it that the lock may be free. Without notifications, it
-    /// polls according to its [retry policy](Self::retry). Some requests poll in any case, such as
-    /// those for a semaphore permit and writers blocked by readers. The request holds no lock
-    /// between attempts. It may set the key `RESOURCE:somebody-waits` to signal contention to other
-    /// processes, and that key expires after ten seconds.
+    /// polls according to its [retry policy](Self::retry). Some requests poll even with
+    /// notifications. Examples are a request for a semaphore permit, and an exclusive request that
+    /// is blocked by readers.
+    ///
+    /// The request holds no lock between attempts. It may set the key `RESOURCE:somebody-waits` to
+    /// signal contention to other processes, and that key expires after ten seconds.
     ///
     /// Exclusive requests that wait for the same resource on the same locker are served in FIFO
     /// order. Other requests, such as `try_acquire`, can overtake them. There is no order between

@@ -23,16 +23,19 @@ pub struct Settings {
     pub recheck: Duration,
     /// How long a fencing counter lives after its last increment.
     pub counter_ttl: Duration,
-    /// The number of times in a row that a lock may pass between holders in this process before
-    /// other processes get a chance to take it. The limit grows while no other process uses its
-    /// chance. Zero disables direct handoffs, so that each holder acquires the lock from the nodes.
+    /// The number of times in a row that a lock may pass directly between holders in this process.
+    /// After that, this process pauses so that other processes can take the lock. The limit grows
+    /// while no other process does so. Zero disables direct handoffs, so that each holder acquires
+    /// the lock from the nodes.
     pub max_handoffs: u32,
     pub restart_guard: RestartGuard,
     /// The longest time for which clients may still use a node's old master after a failover.
     pub failover_window: Duration,
-    /// The initial estimate of the longest TTL that any client uses, which determines how long a
-    /// restarted node is asked for no new locks (the restart quarantine). The engine raises the
-    /// estimate if its own callers use longer TTLs.
+    /// The initial estimate of the longest TTL that any client uses. The engine raises the estimate
+    /// if its own callers use longer TTLs.
+    ///
+    /// After a node restarts, the engine requests no new locks from it until its old locks have
+    /// expired. The estimate determines how long that takes.
     pub longest_ttl: Ttl,
     /// `true` if held locks are restored on nodes that lack them.
     pub repair: bool,
@@ -43,15 +46,16 @@ pub struct Settings {
 /// counts as full. The engine postpones new commands while full nodes prevent a quorum.
 #[derive(Clone, Copy, Debug)]
 pub struct SendWindow {
-    /// The unanswered bytes allowed per millisecond of node timeout. The default is about twelve
-    /// commands, which a server with a tenth of a CPU core handles in a millisecond.
+    /// How many bytes of commands may be unanswered on a node, per millisecond of node timeout. The
+    /// default is about twelve commands. A server with a tenth of a CPU core handles that many in a
+    /// millisecond.
     pub bytes_per_ms: u64,
-    /// The lower bound on the allowed unanswered bytes, which applies to short node timeouts. It is
-    /// enough to keep a nearby server busy.
+    /// The smallest size of the window, in bytes of unanswered commands. It applies if the node
+    /// timeout is short. This many bytes are enough to keep a nearby server busy.
     pub bytes_min: u64,
-    /// The upper bound on the allowed unanswered bytes, which is enough to keep a distant server
-    /// busy. It must stay below the capacity of a node's write buffer, which rejects commands when
-    /// it is full.
+    /// The largest size of the window, in bytes of unanswered commands. This many bytes are enough
+    /// to keep a distant server busy. The value must stay below the capacity of a node's write
+    /// buffer, because a full buffer rejects commands.
     pub bytes_max: u64,
 }
 

@@ -12,7 +12,8 @@ use super::{
 };
 use crate::{redlock::wire::cluster::CLAIM, types::Time};
 
-/// The routing state of one command that was written to the cluster router.
+/// One command for a Redis Cluster: where it must go, how far it has got, and which redirections it
+/// has followed.
 #[derive(Debug)]
 pub(super) struct Command {
     pub(super) target: Target,
@@ -24,21 +25,25 @@ pub(super) struct Command {
     pub(super) is_detoured: bool,
     /// Whether the command has followed an `ASK` redirection since its last `TRYAGAIN`.
     pub(super) followed_ask: bool,
-    /// Whether the command was resent to its slot's owner after `MOVED` or an unusable `ASK`.
+    /// Whether the command was resent to its slot's owner after `MOVED`, or after an `ASK` that
+    /// could not be followed. An `ASK` is followed only if it comes from the slot's owner, and only
+    /// once per try.
     pub(super) followed_moved: bool,
     /// Whether the command was retried after `TRYAGAIN`.
     pub(super) was_retried: bool,
-    /// The offset at which the command starts in the stream of bytes written to the router.
+    /// The offset at which the command starts, counted over all bytes ever added to `Commands`.
     start: u64,
-    /// The offset at which the command ends in the stream of bytes written to the router.
+    /// The offset at which the command ends, counted over all bytes ever added to `Commands`.
     end: u64,
-    /// The command's reply while it cannot be returned yet. It may be waiting for the router's
-    /// decision to trust it, for other servers' replies to this command, or for the replies to
-    /// earlier commands.
+    /// The command's reply, stored until it can be returned. A reply may have to wait for:
+    ///
+    /// - the decision whether it counts as a vote on a lock,
+    /// - other servers' replies to the same command, or
+    /// - the replies to earlier commands.
     reply: SmallVec<[u8; 32]>,
 }
 
-/// The progress of a command through the router.
+/// The stage that a command for a Redis Cluster has reached, from unsent to answered.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Status {
     /// The reply is final and waits for the replies to earlier commands.
@@ -46,15 +51,17 @@ pub(super) enum Status {
     /// The command is not sent yet, because an earlier command for the same hash slot is being
     /// delayed or redirected and must run first.
     Queued,
-    /// The reply arrived at the given time, and is held back until the router decides whether it
-    /// can be trusted as a vote.
+    /// The reply arrived at the given time, but is held back. It counts as a vote on a lock only
+    /// after checks, such as whether the server is still a master.
     Held(Route, Time),
-    /// The command waits for `server` to become usable. It is routed again by `until`, and may then
-    /// fail or wait again. If the slot's owner redirected the command to `server` with `ASK`,
-    /// `redirected_by` is that owner.
+    /// The command waits for `server` to become usable. At `until` or earlier, another try is made
+    /// to send it, after which it may fail or wait again.
+    ///
+    /// `redirected_by` is the slot's owner, if that owner redirected the command to `server` with
+    /// `ASK`.
     Parked { server: ServerId, redirected_by: Option<ServerId>, until: Time },
-    /// The command got `TRYAGAIN`, or a redirection that is treated the same way, and will be sent
-    /// again at the given time.
+    /// The command got `TRYAGAIN` and will be sent again at the given time. An `ASK` from the
+    /// slot's owner counts as `TRYAGAIN` if the command creates several keys.
     Paused(Time),
     /// The command was sent along this route and awaits its reply: from the importing server after
     /// an `ASK`, and otherwise from the slot's owner.
@@ -89,8 +96,8 @@ impl Route {
     }
 }
 
-/// The queue of commands that were written to the cluster router and whose replies it has not
-/// returned yet.
+/// The queue of unfinished commands for one Redis Cluster. A command stays in it until its reply
+/// has been returned, which happens in command order.
 #[derive(Debug, Default)]
 pub(super) struct Commands {
     /// The encoded commands, starting with the oldest in the queue. The last may be incomplete.
@@ -98,14 +105,14 @@ pub(super) struct Commands {
     commands: VecDeque<Command>,
     /// The sequence number of the oldest command in the queue.
     first_number: u64,
-    /// The offset at which `bytes` starts in the stream of all bytes written to the router.
+    /// The offset at which `bytes` starts, counted over all bytes ever added to this queue.
     start: u64,
-    /// The offset up to which the stream of bytes written to the router has been parsed.
+    /// The offset at which parsing continues, counted over all bytes ever added to this queue.
     end: u64,
-    /// Number of commands that are being delayed or redirected, which have `is_detoured` set.
+    /// Number of commands with `is_detoured` set, that is, those being delayed or redirected.
     detoured: usize,
-    /// Number of replies that are held back until the router decides whether they can be trusted as
-    /// votes.
+    /// Number of commands in `Status::Held`. Their replies have arrived, but may not count as votes
+    /// on a lock until the servers have been checked.
     held: usize,
     /// Number of final replies that wait for the reply to an earlier command.
     blocked: usize,
@@ -169,8 +176,9 @@ impl Commands {
         self.blocked > 0
     }
 
-    /// Returns `true` if a command that has a key and no final reply yet is routed to or through
-    /// the server `id`, or is waiting for that server to become usable.
+    /// Returns `true` if an unfinished command depends on the server `id`. That is the case if the
+    /// command was sent to that server, was redirected by it with `ASK`, or is waiting for it to
+    /// become usable. Commands without a key are ignored.
     pub(super) fn involves(&self, id: ServerId) -> bool {
         self.statuses().any(|status| match status {
             Status::Held(route, _) | Status::Sent(route) => route.servers().any(|it| it == id),
@@ -181,8 +189,8 @@ impl Commands {
         })
     }
 
-    /// Holds back the reply to command `number` until the router has decided whether the reply can
-    /// be trusted as a vote.
+    /// Stores the reply to command `number` without returning it yet. The reply counts as a vote on
+    /// a lock only after checks, such as whether the server is still a master.
     pub(super) fn hold(&mut self, now: Time, number: CommandNumber, route: Route, reply: &[u8]) {
         self.held += 1;
         let command = self.get(number);
@@ -240,8 +248,8 @@ impl Commands {
         })
     }
 
-    /// Returns the next command for `slot` that was queued behind delayed or redirected commands,
-    /// if none of those is left and it can now be sent.
+    /// Returns the next queued command for `slot` that can now be sent. Returns `None` if no
+    /// command is queued, or if an earlier command for `slot` is still being delayed or redirected.
     pub(super) fn next_queued(&self, slot: u16) -> Option<CommandNumber> {
         let mut detoured = self
             .numbers()
@@ -272,11 +280,12 @@ impl Commands {
         }
     }
 
-    /// Appends a RESP3 push message to `replies`. If final replies are still waiting to be returned
-    /// in command order, the push is queued after them instead, unless too many bytes are queued
-    /// there already.
+    /// Appends a RESP3 push message to `replies`, or delays it to keep it in order.
     ///
-    /// An invalidation that overtook the `PTTL` reply for its key would leave the waiter asleep.
+    /// If final replies are waiting for an earlier command, the push is queued after the last of
+    /// them. Otherwise an invalidation could overtake the `PTTL` reply for its key, and a request
+    /// that waits for that lock would stay asleep. The push is not delayed if too many bytes are
+    /// queued there already.
     pub(super) fn forward_push(&mut self, push: &[u8], replies: &mut BytesMut) {
         // Bounds the memory that a server can fill with pushes while another server is slow.
         const DELAYED_BYTES_MAX: usize = 1 << 16;
@@ -325,7 +334,7 @@ impl Commands {
         }
     }
 
-    /// Converts an offset in the stream of all bytes written to the router to an index into
+    /// Converts `offset`, which counts all bytes ever added to this queue, to an index into
     /// `bytes`.
     fn at(&self, offset: u64) -> usize {
         usize::try_from(offset - self.start).unwrap_or(usize::MAX)

@@ -187,9 +187,11 @@ impl Cluster {
 
 // Opening the router.
 impl Cluster {
-    /// Starts accepting commands if at least one master is ready and there is no reason to wait:
-    /// each master has finished its initial checks or is unavailable, or the time for that is up. A
-    /// permanent error from any master closes the router instead.
+    /// Starts accepting commands once the cluster is usable.
+    ///
+    /// At least one master must be ready. In addition, every master must have finished its initial
+    /// checks or be unavailable, but the wait for this has a time limit. If any master has a
+    /// permanent error, closes all connections instead.
     pub(super) fn try_open(&mut self, now: Time) {
         let Stage::Connecting { until } = self.stage else {
             return;
@@ -231,9 +233,11 @@ impl Cluster {
         self.event = Some(Event::Ready(Box::new(capabilities)));
     }
 
-    /// Marks as unreachable the servers that have been connecting, or silent with a reply
-    /// outstanding, for half of the connect timeout. An idle connection that was scheduled for
-    /// replacement is exempt.
+    /// Marks each server as unreachable that has kept this client waiting for half of the connect
+    /// timeout. The wait can be for the connection to be set up, or for any reply while one is
+    /// outstanding.
+    ///
+    /// A server is exempt if its connection was idle and was scheduled to be replaced.
     pub(super) fn note_unreachable(&mut self, now: Time) {
         let limit = self.settings.connect_timeout / 2;
         for server in &mut self.servers {
@@ -280,16 +284,21 @@ impl Cluster {
         self.advance(now);
     }
 
-    /// Returns when the connection to `server` times out, if it is still being set up or if the
-    /// oldest outstanding reply is one that only the router awaits.
+    /// Returns when the connection to `server` times out.
+    ///
+    /// There is such a deadline while the connection is being set up. There is also one if the
+    /// oldest unanswered command is one that `Cluster` itself created or has given up on. The
+    /// node's `Session` times out all other commands.
     fn deadline(&self, server: &Server) -> Option<Time> {
         let since = server.connecting_since().or_else(|| server.awaited_since())?;
         Some(since.after(self.settings.connect_timeout))
     }
 
-    /// Does the work that the last input has made possible, such as returning held-back replies and
-    /// starting handshakes. Probes of each server's role are sent last, so that their results also
-    /// cover the commands queued before them.
+    /// Does any work that has become possible, such as returning held-back replies and starting
+    /// handshakes.
+    ///
+    /// A probe, which checks a server's role, is sent last. Its result then also applies to the
+    /// commands that were queued for that server before it.
     pub(super) fn advance(&mut self, now: Time) {
         self.servers().for_each(|id| self.continue_survey(now, id));
         self.review_held(now);

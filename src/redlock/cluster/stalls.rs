@@ -11,13 +11,15 @@ use super::{
 use crate::{error::NodeError, redlock::connection::session::IDLE_MIN, types::Time};
 
 impl Cluster {
-    /// Schedules a reconnect in case an idle connection to a server has been dropped silently. If
-    /// such a server leaves a command unanswered for the node timeout, the router closes all its
-    /// connections, no earlier than halfway to `deadline`. Any reply from the server cancels this,
-    /// and so does reaching `deadline` first.
+    /// Schedules a reconnect, in case a connection to a cluster server died unnoticed while it was
+    /// idle.
     ///
-    /// The node's session cannot detect the dropped connection itself, because it still gets
-    /// replies from the other servers and from the router.
+    /// If that server then leaves a command unanswered for the node timeout, the connections to all
+    /// servers of the cluster are closed. This happens no earlier than halfway to `deadline`. The
+    /// reconnect is cancelled if the server replies or `deadline` comes first.
+    ///
+    /// The `Session` that sends commands to this `Cluster` cannot detect the dead connection. It
+    /// still gets replies, both from the other servers and from `Cluster` itself.
     pub fn replace_if_idle(&mut self, now: Time, deadline: Time) {
         let halfway = now.after(deadline.since(now) / 2);
         for server in self.servers.iter_mut().filter(|it| now.since(it.replied_at) >= IDLE_MIN) {
@@ -36,9 +38,11 @@ impl Cluster {
         due.min()
     }
 
-    /// Returns the oldest command and the time at which the router stops waiting and answers it
-    /// itself, normally with an error. Returns `None` unless that command blocks later replies or
-    /// its own reply is held back.
+    /// Returns the oldest command, and the time at which to give up on it and answer it locally,
+    /// normally with an error.
+    ///
+    /// Only a stalled command is returned. A command is stalled if replies to later commands are
+    /// waiting for it, or if its own reply is held back.
     pub(super) fn next_stall(&self) -> Option<(CommandNumber, Time)> {
         let (number, status) = self.commands.oldest()?;
         let node_timeout = self.settings.node_timeout;
@@ -62,8 +66,11 @@ impl Cluster {
         Some((number, since.after(node_timeout - node_timeout / 4)))
     }
 
-    /// Answers commands, normally with an error, if they have blocked later replies for too long,
-    /// or if the router has waited too long for the evidence that it needs to trust their replies.
+    /// Gives up on commands that have stalled for too long, and answers them locally, normally with
+    /// an error.
+    ///
+    /// A command stalls if replies to later commands are waiting for it. It also stalls while its
+    /// own reply is held back for checks, such as whether the server is still a master.
     pub(super) fn abandon_stalled(&mut self, now: Time) {
         while let Some((number, _)) = self.next_stall().filter(|(_, due)| *due <= now) {
             self.servers.iter_mut().for_each(|server| server.abandon(number));

@@ -9,9 +9,10 @@ use super::{Cluster, history::Moment, ids::ServerId, server::Survey, trust::PROB
 use crate::types::Time;
 
 impl Cluster {
-    /// Compares a master's slot record, the key that lists its slots, with the router's slot map.
-    /// If they differ, requests that master's own slot map as the first step in updating the
-    /// record, subject to a rate limit.
+    /// Starts updating the slot record of the master `id` if it differs from this client's slot
+    /// map. The slot record is a key on the master that lists its hash slots.
+    ///
+    /// The first step is to ask that master for its own slot map. These requests are rate-limited.
     pub(super) fn reconcile_record(&mut self, now: Time, id: ServerId) {
         let server = &self.servers[id.index()];
         if server.probe.has_read_record() && !server.history.lists_exactly(&server.slots) {
@@ -20,9 +21,14 @@ impl Cluster {
         }
     }
 
-    /// Requests a server's own slot map, as the first step in updating the stored record of its
-    /// slots. Does nothing if an update is in progress, if the map was already requested for one at
-    /// or after `since`, or if the server is not ready or has a map request outstanding.
+    /// Asks the server `id` for its own slot map. This is the first step in updating its slot
+    /// record, the key that lists its hash slots.
+    ///
+    /// Does nothing if:
+    ///
+    /// - an update is already in progress,
+    /// - this method already asked the server at or after `since`, or
+    /// - the server is not ready, or has not answered an earlier request for its map.
     pub(super) fn request_survey(&mut self, now: Time, id: ServerId, since: Time) {
         let server = &mut self.servers[id.index()];
         if server.survey.is_none() && server.surveyed_at < Some(since) && server.can_request_map() {
@@ -32,9 +38,11 @@ impl Cluster {
         }
     }
 
-    /// Starts a survey, which checks all masters for failovers that migrated slots may have
-    /// undergone. Does so only if the slot map that the master `id` has just returned differs from
-    /// the stored record of that master's slots.
+    /// Starts a survey if the master `id` has just reported hash slots that differ from its stored
+    /// list of slots.
+    ///
+    /// A survey checks every master for failovers. A new slot may have migrated from any of them,
+    /// and may have lost locks in a failover there.
     pub(super) fn start_survey(&mut self, now: Time, id: ServerId) {
         let server = &self.servers[id.index()];
         let is_current = server.history.lists_exactly(&server.slots);
@@ -45,11 +53,14 @@ impl Cluster {
         }
     }
 
-    /// Advances the survey that checks all masters for failovers on behalf of the server `id`. Once
-    /// every master has been checked or skipped as unavailable, stores the server's new list of
-    /// slots, in which each new slot inherits the latest failover found.
+    /// Continues the survey for the server `id`. A survey checks every master for failovers after
+    /// the hash slots of one server have changed.
     ///
-    /// A skipped master is assumed to have just failed over, unless the server had no list before.
+    /// The survey ends when each master has been checked, or skipped as unavailable. It then stores
+    /// the new list of slots for `id`. Each new slot is marked with the latest failover found,
+    /// because it may have come from any master.
+    ///
+    /// If `id` had a list of slots before, a skipped master is assumed to have just failed over.
     pub(super) fn continue_survey(&mut self, now: Time, id: ServerId) {
         let Some(survey) = self.servers[id.index()].survey.take() else {
             return;

@@ -15,11 +15,11 @@ use crate::{
 };
 
 impl Engine {
-    /// Extends a lock to `ttl`, counted from the start of the extension. It starts after any
-    /// earlier extension has ended, and can be postponed while the nodes are congested.
+    /// Extends a lock to `ttl`, counted from the start of the extension. The extension starts after
+    /// any earlier one has ended. It can also be postponed while the nodes are congested.
     ///
-    /// The outcome is reported as an [`Event::Extended`], unless this call returns an error or the
-    /// lock is released or detached first.
+    /// The outcome is reported as an [`Event::Extended`]. There is no event if this call returns an
+    /// error, or if the lock is released or detached first.
     pub fn extend(
         &mut self,
         now: Time,
@@ -40,9 +40,10 @@ impl Engine {
     /// Downgrades an exclusive lock on one resource to a read lock. The caller must then extend the
     /// lock, because the nodes convert it only when they run an extension.
     ///
-    /// Each node converts the key in one step, so the lock is never free in between. Fails, and
-    /// leaves the lock exclusive, if so many nodes are known to deny the ACL permissions for read
-    /// locks that the others cannot form a quorum.
+    /// Each node converts the key in one step, so the lock is never free in between.
+    ///
+    /// Some nodes may be known to deny the ACL permissions for read locks. If the other nodes
+    /// cannot form a quorum, this call fails and the lock stays exclusive.
     pub fn downgrade(&mut self, now: Time, id: LeaseId) -> Result<(), ExtendError> {
         let votes = self.sessions.iter_mut().map(|session| {
             let error = session.check_permissions(now, rwlock::READER, Verb::Acquire).err();
@@ -63,9 +64,12 @@ impl Engine {
         Ok(())
     }
 
-    /// Returns `true` if an automatically extended lock is being brought to more nodes, and the
-    /// next step is due as soon as the event loop runs or a reply arrives. Until that is done, the
-    /// failure of a minority of nodes can lose the lock, so the step should not be delayed.
+    /// Returns `true` if there is urgent work to get an automatically extended lock onto more
+    /// nodes. The work, such as writing the lock to a node that lacks it, is due as soon as the
+    /// event loop runs or a reply arrives.
+    ///
+    /// It should not be delayed. Until it is done, the lock can be lost even if only a minority of
+    /// the nodes fails.
     pub fn is_spreading(&self) -> bool {
         self.spreading > 0
     }
@@ -82,9 +86,11 @@ impl Engine {
         !held.is_empty()
     }
 
-    /// Starts the lock's next extension if one is due, or postpones it if the nodes are congested
-    /// or other locks have postponed commands. A regular extension also writes the lock to nodes
-    /// that lack it, if repairs are allowed.
+    /// Starts the lock's next extension if one is due. Postpones the extension if the nodes are
+    /// congested, or if commands of other locks are already postponed.
+    ///
+    /// If repairs are allowed, also writes the lock to nodes that lack it. This is skipped for an
+    /// extension that was moved ahead of its regular time.
     pub(super) fn next_extension(&mut self, now: Time, id: LeaseId) {
         let Some(lease) = self.leases.get_mut(id) else {
             return;
@@ -119,8 +125,8 @@ impl Engine {
         }
     }
 
-    /// Reports the outcome of an extension. Then marks the lock as lost if the outcome shows that
-    /// it is, and otherwise starts the next extension if one is due.
+    /// Reports the outcome of an extension. If the outcome means that the lock is lost, marks it as
+    /// lost. Otherwise starts the next extension if one is due.
     pub(super) fn settle_extension(
         &mut self,
         now: Time,
@@ -145,9 +151,11 @@ impl Engine {
         }
     }
 
-    /// Works towards having every connected node hold an automatically extended lock and vote on
-    /// its extensions. Writes the lock to the nodes that lack it, or schedules an early extension,
-    /// after which the new nodes may vote.
+    /// Takes the next step to spread an automatically extended lock to every connected node. The
+    /// goal is that each of them holds the lock and votes on its extensions.
+    ///
+    /// One step is to write the lock to the nodes that lack it. The other is to schedule an early
+    /// extension, because a node that got the lock late may vote only after an extension.
     pub(super) fn spread(&mut self, now: Time, id: LeaseId) {
         let missing = self.repair_targets(id);
         let can_vote = |node| {

@@ -61,8 +61,8 @@ impl Script {
         matches!(self, Self::Extend | Self::ExtendAll | Self::ExtendListed | Self::ExtendPermit)
     }
 
-    /// Returns `true` if this script takes the keys of the fencing counters when the lock has a
-    /// fencing token.
+    /// Returns `true` if the script's `KEYS` include the fencing counters of a lock that uses
+    /// fencing.
     pub fn takes_counter_keys(self) -> bool {
         matches!(
             self,
@@ -123,8 +123,11 @@ impl Script {
         Self::ALL.into_iter().find(is_meant)
     }
 
-    /// Returns `true` if the script can create a lock. Its success must not count as a vote on a
-    /// server that may have lost another holder's key.
+    /// Returns `true` if the script can create a lock.
+    ///
+    /// A server can lose keys, for example in a failover, and then grant a lock that another client
+    /// still holds. On a server that may have lost keys, the success of such a script must not
+    /// count as a vote.
     pub fn takes_locks(self) -> bool {
         match self {
             Self::Acquire

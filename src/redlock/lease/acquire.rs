@@ -20,11 +20,13 @@ use crate::{
 /// without a hash tag is first wrapped in braces.
 pub const COUNTER_SUFFIX: &[u8] = b":fencing-counter";
 
-/// The minimum wait for silent nodes before an undecided second round of an acquire is repeated
-/// with other nodes. A busy machine may need this long even if all nodes are healthy.
+/// The minimum wait for replies in a confirmation round, the second round of a fenced or semaphore
+/// acquire. After the wait, a round without a result can be repeated with other nodes. A busy
+/// machine may need this long even if all nodes are healthy.
 const CONFIRM_PATIENCE_MIN: Duration = Duration::from_millis(1);
 
-/// The fencing token of a lock, and the state of the exchange with the nodes that chooses it.
+/// The fencing token of a lock, with the data needed to choose it, such as the counter values that
+/// the nodes reported.
 #[derive(Debug, Default)]
 pub(super) struct FencingState {
     fence: Fence,
@@ -33,13 +35,15 @@ pub(super) struct FencingState {
     counter_key: Vec<u8>,
     /// The fencing token of the current holder.
     token: Option<FencingToken>,
-    /// The number of fencing tokens that the acquire reserves: one for the first holder, and one
-    /// for each local waiter that the lock may then be handed to.
+    /// The number of fencing tokens that the acquire reserves. One is for the first holder. The
+    /// others allow the lock to be handed directly to waiters in this process.
     block_len: u32,
-    /// The reserved fencing tokens for the local waiters that the lock may be handed to.
+    /// The fencing tokens reserved for later holders. One is used each time the lock is handed
+    /// directly to a waiter in this process.
     block: TokenBlock,
-    /// How long the second round of the acquire waits for replies before it is repeated to include
-    /// nodes that have granted the lock since it began.
+    /// How long to wait for replies in the confirmation round, the second round of a fenced or
+    /// semaphore acquire. If more nodes have granted the lock in the meantime, the round is then
+    /// repeated to include them.
     patience: Duration,
 }
 
@@ -82,15 +86,15 @@ impl FencingState {
         self.token.map_or_else(|| self.fence.proposed(), |_| self.block.last())
     }
 
-    /// Returns `true` if the lock can be handed to a local waiter that requests fencing `mode`: the
-    /// modes must match and, if fencing is on, a reserved fencing token must be left for that
-    /// waiter.
+    /// Returns `true` if the lock can be handed to a waiter in this process that requests fencing
+    /// `mode`. The lock must have the same mode. If fencing is on, a reserved fencing token must
+    /// also be left.
     pub(super) fn can_serve(&self, mode: Fencing) -> bool {
         self.fence.mode() == mode && (mode == Fencing::Off || !self.block.is_used_up())
     }
 
-    /// Moves on to the next reserved fencing token, because the lock is being handed to a local
-    /// waiter.
+    /// Moves on to the next reserved fencing token, because the lock is being handed to a waiter in
+    /// this process.
     pub(super) fn advance(&mut self) {
         self.token = self.token.and_then(|_| self.block.take());
     }
@@ -135,9 +139,11 @@ impl Lease {
     }
 
     /// Handles a reply in which `node` has the lock and reports its fencing counter as `count`.
+    /// Returns the node's vote.
     ///
-    /// Returns the node's vote. This is a refusal if the reply answers the current second round of
-    /// the acquire but does not confirm the proposed fencing token, and otherwise a grant.
+    /// The vote is normally a grant. The exception is a reply to the current confirmation round,
+    /// which proposes a fencing token to the nodes. If `count` does not confirm that token, the
+    /// vote is a refusal.
     pub fn record_count(&mut self, node: NodeId, verb: Verb, round: u32, count: u64) -> Vote {
         let is_exclusive = self.kind().is_exclusive();
         let fence = &mut self.fencing.fence;
@@ -150,12 +156,14 @@ impl Lease {
         Vote::Granted
     }
 
-    /// Starts or repeats the second round of an acquire, for the nodes that have granted the lock.
-    /// The round proposes their highest counter value as the fencing token, or rechecks the holders
-    /// of a semaphore.
+    /// Starts or repeats the confirmation round, a second round of an acquire that goes to the
+    /// nodes that have granted the lock.
+    ///
+    /// For a fenced lock, the round proposes the highest counter value of those nodes as the
+    /// fencing token. For a semaphore, it checks again whether there are too many holders.
     ///
     /// Returns the nodes to send the command to, or `None` if no time is left. A repeated round
-    /// keeps the deadline of the round that it repeats.
+    /// keeps the original deadline.
     pub fn begin_confirmation(
         &mut self,
         now: Time,
@@ -200,24 +208,25 @@ impl Lease {
         }
     }
 
-    /// Returns when to repeat the second round of an acquire, so that it includes the nodes that
-    /// have granted the lock since it began. Returns `None` if there are none or the round is
-    /// decided.
+    /// Returns when to repeat the confirmation round, the second round of a fenced or semaphore
+    /// acquire. The repeat includes nodes that granted the lock too late for the current round.
+    ///
+    /// Returns `None` if there is no such node, or if the current round already has a result.
     pub fn reconfirm_at(&self, quorum: Quorum) -> Option<Time> {
         let is_open = self.change.verdict(quorum) == Verdict::Open;
         (is_open && self.has_late_grants())
             .then(|| self.change.started().after(self.fencing.patience))
     }
 
-    /// Returns `true` if a node has granted the lock too late to be included in the current second
-    /// round of the acquire.
+    /// Returns `true` if a node granted the lock too late to take part in the current confirmation
+    /// round, the second round of a fenced or semaphore acquire.
     pub(super) fn has_late_grants(&self) -> bool {
         !self.claim.granted().without(self.fencing.fence.members()).is_empty()
     }
 
-    /// Returns `true` if the second round of a semaphore acquire, having failed to win a permit,
-    /// should be repeated at once, for example because the competing clients are expected to
-    /// withdraw.
+    /// Returns `true` if a semaphore acquire should query the nodes again at once, after its
+    /// confirmation (second) round won no permit. One reason to do so is that the competing clients
+    /// are expected to withdraw.
     pub fn retries_admission(&self, now: Time) -> bool {
         matches!(self.phase, Phase::Confirming { .. })
             && self.kind.retries_admission(now, self.round, self.token(), self.is_adopted())
@@ -282,9 +291,10 @@ impl Lease {
         }
     }
 
-    /// Stops this lease's later commands from reserving the lock for its request. Otherwise the
-    /// release of a failed attempt can ask the nodes to keep a place for the waiting client's
-    /// retry.
+    /// Stops this lease's later commands from reserving the lock.
+    ///
+    /// A reservation briefly keeps newcomers out, so that a waiting request can try again. Without
+    /// this call, the release of a failed attempt can leave one on the nodes.
     pub fn cancel_reservation(&mut self) {
         self.kind.cancel_reservation();
     }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use crate::types::{Drift, Time, Ttl};
 
-/// The party that watches a held lock for expiry: its holder or the engine.
+/// Selects who notices that a held lock has expired: the code that holds the lock, or this crate's
+/// `Engine`.
 #[derive(Clone, Copy, Debug, Default)]
 pub enum Supervision {
     /// The holder checks the lock's validity against its own clock. The engine does not report its
@@ -40,14 +41,15 @@ pub struct Schedule {
     end: Option<Time>,
     /// Time of the next automatic extension, or `None` if none is planned.
     next: Option<Time>,
-    /// Whether the next extension was moved forward for a node that granted the lock late. Such a
-    /// node counts towards the lock's quorum only after an extension has succeeded.
+    /// Whether the next extension was moved ahead of its regular time. This is done if a node
+    /// granted the lock late, because that node counts towards the quorum only after an extension
+    /// has succeeded.
     is_early: bool,
 }
 
 impl Schedule {
-    /// Creates the schedule for a holder whose acquire attempt started at `at`, or that was handed
-    /// the lock then.
+    /// Creates the schedule for a new holder. `at` is when its acquire attempt started, or when the
+    /// previous holder in this process handed it the lock.
     pub fn new(params: KeepAliveParams, at: Time) -> Self {
         let end = params.max_hold.map(|hold| at.after(hold));
         let next = Some(at.after(params.interval));
@@ -59,12 +61,12 @@ impl Schedule {
         self.next
     }
 
-    /// Returns how long an automatic extension may wait for replies. The lock's own node timeout
-    /// applies instead if it is longer.
+    /// Returns how long an automatic extension may wait for replies. If the lock was requested with
+    /// a longer node timeout, that one applies instead.
     ///
-    /// The timeout is generous so that slow nodes do not fail the extension. No caller is waiting
-    /// for the result, and a retry would only queue after the slow extension on the same
-    /// connections.
+    /// The wait is long so that slow nodes do not fail the extension. Giving up sooner would gain
+    /// nothing. No caller is waiting for the result, and a retry would only queue after the slow
+    /// extension on the same connections.
     pub fn node_timeout(&self) -> Duration {
         self.current.interval / 2
     }
@@ -91,8 +93,8 @@ impl Schedule {
         self.is_early
     }
 
-    /// Returns `true` if the extension that is starting was moved ahead of its regular time by
-    /// [`advance`](Self::advance), and clears that flag.
+    /// Returns `true` if [`advance`](Self::advance) moved the next extension ahead of its regular
+    /// time, and resets `is_early`. Call this when that extension starts.
     pub fn take_early(&mut self) -> bool {
         std::mem::take(&mut self.is_early)
     }
@@ -128,8 +130,8 @@ impl Schedule {
     }
 }
 
-/// Backoff for repairs, which restore an automatically extended lock on nodes that lack it, between
-/// its scheduled extensions.
+/// The backoff timer for repairs of an automatically extended lock. A repair writes the lock to
+/// nodes that lack it. This timer paces the repairs that run between two extensions.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RepairTimer {
     due: Option<Time>,
@@ -143,9 +145,11 @@ impl RepairTimer {
         self.due
     }
 
-    /// Returns `true` if it is time for another try to restore the lock on nodes that lack it, and
-    /// counts that try. The first is due at once. Later ones wait for one `round_trip`, then two,
-    /// four and so on, but at least `RETRY_DELAY_MIN`.
+    /// Returns `true` if the next repair is due, and counts it as tried. A repair writes the lock
+    /// to nodes that lack it.
+    ///
+    /// The first repair is due at once. The delays before later ones are 1, 2, 4, ... times
+    /// `round_trip`. A `round_trip` shorter than `RETRY_DELAY_MIN` is raised to that value.
     pub fn fire(&mut self, now: Time, round_trip: Duration) -> bool {
         let delay = round_trip.max(RETRY_DELAY_MIN).saturating_mul((1 << self.tries) / 2);
         let is_due = *self.due.get_or_insert_with(|| now.after(delay)) <= now;

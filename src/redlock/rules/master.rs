@@ -40,8 +40,8 @@ impl<Address: PartialEq> MasterReports<Address> {
         Self((0..sentinels).map(|_| None).collect())
     }
 
-    /// Records that `sentinel` named `master` at some time after `requested_at`, replacing its
-    /// previous report.
+    /// Records the reply of `sentinel`, which named `master`, in place of its previous reply.
+    /// `requested_at` is when the query was sent.
     pub fn record(
         &mut self,
         sentinel: usize,
@@ -63,12 +63,12 @@ impl<Address: PartialEq> MasterReports<Address> {
         })
     }
 
-    /// Returns how long a majority of the sentinels has been naming `master`. Reports that were
-    /// requested `trusted_for` ago or earlier are ignored.
+    /// Returns the tenure of `master`: how long a majority of the sentinels has been naming it.
+    /// Only reports that were requested less than `trusted_for` ago count.
     ///
-    /// No client can have seen a majority for another master in that time. It can therefore be
-    /// deducted from the time for which a new master must not vote after a failover, even if no
-    /// client was connected.
+    /// After a failover, a new master must not vote for a while. The tenure can be deducted from
+    /// that wait, even if no client was connected. This is safe because no client can have seen a
+    /// majority for another master during the tenure.
     pub fn tenure(&self, master: &Address, now: Time, trusted_for: Duration) -> Duration {
         let trusted = self.naming(master).filter(|it| now < it.requested_at.after(trusted_for));
         self.reached_by_majority(trusted.map(|report| report.tenure)).unwrap_or_default()
@@ -79,8 +79,11 @@ impl<Address: PartialEq> MasterReports<Address> {
         self.0.iter().flatten().filter(move |report| report.master.as_ref() == Some(master))
     }
 
-    /// Returns the highest value that a majority of all sentinels equals or exceeds. `values` has
-    /// at most one value per sentinel. Returns `None` if fewer than a majority have one.
+    /// Returns the highest value that a majority of all sentinels has reached. For example, with
+    /// three sentinels and the values 2, 5 and 9, returns 5.
+    ///
+    /// `values` has at most one value per sentinel. Returns `None` if fewer than a majority of the
+    /// sentinels have a value.
     fn reached_by_majority<T: Ord>(&self, values: impl Iterator<Item = T>) -> Option<T> {
         let mut values: Vec<_> = values.collect();
         values.sort_unstable();

@@ -26,24 +26,27 @@ use crate::{
     types::Time,
 };
 
-/// The restarts and failovers observed on one node, and the age of its current server.
+/// A tracker of one node's restarts and failovers. It also knows how long ago the current server
+/// started or became the master.
 #[derive(Debug, Default)]
 pub struct Restarts {
     guard: RestartGuard,
     /// Whether the node's master can be replaced by a failover, as with Sentinel or a cluster.
     fails_over: bool,
-    /// Whether any handshake has reported something from which a restart can be detected: a run ID,
-    /// an uptime, or the failover marker (the key that records since when a server is the master).
+    /// Whether any handshake has reported data that can reveal a later restart. This can be a run
+    /// ID, an uptime, or the key that records since when the server has been the master.
     is_identified: bool,
     /// The `run_id` of the current server process. For a node that can fail over, this is instead
-    /// the name that the failover marker key gives to the server's current period as master.
+    /// an ID for the server's current period as master. That ID is read from the failover marker, a
+    /// key that clients store on the master.
     run_id: Option<Box<str>>,
     /// Time of the node's latest reply.
     last_reply_at: Time,
     /// Number of restarts and failovers observed, including restarts that are only suspected.
     count: u64,
-    /// A lower bound on the time since the server started or became the master, and the time at
-    /// which that was measured. `None` if the server may grant locks however recently it started.
+    /// The server's minimum age, and the time at which that was measured. The age counts from when
+    /// the server started or became the master. `None` if the server needs no quarantine, so that
+    /// it may grant locks even right after a start.
     age: Option<(Duration, Time)>,
 }
 
@@ -77,9 +80,11 @@ impl Restarts {
     /// Records the run ID, uptime or failover information that the server reported in the handshake
     /// of a new connection.
     ///
-    /// Returns `true` only if the server has certainly restarted or been replaced. A server that
-    /// only may have restarted is quarantined as if it had. The result is then `false`, because it
-    /// may be the old process and may still run commands from the previous connection.
+    /// Returns `true` only if the server has certainly restarted or been replaced.
+    ///
+    /// If a restart is merely suspected, the server is quarantined as after a restart, but the
+    /// result is `false`. The server may still be the old process, which may still run commands
+    /// from the previous connection.
     pub fn record_handshake(&mut self, now: Time, identity: &Identity) -> bool {
         if let Some(marker) = &identity.marker {
             return self.record_marker(now, marker);
@@ -153,16 +158,18 @@ impl Restarts {
         restarted
     }
 
-    /// Returns `true` if the restart quarantine applies to the current server, even if it has
-    /// already ended. During the quarantine, a recently started or promoted server is asked for no
-    /// new locks.
+    /// Returns `true` if the current server has to go through a quarantine, whether or not that
+    /// quarantine is already over. A quarantine is the time after a start or promotion in which
+    /// this client requests no new locks from the server.
     pub fn is_subject_to_quarantine(&self) -> bool {
         self.age.is_some()
     }
 
-    /// Returns how much longer the node must be asked for no new locks after a restart or failover,
-    /// or `None` if it may be asked now. `longest` is how long a lock that the node has lost can
-    /// stay valid.
+    /// Returns the time left in the node's quarantine, or `None` if it is not quarantined. During
+    /// the quarantine, which follows a restart or failover, this client requests no new locks from
+    /// the node.
+    ///
+    /// `longest` is how long a lock that the node has lost can stay valid.
     pub fn quarantine_remaining(&self, now: Time, longest: Duration) -> Option<Duration> {
         let (age, then) = self.age?;
         let left = longest.checked_sub(age)?.checked_sub(now.since(then))?;
@@ -176,8 +183,8 @@ impl Restarts {
 /// During this time the old master can still grant locks that the new master does not know about.
 pub const STALE_MASTER_WINDOW: Duration = Duration::from_secs(5);
 
-/// Amount subtracted from a reported uptime, which is the difference of two whole-second timestamps
-/// and can be up to one second too high.
+/// The amount to subtract from a server's reported uptime. The uptime can be up to one second too
+/// high, because it is the difference of two whole-second timestamps.
 const UPTIME_PRECISION: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
@@ -231,9 +238,10 @@ mod tests {
         assert_eq!(node.quarantine_remaining(at(67), secs(20)), Some(secs(10)));
     }
 
-    /// Uptimes are whole seconds, so a restart can be possible but not certain. The node is then
-    /// asked for no new locks, as after a restart. But `record_handshake` returns `false`, because
-    /// the old process may still run commands that it received earlier.
+    /// Uptimes are whole seconds, so they cannot always show whether a server has restarted. In
+    /// such a case, the client requests no new locks from the node, as after a restart. But
+    /// `record_handshake` returns `false`, because the old process may still run commands that it
+    /// received earlier.
     #[test]
     fn uncertain_restart_is_quarantined_but_not_reported() {
         let unnamed = |uptime| Identity { run_id: None, ..identity("", uptime) };

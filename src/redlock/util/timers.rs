@@ -11,7 +11,8 @@ use std::time::Duration;
 use super::by_slot::BySlot;
 use crate::types::Time;
 
-/// A min-heap of deadlines, keyed by slab slot.
+/// A min-heap of deadlines, with at most one per slot. A slot is the index of the timer's owner,
+/// such as a request, in a `Slab`.
 #[derive(Debug, Default)]
 pub struct Timers {
     heap: Vec<(Time, u32)>,
@@ -144,8 +145,9 @@ mod tests {
     }
 
     proptest! {
-        /// Compares the heap with a model of two maps: each slot's deadline, and the earliest
-        /// deadline that each slot may have.
+        /// Compares the heap with a model made of two maps. `model` holds each slot's deadline.
+        /// `first` holds each slot's lower bound for new deadlines, which is just after its timer
+        /// last fired.
         #[test]
         fn agrees_with_a_map(steps in prop::collection::vec((0u32..12, 0u64..50, 0u8..5), 0..200)) {
             let mut timers = Timers::default();

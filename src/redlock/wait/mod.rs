@@ -43,7 +43,8 @@ use crate::{
     types::{Stats, Time},
 };
 
-/// The state of all waiting requests of one engine.
+/// The requests of one engine that wait for a lock: their queue for each key, and what each request
+/// plans to do next.
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
     queues: Queues,
@@ -74,8 +75,8 @@ impl Waiters {
     }
 }
 
-/// A temporary view of the engine that schedules retries: the state of the waiting requests,
-/// borrowed together with the other engine fields that they need.
+/// The scheduler of retries for requests that wait for a lock. It is a temporary value that borrows
+/// `Waiters` and the other engine fields that scheduling needs.
 pub(super) struct Waiting<'a> {
     pub(super) waiters: &'a mut Waiters,
     pub(super) requests: &'a mut Slab<Request, RequestTag>,
@@ -150,8 +151,10 @@ impl Waiting<'_> {
         Step::Attempt
     }
 
-    /// Records that a request starts an attempt. Returns the history of consecutive handoffs within
-    /// this process that the lock inherits if the attempt succeeds.
+    /// Records that a request starts an attempt.
+    ///
+    /// Returns the request's handoff streak, which tracks how the lock has been passing from holder
+    /// to holder within this process. If the attempt succeeds, the new lock continues that streak.
     pub(super) fn attempt_started(&mut self, id: RequestId) -> HandoffStreak {
         if self.requests.get(id).is_none_or(|request| request.spec().deadline.is_none()) {
             return HandoffStreak::NONE;
@@ -179,11 +182,12 @@ impl Waiting<'_> {
         request.latest_retry(now).is_some() && waiter.has_reservation(request.kind())
     }
 
-    /// Plans the next attempt after the failed `attempt`.
+    /// Plans the next attempt after the failed `attempt`. `contended` lists the nodes on which
+    /// another client may hold the key.
     ///
-    /// If the request is first in its local wait queue, asks the `contended` nodes, on which the
-    /// key may be taken, for its TTL. On a node that supports tracking, this also subscribes to the
-    /// key's next change. A disconnected node is reconsidered when it reconnects.
+    /// If the request is first in its local wait queue, asks those nodes for the key's TTL. On a
+    /// node that supports tracking, this also subscribes to the key's next change. A disconnected
+    /// node is reconsidered when it reconnects.
     pub(super) fn plan_retry(
         &mut self,
         now: Time,
@@ -289,8 +293,8 @@ impl Waiting<'_> {
         }
     }
 
-    /// Records, from the votes on the failed `attempt`, whether each node could grant the lock to
-    /// this request. Returns the nodes on which the key may be taken.
+    /// Records whether each node could grant the lock to this request, judging by its vote on the
+    /// failed `attempt`. Returns the nodes on which another client may hold the key.
     fn record_votes(
         &mut self,
         now: Time,
@@ -359,8 +363,8 @@ impl Waiting<'_> {
         self.replan(now, id);
     }
 
-    /// Returns `true` if the request is between attempts, and notifications or replies about its
-    /// key may reschedule the next attempt.
+    /// Returns `true` if news about the request's key, such as a notification or a `PTTL` reply,
+    /// may reschedule its next attempt. This is possible only between attempts.
     fn is_listening(&mut self, id: RequestId) -> bool {
         self.requests.get(id).is_some_and(Request::is_idle) && self.waiter(id).is_listening
     }
@@ -408,10 +412,11 @@ impl Waiting<'_> {
     }
 }
 
-/// The smallest range of the random delay before an attempt that is timed for a key's expiry. All
-/// waiters know that expiry to the millisecond, and would otherwise collide.
+/// The minimum jitter range for an attempt that is timed for a key's expiry. The attempt is delayed
+/// by a random time within that range. All waiters know the expiry to the millisecond, and would
+/// otherwise collide.
 const EXPIRY_JITTER: Duration = Duration::from_millis(5);
 
-/// The largest factor by which the interval between a waiter's TTL checks grows while the lock
-/// stays taken.
+/// The longest interval between a waiter's TTL checks, as a multiple of the initial interval. The
+/// interval doubles up to this limit while the lock stays taken.
 const RECHECK_GROWTH: u32 = 6;

@@ -46,8 +46,8 @@ pub fn encode_reader_probe(out: &mut impl BufMut, key: &[u8]) {
     command(out, &[b"GETRANGE", key, b"0", b"6"]);
 }
 
-/// Parses the reply to [`encode_reader_probe`]. Returns `true` if the key holds the list of a
-/// shared lock, even one whose readers have all left.
+/// Parses the reply to [`encode_reader_probe`]. Returns `true` if the key stores a shared (read)
+/// lock, even if all of its readers have left.
 pub fn parse_reader_probe(reply: Reply<'_>) -> Result<bool, ProtocolError> {
     match reply.kind() {
         ReplyKind::Bulk(value) => Ok(value == b"shared:"),

@@ -51,8 +51,8 @@ pub enum Cut {
     Rst,
 }
 
-/// Settings for random delays, long stalls and closed connections. The proxy draws them
-/// independently for each chunk of bytes that it reads.
+/// Settings for random faults: delays, long stalls and closed connections. For each chunk of bytes
+/// that the proxy reads, it decides independently which faults to apply.
 #[cfg(feature = "internals")]
 #[derive(Clone, Copy, Debug)]
 pub struct Chaos {

@@ -27,9 +27,10 @@ use crate::{
     system::identity,
 };
 
-/// The settings from the arguments, the environment, the configuration file and the defaults. They
-/// are stored as layers that are named after their source, with one layer per environment variable.
-/// Earlier layers take precedence.
+/// The settings from the arguments, the environment, the configuration file and the defaults.
+///
+/// Each source is stored as a separate layer, together with its name. Each environment variable
+/// counts as its own source. If several layers set a value, the first one wins.
 #[derive(Debug)]
 pub(crate) struct Config {
     layers: Vec<(String, Settings)>,
@@ -215,6 +216,6 @@ pub(crate) fn main(nodes: &NodeArgs) -> Result<Exit, Failure> {
     Ok(Exit::Code(0))
 }
 
-/// The default lock TTL of the `quorlock` command. It is longer than the library's, because a
-/// script can afford to wait longer for the lock of a crashed holder.
+/// The default lock TTL of the `quorlock` command. It is longer than the library's default. If a
+/// holder crashes, others must wait for the TTL, and shell scripts can afford a longer wait.
 const DEFAULT_TTL: Duration = Duration::from_secs(30);

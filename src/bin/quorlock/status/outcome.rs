@@ -17,7 +17,7 @@ pub(crate) enum Outcome<'a> {
     },
     /// A read lock with this many holders.
     Shared(usize),
-    /// A semaphore with this many permits taken.
+    /// The resource is a semaphore, and this many of its permits are taken.
     Permits(usize),
     /// The lock is free on this many nodes, which form a quorum.
     Free(usize),

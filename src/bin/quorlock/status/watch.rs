@@ -124,7 +124,7 @@ fn is_closed(output: impl AsFd) -> bool {
 /// The interval for redrawing the line and checking whether stdout was closed.
 const TICK: Duration = Duration::from_secs(1);
 
-/// Escape sequence that moves the cursor up and erases that line.
+/// Escape sequence that moves the cursor to the previous line and erases it.
 const ERASE_PREVIOUS_LINE: &str = "\x1b[A\x1b[2K";
 
 /// Escape sequence that disables line wrapping, because a wrapped line cannot be redrawn.

@@ -27,8 +27,9 @@ pub(crate) enum Step {
     /// The script that updates and returns the failover marker, the key that records since when the
     /// server has been the master.
     Marker,
-    /// The failover marker script, run on a backup key that is normally in another hash slot. The
-    /// backup preserves the failover time if the main key's slot migrates.
+    /// The script of `Marker`, run on a backup key that is normally in another hash slot. Both keys
+    /// record since when the server has been the master. The backup preserves that time if the main
+    /// key's slot migrates.
     Backup,
     /// `GET` of the slot record, the key that lists the hash slots that clients have seen on this
     /// master.
@@ -42,8 +43,9 @@ pub(crate) enum Step {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Keys {
     pub(crate) marker: Box<[u8]>,
-    /// The key of a second failover marker, normally in another hash slot. It preserves the
-    /// failover time if the first marker's slot migrates.
+    /// A backup of `marker`, the key that records since when the server has been the master. It is
+    /// normally in another hash slot, so that it preserves that time if the slot of `marker`
+    /// migrates.
     backup: Option<Box<[u8]>>,
     /// The key that lists the hash slots that clients have seen on this master. It is normally in
     /// the same slot as `marker`.
@@ -52,8 +54,10 @@ pub(crate) struct Keys {
 
 impl Keys {
     /// Chooses key names that hash to `slots`, so that the master which owns those slots stores
-    /// them. `marker` is the name of the failover marker key before a hash tag is added. Returns
-    /// `None` if no name is found for that key.
+    /// them.
+    ///
+    /// `marker` is the name, before a hash tag is added, of the key that records since when a
+    /// server has been the master. Returns `None` if no name within `slots` is found for that key.
     pub(crate) fn within(slots: &[RangeInclusive<u16>], marker: &[u8]) -> Option<Self> {
         let prefix = marker.strip_suffix(MARKER_KEY).unwrap_or(marker);
         Some(Self {
@@ -64,9 +68,12 @@ impl Keys {
     }
 }
 
-/// Calls `send` with each command of the pipeline that checks a cluster master. The pipeline reads
-/// the role and the clock, the slot record if `keys` has one, and the failover markers in `keys` if
-/// `reads_marker` is set.
+/// Calls `send` with each command of the pipeline that checks a cluster master. The pipeline reads:
+///
+/// - the server's role,
+/// - the marker keys in `keys`, which reveal failovers, if `reads_marker` is set,
+/// - the key that lists the server's hash slots, if `keys` has one, and
+/// - the server's clock.
 pub(crate) fn commands(
     keys: Option<&Keys>,
     reads_marker: bool,
@@ -98,8 +105,8 @@ pub(crate) struct Findings {
     pub(crate) marker: Option<Marker>,
     pub(crate) record: Option<Vec<u8>>,
     pub(crate) clock_ms: i64,
-    /// Whether a command on the failover marker or slot record key was redirected, because that
-    /// key's hash slot is migrating or has migrated.
+    /// Whether a command on `Keys::marker` or `Keys::record` was redirected, because that key's
+    /// hash slot is migrating or has migrated.
     pub(crate) was_redirected: bool,
     /// The first reason why the server cannot vote.
     pub(crate) error: Option<NodeError>,
@@ -181,7 +188,9 @@ fn millis(reply: Reply<'_>) -> Option<i64> {
     numbers.next()??.checked_mul(1000)?.checked_add(numbers.next()?? / 1000)
 }
 
-/// The number of a master's hash slots that a client must find to be migrating before it stops
-/// looking there for a slot for its own keys, such as the failover marker. Resharding tools migrate
-/// one slot at a time.
+/// The limit on migrating hash slots per master when a client looks for a place for its bookkeeping
+/// keys, such as the key that reveals failovers.
+///
+/// The client avoids each slot that it finds to be migrating. After this many, it stops looking on
+/// that master. Resharding tools migrate only one slot at a time.
 pub(crate) const MIGRATING_SLOTS_MAX: usize = 8;

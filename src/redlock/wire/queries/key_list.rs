@@ -55,12 +55,13 @@ impl HolderList {
         Some(Self { is_shared: value.starts_with(SHARED), entries })
     }
 
-    /// Returns the unexpired holders and waiters, given the key's remaining TTL, `key_ttl`, which
-    /// is `None` if the key never expires.
+    /// Returns the unexpired holders and waiters. `key_ttl` is the key's remaining TTL, or `None`
+    /// if the key never expires.
     ///
-    /// This does not need the server's clock. The key expires within a millisecond after its last
-    /// holder, or after its last waiter if it has no holders. The remaining time of every other
-    /// entry follows from the difference between the expiry times.
+    /// This does not need the server's clock. The key expires at most a millisecond after its last
+    /// holder expires, so `key_ttl` gives that holder's remaining time. If there are no holders,
+    /// the last waiter takes that role. Any other entry's remaining time follows from the
+    /// difference between the two stored expiry times.
     pub(crate) fn state(self, key_ttl: Option<Duration>) -> KeyState {
         let last = |is_waiter| {
             let entries = self.entries.iter().filter(|entry| entry.is_waiter == is_waiter);
