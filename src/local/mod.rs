@@ -142,7 +142,7 @@ impl LocalLocker {
         LockRequest::permit(self.clone(), name.into(), permits)
     }
 
-    /// Creates a request for any one of `slots` numbered locks, which are called slots.
+    /// Creates a request for any one lock (a *slot*) out of a group of `slots` numbered locks.
     ///
     /// There can be 1 to 16 slots, and all clients must pass the same number. [`LocalGuard::slot`]
     /// returns the number of the slot that was acquired. See
@@ -274,11 +274,13 @@ impl Builder {
     ///
     /// # Blocking
     ///
-    /// Blocks until a quorum of nodes is ready, and then waits for the remaining nodes for at most
-    /// as long as the quorum took. The total is limited by the
-    /// [connect timeout](Self::connect_timeout). Fails early if
-    /// [permanent errors](crate::NodeError::is_permanent), such as rejected credentials, rule out a
-    /// quorum. A node that refuses the connection is retried, because it may be starting up.
+    /// Blocks until a quorum of nodes is ready, and then waits a little for the remaining nodes. If
+    /// the quorum took 10 ms, they get at most another 10 ms. The total is limited by the
+    /// [connect timeout](Self::connect_timeout).
+    ///
+    /// Fails early if [permanent errors](crate::NodeError::is_permanent), such as rejected
+    /// credentials, rule out a quorum. A node that refuses the connection is retried, because it
+    /// may be starting up.
     pub fn connect_local(self) -> Result<LocalLocker, ConnectError> {
         let config = self.parse()?;
         let mut step = OperationSpan::connect();

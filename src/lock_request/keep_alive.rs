@@ -14,10 +14,11 @@ use crate::{
 /// how long the work will take. By default, the locker extends the lock every third of its TTL,
 /// with no time limit.
 ///
-/// A holder that hangs keeps its lock too. Use [`at_most`](Self::at_most) to limit that time.
-/// Conversely, the lock can still be lost while the process runs, for example if the nodes are
-/// unreachable for longer than its validity. Watch the [`LostSignal`](crate::LostSignal) to detect
-/// this.
+/// The extensions continue even if the code that holds the lock hangs. Use
+/// [`at_most`](Self::at_most) to limit how long the lock is kept.
+///
+/// The lock can still be lost while the process runs, for example if the nodes are unreachable for
+/// longer than its validity. Watch the [`LostSignal`](crate::LostSignal) to detect this.
 ///
 /// Automatic extensions use the TTL that the holder requested last. After a successful
 /// [`LockGuard::extend`](crate::LockGuard::extend), they use the new TTL, whether it is longer or

@@ -18,9 +18,9 @@ use crate::{
 
 /// A subscription to the state of a resource on all nodes. Returned by [`Builder::watch`].
 ///
-/// A watch runs one thread per node. Dropping the watch does not wait for these threads. Each exits
-/// after its next attempt to read the key, which can be a [`recheck`](Builder::recheck) interval
-/// away, or longer if the node is polled or slow.
+/// A watch runs one thread per node. Dropping the watch does not wait for these threads. Each
+/// thread exits after its next attempt to read the key. That can take a
+/// [`recheck`](Builder::recheck) interval, or longer if the node is polled or slow.
 #[derive(Debug)]
 pub struct Watch {
     nodes: Vec<NodeStatus>,
@@ -142,7 +142,9 @@ fn has_state_changed(before: &KeyState, now: &KeyState, was_notified: bool) -> b
         || was_notified && matches!(now, KeyState::Held { .. })
 }
 
-/// How long a watch keeps collecting updates after a change, so that it reports a change on several
-/// nodes only once. This exceeds both the usual spread between the nodes' replies and the minimum
-/// interval between two reads of one node.
+/// How long a watch keeps collecting updates after a change. If several nodes see the same change,
+/// the watch then reports it only once.
+///
+/// The window is longer than the usual spread between the nodes' replies. It is also longer than
+/// the minimum interval between two reads of one node.
 const COALESCE_WINDOW: Duration = Duration::from_millis(100);

@@ -18,7 +18,8 @@ use crate::{
     types::{NodeStats, Time},
 };
 
-/// The metrics state of one lock, from its request until it ends.
+/// A tracker that updates the metrics for one lock, from the request until the lock ends. It
+/// remembers whether the lock is being waited for or held, and since when.
 #[derive(Debug)]
 pub(super) struct LockMetrics {
     resource: LabelSet,
@@ -110,7 +111,8 @@ impl Drop for LockMetrics {
     }
 }
 
-/// The metrics state of one node of a locker.
+/// A tracker that updates the metrics for one node of a locker. It remembers what it last reported,
+/// such as whether the node is down and how often it has restarted.
 #[derive(Debug)]
 pub(super) struct NodeMetrics {
     name: SharedString,
@@ -254,9 +256,10 @@ fn record(histogram: &Key, time: Duration) {
     call_recorder(|recorder| recorder.register_histogram(histogram, &METADATA).record(time));
 }
 
-/// Calls the metrics recorder, and catches and ignores any panic in it. Trace events are postponed
-/// until quorlock holds no mutex, but this call is made at once, because recorders are designed for
-/// hot paths.
+/// Calls the metrics recorder, and catches and ignores any panic in it.
+///
+/// The call is made at once, even if quorlock holds a mutex, because recorders are designed for hot
+/// paths.
 fn call_recorder(call: impl FnOnce(&dyn Recorder)) {
     ignore_panic(|| with_recorder(call));
 }

@@ -15,8 +15,9 @@ pub(super) struct LockTrace;
 pub(super) type LockMetrics = LockTrace;
 
 impl LockTrace {
-    /// Does nothing. It replaces the `begin` functions of both traces and metrics, and is generic
-    /// because their last arguments differ in type.
+    /// Does nothing. It stands in for both `LockTrace::begin` and `LockMetrics::begin` when their
+    /// features are disabled. It is generic because those two take different types as the last
+    /// argument.
     pub(super) fn begin<T>(_: &Naming, _: &[u8], _: T) -> Self {
         Self
     }

@@ -36,7 +36,8 @@ macro_rules! acquire_span {
     };
 }
 
-/// The tracing state of one lock, from its request until it ends.
+/// The acquire span, attempt count and resource name that are used to trace one lock. They are kept
+/// from the lock request until the lock ends.
 #[derive(Debug)]
 pub(super) struct LockTrace {
     /// The acquire span, or `Span::none()` after the request has finished.

@@ -51,9 +51,10 @@ impl Master<'_> {
         self.slots.is_some()
     }
 
-    /// Returns a copy of this cluster master whose slot list leaves out the slots found to be
-    /// migrating, so that a test key chosen from the list is not redirected. The list is empty if
-    /// no usable slot is found.
+    /// Returns a copy of this cluster master with a slot list from which to choose a test key.
+    /// A key in a migrating hash slot would be redirected, so this method probes slots until it
+    /// finds a usable one, and removes those that were redirected. The list is empty if no usable
+    /// slot is found.
     pub(super) fn avoiding_migrations(&self, config: &Config) -> Result<Self, NodeError> {
         let node = &self.node;
         let mut slots = self.slots.clone().unwrap_or_default();
@@ -72,8 +73,9 @@ impl Master<'_> {
         Ok(Self { node: node.clone(), slots: Some(Vec::new()) })
     }
 
-    /// Adapts a node's handshake settings to this server. For a cluster master, the keys that the
-    /// handshake uses are replaced with keys in the master's own hash slots.
+    /// Adapts a node's handshake settings to this server. The handshake accesses keys, for example
+    /// to test permissions. For a cluster master, those keys are renamed so that they fall into the
+    /// master's own hash slots.
     pub(super) fn adapt_handshake(&self, handshake: HandshakeConfig) -> HandshakeConfig {
         match &self.slots {
             Some(slots) => handshake.for_slots(slots),

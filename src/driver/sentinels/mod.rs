@@ -72,8 +72,11 @@ pub(super) fn resolve_master(
     Ok(Cow::Owned(node))
 }
 
-/// Starts to query every sentinel address of `node` over several connections, to find out which
-/// sentinels the addresses lead to. Returns a function that waits for the replies.
+/// Starts to find out which sentinels are behind the sentinel addresses of `node`. Returns a
+/// function that waits for the replies.
+///
+/// Each address is queried over several connections, because it may be a load balancer in front of
+/// several sentinels.
 pub(crate) fn start_census(node: &NodeConfig, timeout: Duration) -> impl FnOnce() -> Census {
     let deadline = clock::now().after(timeout);
     let monitors: Vec<_> =
@@ -107,8 +110,8 @@ struct Peer {
     node: NodeId,
     sentinel: Sentinel,
     is_connected: bool,
-    /// What the sentinel last reported on this connection besides the master's address, such as its
-    /// own run ID. `None` unless its last reply named a master.
+    /// Extra information that the sentinel last reported on this connection, such as its own run
+    /// ID. `None` unless the sentinel's last reply named a master.
     details: Option<Details>,
     /// Deadline for the reply to the outstanding query, if there is one.
     deadline: Option<Time>,
@@ -255,10 +258,13 @@ impl SentinelMonitor {
         }
     }
 
-    /// Returns the master that a majority of sentinels reports: its address, the time until which
-    /// it may be used, and how long the majority has been reporting it. Returns an error if there
-    /// is no such majority, or `None` while replies are outstanding and a majority of the sentinels
-    /// has replied or may still reply.
+    /// Decides which server is the master, from the sentinels' replies so far. Returns:
+    ///
+    /// - `Some(Ok(..))` if a majority of the sentinels reports the same master. The values are its
+    ///   address, the time until which it may be used, and how long the majority has reported it.
+    /// - `None` if it is too early to tell: replies are outstanding, and a majority of the
+    ///   sentinels has replied or may still reply.
+    /// - `Some(Err(..))` otherwise.
     fn verdict(&self, now: Time) -> Option<Result<(&Address, Time, Duration), NodeError>> {
         let master = self.reports.master(STALE_MASTER_WINDOW).filter(|(_, until)| now < *until);
         if let Some((master, until)) = master {
@@ -305,7 +311,7 @@ impl Peer {
     }
 }
 
-/// Interval at which the sentinels are queried for the master. A reply is trusted for five seconds
-/// from its query ([`STALE_MASTER_WINDOW`]). With the default connect timeout, that leaves time for
-/// another query if one goes unanswered.
+/// Interval at which the sentinels are queried for the master. A reply is trusted until five
+/// seconds after the query was sent ([`STALE_MASTER_WINDOW`]). With the default connect timeout,
+/// that leaves time for another query if one goes unanswered.
 const QUERY_INTERVAL: Duration = Duration::from_secs(2);

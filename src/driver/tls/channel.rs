@@ -50,8 +50,8 @@ impl Channel {
         Ok(!self.session.is_handshaking())
     }
 
-    /// Returns an error to report in place of a plain timeout if the server has not replied to the
-    /// `ClientHello`.
+    /// Returns a TLS-specific timeout error if the server has not replied to the `ClientHello`.
+    /// After a timeout, report this error instead of the generic one.
     pub(crate) fn timeout_error(&self) -> Option<NodeError> {
         self.session.protocol_version().is_none().then(|| timeout_error().into())
     }

@@ -31,44 +31,54 @@ impl Moment {
     }
 }
 
-/// The known restarts and failovers of one cluster server and of the slots that migrated to it. The
-/// history is kept across reconnects.
+/// The known restarts and failovers of one cluster server. It also covers failovers elsewhere that
+/// may have affected a hash slot before the slot migrated to this server. The history is kept
+/// across reconnects.
+///
+/// Clients share this knowledge through two keys on the server. The *failover marker* records since
+/// when the server has been the master. The *slot record* lists the server's hash slots, with the
+/// failovers that may have affected them.
 #[derive(Debug, Default)]
 pub(super) struct History {
-    /// When the server became the master after a failover or restart that may have lost locks,
-    /// according to its failover marker key.
+    /// The time at which the server became the master, if that followed a failover or restart that
+    /// may have lost locks. It comes from the failover marker, a key that clients keep on the
+    /// server.
     pub(super) failover: Option<Moment>,
-    /// The time of a failover that is assumed without proof. One is assumed for a server that
-    /// appears promoted or restarted, until its failover marker key has been read. One is always
-    /// assumed if the restart guard distrusts every new server process.
+    /// The time of a failover that the client assumes without proof.
+    ///
+    /// If the server appears promoted or restarted, the assumption lasts until the client has read
+    /// the server's failover marker key. With `RestartGuard::Always` or `TrustPersisted`, the
+    /// client assumes a failover for every server, even after reading that key.
     pub(super) assumed_failover: Option<Moment>,
     /// Whether the server appeared in place of a master that has left the slot map.
     pub(super) is_replacement: bool,
     /// Number of restarts and replacements observed.
     pub(super) restarts: u64,
-    /// Whether the server's failover marker key has been read since its replication ID last
-    /// changed.
+    /// `true` if the client has read the failover marker since the server's replication ID last
+    /// changed. The marker is a key that records since when the server has been the master.
     pub(super) has_marker: bool,
-    /// The name of the server's current period as master, as last read from its failover marker
-    /// key, and when clients first saw that period.
+    /// An ID for the server's current uninterrupted period as master, and the time at which clients
+    /// first saw that period. Both come from the last read of the server's failover marker key.
     run: Option<(Box<str>, Moment)>,
     /// The server's `run_id` when its role was last checked.
     process: Box<str>,
     /// The server's `master_replid` when its role was last checked.
     replication_id: Option<Box<str>>,
-    /// The record of the server's slots and of the failovers that they underwent before migrating
-    /// here. It includes local changes that may not be stored on the server yet.
+    /// This client's copy of the slot record. That key lists the server's hash slots, with the
+    /// failovers that may have affected them before they migrated here. The copy can have changes
+    /// that are not stored on the server yet.
     record: Option<SlotRecord>,
     /// The encoded slot record as last read from the server.
     stored: Option<Vec<u8>>,
-    /// Lower and upper bound of the server's clock minus the client's, in milliseconds.
+    /// Lower and upper bound of `server clock - client clock`, in milliseconds.
     clock_offset: (i64, i64),
 }
 
 impl History {
-    /// Updates the history from `findings`, the results of checking the server's replication state,
-    /// failover marker and slot record. `process` is the server's `run_id`, and the check ran at
-    /// some time in the range `during`.
+    /// Updates the history with the `findings` of one check of the server. A check covers the
+    /// replication state and the keys in which clients record failovers and hash slots.
+    ///
+    /// `process` is the server's `run_id`. The check ran at some time in the range `during`.
     pub(super) fn update(
         &mut self,
         findings: Findings,
@@ -99,8 +109,8 @@ impl History {
         }
     }
 
-    /// Updates the failover time and the restart count from the server's failover marker, which was
-    /// read at `now`.
+    /// Updates the failover time and the restart count from `marker`, which was read at `now`. The
+    /// marker is a key that records since when the server has been the master.
     fn apply_marker(&mut self, now: Moment, marker: Marker, is_strict: bool) {
         let mut since = now.before(marker.age);
         match &self.run {
@@ -120,24 +130,26 @@ impl History {
         self.record.is_some()
     }
 
-    /// Returns `true` if the slot record has an entry for `slot`.
+    /// Returns `true` if `slot` is in the slot record, the list of hash slots that clients have
+    /// seen on this server.
     pub(super) fn lists_slot(&self, slot: u16) -> bool {
         self.record.as_ref().is_some_and(|record| record.entry(slot).is_some())
     }
 
-    /// Returns `true` if the slot record lists `slots` and no others.
+    /// Returns `true` if the slot record lists `slots` and no others. The record is the list of
+    /// hash slots that clients have seen on this server.
     pub(super) fn lists_exactly(&self, slots: &[RangeInclusive<u16>]) -> bool {
         self.record.as_ref().is_some_and(|record| record.lists(slots))
     }
 
-    /// Returns the time of the latest failover in which `slot` may have lost locks before it
-    /// migrated to this server.
+    /// Returns the time of the latest failover that may have lost locks in `slot` on a previous
+    /// owner, before the slot migrated to this server.
     pub(super) fn inherited(&self, slot: u16) -> Option<Moment> {
         self.record.as_ref()?.entry(slot)?.failover.map(|time| self.client_time(time))
     }
 
-    /// Returns the time of the latest failover in which any of this server's slots may have lost
-    /// locks before it migrated here.
+    /// Returns the time of the latest failover that may have lost locks in one of this server's
+    /// slots. Only failovers from before that slot migrated here count.
     pub(super) fn latest_inherited(&self) -> Option<Moment> {
         self.record.as_ref()?.latest_inherited().map(|time| self.client_time(time))
     }
@@ -148,15 +160,18 @@ impl History {
         self.record.as_ref()?.latest_failover.map(|time| self.client_time(time))
     }
 
-    /// Sets the slots in this server's slot record to `slots`. Those not listed before get
-    /// `failover` as the time at which they may have lost locks.
+    /// Replaces the recorded list of this server's hash slots with `slots`. Each slot that is new
+    /// to the list is marked as having possibly lost locks at the time `failover`.
     pub(super) fn record_slots(&mut self, slots: &[RangeInclusive<u16>], failover: Option<Moment>) {
         let failover = failover.map(|moment| self.server_time(moment));
         self.record = Some(self.record.take().unwrap_or_default().with_slots(slots, failover));
     }
 
-    /// Notes `latest`, the time of the cluster's latest known failover, in this server's slot
-    /// record. Returns the encoded record if it differs from the value last read from the server.
+    /// Adds `latest`, the time of the cluster's latest known failover, to the slot record. That is
+    /// the key in which clients list this server's hash slots.
+    ///
+    /// Returns the value to write to the key, or `None` if there is no record or it equals the
+    /// value last read.
     pub(super) fn value_to_store(&mut self, latest: Option<Moment>) -> Option<String> {
         let latest = latest.map(|moment| self.server_time(moment));
         let record = self.record.as_mut()?;

@@ -35,7 +35,8 @@ use crate::{
 pub(crate) struct Connection<E> {
     state: State,
     handshake: Handshake,
-    /// Whether the handshake fails if the server or the user's permissions do not support locks.
+    /// `true` if the handshake must fail when this client cannot use locks on the server, because
+    /// the server lacks support or the ACL user lacks permissions.
     requires_locks: bool,
     decoder: Decoder,
     outbox: Outbox,
@@ -77,8 +78,8 @@ pub(crate) enum Input<'a, E> {
         /// The queue entry of the command being answered, or `None` if no fully written command
         /// awaits a reply.
         entry: Option<&'a E>,
-        /// The handshake's results. They are included because `reply` borrows the connection, so
-        /// the caller cannot get them from there.
+        /// The handshake's results. The caller cannot ask the connection for them while `reply`
+        /// borrows it, so they are included here.
         handshake: &'a Handshake,
     },
 }
@@ -123,10 +124,11 @@ impl<E: Pending> Connection<E> {
         }
     }
 
-    /// Returns the most specific cause of a disconnect that the transport reported as `error`.
+    /// Returns the most specific cause of a disconnect that the transport reported as `error`. Call
+    /// this before [`close`](Self::close).
     ///
-    /// Call this before [`close`](Self::close). If the disconnect interrupted the handshake, this
-    /// may also adjust the commands that the next handshake sends.
+    /// A disconnect during the handshake can suggest that the server does not support a command,
+    /// such as `HELLO`. The next handshake then avoids that command if possible.
     pub(crate) fn diagnose(&mut self, error: NodeError) -> NodeError {
         match self.state {
             State::Handshaking { .. } => self.handshake.interrupted(error),
@@ -174,9 +176,10 @@ impl<E: Pending> Connection<E> {
 
 // Output.
 impl<E: Pending> Connection<E> {
-    /// Queues the command that `encode` writes, together with the entry for its reply.
+    /// Queues the command that `encode` writes.
     ///
-    /// `entry` receives the command's offsets in the outgoing stream.
+    /// `entry` builds the value that later identifies the command's reply. It receives the byte
+    /// range that the command occupies in the outgoing stream.
     pub(crate) fn send(
         &mut self,
         encode: impl FnOnce(&mut BytesMut),

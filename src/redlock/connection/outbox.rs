@@ -64,9 +64,11 @@ fn len(bytes: usize) -> u64 {
     u64::try_from(bytes).unwrap_or(u64::MAX)
 }
 
-/// The most bytes that may pass through the write buffer, between two times at which it is empty,
-/// for its allocation to be kept. A busy event loop iteration writes about 30 KiB, so exceeding
-/// this usually means that the node stopped reading.
+/// The threshold for freeing the write buffer's allocation. When the buffer becomes empty, it is
+/// freed if more bytes than this were written since it was last empty.
+///
+/// A busy event loop iteration writes about 30 KiB, so exceeding the threshold usually means that
+/// the node stopped reading.
 const KEPT_BYTES_MAX: u64 = 1 << 18;
 
 #[cfg(test)]

@@ -59,11 +59,13 @@ pub struct Engine {
     request_timers: Timers,
     leases: Slab<Lease, LeaseTag>,
     lease_timers: Timers,
-    /// The number of locks and failed attempts that were released or left to another process, and
-    /// still wait for replies from nodes.
+    /// The number of leases that this client has given up but that still wait for replies from
+    /// nodes. This covers released locks, failed attempts that are being released, and locks that
+    /// were left to another process.
     releasing: usize,
-    /// The number of held locks that need an early extension, now or after a reply in flight, so
-    /// that a node that got the lock late can vote.
+    /// The number of held locks that need an extension ahead of schedule, or may need one once a
+    /// reply in flight arrives. A node that got the lock late, for example from a repair, can vote
+    /// only after an extension.
     spreading: usize,
     waiters: Waiters,
     backlog: Backlog,
@@ -83,7 +85,8 @@ struct Output {
     closes: NodeSet,
     /// The nodes whose connection state has changed.
     changes: NodeSet,
-    /// `true` if failed attempts that are followed by a wait are reported as [`Event::Attempted`].
+    /// `true` if the engine emits [`Event::Attempted`] when an attempt fails and its request waits
+    /// to retry.
     includes_attempts: bool,
 }
 
@@ -228,8 +231,8 @@ impl Engine {
         self.leases.get(id).map(Lease::valid_until).unwrap_or_default()
     }
 
-    /// Returns the votes so far on a lock's acquire, and on the latest command after it, such as an
-    /// extension, if there was one.
+    /// Returns the votes received so far on a lock's acquire. If other commands followed, such as
+    /// extensions, also returns the votes on the latest one.
     #[cfg(feature = "internals")]
     pub fn votes(&self, now: Time, id: LeaseId) -> Option<super::lease::Votes> {
         Some(self.leases.get(id)?.votes(now, &self.settings))

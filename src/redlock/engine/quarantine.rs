@@ -14,9 +14,10 @@ use crate::{
     types::{Time, Ttl},
 };
 
-/// The state that decides which nodes are barred from granting new locks (quarantined) after a
-/// restart or failover. It holds each node's restart history, and the TTLs of the locks that a node
-/// may have forgotten, which must expire before its quarantine ends.
+/// Each node's restart history, and the TTLs of the locks that a node may have forgotten.
+///
+/// After a restart or failover, a node can be *quarantined*. It then may not grant new locks until
+/// those TTLs have run out.
 #[derive(Debug)]
 pub(super) struct Quarantines {
     rule: QuarantinePolicy,
@@ -40,16 +41,20 @@ impl Quarantines {
         self.rule
     }
 
-    /// Records the TTL of an acquire, so that a node's quarantine lasts until at least that long
-    /// after its restart. This also applies to past restarts, because other clients probably used
-    /// the same TTL before them.
+    /// Records the TTL of an acquire. If a node is barred from granting locks because it restarted,
+    /// the bar then lasts for at least that TTL from the restart.
+    ///
+    /// This also applies to nodes that have already restarted, because other clients probably used
+    /// the same TTL earlier.
     pub(super) fn record_acquire(&mut self, ttl: Ttl) {
         self.rule.longest_ttl = self.rule.longest_ttl.max(ttl);
     }
 
-    /// Records the TTL of an extension, or the time for which a released lock must stay in place. A
-    /// node that restarts after `now` may forget that lock, so its quarantine must last until the
-    /// lock would have expired. Earlier restarts are not affected.
+    /// Records that a lock may stay on the nodes for `ttl` from `now`. `ttl` comes from an
+    /// extension, or is the minimum hold time of a released lock.
+    ///
+    /// A node that restarts after `now` may forget that lock, so it is barred from granting new
+    /// locks until the lock would have expired. Earlier restarts are not affected.
     pub(super) fn record_extension(&mut self, now: Time, ttl: Ttl) {
         self.rule.extended_ttls.record(now, ttl);
     }
@@ -86,11 +91,12 @@ impl Quarantines {
         self.remaining(now, node).map(|stays_away| NodeError::Restarted { stays_away })
     }
 
-    /// Returns an error if `node` failed over too recently to be trusted when it replies that this
-    /// client still has a lock. The new master's copy of the key may be stale, and the old master
-    /// may have given the lock to another client.
+    /// Returns an error if `node` failed over so recently that it cannot be trusted to confirm that
+    /// this client still has a lock. The new master's copy of the key may be stale, and the old
+    /// master may have given the lock to another client.
     ///
-    /// Always returns `None` unless `verb` is an extension or the second round of an acquire.
+    /// Only two commands ask for such a confirmation: an extension, and the second round of an
+    /// acquire. For any other `verb`, this returns `None`.
     pub(super) fn doubt(&self, now: Time, node: NodeId, verb: Verb) -> Option<NodeError> {
         let keeps_lock = matches!(verb, Verb::Confirm | Verb::Extend);
         keeps_lock.then(|| self.rule.failover_error(now, &self.nodes[node.index()]))?

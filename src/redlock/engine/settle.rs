@@ -8,11 +8,11 @@ use crate::{
 };
 
 impl Engine {
-    /// Checks whether the nodes' votes have decided the acquire, extension or release of a lock,
-    /// and acts on each outcome. Then resets the timer of the lock's lease, or frees the lease if
-    /// it is finished.
+    /// Checks whether the nodes' votes have decided the acquire, extension or release of the lock
+    /// `id`, and acts on each outcome. All such outcomes are handled through this method.
     ///
-    /// Every verdict on a round of voting is acted on from here.
+    /// Afterwards, it resets the lock's timer, or frees the lock's state (its lease) if that is no
+    /// longer needed.
     pub(super) fn settle(&mut self, now: Time, id: LeaseId) {
         let Some(lease) = self.leases.get(id) else {
             return;
@@ -75,8 +75,10 @@ impl Engine {
         self.settle(now, id);
     }
 
-    /// Sets the timer of a lock's lease. Frees the lease instead if the lock is lost, or if it was
-    /// given up and neither a caller nor a node's reply is still pending.
+    /// Sets the timer of a lock's lease, or frees the lease if it is no longer needed.
+    ///
+    /// A lost lock is freed at once. A lock that was released or left to another process is freed
+    /// when no caller waits for the result and no reply from a node is awaited.
     fn rearm(&mut self, id: LeaseId) {
         let Some(lease) = self.leases.get_mut(id) else {
             return;

@@ -25,8 +25,9 @@ pub(super) struct Extensions {
     /// `true` if the holder requested the current extension, `false` if it is an automatic
     /// (keep-alive) one.
     is_requested: bool,
-    /// `true` if the quorum of the current extension may include nodes on which an earlier,
-    /// unanswered extension could still run and shorten the key's TTL.
+    /// `true` if the current extension counts a node's grant even if the key's TTL may still be cut
+    /// short on that node. That can happen if an earlier extension with a shorter TTL was never
+    /// answered and runs late.
     accepts_shorter: bool,
     /// `true` if the latest finished extension found no quorum.
     has_failed: bool,
@@ -68,7 +69,8 @@ impl Extensions {
     }
 }
 
-/// The information that the engine needs to send a lock extension that has just begun.
+/// A lock extension that has just begun: the nodes to which the engine must send it, whether it
+/// shortens the lock, and whether it is ahead of schedule.
 #[derive(Debug)]
 pub struct Extension {
     /// The nodes to send the extension to.
@@ -76,8 +78,9 @@ pub struct Extension {
     /// The new end of the lock's validity, if the extension's TTL makes the lock end earlier than
     /// before.
     pub shortened_to: Option<Time>,
-    /// `true` if the extension runs ahead of schedule, so that a node that got the lock late can
-    /// start to vote sooner.
+    /// `true` if the extension runs ahead of schedule, so that another node can vote sooner. A node
+    /// that got the lock late, for example from a repair, can vote only after an extension has
+    /// succeeded.
     pub is_early: bool,
 }
 
@@ -113,8 +116,9 @@ impl Lease {
 
     /// Starts the [due extension](Self::due_extension).
     ///
-    /// Returns `None` and stops the automatic extensions if the next one would shorten the lock.
-    /// This happens when the lock nears the maximum hold time that its holder configured.
+    /// Automatic extensions use shorter TTLs as the lock nears the maximum hold time that its
+    /// holder configured. Once the next one would shorten the lock, this method stops them and
+    /// returns `None`.
     pub fn begin_extension(
         &mut self,
         now: Time,
@@ -155,8 +159,8 @@ impl Lease {
         Some(Extension { targets, shortened_to, is_early })
     }
 
-    /// Records the vote of `node` on the extension that was sent in `round`. A reply that the node
-    /// lacks the lock takes effect even if that extension has already ended.
+    /// Records the vote of `node` on the extension that was sent in `round`. If the node replies
+    /// that it lacks the lock, that is recorded even if the extension has already ended.
     pub(super) fn record_extension(
         &mut self,
         node: NodeId,
@@ -187,10 +191,10 @@ impl Lease {
     }
 
     /// Ends the current extension with the nodes' `verdict`, and schedules the next automatic one.
-    /// `until` is the end of validity that the extension aimed for.
+    /// `until` is when the lock's validity would end after a fully successful extension.
     ///
-    /// Returns the new end of validity or the error, and `true` if the holder requested the
-    /// extension.
+    /// Returns a pair. The first element is the new end of validity, or the error. The second is
+    /// `true` if the holder requested the extension, and `false` if it was automatic.
     pub fn end_extension(
         &mut self,
         now: Time,
@@ -236,8 +240,10 @@ impl Lease {
         (result, *is_requested)
     }
 
-    /// Gives a vote to the nodes that got the lock late, but before the extension that has just
-    /// succeeded began. That success proves that the lock was held throughout.
+    /// Lets the nodes that got the lock late, for example from a repair, vote on later extensions.
+    /// Call this after an extension has succeeded, which proves that the lock was held throughout.
+    ///
+    /// This applies only to nodes that already had the lock when that extension began.
     pub fn admit_joining(&mut self) {
         self.nodes.iter_mut().for_each(NodeState::join);
     }

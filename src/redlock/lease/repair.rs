@@ -15,12 +15,13 @@ use crate::{
     types::Time,
 };
 
-/// The state of the repairs of one lock. A repair writes a held lock to a node that lacks it.
+/// The backoff timer for the repairs of one lock, and whether the lock needs an extension ahead of
+/// schedule. A repair writes a held lock to a node that lacks it.
 #[derive(Debug, Default)]
 pub(super) struct Repairs {
     timer: RepairTimer,
-    /// `true` if the lock needed an early extension to let more nodes vote, when
-    /// [`Lease::update_spreading`] last checked.
+    /// The last answer of [`Lease::update_spreading`]: `true` if the lock needed an extension ahead
+    /// of schedule so that more nodes could vote.
     was_spreading: bool,
 }
 
@@ -45,12 +46,12 @@ impl Lease {
         nodes.filter(is_missing).collect()
     }
 
-    /// Returns `true` if the lock may be written to the nodes that lack it (repaired). This
-    /// requires that the next extension is likely to succeed, because a repaired node can vote only
-    /// after one has.
+    /// Returns `true` if the lock may be repaired, that is, written to the nodes that lack it. A
+    /// repaired node can vote only after an extension has succeeded. Repairs are therefore allowed
+    /// only if the next extension is likely to succeed.
     ///
-    /// If extensions are failing, the lock may have been deleted on purpose. Repairs must not then
-    /// keep it alive while more nodes are about to reply that they lack it.
+    /// If extensions are failing, the lock may have been deleted on purpose, and more nodes may be
+    /// about to reply that they lack it. Repairs must not keep such a lock alive.
     pub fn can_repair(&self, quorum: Quorum) -> bool {
         !self.extensions.has_failed() && self.nodes.has_quorum(Membership::Voting, quorum)
     }
@@ -61,9 +62,11 @@ impl Lease {
         self.phase == Phase::Held && self.deferred.is_none() && self.extensions.next().is_some()
     }
 
-    /// Returns the nodes that have this client's semaphore permit but may not count towards its
-    /// quorum, because the check of the number of holders that the permit relies on did not include
-    /// them. Empty for other lock kinds.
+    /// Returns the nodes that store this client's semaphore permit but may not count towards its
+    /// quorum. Empty for other lock kinds.
+    ///
+    /// A permit is justified by counting the other holders on a set of nodes. Only the nodes in
+    /// that set count towards the quorum.
     fn unadmitted(&self) -> NodeSet {
         if !self.kind().has_admission_rule() {
             return NodeSet::default();
@@ -75,9 +78,11 @@ impl Lease {
     /// Plans the next step towards having every connected node hold the lock and vote on its
     /// extensions. Returns `true` if the lock should now be written to the `missing` nodes.
     ///
-    /// May also schedule the next extension early, if that could give another node a vote. That is
-    /// a node that got the lock late, or a node that passes `can_vote` and has a semaphore permit
-    /// that does not count towards the quorum yet.
+    /// Also moves the next extension forward if that could give a vote to one of these nodes:
+    ///
+    /// - A node that got the lock late, for example from a repair.
+    /// - A node that stores this client's semaphore permit but does not count towards its quorum
+    ///   yet. `can_vote` must return `true` for it.
     pub fn spread(
         &mut self,
         now: Time,
@@ -100,9 +105,10 @@ impl Lease {
         is_due
     }
 
-    /// Resets the delay between repairs once no node is left to write the lock to. The delay is
-    /// kept if some node has this client's semaphore permit but does not count towards its quorum
-    /// yet.
+    /// Resets the backoff between repairs. Call this when no node is left to write the lock to.
+    ///
+    /// For a semaphore, the backoff is kept while some node stores this client's permit but does
+    /// not count towards its quorum yet.
     pub fn repairs_done(&mut self) {
         if self.unadmitted().is_empty() {
             self.repairs.reset_backoff();
@@ -120,9 +126,11 @@ impl Lease {
         lacks_lock
     }
 
-    /// Recomputes whether the lock needs an early extension so that a node that got it late can
-    /// vote. The need may exist now, or arise from a reply that is in flight. Returns the previous
-    /// and the new answer.
+    /// Recomputes whether the lock needs an extension ahead of schedule. Returns the previous and
+    /// the new answer.
+    ///
+    /// A node that got the lock late, for example from a repair, can vote only after an extension.
+    /// The answer is also `true` if a reply that is still in flight may add such a node.
     pub fn update_spreading(&mut self) -> (bool, bool) {
         let schedule = self.extensions.schedule().filter(|schedule| schedule.next().is_some());
         let is_spreading = schedule.filter(|_| self.phase.is_held()).is_some_and(|schedule| {

@@ -35,24 +35,25 @@ pub(super) struct LoopOwnership<M, P> {
     /// busy with other calls or messages. Cleared when `enqueue_async` next finds that no thread or
     /// task runs the event loop.
     is_contended: bool,
-    /// Poller lent to the caller that runs the event loop. `None` until that caller returns it,
-    /// even if the background thread has taken over.
+    /// The poller on which a caller sleeps while it runs the event loop. `None` while it is lent to
+    /// a caller. It stays lent until that caller returns it, even if the background thread has
+    /// taken over the loop.
     caller_poller: Option<P>,
     /// `true` if the caller that runs the event loop is asleep, or about to sleep, and must be
     /// woken for new work.
     is_caller_asleep: bool,
     /// `true` if the caller that runs the event loop must run another iteration before it sleeps.
-    /// Another thread has handled a message directly, bypassing the queue, and that may have
-    /// produced the result for which this caller is waiting.
+    /// Set when another thread handles a message without queueing it, because doing so may have
+    /// produced the result that this caller waits for.
     is_caller_notified: bool,
     background: BackgroundState,
     runtime: RuntimeState,
-    /// `true` if the background thread's next check must treat the event loop as recently used, and
-    /// so not take it over. Usually set because a caller or the tokio task has used the loop.
+    /// `true` if the event loop counts as recently used, usually because a caller or the tokio task
+    /// has used it. The background thread then does not take the loop over at its next check.
     has_activity: bool,
-    /// Number of consecutive times that the background thread has checked on the event loop and
-    /// found no new activity, not counting checks while it ran the loop itself. While a caller runs
-    /// the loop, this measures how long that caller has been doing so.
+    /// Number of checks in a row in which the background thread found no new activity on the event
+    /// loop. Checks are not counted while that thread runs the loop itself. If a caller is running
+    /// the loop, the count shows for how long.
     quiet_checks: u32,
 }
 
@@ -165,13 +166,13 @@ impl<M, P> LoopOwnership<M, P> {
         Ok(Wake { background: self.ensure_monitoring(), ..self.wake_caller() })
     }
 
-    /// Queues a blocking caller's message, and makes that caller responsible for running the event
-    /// loop if the loop is free.
+    /// Queues a blocking caller's message. If the event loop is free, also lends that caller the
+    /// poller (`P`) on which to sleep. The caller must then run the loop and afterwards call
+    /// [`release`](Self::release).
     ///
     /// The loop is free if no thread or task is responsible for it, or if the tokio task is
     /// responsible but is between iterations. It is not free while an earlier caller still has the
-    /// poller. If this method returns the poller, the caller must run the loop and then call
-    /// [`release`](Self::release).
+    /// poller.
     pub(super) fn enqueue_blocking(&mut self, message: M) -> Result<(Option<P>, Wake), M> {
         let is_free = match self.owner {
             Owner::Vacant => true,
@@ -187,12 +188,13 @@ impl<M, P> LoopOwnership<M, P> {
         Ok((self.caller_poller.take(), Wake::default()))
     }
 
-    /// Queues a message whose result a future will await. If the poller is returned, the caller
-    /// must run one iteration of the event loop and then call [`release`](Self::release).
+    /// Queues a message whose result a future will await. If this method returns a poller (`P`),
+    /// the caller must run one iteration of the event loop and then call
+    /// [`release`](Self::release).
     ///
-    /// The poller is not returned if the loop is busy, the tokio task is responsible for it, or
-    /// callers have recently overlapped. One thread or task then handles the messages of several
-    /// callers, so that their commands can share a write.
+    /// It returns no poller if the loop is busy, if the tokio task is responsible for the loop, or
+    /// if several callers have recently used the loop at the same time. In these cases one thread
+    /// or task handles the messages of several callers, so that their commands can share a write.
     pub(super) fn enqueue_async(&mut self, message: M) -> Result<(Option<P>, Wake), M> {
         let is_contended = self.owner == Owner::Vacant && mem::take(&mut self.is_contended);
         if is_contended || self.owner == Owner::Runtime {
@@ -201,13 +203,15 @@ impl<M, P> LoopOwnership<M, P> {
         self.enqueue_blocking(message)
     }
 
-    /// Records that a thread has handled its own message directly, bypassing the queue and without
-    /// running the event loop. Returns the wakeups that this requires.
+    /// Records that a thread has handled its own message directly, without queueing it or running
+    /// the event loop. Returns the threads to wake.
     ///
     /// `is_due_earlier` is `true` if the message made the loop's next deadline earlier.
-    /// `is_awaited` is `true` if callers are still waiting for replies. If a caller is running the
-    /// loop, that caller is always notified, because the message may have produced its result. The
-    /// background thread is woken only to meet the earlier deadline or to monitor that caller.
+    /// `is_awaited` is `true` if callers are still waiting for replies.
+    ///
+    /// A caller that is running the loop is always notified, because the message may have produced
+    /// the result that it waits for. The background thread is woken only to meet the earlier
+    /// deadline, or to monitor a caller that is running the loop.
     pub(super) fn after_inline(&mut self, is_due_earlier: bool, is_awaited: bool) -> Wake {
         match self.owner {
             Owner::Caller => {
@@ -230,9 +234,10 @@ impl<M, P> LoopOwnership<M, P> {
         }
     }
 
-    /// Returns `true` if the event loop is busy with other calls or has queued messages. It is not
-    /// enough that the background thread is awake and running the loop, because that thread may
-    /// have just completed every call.
+    /// Returns `true` if the event loop is busy with other calls or has queued messages.
+    ///
+    /// The loop does not count as busy while the background thread is awake and running it, because
+    /// that thread may have just completed every call.
     fn has_other_callers(&self) -> bool {
         let is_awaited = match self.owner {
             Owner::Vacant => false,
@@ -257,7 +262,7 @@ impl<M, P> LoopOwnership<M, P> {
         self.is_closed
     }
 
-    /// Rejects all further messages and returns those still queued. The caller must then wake every
+    /// Rejects all further messages and returns those still queued. After this call, wake every
     /// thread and task that may be asleep.
     pub(super) fn close(&mut self) -> VecDeque<M> {
         self.is_closed = true;
@@ -281,10 +286,15 @@ impl<M, P> LoopOwnership<M, P> {
     /// Records that a caller has stopped running the event loop, and takes back the poller that was
     /// lent to it. The caller must call this even if the background thread has already taken over.
     ///
-    /// If messages are queued or other callers are waiting (`others_wait`), the tokio task or the
-    /// background thread becomes responsible for the loop; otherwise none is. If the background
-    /// thread has taken over, it is always made responsible. That thread is woken if it has work to
-    /// do now, must start to monitor the task, or would sleep past `due`, the loop's next deadline.
+    /// The loop's next owner is:
+    ///
+    /// - the background thread, if it has taken over from this caller;
+    /// - otherwise the tokio task or the background thread, if messages are queued or other callers
+    ///   are waiting (`others_wait`);
+    /// - otherwise nobody.
+    ///
+    /// The background thread is woken if it has work to do now, or must start to monitor the tokio
+    /// task. It is also woken if it would sleep past `due`, the loop's next deadline.
     pub(super) fn release(&mut self, poller: P, others_wait: bool, due: Option<Time>) -> Wake {
         self.caller_poller = Some(poller);
         (self.is_caller_asleep, self.is_caller_notified) = (false, false);
@@ -349,9 +359,11 @@ impl<M, P> LoopOwnership<M, P> {
         true
     }
 
-    /// Returns `true` if the background thread may sleep until `until`, when it next checks on the
-    /// event loop. Returns `false` if the thread must now run the loop or the locker is closed. The
-    /// thread must already have stopped watching the sockets.
+    /// Returns `true` if the background thread may sleep until its next check on the event loop, at
+    /// the time `until`. Returns `false` if the thread must run the loop now, or if the locker is
+    /// closed.
+    ///
+    /// The thread must stop watching the sockets before it calls this.
     pub(super) fn background_try_monitor(&mut self, until: Time) -> bool {
         let may_sleep = !self.is_closed && self.owner != Owner::Background;
         if may_sleep {
@@ -362,9 +374,9 @@ impl<M, P> LoopOwnership<M, P> {
 
     /// Marks the background thread as awake and decides what it does next.
     ///
-    /// If there was no activity since the previous check, the thread takes over an event loop that
-    /// is unattended or assigned to the tokio task. It takes the loop away from a caller only after
-    /// more than [`MAX_QUIET_CHECKS`] checks without activity.
+    /// If there was no activity since the previous check, the thread takes over the event loop,
+    /// provided that the loop has no owner or belongs to the tokio task. If a caller owns the loop,
+    /// the thread takes over only after more than [`MAX_QUIET_CHECKS`] checks without activity.
     pub(super) fn background_check(&mut self) -> Action {
         self.background = BackgroundState::Awake;
         let is_quiet = !mem::take(&mut self.has_activity);
@@ -474,9 +486,10 @@ impl<M, P> LoopOwnership<M, P> {
         Wake { background, runtime: before == RuntimeState::Idle, ..Wake::default() }
     }
 
-    /// Returns `true` if the event loop can be assigned to the tokio task. If the task was woken
-    /// but did not run before the loop was taken from it, its runtime may be blocked. The task is
-    /// then unavailable until it runs again.
+    /// Returns `true` if the event loop can be assigned to the tokio task.
+    ///
+    /// The task can lose the loop after being woken, before it gets to run. Its runtime may then be
+    /// blocked, so the task counts as unavailable until it runs again.
     fn is_runtime_available(&self) -> bool {
         self.owner == Owner::Runtime
             || matches!(self.runtime, RuntimeState::Running | RuntimeState::Idle)
@@ -488,9 +501,9 @@ impl<M, P> LoopOwnership<M, P> {
 /// caller returns.
 pub(super) const MONITOR_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Number of periodic checks without activity for which a caller may keep running the event loop.
-/// At the next such check, the background thread takes the loop away. Such a caller is either in a
-/// long wait or suspended.
+/// Limits how long one caller may run the event loop. The background thread checks on the loop
+/// periodically, and takes it away after more than this many checks in a row find no activity. By
+/// then the caller is either in a long wait or suspended.
 const MAX_QUIET_CHECKS: u32 = 5;
 
 #[cfg(test)]

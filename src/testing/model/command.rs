@@ -49,8 +49,7 @@ pub enum Command {
         key: Vec<u8>,
     },
     /// The script `repair.lua`, which restores a held lock on a node that lacks it. For a fenced
-    /// lock, `fence` holds the key of the fencing counter and the value that the counter must at
-    /// least have.
+    /// lock, `fence` holds the key of the fencing counter and a minimum value for that counter.
     Repair {
         claim: KeyAndToken,
         ttl_ms: u64,
@@ -59,7 +58,8 @@ pub enum Command {
     },
     /// A script call whose only purpose is to test whether the server lets this client run scripts.
     Probe,
-    /// A harmless command whose only purpose is to test whether the ACL user may run that command.
+    /// A harmless use of a command such as `EXISTS` or `TIME`. The client sends it only to test
+    /// whether its ACL user may run that command.
     PermissionProbe,
     /// `GET` or `GETRANGE`.
     Read {
@@ -91,8 +91,8 @@ pub enum Command {
     SetContentionMarker {
         key: Vec<u8>,
     },
-    /// Deletes the contention marker of the lock `key`. The reply shows whether the marker existed,
-    /// which means that a waiter keeps losing the race for the lock.
+    /// Deletes the contention marker of the lock `key`, and replies whether it existed. The marker
+    /// is a separate key that a waiter sets if it keeps losing the race for the lock.
     TakeContentionMarker {
         key: Vec<u8>,
     },
@@ -213,9 +213,9 @@ impl Command {
         }
     }
 
-    /// Returns the key and the lock token if the command is a `SET` or script call for an exclusive
-    /// lock on one resource. Returns `None` for any other command, including every
-    /// [`ScriptCall`](Self::ScriptCall).
+    /// Returns the key and the lock token of a command for an exclusive lock on one resource. These
+    /// are the variants `Set`, `SetFenced`, `Confirm`, `Extend`, `Repair` and `Release`. Returns
+    /// `None` for all others, including [`ScriptCall`](Self::ScriptCall).
     pub fn claim(&self) -> Option<&KeyAndToken> {
         match self {
             Self::Confirm { claim, .. }
@@ -238,8 +238,8 @@ impl Command {
         }
     }
 
-    /// Returns the key of the fencing counter that the command may raise. Returns `None` for a
-    /// [`ScriptCall`](Self::ScriptCall), which lists its own counters.
+    /// Returns the key of the fencing counter that the command may raise. Always returns `None` for
+    /// a [`ScriptCall`](Self::ScriptCall); read its `counters` field instead.
     pub fn counter(&self) -> Option<&[u8]> {
         match self {
             Self::Confirm { counter, .. }

@@ -36,9 +36,10 @@ pub(crate) const TOKEN: &str = "QUORLOCK_TOKEN";
 /// child command, separated by spaces. The innermost lock's token is in [`TOKEN`] instead.
 pub(crate) const OUTER_TOKENS: &str = "QUORLOCK_OUTER_TOKENS";
 
-/// Returns the space-separated lock tokens of all `quorlock run` processes under which this process
-/// runs. Returns `None` if the environment variable [`TOKEN`] is unset, which is how a user turns
-/// off the detection of nested locks.
+/// Returns the lock tokens of all enclosing `quorlock run` processes, separated by spaces.
+///
+/// Returns `None` if the environment variable [`TOKEN`] is unset. A user can unset it to turn off
+/// the detection of nested locks.
 pub(crate) fn enclosing_tokens() -> Option<String> {
     let token = env::var(TOKEN).ok()?;
     let outer = env::var(OUTER_TOKENS).ok();
@@ -175,9 +176,10 @@ impl Child {
     /// Returns the command and its descendants, parents first. Without `/proc`, returns only the
     /// command.
     ///
-    /// A process that has started its own Unix session (`setsid`) is treated as a daemon and
-    /// omitted. The exceptions are the running command's own session, and a session with a
-    /// terminal, which `sudo` and `script` create to run part of the job.
+    /// A process that has left quorlock's Unix session (`setsid`) is treated as a daemon and
+    /// omitted. It is still included if it shares a session with the running command, or if its
+    /// session has a terminal. `sudo` and `script` create sessions with a terminal to run part of
+    /// the job.
     fn members(&self) -> Vec<Process> {
         let all = processes::all();
         if all.is_empty() {

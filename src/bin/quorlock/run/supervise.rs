@@ -47,9 +47,9 @@ pub(crate) struct Supervisor<'a> {
     warned_cannot_signal: bool,
 }
 
-/// The state for logging once when lock extensions start to fail and once when they recover. It
-/// holds the numbers of successful and failed extensions at the last check, and whether the current
-/// failure has been logged.
+/// The counts of successful and failed lock extensions at the last check, and whether the current
+/// run of failures has been logged. The supervisor uses them to log once when extensions start to
+/// fail and once when they recover.
 #[derive(Clone, Copy, Debug, Default)]
 struct Outage {
     extended: u64,
@@ -60,8 +60,8 @@ struct Outage {
 /// The last attempts to extend the lock, which `quorlock run` makes itself before it terminates the
 /// child command.
 ///
-/// The locker's thread normally extends the lock, but may not have tried yet although an extension
-/// is overdue: if the whole process was stopped, the main thread can resume first.
+/// Normally the locker's thread extends the lock. But if the whole process was stopped, the main
+/// thread can resume first. An extension can then be overdue without having been tried.
 #[derive(Debug)]
 struct FinalExtension {
     /// The extension in flight, or `None` once it has completed.
@@ -77,9 +77,9 @@ struct FinalExtension {
 enum Phase {
     /// The lock is believed to be held.
     Holding,
-    /// The child command was sent `TERM` and gets `KILL` at `kill_at`. If `in_time` is `true`, the
-    /// lock was still valid when `TERM` was sent, and the command gets `KILL` earlier if the lock
-    /// is lost.
+    /// The child command was sent `TERM` and gets `KILL` at `kill_at`. `in_time` is `true` if the
+    /// lock was still valid when `TERM` was sent. In that case, losing the lock triggers `KILL` at
+    /// once.
     Terminating { kill_at: Instant, in_time: bool },
     /// The command was sent `KILL`, because the grace period ended or the lock was lost during it.
     Killing,
@@ -113,8 +113,10 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Runs the event loop until the child command exits. If quorlock terminated the command, also
-    /// waits for the command's descendants. Returns the exit status and, if the lock was lost or
-    /// treated as lost, the reason for that.
+    /// waits for the command's descendants.
+    ///
+    /// Returns the exit status, and the reason if the lock was lost. Reaching `--max-hold` counts
+    /// as a loss, and so does terminating the command because extensions kept failing.
     pub(crate) fn supervise(mut self) -> (Exit, Option<Loss>) {
         let end = loop {
             match self.child.try_wait() {
@@ -211,8 +213,9 @@ impl<'a> Supervisor<'a> {
     /// Makes last attempts to extend a lock that is about to expire. Returns `true` if they have
     /// failed and the child command must be terminated now.
     ///
-    /// The attempts start early enough that the command keeps about its full time between `TERM`
-    /// and `KILL`, unless quorlock itself was stopped or delayed.
+    /// The attempts start before `TERM` is due, so they take little or nothing from the grace
+    /// period between `TERM` and `KILL`. They can start later if quorlock itself was stopped or
+    /// delayed.
     fn must_terminate(&mut self) -> bool {
         let margin = self.policy.margin();
         if self.time_until_term() > margin {
@@ -326,11 +329,12 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Returns `true` if the command is assumed to have received this signal directly from the
-    /// terminal.
+    /// Returns `true` if the child command is assumed to have received the signal in `event`
+    /// directly from the terminal.
     ///
-    /// A signal from another process may or may not have gone to the whole group. It is forwarded,
-    /// because delivering it twice is better than not at all.
+    /// Returns `false` for a signal from another process, which may or may not have signalled the
+    /// whole process group. quorlock forwards such a signal, because delivering it twice is better
+    /// than not at all.
     fn reached_command(&self, event: Event) -> bool {
         matches!(event, Event::Terminal(_)) && self.child.receives_terminal_signals()
     }
@@ -349,8 +353,10 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Suspends quorlock until the shell resumes it. The lock is not extended meanwhile, so this
-    /// first stops the child command's descendants, including those in other process groups.
+    /// Suspends quorlock until the shell resumes it.
+    ///
+    /// A suspended quorlock cannot extend the lock, so no work may continue meanwhile. This method
+    /// therefore first stops the child command's descendants, even those in other process groups.
     fn suspend(&mut self) {
         self.stop_pending = false;
         let validity = self.guard.validity();
@@ -382,8 +388,8 @@ fn describe_disconnected(stats: &Stats) -> String {
 
 const MAX_HOLD_REACHED: &str = "the lock was held for as long as --max-hold allows";
 
-/// Sets the pace of the last attempts to extend the lock before the child command is terminated.
-/// They start at intervals of at least [`HoldPolicy::margin`] divided by this number.
+/// Limits how often the supervisor retries an extension just before it terminates the child
+/// command. Two attempts start at least [`HoldPolicy::margin`] / `FINAL_ATTEMPTS` apart.
 const FINAL_ATTEMPTS: u32 = 10;
 
 /// The number of times per TTL that the supervisor wakes up to check whether extensions succeed.

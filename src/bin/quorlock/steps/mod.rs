@@ -68,8 +68,9 @@ fn connect(config: &Config, target: &Target) -> Result<Locker, Failure> {
     Ok(config.builder_for_all(&target.resources)?.connect()?)
 }
 
-/// Builds the error for a lock that is no longer held, with the current state of each resource.
-/// Returns `Err` if the nodes' configuration is invalid.
+/// Returns `Ok` with a failure that reports the lock as lost and shows the current state of each
+/// resource. Returns `Err` if that state cannot be read because the nodes' configuration is
+/// invalid.
 fn lost_error(config: &Config, target: &Target) -> Result<Failure, Failure> {
     let mut states = Vec::new();
     for resource in target.resources.iter().map(|resource| resource.as_bytes()) {

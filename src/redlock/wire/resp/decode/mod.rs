@@ -97,7 +97,8 @@ impl<'a> Iterator for Children<'a> {
     }
 }
 
-/// One value in the flat list that represents a reply.
+/// One value of a decoded reply. A reply is stored as a flat list of items, in which each aggregate
+/// is followed by its elements.
 #[derive(Clone, Copy, Debug)]
 struct Item {
     value: Value<Span>,
@@ -116,8 +117,8 @@ struct Span {
 /// waiting for the rest of the reply.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Maximum nesting depth of a reply. `COMMAND INFO` needs 6 levels, but a script can make an
-    /// unmodified server send 8000.
+    /// Maximum nesting depth of a reply. The reply to `COMMAND INFO` has 6 levels, but a Lua script
+    /// can make even a stock server send 8000 levels.
     pub depth: usize,
     /// Maximum number of values in one reply, summed over all nesting levels.
     pub elements: usize,
@@ -173,8 +174,8 @@ struct OpenAggregate {
     item: usize,
     /// Number of elements that are still missing.
     missing: usize,
-    /// Whether the aggregate is omitted from the reply, because it is an attribute or a push inside
-    /// another reply.
+    /// `true` if the aggregate is left out of the decoded reply. That applies to every attribute,
+    /// and to a push that is nested in another reply.
     is_skipped: bool,
 }
 
@@ -202,9 +203,10 @@ impl Decoder {
         Ok(())
     }
 
-    /// If the next buffered reply consists of exactly the bytes `reply`, consumes it and returns
-    /// `true`. This is a fast path that skips decoding for an expected reply. It returns `false` if
-    /// decoding of that reply has already consumed input.
+    /// Consumes the next buffered reply and returns `true` if its bytes are exactly `reply`. This
+    /// is a fast path that skips decoding for an expected reply.
+    ///
+    /// Always returns `false` if the decoder has already decoded part of the next reply.
     pub fn take(&mut self, reply: &[u8]) -> bool {
         // The comparison is valid only if no part of the next reply has been decoded.
         let is_at_start = self.error.is_none() && (self.complete || self.position == 0);
