@@ -39,7 +39,7 @@ pub(super) struct Link {
     /// is known.
     pub(super) address: Address,
     pub(super) master_state: Option<MasterState>,
-    /// The Sentinel master that the latest connection attempt chose.
+    /// The master that the sentinels named for the latest connection attempt.
     master: Option<Master>,
     pub(super) state: State,
     pub(super) tls: Option<Client>,
@@ -47,8 +47,8 @@ pub(super) struct Link {
     /// `true` while a thread is reading the password and certificate files, for the current
     /// connection attempt or an earlier one.
     pub(super) is_being_read: bool,
-    /// `true` if credentials are available without waiting for a read: the password file was read
-    /// before, or there is none.
+    /// `true` if the password file has been read before, or if there is no password file. A
+    /// connection attempt can then log in even while a new read is blocked.
     pub(super) was_read: bool,
     pub(super) node: NodeId,
     /// Number of sockets created so far. It is part of each mio token, so that an event for an old
@@ -114,8 +114,10 @@ impl Link {
     }
 
     /// Returns `true` if a connection attempt should wait for the password and certificate files to
-    /// be read. If an earlier read is still blocked, the attempt uses the previous contents
-    /// instead, provided there are any.
+    /// be read.
+    ///
+    /// Returns `false` if an earlier read is still blocked and the files' previous contents are
+    /// available. The attempt then uses those contents.
     pub(super) fn wants_files(&self) -> bool {
         let has_files =
             self.password_file.is_some() || self.tls.as_ref().is_some_and(Client::has_files);
@@ -158,15 +160,15 @@ impl Link {
         Ok(Some(!is_same))
     }
 
-    /// Returns the error with which to disconnect if the server is a Sentinel master that the
-    /// sentinels have replaced or have not confirmed recently.
+    /// Returns an error if the sentinels have replaced this link's master, or have not confirmed it
+    /// recently. The caller should then disconnect with that error.
     pub(super) fn untrusted_master_error(&self) -> Option<NodeError> {
         let is_trusted = self.master.as_ref()?.is_trusted();
         (!is_trusted && !matches!(self.state, State::Closed)).then(|| self.no_master_error())
     }
 
-    /// Returns an error that explains why the sentinels report no master, or report a master other
-    /// than the server at `self.address`.
+    /// Returns an error that explains why the server at `self.address` cannot be used as the
+    /// master. The sentinels either report no master or report a different one.
     fn no_master_error(&self) -> NodeError {
         let text = match self.master_status() {
             Some(MasterStatus::Unavailable(why) | MasterStatus::Pending(Some(why))) => return why,
@@ -281,9 +283,11 @@ impl Link {
         }
     }
 
-    /// Closes the connection. If it was waiting for its password or certificate files, for the
-    /// sentinels or for the first TLS reply, returns an error that explains this better than a
-    /// plain timeout.
+    /// Closes the connection.
+    ///
+    /// If the connection attempt was stalled, returns an error that names the cause, for use in
+    /// place of a generic timeout. The causes covered are a wait for the password or certificate
+    /// files, for the sentinels, and for the first TLS reply.
     pub(super) fn close(&mut self, registry: &Registry) -> Option<NodeError> {
         match mem::replace(&mut self.state, State::Closed) {
             State::Closed | State::Resolving => {}

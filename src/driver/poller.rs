@@ -57,10 +57,12 @@ impl Poller {
 
     /// Sleeps until a socket event arrives, the waker is used or `timeout` elapses.
     ///
-    /// Events are edge-triggered, and a non-blocking poll of the event loop's sockets can miss an
-    /// event while the kernel is reporting it to another poller. After a socket event, the next
-    /// sleep therefore first re-registers the loop's poll descriptor. That makes the kernel recheck
-    /// the descriptor's readiness under the kernel's own lock.
+    /// If a socket event ended the last sleep, this first re-registers the event loop's poll
+    /// descriptor. The kernel then rechecks, under its own lock, whether the descriptor is ready.
+    ///
+    /// Without that step an event could be lost. A non-blocking poll of the loop's sockets can miss
+    /// an event while the kernel is reporting it to another poller. Events are edge-triggered, so
+    /// it would not be reported again.
     pub(crate) fn sleep(&mut self, timeout: Option<Duration>) {
         if self.had_event && self.is_watching {
             let mut source = SourceFd(&self.loop_fd);
@@ -108,9 +110,9 @@ impl PollerWaker {
     }
 }
 
-/// Registers the event loop's poll descriptor `loop_fd` with `registry`, or re-arms an existing
-/// registration, so that pending events are reported too. Fails if the kernel has no resources for
-/// the registration.
+/// Registers the event loop's poll descriptor `loop_fd` with `registry`. If it is already
+/// registered, re-arms it. Either way, events that are already pending will be reported. Fails if
+/// the kernel has no resources for the registration.
 fn register_loop(registry: &Registry, loop_fd: RawFd) -> io::Result<()> {
     let mut source = SourceFd(&loop_fd);
     match registry.register(&mut source, LOOP, Interest::READABLE) {

@@ -308,9 +308,9 @@ impl LocalGuard {
         &self.state.token
     }
 
-    /// Returns the zero-based number of the lock that a
-    /// [`LocalLocker::slots`](crate::LocalLocker::slots) request acquired, or `None` for any other
-    /// kind of request.
+    /// Returns which slot this guard holds, counting from zero, if it came from a
+    /// [`LocalLocker::slots`](crate::LocalLocker::slots) request. Returns `None` for any other kind
+    /// of request.
     pub fn slot(&self) -> Option<usize> {
         self.state.slot
     }
@@ -337,8 +337,8 @@ impl LocalGuard {
     }
 
     /// Reports the lock to tracing and metrics as released, or as expired if its validity has
-    /// already ended. No background thread watches a local lock, so an expiry may not have been
-    /// reported yet.
+    /// already ended. This can be the first time that the expiry is noticed, because a
+    /// `LocalLocker` has no background thread that watches its locks.
     fn report_release(&self) {
         self.report_end(
             || if self.is_valid() { LostReason::Released } else { LostReason::Expired },

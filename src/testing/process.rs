@@ -59,11 +59,16 @@ impl Process {
 
 /// The shell script that runs a test server and cleans up after it, even if the test process dies.
 ///
-/// The script starts the server, prints the server's process ID, and waits for a line or end of
-/// file on stdin. It then kills and reaps the server. With a shell that does not reap earlier, such
-/// as dash, the ID cannot be reused before that, so the signal cannot reach another process. If the
-/// line was `reap`, the script waits for a second line. Finally it removes the server's directory,
-/// unless the last line was `keep`.
+/// The script takes these steps:
+///
+/// 1. It starts the server and prints the server's process ID.
+/// 2. It waits for a line or end of file on stdin.
+/// 3. It kills and reaps the server.
+/// 4. If the line was `reap`, it waits for a second line.
+/// 5. It removes the server's directory, unless the last line was `keep`.
+///
+/// Some shells, such as dash, do not reap an exited server before step 3. With those, the process
+/// ID cannot have been reused, so the kill cannot hit another process.
 const SUPERVISOR: &str = "
     trap '' INT TERM HUP
     dir=$1

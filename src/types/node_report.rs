@@ -56,8 +56,8 @@ pub struct NodeReport {
         serde(rename = "uptime_secs", serialize_with = "serialize::secs")
     )]
     pub uptime: Option<Duration>,
-    /// The run ID of the server process. The list has two IDs if two connections to the same
-    /// address reached different processes.
+    /// The run IDs seen at this node's address. There is normally one. There are two if two
+    /// connections to the address reached different server processes.
     pub run_ids: Vec<Box<str>>,
     /// The replication ID, which a master shares with the servers that replicate it.
     pub replication_id: Option<Box<str>>,
@@ -83,7 +83,8 @@ pub struct NodeReport {
     /// if unknown, or if [`Builder::tracking`](crate::Builder::tracking) is disabled.
     #[doc(alias("sends_notifications", "tracking"))]
     pub tells: Option<bool>,
-    /// The ACL permissions that locks can use but the user lacks, in `ACL SETUSER` syntax.
+    /// The permissions that the ACL user lacks, out of those that lock operations can use. Each is
+    /// in `ACL SETUSER` syntax.
     #[doc(alias("missing_permissions", "acl"))]
     pub missing_rights: Vec<Box<str>>,
 }

@@ -89,8 +89,8 @@ pub(crate) fn exceeds_drift(ttl: Duration, drift: Drift) -> bool {
     allowance(whole, drift).saturating_add(rest.saturating_mul(drift.ppm) / 1_000_000) < ttl
 }
 
-/// Returns the drift allowance for `ttl`. The result is exact, because one millionth of a
-/// millisecond is a nanosecond.
+/// Returns the drift allowance for `ttl`. No rounding is needed: milliseconds multiplied by parts
+/// per million give whole nanoseconds.
 fn allowance(ttl: Ttl, drift: Drift) -> Duration {
     let nanos = ttl.millis.saturating_mul(u64::from(drift.ppm));
     Duration::from_nanos(nanos).saturating_add(drift.constant)

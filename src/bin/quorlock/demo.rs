@@ -205,8 +205,10 @@ impl Scenario {
     }
 
     /// Acquires and releases the demo's lock repeatedly, to give disconnected nodes time to
-    /// reconnect. Returns the guard of the first attempt that satisfies `is_expected` and after
-    /// which the nodes acknowledge all earlier releases within 100 ms.
+    /// reconnect.
+    ///
+    /// Stops and returns the guard once two conditions hold. The acquire attempt satisfies
+    /// `is_expected`, and the nodes then acknowledge all earlier releases within 100 ms.
     fn settle(&self, is_expected: fn(&Attempt) -> bool) -> Step<LocalGuard> {
         let deadline = Instant::now() + STEP_TIMEOUT;
         loop {
@@ -320,8 +322,8 @@ const ROUNDS: usize = 101;
 /// be busy.
 const NODE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The median latency above which acquires are assumed to wait for a paused node. It is half of
-/// [`NODE_TIMEOUT`].
+/// The limit on the median acquire latency, half of [`NODE_TIMEOUT`]. Above it, the demo concludes
+/// that a paused node is delaying the acquires.
 const SLOW_THRESHOLD: Duration = Duration::from_millis(250);
 
 /// A generous limit for operations that normally finish at once.

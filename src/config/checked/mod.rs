@@ -99,9 +99,12 @@ impl Config {
         max_lifetime(ttl.unwrap_or(Ttl::NONE), self.drift)
     }
 
-    /// Returns how long to wait for replies when releasing a lock that has already expired or been
-    /// lost, or one resource of a multi-resource lock. The timeout is derived from the locker's
-    /// default TTL, not from the TTL of that lock.
+    /// Returns how long to wait for replies to two kinds of release:
+    ///
+    /// - the release of a lock that has already expired or been lost;
+    /// - the release of one resource of a multi-resource lock.
+    ///
+    /// The timeout is derived from the locker's default TTL, whatever TTL the lock had.
     pub(crate) fn release_timeout(&self) -> Duration {
         self.node_timeout_for(self.ttl)
     }
@@ -171,8 +174,8 @@ fn node_error(node: &NodeConfig, error: ConfigError) -> ConfigError {
     ConfigError::Node { node: node.name().into(), error: error.into() }
 }
 
-/// Validates a node's credentials and its own timeouts and client name. These per-node settings
-/// have the same limits as the builder's settings that they override.
+/// Validates the settings given for one node: its credentials, timeouts and client name. Each has
+/// the same limits as the corresponding setting on the builder.
 fn check_node(node: &NodeConfig) -> Result<(), ConfigError> {
     check_login(&node.credentials, node.password_file.as_deref(), ["password", "password_file"])?;
     let names = ["sentinel_password", "sentinel_password_file"];
@@ -221,12 +224,14 @@ fn parse_ttl_max(max: Duration, ttl: Duration, drift: Drift) -> Result<Ttl, Conf
     Ttl::parse(max, drift).map_err(|error| ConfigError::setting("ttl_max", error.to_string()))
 }
 
-/// Validates that the counters behind fencing tokens live at least as long as the restart
-/// quarantine, the time for which a restarted node may not vote.
+/// Validates that `counter_ttl` is at least as long as the restart quarantine. `counter_ttl` is the
+/// TTL of the counters that generate fencing tokens. The quarantine is the time for which a
+/// restarted node may not vote.
 ///
-/// A node that has lost a counter, through expiry or a restart, starts a new one at its wall-clock
-/// time. Tokens then keep increasing only if the nodes' clocks roughly agree. This minimum ensures
-/// that an expiry tolerates as much clock skew as a restart does.
+/// A node loses a counter if the counter expires or the node restarts. It then starts a new counter
+/// at its wall-clock time, so tokens keep increasing only if the nodes' clocks roughly agree. The
+/// tolerated clock skew depends on the quarantine after a restart, and on `counter_ttl` after an
+/// expiry. This check ensures that the second tolerance is no smaller than the first.
 fn check_counter_ttl(
     counter_ttl: Duration,
     longest: Duration,
@@ -295,9 +300,10 @@ const RECHECK: Bounds = Bounds {
     text: "10 ms to 1 h",
 };
 
-/// The range of the TTL of the counters behind fencing tokens. The TTL must exceed the clock skew
-/// between nodes, so the minimum covers the skew of poorly maintained machines. The maximum ensures
-/// that counters eventually expire.
+/// The allowed range of `counter_ttl`, after which a counter that generates fencing tokens expires.
+///
+/// This TTL must exceed the clock skew between nodes, so the minimum covers the skew of poorly
+/// maintained machines. The maximum ensures that counters eventually expire.
 const COUNTER_TTL: Bounds = Bounds {
     range: Duration::from_secs(60)..=Duration::from_secs(365 * 24 * 60 * 60),
     text: "1 min to 365 days",

@@ -13,29 +13,35 @@ use crate::{
     types::Time,
 };
 
-/// The state of the probes on one connection. A probe is a pipeline that reads a master's role,
-/// failover marker and slot record, to detect failovers while the connection stays open.
+/// Tracks the probes of one cluster server: the last result, the probe in flight, and whether
+/// another is needed.
+///
+/// A probe is a pipeline that detects failovers while the connection stays open. It reads a
+/// master's role and two kinds of key that clients store there. The failover marker records since
+/// when the server has been the master. The slot record lists the hash slots that clients have seen
+/// on it.
 #[derive(Debug, Default)]
 pub(super) struct Probe {
-    /// The send time and outcome of the last probe of the server's role and failover history.
-    /// `None` if no probe has completed, the last was inconclusive, or `keys` has changed since.
+    /// The send time and outcome of the last probe, which checks the server for a failover. `None`
+    /// if no probe has completed or the last probe was inconclusive. A change to `self.keys` also
+    /// resets it to `None`.
     pub(super) last: Option<(Time, Result<(), NodeError>)>,
     /// The results read so far from the replies to the probe in flight.
     pub(super) findings: Findings,
-    /// Whether to write the record of this master's slots to the server after the next successful
-    /// probe. The write is skipped if the same value was last read from the server.
+    /// Whether to write the slot record, a key that lists this master's hash slots, after the next
+    /// successful probe. The write is skipped if the key had the same value when it was last read.
     pub(super) stores_record: bool,
     /// The send time of the probe in flight, and the hash slot of the failover marker key that it
     /// uses.
     pub(super) in_flight: Option<(Time, Option<u16>)>,
-    /// The earliest acceptable send time for a probe of the server. If the last probe was sent
-    /// before this time, a new one is needed.
+    /// The time since which the server must have been probed for a failover. A probe that was sent
+    /// earlier is too old, so a new one is needed.
     pub(super) needed_since: Option<Time>,
-    /// The keys of this master's failover markers and slot record, or `None` if it has no usable
-    /// hash slot for them.
+    /// The names of the keys that clients store on this master to detect failovers and slot
+    /// migrations. `None` if the master has no usable hash slot for those keys.
     pub(super) keys: Option<Keys>,
-    /// The hash slots that appear to be migrating, because an access to the failover marker or slot
-    /// record in them was redirected. They are avoided when those keys are chosen.
+    /// The hash slots that appear to be migrating, because the server redirected an access to one
+    /// of `self.keys` there. New names for `self.keys` avoid these slots.
     pub(super) migrating: Vec<u16>,
 }
 
@@ -46,15 +52,19 @@ impl Probe {
         self.needed_since = self.needed_since.max(Some(since));
     }
 
-    /// Chooses the keys of the failover markers and the slot record again after the server's slots
-    /// have changed. `marker` is the failover marker's name without a hash tag.
+    /// Handles a change of the server's hash slots to `slots`. Forgets which slots were migrating,
+    /// and chooses new names for the keys that detect failovers on this server.
+    ///
+    /// `marker` is the name, without a hash tag, of the key that records since when the server has
+    /// been the master.
     pub(super) fn set_slots(&mut self, slots: &[RangeInclusive<u16>], marker: Option<&[u8]>) {
         self.migrating.clear();
         self.choose_keys(slots, marker);
     }
 
-    /// Chooses the keys of the failover markers and the slot record, in those of `slots` that are
-    /// not known to be migrating. If the keys change, the last probe's result is discarded.
+    /// Chooses names for the keys that detect failovers and slot migrations on this server. Each
+    /// name hashes to one of `slots`, avoiding any slot that is known to be migrating. If the names
+    /// change, the last probe's result is discarded.
     pub(super) fn choose_keys(&mut self, slots: &[RangeInclusive<u16>], marker: Option<&[u8]>) {
         let slots = self.migrating.iter().fold(slots.to_vec(), |left, slot| without(&left, *slot));
         let marker = marker.filter(|_| self.migrating.len() < MIGRATING_SLOTS_MAX);
@@ -64,8 +74,9 @@ impl Probe {
         }
     }
 
-    /// Returns `true` if a probe, which tries to read the server's slot record, has completed since
-    /// the record's key last changed. A probe that ended in an error counts too.
+    /// Returns `true` if a probe has tried to read the slot record, the key that lists this
+    /// master's hash slots. The probe must have completed after the key's name last changed. A
+    /// probe that ended in an error counts too.
     pub(super) fn has_read_record(&self) -> bool {
         self.keys.is_some() && self.last.is_some()
     }
@@ -79,9 +90,11 @@ impl Probe {
 }
 
 impl Cluster {
-    /// Sends the pipeline that probes a server's role and failover history, if a probe is due. A
-    /// new master is probed even if no command needs the result, because its restart quarantine
-    /// starts only when a probe writes its failover marker.
+    /// Sends a probe, the pipeline that checks a server's role and failovers, if one is due.
+    ///
+    /// A new master is probed even if no command needs the result. The master must wait out a
+    /// quarantine before it may grant locks. That quarantine starts only when a probe writes the
+    /// master's failover marker key.
     pub(super) fn send_probe(&mut self, now: Time, id: ServerId) {
         let server = &mut self.servers[id.index()];
         let is_needed = server.has_master_handshake || server.probe.needed_since.is_some();
@@ -98,8 +111,9 @@ impl Cluster {
         self.is_timer_stale = true;
     }
 
-    /// Updates a server's failover history after all replies to a probe of that server have
-    /// arrived. If the probe was inconclusive, another one becomes due.
+    /// Applies the result of a probe, the pipeline that checks server `id` for a failover. Call
+    /// this after all of the probe's replies have arrived. If the result is inconclusive, the
+    /// server will be probed again.
     pub(super) fn probed(&mut self, now: Time, id: ServerId) -> Result<(), NodeError> {
         self.is_timer_stale = true;
         let is_open = self.is_open();
@@ -138,9 +152,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// Schedules a write of the latest failover of the server `id` to every master's slot record,
-    /// if that failover is later than any known so far. Clients can then still find it after the
-    /// promoted master has lost its last slot.
+    /// Copies the time of the last failover of server `id` to every master, if that failover is
+    /// later than any known so far. Clients can then still learn of that failover after server `id`
+    /// has lost its last hash slot.
+    ///
+    /// This only schedules the writes. Each master stores the time in its slot record, the key that
+    /// lists its hash slots.
     fn publish_failover(&mut self, now: Time, id: ServerId) {
         let failover = self.servers[id.index()].history.failover;
         if failover > self.latest_failover {
@@ -152,8 +169,11 @@ impl Cluster {
         }
     }
 
-    /// Writes the record of a master's slots to that master, if the record has changed. The reply
-    /// is ignored: a client that finds a slot unlisted checks all masters for failovers itself.
+    /// Updates the slot record on master `id`, if the record has changed. The slot record is a key
+    /// that lists the master's hash slots.
+    ///
+    /// The reply is ignored. If the write fails, a client that finds a slot missing from the record
+    /// checks all masters for failovers itself.
     pub(super) fn store_record(&mut self, now: Time, id: ServerId) {
         let server = &mut self.servers[id.index()];
         let key = server.probe.keys.as_ref().and_then(|keys| keys.record.clone());

@@ -7,8 +7,8 @@ use crate::{error::NodeError, types::Time};
 /// Exponential backoff between connection attempts.
 #[derive(Debug)]
 pub(crate) struct Backoff {
-    /// Number of failed connections since the backoff was last reset, by a successful command or a
-    /// connection that lasted.
+    /// Number of failed connections since the last reset. A successful command resets the count. So
+    /// does a connection that stayed ready for at least `MAX`.
     failures: u32,
     /// When the connection last became ready.
     ready_at: Time,
@@ -47,10 +47,12 @@ impl Backoff {
 
     /// Returns the shortest and longest delay before reconnecting after `error`.
     ///
-    /// There is no delay after the first failure, or the first since a successful command. There is
-    /// also none if the connection was ready for at least [`MAX`], because servers routinely close
-    /// idle connections and restart. Authentication and configuration errors are the exception:
-    /// they always get a delay, which grows to a higher limit.
+    /// An authentication or configuration error always gets a delay, which grows to a higher limit
+    /// than for other errors. Any other error gets no delay in these cases:
+    ///
+    /// - It is the first failure, either overall or since the last successful command.
+    /// - The connection was ready for at least [`MAX`]. It is routine for a server to restart or to
+    ///   close an idle connection.
     pub(super) fn delay_range(
         &mut self,
         now: Time,
@@ -71,9 +73,10 @@ impl Backoff {
     }
 
     /// Returns a jittered delay before reconnecting, for a caller that has no random number
-    /// generator. It treats authentication and configuration errors like any other failure.
+    /// generator. Authentication and configuration errors get the same backoff as any other
+    /// failure.
     ///
-    /// The jitter comes from the clock reading, so that clients do not all reconnect at once.
+    /// The jitter is derived from `now`. It keeps clients from all reconnecting at once.
     pub(crate) fn jittered_delay(&self, now: Time) -> Duration {
         let max = self.max_delay();
         let nanos = u64::try_from(max.as_nanos() / 2).unwrap_or(1).max(1);
@@ -96,12 +99,17 @@ impl Backoff {
 const MIN: Duration = Duration::from_millis(25);
 /// The longest reconnect delay after an ordinary failure, such as a network error. A recovered node
 /// should be tried again within a second, and one or two connection attempts per second are a
-/// negligible load. A connection that stays ready for this long also resets a session's backoff.
+/// negligible load.
+///
+/// `Backoff::delay_range` also resets the backoff if a connection stayed ready for this long.
 const MAX: Duration = Duration::from_millis(900);
 
-/// The base of a session's exponential reconnect delay after an authentication or configuration
-/// error. It is longer than usual because servers log refused logins and some ban the client. It is
-/// still short, because an operator may be fixing the error while locks are held.
+/// The starting value of the exponential reconnect delay after an authentication or configuration
+/// error.
+///
+/// Servers log refused logins and some ban the client, so this is longer than for other errors. It
+/// is only a second, because an operator may be fixing the error while locks are held.
 const REFUSED_MIN: Duration = Duration::from_secs(1);
-/// A session's longest reconnect delay after an authentication or configuration error.
+/// The upper limit of the exponential reconnect delay that starts at `REFUSED_MIN`, after an
+/// authentication or configuration error.
 const REFUSED_MAX: Duration = Duration::from_secs(30);

@@ -41,13 +41,16 @@ impl Backlog {
 }
 
 impl Engine {
-    /// Returns `true` if a new command should be postponed: enough nodes for a quorum are connected
-    /// or connecting, but too few of them have room for more unanswered commands. The room that a
-    /// node has grows with the command's `node_timeout`, within fixed bounds.
+    /// Returns `true` if a new command should be postponed because too many nodes are full.
     ///
-    /// A hung node causes no delay if a quorum of the others has room. If a caller waits for the
-    /// outcome (`is_awaited`), a connected node that has been silent for `node_timeout` counts as
-    /// having room, so that it does not keep delaying the command.
+    /// A node is full if its unanswered commands have reached a size limit. The limit grows with
+    /// the new command's `node_timeout`, within fixed bounds. The command is postponed if a quorum
+    /// of nodes is connected or connecting, but no quorum is left without the full ones. A hung
+    /// node thus causes no delay if the others can form a quorum and are not full.
+    ///
+    /// `is_awaited` means that a caller waits for the outcome. In that case, a connected node that
+    /// has been silent for `node_timeout` does not count as full. Otherwise that node could keep
+    /// delaying the command.
     pub(super) fn is_congested(&self, now: Time, node_timeout: Duration, is_awaited: bool) -> bool {
         let SendWindow { bytes_per_ms, bytes_min, bytes_max } = self.settings.send_window;
         let millis = u64::try_from(node_timeout.as_millis()).unwrap_or(u64::MAX);
@@ -87,10 +90,12 @@ impl Engine {
         self.request_timers.set(id.slot(), request.attempt_deadline(now));
     }
 
-    /// Handles the timer of a request whose attempt was postponed because the nodes were congested.
+    /// Handles the timer of a request whose acquire attempt was postponed because the nodes had too
+    /// many unanswered commands.
     ///
-    /// Fails the request if its time is up. Otherwise starts the attempt if the nodes now have room
-    /// or have stopped replying, or else postpones it again.
+    /// - If the request's time is up, the request fails.
+    /// - If the nodes have caught up or have stopped replying, the attempt starts.
+    /// - In any other case, the attempt is postponed again.
     pub(super) fn recheck_deferred_request(&mut self, now: Time, id: RequestId) {
         let Some(request) = self.requests.get(id) else {
             return;

@@ -17,7 +17,7 @@ use crate::{
 };
 
 impl Engine {
-    /// Overrides the connect timeout of the settings for one node.
+    /// Sets the connect timeout of `node`, overriding the timeout shared by all nodes.
     pub fn set_connect_timeout(&mut self, node: NodeId, timeout: Duration) {
         self.session(node).set_connect_timeout(timeout);
     }
@@ -129,10 +129,12 @@ impl Engine {
         self.session(node).take_round_trip()
     }
 
-    /// Returns the state of the connections as one vote per node, and the verdict on those votes.
+    /// Returns whether a quorum of the nodes is connected, and each node's connection state as a
+    /// `Vote`.
     ///
     /// A ready node is `Granted`, and a node on its first connection attempt is `Pending`. Any
-    /// other is `Failed` with its last error. Only permanent errors count against the quorum.
+    /// other node is `Failed` with its last error. The `Verdict` counts only permanent errors
+    /// against the quorum.
     pub fn connections(&self) -> (Verdict, Vec<Vote>) {
         let votes = self.sessions.iter().map(|session| match session.last_error() {
             _ if session.is_ready() => Vote::Granted,
@@ -159,18 +161,20 @@ impl Engine {
     }
 
     /// Returns the current rule for how long a restarted server is barred from granting new locks.
-    /// The router of a Redis Cluster node applies it to each server in that cluster.
+    /// If a node is a whole Redis Cluster, the rule applies to each of its servers separately.
     pub fn quarantine_rule(&self) -> QuarantinePolicy {
         self.quarantines.rule()
     }
 
-    /// Helps pending releases to finish by `deadline`, for a caller that waits for them until then
-    /// and may exit afterwards.
+    /// Schedules the replacement of unresponsive connections, so that pending releases can finish
+    /// by `deadline`. This is for a caller that waits until `deadline` and may then exit.
     ///
-    /// A connection that has been idle may have been dropped unnoticed. It is replaced if it gives
-    /// no reply for half of the remaining time, and for at least the node timeout. That leaves the
-    /// rest of the time to resend its releases. A connection with an unanswered acquire or repair
-    /// is kept, because a release on a new one could overtake that command.
+    /// An idle connection may have been dropped unnoticed. It is replaced if no reply arrives
+    /// within half of the remaining time, or within the node timeout if that ends later. The rest
+    /// of the time is left for resending its releases.
+    ///
+    /// A connection is kept if it has an unanswered command that creates or restores a lock. A
+    /// release on a new connection could overtake that command.
     pub fn expedite_releases(&mut self, now: Time, deadline: Time) {
         let halfway = now.after(deadline.since(now) / 2);
         for (nodes, timeout) in self.leases.iter_mut().map(|lease| lease.unanswered_release()) {
@@ -181,9 +185,9 @@ impl Engine {
         }
     }
 
-    /// Returns `true` if an acquire, adoption or repair of a lock is unanswered on the connection
-    /// to `node`. The connection should then be kept, because a release on a new one could overtake
-    /// that command.
+    /// Returns `true` if the connection to `node` has an unanswered command that acquires, takes
+    /// over or restores a lock. The connection should then be kept, because a release on a new
+    /// connection could overtake that command.
     pub fn has_claim(&self, node: NodeId) -> bool {
         self.sessions[node.index()].has_claim()
     }
@@ -239,9 +243,10 @@ impl Engine {
         }
     }
 
-    /// Starts to use a node whose handshake is complete. Fails if the handshake shows that it is
-    /// the same server as another connected node or replicates with one, because their votes would
-    /// not be independent.
+    /// Starts to use a node whose handshake is complete.
+    ///
+    /// Fails if the node and another connected node are the same server, or share a replication
+    /// history. Their votes would not be independent.
     fn node_ready(&mut self, now: Time, node: NodeId) -> Result<(), NodeError> {
         if let Some(twin) = self.twin(node, |identity| identity.run_id.as_deref()) {
             return Err(NodeError::Config(format!("the same server as {twin}").into()));
@@ -267,8 +272,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Returns the name of another connected node whose server reported the same identifier as that
-    /// of `node`, if any. `field` selects the identifier, such as the run ID.
+    /// Returns the name of another connected node that has the same identifier as `node`, if any.
+    /// `field` selects which of the server's identifiers to compare, such as its run ID.
     fn twin(&self, node: NodeId, field: fn(&Identity) -> Option<&str>) -> Option<&str> {
         let value_of = |node: NodeId| field(self.sessions[node.index()].identity());
         let own = value_of(node)?;

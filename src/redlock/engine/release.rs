@@ -29,8 +29,8 @@ impl Engine {
     /// Releases a guard's lock. If the lock was lost and the engine no longer has a record of it,
     /// the release uses the data in `owner`.
     ///
-    /// Returns the lease ID under which [`Event::Released`] will report the outcome if `reported`
-    /// is `true`.
+    /// Returns the ID that the release runs under, which can differ from `id`. If `reported` is
+    /// `true`, an [`Event::Released`] with that ID will report the outcome.
     pub fn release_owned(
         &mut self,
         now: Time,
@@ -81,7 +81,8 @@ impl Engine {
 
     /// Stops extending a lock without releasing it, so that another process can take it over.
     ///
-    /// The lock's acquire command is still sent to nodes that are slow to connect.
+    /// A node that is slow to connect may not have received the original acquire yet. It is still
+    /// sent that command.
     pub fn detach(&mut self, now: Time, id: LeaseId) {
         let Some(lease) = self.leases.get_mut(id).filter(|lease| lease.phase().is_held()) else {
             return;
@@ -109,14 +110,16 @@ impl Engine {
         self.handoff_target(now, id).is_some()
     }
 
-    /// Iterates over the locks and failed attempts that were released or left to another process,
-    /// and still wait for replies from nodes.
+    /// Iterates over the leases that this client has given up, but that still await replies from
+    /// nodes. These are released locks, failed attempts being undone, and locks left for another
+    /// process to take over.
     pub fn releases(&self) -> impl Iterator<Item = LeaseId> {
         self.select_leases(|lease| lease.phase().is_given_up())
     }
 
-    /// Returns the number of locks and failed attempts that were released or left to another
-    /// process, and still wait for replies from nodes.
+    /// Returns the number of leases that this client has given up, but that still await replies
+    /// from nodes. These are released locks, failed attempts being undone, and locks left for
+    /// another process to take over.
     pub fn releasing(&self) -> usize {
         self.releasing
     }
@@ -127,8 +130,8 @@ impl Engine {
         self.leases.get(id).map(Lease::pending_nodes).unwrap_or_default()
     }
 
-    /// Returns `true` if a release, or a command of a lock that was left to another process, is
-    /// pending on a node that is connected or connecting.
+    /// Returns `true` if a release is pending on a node that is connected or connecting. If a lock
+    /// was left for another process to take over, its unanswered commands count as releases here.
     pub fn has_pending_release(&self) -> bool {
         let disconnected = self.disconnected_nodes();
         self.releases().any(|id| !self.pending_nodes(id).without(disconnected).is_empty())
@@ -165,8 +168,10 @@ impl Engine {
         }
     }
 
-    /// Releases the keys of an acquire attempt whose request will not retry. The release does not
-    /// ask the nodes to reserve the lock for a retry, as it can for a client that keeps waiting.
+    /// Releases the keys of an acquire attempt whose request will not retry.
+    ///
+    /// A release can also reserve the lock for the client's next attempt. There will be none, so
+    /// this method cancels the reservation first.
     pub(super) fn abandon_attempt(&mut self, now: Time, id: LeaseId) {
         if let Some(lease) = self.leases.get_mut(id) {
             lease.cancel_reservation();
@@ -178,9 +183,9 @@ impl Engine {
     /// Sends a release, or postpones it if the nodes are congested and a caller waits for the
     /// outcome (`reported`).
     ///
-    /// If a caller waits, the release has a timeout that starts when it is sent, so it must not
-    /// queue behind many other commands. Otherwise it has no timeout and can wait in the write
-    /// buffers.
+    /// A reported release has a timeout, which starts when the release is sent. Queueing behind
+    /// many other commands would use up that timeout. An unreported release has no timeout, so it
+    /// can wait in the write buffers.
     pub(super) fn send_or_defer_release(&mut self, now: Time, id: LeaseId, reported: bool) {
         let node_timeout = self.leases.get(id).map(Lease::node_timeout).unwrap_or_default();
         self.backlog.remove_lease(id);

@@ -36,7 +36,7 @@ pub(super) const WRITER_PROFILE: Profile = Profile {
 };
 
 impl LockKind {
-    /// Returns `true` if a holder of this kind is a reader or can be downgraded to one.
+    /// Returns `true` if a lock of this kind can be downgraded to a read lock, or already is one.
     pub fn can_downgrade(self) -> bool {
         self.is_plain() || self == READER
     }

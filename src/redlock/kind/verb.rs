@@ -36,8 +36,8 @@ impl Verb {
         matches!(self, Self::Acquire | Self::AcquireFenced | Self::Adopt)
     }
 
-    /// Returns `true` if the command can include the server's run ID, and so must be encoded
-    /// separately for each node.
+    /// Returns `true` if the command for this operation can take the server's `run_id` as an
+    /// argument. That ID differs between nodes, so the command must be encoded separately for each.
     pub fn includes_run_id(self) -> bool {
         matches!(self, Self::AcquireFenced | Self::Confirm)
     }

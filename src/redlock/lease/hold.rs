@@ -24,12 +24,13 @@ pub struct Ownership<'a> {
     pub resource: &'a [u8],
     pub token: Token,
     pub node_timeout: Duration,
-    /// How long the lock keeps other clients out even if it is released, counted from its acquire.
+    /// The minimum time for which the lock keeps other clients out, counted from its acquire. An
+    /// earlier release does not shorten this time.
     pub min_hold: Ttl,
 }
 
-/// The state that belongs to the current holder of a lock. If the lock is handed to a local waiter,
-/// only `streak` and `round_trip` carry over.
+/// The timestamps and settings of a lock's current holder, such as when it got the lock. If the
+/// lock is handed to a waiter in this process, only `streak` and `round_trip` carry over.
 #[derive(Debug, Default)]
 pub(super) struct Hold {
     /// When the holder got the lock: the start of the acquire attempt, or the time at which another
@@ -76,8 +77,9 @@ impl Lease {
         self.extensions.set_schedule(now, keep_alive);
     }
 
-    /// Sets up the lease from only the resource, lock token and other data in `owner`, so that a
-    /// lock that the engine has no record of can be released on every node.
+    /// Rebuilds the lease of a lock after the engine has discarded its record, so that the lock can
+    /// be released on every node. `owner` supplies what the guard kept, such as the resource and
+    /// the lock token.
     pub fn recover(&mut self, now: Time, owner: Ownership<'_>, settings: &Settings) {
         *self = Self::default();
         self.kind.begin(owner.kind, 0, Time::default(), Duration::ZERO);
@@ -132,8 +134,8 @@ impl Lease {
         }
     }
 
-    /// Turns a plain exclusive lock into a read lock, effective on the nodes with its next
-    /// extension.
+    /// Turns an exclusive lock on one key into a read lock. The keys on the nodes change only when
+    /// the lock is next extended.
     pub fn downgrade(&mut self) {
         self.kind.downgrade();
     }
@@ -147,11 +149,11 @@ impl Lease {
         }
     }
 
-    /// Returns `true` if the lock can be handed to a waiter in this process, whose request is
-    /// `spec`, without contacting any node.
+    /// Returns `true` if the lock can be handed to a waiter in this process without contacting any
+    /// node. `spec` is the waiter's request.
     ///
-    /// The lock's remaining validity must be no more than a new acquire would give. It must also be
-    /// at least seven eighths of that amount, or half of it if the waiter uses automatic extension.
+    /// The lock must have between 7/8 and all of the validity that a new acquire would give. The
+    /// lower bound is 1/2 instead if the waiter uses automatic extension.
     pub fn can_hand_off(&self, now: Time, spec: &Spec<'_>, settings: &Settings) -> bool {
         // Another process that knows an adopted token could release the next holder's lock.
         let is_free = !self.is_adopted() && self.keep_for(now).is_zero();
@@ -220,8 +222,8 @@ impl Lease {
         self.begin_round(now, now.after(self.node_timeout), targets)
     }
 
-    /// Returns the result of a release for the caller that waits for it, given the `verdict` on the
-    /// nodes' votes. The lease remains until the other nodes have replied too.
+    /// Returns the result of a release for the caller that waits for it. `verdict` says whether a
+    /// quorum confirmed the release. The lease is kept until the remaining nodes have replied too.
     pub fn end_release(
         &mut self,
         now: Time,
@@ -272,8 +274,9 @@ impl Lease {
         (self.nodes.select(NodeState::is_release_pending), deadline)
     }
 
-    /// Returns `true` if `node` needs a release: an acquire or repair may have reached it, or the
-    /// lock was adopted or is known only by its token.
+    /// Returns `true` if `node` needs a release, because a command that sets the lock's key may
+    /// have reached it. Every node needs one if the lock was taken over from another process, or if
+    /// only its token is known.
     pub fn has_reached(&self, node: NodeId) -> bool {
         self.nodes[node].is_reached()
     }
@@ -289,8 +292,9 @@ impl Lease {
         !was_rejected || self.is_adopted() || self.nodes[node].may_have_key()
     }
 
-    /// Records `vote` for a release that `node` could not run yet, so that the caller's result does
-    /// not wait for that node. The release stays pending there and is sent again later.
+    /// Records `vote` as the interim answer of `node` to a release that it could not run yet. The
+    /// caller then gets its result without waiting for that node. The release stays pending for the
+    /// node and is sent again later.
     pub fn release_delayed(&mut self, node: NodeId, vote: Vote) {
         self.change.cast(node, vote);
     }
@@ -319,9 +323,11 @@ impl Lease {
     }
 }
 
-/// The initial limit on how many times in a row this process may reacquire a lock at once, before
-/// it pauses to give other processes a chance. The limit grows if none of them takes the lock. Used
-/// only if handing locks directly to local waiters is disabled.
+/// The initial limit on how many times in a row this process may release a lock and immediately
+/// reacquire it. At the limit, the process pauses so that other processes can take the lock. The
+/// limit grows if none of them does.
+///
+/// This applies only if direct handoffs to waiters in this process are disabled.
 const REACQUIRES_MAX: u32 = 16;
 
 /// The bounds of the delay before resending a release that an ACL has rejected.

@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use crate::types::{Time, Ttl};
 
-/// The recent history of a lock that passes from holder to holder within this process. It decides
-/// when the process must pause so that other processes can take the lock.
+/// Counters that stop one process from keeping a lock to itself.
+///
+/// A handoff passes the lock from one holder to the next within this process. After too many
+/// handoffs in a row, the process must pause so that other processes can take the lock.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct HandoffStreak {
     /// Start of the attempt that acquired the lock from the nodes, before it began to pass between
@@ -24,22 +26,26 @@ pub struct HandoffStreak {
 }
 
 impl HandoffStreak {
-    /// An empty history, with no handoff between holders in this process and no pause that other
-    /// processes left unused.
+    /// The initial value: this process has neither passed the lock between its own holders nor
+    /// paused for other processes.
     pub const NONE: Self = Self { began: Time::from_nanos(0), handoffs: 0, unused_yields: 0 };
 
-    /// Records that an attempt to acquire the lock starts at `now`. The time limit on consecutive
-    /// handoffs within this process runs from then, unless there has already been a handoff.
+    /// Records that an attempt to acquire the lock starts at `now`. This restarts the clock that
+    /// limits how long the lock may pass between holders in this process. Does nothing if the lock
+    /// has already passed between them.
     pub fn begin(self, now: Time) -> Self {
         if self.handoffs == 0 { Self { began: now, ..self } } else { self }
     }
 
-    /// Returns `true` if the lock may pass to one more holder in this process before other
-    /// processes must get a chance to take it.
+    /// Returns `true` if the lock may be handed to one more holder in this process. Otherwise the
+    /// process must pause, so that other processes can take the lock.
     ///
-    /// Up to `limit` consecutive handoffs are allowed. The limit doubles each time no other process
-    /// uses its chance, but the extra handoffs must occur within `EXTENDED_STREAK_MAX` of the first
-    /// acquire. No handoff is allowed later than one `ttl` after that acquire.
+    /// Up to `limit` handoffs in a row are allowed. That number doubles after each pause in which
+    /// no other process takes the lock. Two time limits also apply, both counted from the acquire
+    /// that began this run of handoffs:
+    ///
+    /// - Handoffs beyond `limit` must occur within `EXTENDED_STREAK_MAX`.
+    /// - All handoffs must occur within one `ttl`.
     pub fn may_continue(self, now: Time, ttl: Ttl, limit: u32) -> bool {
         let length = now.since(self.began);
         let extended_limit = limit.saturating_mul(1 << self.unused_yields.min(u32::BITS - 1));
@@ -48,30 +54,33 @@ impl HandoffStreak {
         is_within_limit && length <= ttl.duration()
     }
 
-    /// Returns `true` if the history is empty, as it is after another process has had the lock: it
-    /// records no handoff, and no pause that other processes left unused.
+    /// Returns `true` if nothing has been counted yet: no handoff between holders in this process,
+    /// and no pause for other processes. This is the case after another process has had the lock.
     pub fn is_first(self) -> bool {
         (self.handoffs, self.unused_yields) == (0, 0)
     }
 
-    /// Returns the history after the lock has passed to one more holder in this process.
+    /// Returns a copy that counts one more handoff between holders in this process.
     pub fn next(self) -> Self {
         Self { handoffs: self.handoffs.saturating_add(1), ..self }
     }
 
-    /// Returns the history after this process has released the lock and paused for other processes,
-    /// assuming that none of them takes it. If one does, the caller must start again from
-    /// [`NONE`](Self::NONE).
+    /// Returns a copy with the handoff count reset and one more pause counted. In a pause, this
+    /// process releases the lock and waits so that other processes can take it.
+    ///
+    /// The result assumes that none of them takes the lock. If one does, the caller must start
+    /// again from [`NONE`](Self::NONE).
     pub fn after_yield(self) -> Self {
         Self { unused_yields: self.unused_yields.saturating_add(1), ..Self::NONE }
     }
 }
 
-/// The longest time for which a lock may keep passing between holders in this process if that takes
-/// more than the configured number of handoffs.
+/// The time limit for a run of handoffs between holders in this process. It applies only once the
+/// run exceeds the configured number of handoffs.
 ///
-/// On a fast network, this is ten times the longest pause in which other processes can take the
-/// lock. It is no longer than their waiters back off between two attempts by default.
+/// After a run, this process pauses so that other processes can take the lock. On a fast network,
+/// the limit is ten times the longest such pause. The limit also does not exceed the default
+/// backoff between two attempts of a waiter in another process.
 const EXTENDED_STREAK_MAX: Duration = Duration::from_millis(50);
 
 #[cfg(test)]

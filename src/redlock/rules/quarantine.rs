@@ -8,8 +8,9 @@ use crate::{
     types::{Drift, Time, Ttl, max_lifetime},
 };
 
-/// The parameters that determine how long a node is asked for no new locks after a restart or
-/// failover. That quarantine must outlast every lock that the node may have lost.
+/// The parameters that determine the length of a node's quarantine. After a restart or failover,
+/// the client sends the node no acquires until the quarantine ends. The quarantine must outlast
+/// every lock that the node may have lost.
 #[derive(Clone, Copy, Debug)]
 pub struct QuarantinePolicy {
     /// The longest TTL that any client is assumed to use: the configured maximum, or the longest
@@ -39,23 +40,27 @@ impl Default for QuarantinePolicy {
 }
 
 impl QuarantinePolicy {
-    /// Returns how much longer the node must not be sent new acquires because it may have lost
-    /// locks in a restart or failover. Returns `None` if it may be sent them now.
+    /// Returns the time left in the node's quarantine, or `None` if it is not quarantined. A
+    /// quarantined node may have lost locks in a restart or failover, so it must not be sent new
+    /// acquires.
     pub fn quarantine_remaining(&self, now: Time, restarts: &Restarts) -> Option<Duration> {
         self.remaining(now, restarts, true)
     }
 
-    /// Returns an error if the node has failed over so recently that its vote must not count
-    /// towards the quorum for an extension, or for the second round of an acquire.
+    /// Returns an error if the node has failed over too recently for its vote to count. This
+    /// applies to votes on an extension and on an acquire's second round trip.
     ///
-    /// The new master may have a stale copy of this client's key. The key may have expired on the
-    /// old master, which may then have granted the lock to another client that had not switched
-    /// masters yet. That client can rely on the grant, together with the vote of another node, for
-    /// as long as any lock lives. The new master's vote is therefore rejected until all such locks
-    /// have expired.
+    /// The new master's copy of this client's key may be stale. For example:
     ///
-    /// If there is no other node, this client's lock had already ended when the old master granted
-    /// it again. The vote is then rejected only while clients may still use the old master.
+    /// 1. The key expires on the old master.
+    /// 2. Another client, which still uses the old master, is granted the lock there.
+    /// 3. That client combines the grant with another node's vote, and can rely on it for as long
+    ///    as any lock lives.
+    ///
+    /// The new master's vote is therefore rejected until all such locks have expired.
+    ///
+    /// If only one node is configured, this client's lock has already ended in step 1. The vote is
+    /// then rejected only while clients may still use the old master.
     pub fn failover_error(&self, now: Time, restarts: &Restarts) -> Option<NodeError> {
         if !restarts.fails_over() {
             return None;
@@ -64,9 +69,9 @@ impl QuarantinePolicy {
         Some(NodeError::Restarted { stays_away })
     }
 
-    /// Returns the time until no client can still be using the node's previous master. If
-    /// `includes_ttl` is set, returns the time until every lock that the previous server granted
-    /// has expired as well. Returns `None` if no time remains.
+    /// Returns the time until no client can still be using the server that the node had before its
+    /// restart or failover. If `includes_ttl` is set, the time also lasts until every lock granted
+    /// by that server has expired. Returns `None` if no time remains.
     fn remaining(&self, now: Time, restarts: &Restarts, includes_ttl: bool) -> Option<Duration> {
         if !restarts.is_subject_to_quarantine() {
             return None;
@@ -90,13 +95,14 @@ impl QuarantinePolicy {
 const TICK: Duration = Duration::from_nanos(1);
 
 /// The longest TTLs that this client has set on locks that it already held, each with the time of
-/// its first use. Such a TTL comes from an extension, or from a release that leaves the key in
-/// place for a minimum hold time.
+/// its first use. An extension sets such a TTL. So does a release that leaves the key in place for
+/// a minimum hold time.
 ///
-/// A restarted node is asked for no new locks until those that it lost have expired. A restart
-/// before a TTL's first use cannot have lost a key with that TTL, so the recorded time keeps the
-/// TTL from lengthening that wait needlessly. Old records are merged, which can only make the wait
-/// longer.
+/// These TTLs can lengthen a quarantine, in which a restarted node gets no acquires until the locks
+/// that it lost have expired. A TTL matters only if it was in use before the restart. For example,
+/// an extension to one hour after the restart does not lengthen the quarantine.
+///
+/// Old records are merged, which can only make a quarantine longer.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ExtendedTtls([(Time, Ttl); 4]);
 

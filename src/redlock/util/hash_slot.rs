@@ -38,8 +38,10 @@ pub fn key_in_slots(slots: &[RangeInclusive<u16>], name: &[u8]) -> Option<Box<[u
     find_key(0, slots, name)
 }
 
-/// Returns a key like [`key_in_slots`] does, but tries other numbers, so that the key most likely
-/// hashes to a different slot. A `name` that already contains `{` gets the same result from both.
+/// Returns a second key of the form `name{N}` that hashes to one of `slots`.
+///
+/// It takes `N` from a higher range than [`key_in_slots`] does, so the two keys most likely hash to
+/// different slots. If `name` already contains `{`, both functions return the same result.
 pub fn alternate_key_in_slots(slots: &[RangeInclusive<u16>], name: &[u8]) -> Option<Box<[u8]>> {
     find_key(TRIES_MAX, slots, name)
 }
@@ -74,9 +76,10 @@ pub fn without(slots: &[RangeInclusive<u16>], slot: u16) -> Vec<RangeInclusive<u
     parts.map(|part| part.start..=part.end - 1).collect()
 }
 
-/// Number of hash tags to try when searching for a key that hashes to one of a master's slots. The
-/// first this many numbers reach every slot. The next this many, which are used for an alternate
-/// key, miss 96 of the 16384.
+/// Number of hash tags to try when searching for a key that hashes to one of a master's slots.
+///
+/// The tags are decimal numbers. Those in `0..TRIES_MAX` cover all 16384 slots. An alternate key
+/// uses those in `TRIES_MAX..2 * TRIES_MAX`, which miss 96 slots.
 const TRIES_MAX: u32 = 7 * 16384;
 
 /// Returns the hash tag of `key`: the bytes between the first `{` and the next `}`, if not empty.

@@ -17,8 +17,9 @@ pub(super) struct Queues {
     by_key: BTreeMap<Vec<u8>, Queue>,
     /// Key buffers of removed queues, kept so that creating a queue usually needs no new buffer.
     buffers: Vec<Vec<u8>>,
-    /// The number of queues for multi-resource or slot requests, which are stored under an encoded
-    /// list of keys.
+    /// The number of queues whose requests involve several keys. Such a request needs either all of
+    /// the keys (`MultiResource`) or any one of them (`AnySlot`). Its queue is stored under an
+    /// encoded list of the keys.
     multi_key_count: usize,
     /// The previous and next request of each queued request, indexed by the request's slab slot.
     links: BySlot<Links>,
@@ -41,8 +42,9 @@ struct Links {
 impl Queues {
     /// Appends a request to the queue for `key`, and returns whether it is the head.
     ///
-    /// Returns `None` without queueing the request if the existing queue [is for](Queue::is_for) a
-    /// lock kind that interprets the bytes of `key` differently.
+    /// The bytes of `key` can be one key or an encoded list of keys, depending on `kind`. If they
+    /// mean something else to the requests already queued, returns `None` without queueing the
+    /// request. See [`is_for`](Queue::is_for).
     pub(super) fn join(&mut self, kind: LockKind, key: &[u8], id: RequestId) -> Option<bool> {
         let Some(queue) = self.by_key.get_mut(key) else {
             self.multi_key_count += usize::from(kind.has_many_keys());
@@ -96,8 +98,8 @@ impl Queues {
         self.by_key.get(key)
     }
 
-    /// Iterates over the first request of each queue that waits on several keys: those for
-    /// multi-resource locks and for slots.
+    /// Iterates over the first request of each queue that waits on several keys. Such a request
+    /// needs either all of the keys (`MultiResource`) or any one of them (`AnySlot`).
     pub(super) fn multi_key_heads(&self) -> impl Iterator<Item = RequestId> {
         let queues = Some(&self.by_key).filter(|_| self.multi_key_count > 0).into_iter().flatten();
         queues.filter(|(_, queue)| queue.kind.has_many_keys()).map(|(_, queue)| queue.head())
@@ -117,11 +119,11 @@ impl Queue {
         self.head
     }
 
-    /// Returns `true` if a request of `kind` interprets the bytes of the queue's key as the queued
-    /// requests do, and so can join them.
+    /// Returns `true` if a request of `kind` can join this queue.
     ///
-    /// The same bytes can be one key, a list of keys that are all needed, or a list of keys of
-    /// which any one is enough (slots).
+    /// A queue is stored under a byte string, whose meaning depends on the lock kind. It can be one
+    /// key, a list of keys that are all needed, or a list of keys of which any one is enough. The
+    /// string must mean the same for `kind` as for the queued requests.
     pub(super) fn is_for(&self, kind: LockKind) -> bool {
         let encoding = |kind| match kind {
             LockKind::MultiResource => 1,

@@ -18,44 +18,50 @@ use crate::{
 
 /// A node's parsed reply to a lock command.
 ///
-/// The `id` in some variants holds the first characters of the lock token, which the script
-/// includes in its reply. The engine compares them with the token that it sent, to detect a reply
+/// Some Lua scripts echo the first characters of the lock token in their reply. The `id` fields
+/// hold those characters. The client compares them with the token that it sent, to detect a reply
 /// that belongs to another command.
 #[derive(Debug)]
 pub enum Ballot {
-    /// The server replied with an error, or the client's cluster router substituted one for a reply
-    /// that was late or could not be trusted.
+    /// The server replied with an error. On a Redis Cluster, the error can also come from this
+    /// crate's routing code, in place of a reply that was late or could not be trusted.
     Failed(NodeError),
     Granted,
-    /// A script granted the lock, or found it still held in the second round of the acquire.
+    /// A script granted the lock, or confirmed in an acquire's second round trip that the lock is
+    /// still held.
+    ///
     /// `count` is the value of the node's fencing counter, or 0 for a lock without fencing tokens.
-    /// In the second round it can exceed the proposed fencing token, so the caller must compare
-    /// them.
+    /// In the second round trip, the client proposes a fencing token. `count` can exceed that
+    /// token, so the client must compare the two.
     Counted {
         count: u64,
         id: [u8; ID_LEN],
     },
-    /// The node has this client on a semaphore's list of clients that hold or want a permit.
-    /// `entry` names the other clients on that list, except waiters that only have a reservation.
+    /// This client is on the node's list of clients that hold or want a semaphore permit. `entry`
+    /// names the other clients on that list. It omits waiters that have only reserved a place for
+    /// their next attempt.
     Listed {
         id: [u8; ID_LEN],
         entry: Box<Listing>,
     },
-    /// The command must be sent again with `EVAL`: the server has no cached script for it, or does
-    /// not accept this form of the command.
+    /// The command must be sent again with `EVAL`. Either the server has not cached the script, or
+    /// it rejected `EVALSHA` or a native command that was sent in place of the script.
     NoScript,
     Refused,
-    /// A script refused to grant the lock, could not confirm it in the second round of an acquire,
-    /// or found a semaphore permit gone while extending it.
+    /// A script refused the command, in one of these cases:
+    ///
+    /// - It could not grant the lock.
+    /// - It could not confirm the lock in an acquire's second round trip.
+    /// - It was to extend a semaphore permit, but the permit was gone.
     RefusedByScript {
         id: [u8; ID_LEN],
         /// A code that explains the refusal, such as which of several resources is taken, or 0 for
         /// none. See [`Conflicts`](crate::redlock::kind::Conflicts).
         detail: u16,
     },
-    /// The client's own router for a Redis Cluster node could not get the command to a server that
-    /// would run it. The router also reports a release that timed out in this way, so that the
-    /// engine retries it.
+    /// This crate's Redis Cluster routing code could not deliver the command to a server that would
+    /// run it. That code also reports a timed-out release as `Unsent`, so that the release is
+    /// retried.
     Unsent(NodeError),
 }
 
@@ -157,9 +163,10 @@ impl<'a> Words<'a> {
         Some(Ballot::RefusedByScript { id, detail })
     }
 
-    /// Parses the rest of a semaphore script's reply, `ROUND ID [WAITED:TOKEN]...`: the request's
-    /// round number, the start of this client's lock token, and the other clients that hold or want
-    /// a permit.
+    /// Parses the rest of a semaphore script's reply, `ROUND ID [WAITED:TOKEN]...`.
+    ///
+    /// `ROUND` echoes the sequence number that was sent with the command. `ID` is the start of this
+    /// client's lock token. Each `WAITED:TOKEN` is another client that holds or wants a permit.
     fn listed(&mut self) -> Option<Ballot> {
         let (round, id) = (self.number()?.try_into().ok()?, self.id()?);
         let others = self.0.by_ref().map(rival).collect::<Option<_>>()?;

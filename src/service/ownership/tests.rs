@@ -12,7 +12,8 @@ use super::*;
 /// Number of modelled threads (actors) that send a message to the event loop. Actors 0 and 1 are
 /// blocking callers.
 const SENDERS: usize = 4;
-/// Index of the modelled thread that creates a future. It may run one event loop iteration.
+/// Index of the modelled thread that makes an async call. That thread may run one event loop
+/// iteration itself.
 const TASK: usize = 2;
 /// Index of the modelled thread that drops a guard. It sends a message and never runs the event
 /// loop.
@@ -56,8 +57,9 @@ enum Mutant {
     /// The background thread does not resume watching the sockets when a caller hands the event
     /// loop over to it.
     NeverWatches,
-    /// The background thread stops watching the sockets after it has entered the `Monitoring`
-    /// state, instead of before. That can undo a caller's request to watch them.
+    /// The background thread swaps two steps: it first enters the `Monitoring` state, and then
+    /// stops watching the sockets. If a caller requests between the two that the sockets be
+    /// watched, the second step undoes that request.
     UnwatchesLate,
     /// The background thread is not woken for a deadline earlier than the end of its sleep.
     SleepsTooLong,
@@ -80,8 +82,8 @@ enum Mutant {
     /// The caller that runs the event loop is about to sleep, and misses the notification that
     /// another thread has handled a message directly, bypassing the queue.
     InlineSkipsNotify,
-    /// A thread that handles its own message directly, bypassing the queue, does not report that
-    /// the event loop's next deadline is now earlier.
+    /// A thread bypasses the message queue and handles its message itself, which makes the event
+    /// loop's next deadline earlier. The thread does not pass that fact to `after_inline`.
     InlineHidesDeadline,
 }
 
@@ -133,8 +135,9 @@ struct World {
     handled: [u8; SENDERS],
     /// Whether a socket event is pending on the caller's poller and on the background thread's.
     has_event: [bool; 2],
-    /// Whether a wakeup is pending for, in order: the caller that runs the event loop, the
-    /// background thread and the tokio task. For the task, a socket event also counts as a wakeup.
+    /// Whether a wakeup is pending. Index 0 is the caller that runs the event loop, 1 is the
+    /// background thread, and 2 is the tokio task. For the task, a socket event also counts as a
+    /// wakeup.
     is_woken: [bool; 3],
     is_watching: bool,
 }
@@ -196,8 +199,8 @@ impl World {
             && !self.is_answered(sender)
     }
 
-    /// Returns every possible next state of the model, except the one in which the timer for the
-    /// background thread's periodic check fires.
+    /// Returns the possible next states of the model. One transition is left to `explore`: the
+    /// firing of the background thread's periodic timer.
     fn next(&self, mutant: Mutant, stopped: Option<usize>) -> Vec<Self> {
         let mut next = Vec::new();
         for actor in [1, DROP] {
@@ -323,9 +326,9 @@ impl World {
         if caller_poller.is_some() { At::Iterate { has_slept: false } } else { At::Finished }
     }
 
-    /// Models `EventLoop::try_inline` when the `Core`'s mutex is free. If `actor` is `DROP`, it
-    /// hands its lock to a waiter; if it is caller 1, it joins the lock's wait queue. Returns
-    /// `false` if that is not possible now.
+    /// Models `EventLoop::try_inline` when the `Core`'s mutex is free. The actor `DROP` hands its
+    /// distributed lock to a waiter. Caller 1 joins the wait queue for that lock. Returns `false`
+    /// if `actor` cannot take its step now.
     fn try_inline(&mut self, actor: usize) -> bool {
         // Skip scenarios with two replies, which have enough states already.
         let waits = |sender: &usize| self.replies == 1 && self.in_flight[*sender] == 1;
@@ -353,8 +356,10 @@ impl World {
         self.at[actor] = At::Finished;
     }
 
-    /// Models one step of the tokio task that can run the event loop. Unlike the real task, the
-    /// model never yields before an iteration. Returns `false` if the task is blocked or finished.
+    /// Models one step of the tokio task that can run the event loop. Returns `false` if the task
+    /// is blocked or finished.
+    ///
+    /// The real task can yield to the runtime before an iteration. The model omits that yield.
     fn step_in_runtime(&mut self, mutant: Mutant) -> bool {
         self.at[RUNTIME] = match self.at[RUNTIME] {
             At::Start => {
@@ -506,8 +511,10 @@ impl World {
         due.is_some_and(sleeps) && is_unattended && !is_woken
     }
 
-    /// Returns `true` if the transition to `next` hands the event loop to an unresponsive tokio
-    /// task, or wakes the background thread for a message although the tokio task could handle it.
+    /// Returns `true` if the transition to `next` makes either of these mistakes:
+    ///
+    /// - It hands the event loop to a tokio task that has not run since it was last woken.
+    /// - It wakes the background thread for a message that the tokio task could handle.
     fn misuses_runtime(&self, next: &Self) -> bool {
         let (before, after) = (&self.state, &next.state);
         let is_asleep = matches!(before.background, BackgroundState::Polling(_));
@@ -526,9 +533,13 @@ impl World {
     }
 }
 
-/// Explores all states reachable from `world` and returns their number. Returns a state as the
-/// error if it breaks a rule of the protocol, if some call can never complete from it, or if no
-/// thread has stalled and a waiting caller in it can make progress only after a timer fires.
+/// Explores all states reachable from `world` and returns their number.
+///
+/// Returns a state as the error in any of these cases:
+///
+/// - The state breaks a rule of the protocol.
+/// - Some call can never complete from that state.
+/// - A waiting caller can make progress only after a timer fires, although no thread has stalled.
 fn explore(world: World, mutant: Mutant, stopped: Option<usize>) -> Result<usize, Box<World>> {
     let mut worlds = vec![world];
     let mut known = HashMap::from([(worlds[0].clone(), 0)]);

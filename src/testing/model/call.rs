@@ -14,8 +14,8 @@ use super::{
 };
 use crate::{redlock::kind::script::Script, types::Time};
 
-/// A call of a script for a shared, semaphore or multi-resource lock, or for a writer that waits
-/// for readers.
+/// One invocation of a Lua script, with its keys and arguments. It covers the scripts for shared,
+/// semaphore and multi-resource locks, and for a writer that waits for readers.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Call {
     pub script: Script,
@@ -210,9 +210,9 @@ impl Call {
         reply
     }
 
-    /// Returns the reply to a successful semaphore acquire or extension. It lists the other clients
-    /// that have a permit entry on this node, each with its lock token and the time since it
-    /// started waiting.
+    /// Returns the reply to a successful semaphore acquire or extension. The reply lists the other
+    /// clients that hold or are trying to take a permit on this node. For each, it gives the lock
+    /// token and the time since that client started waiting.
     fn permit_reply(&self, now: Time, round: u64, list: &List) -> Vec<u8> {
         let others =
             list.others().iter().filter(|other| other.kind != 'w').map(|other| {

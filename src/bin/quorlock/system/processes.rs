@@ -29,9 +29,9 @@ pub(crate) fn all() -> Vec<Process> {
     reread_orphans(stats.collect(), find)
 }
 
-/// Corrects `all`, a scan of the process table, by calling `reread` for each process whose parent
-/// is missing from it. Such a parent has usually exited during the scan, so the process has been
-/// reparented or is gone too.
+/// Updates the stale entries in `all`, a scan of the process table. Calls `reread` for each process
+/// whose parent is missing from the scan. Such a parent has usually exited during the scan, so its
+/// child now has a new parent or has exited too.
 fn reread_orphans(all: Vec<Process>, reread: impl Fn(Pid) -> Option<Process>) -> Vec<Process> {
     let mut pids: Vec<_> = all.iter().map(|process| raw(process.pid)).collect();
     pids.sort_unstable();
@@ -49,8 +49,10 @@ pub(crate) fn find(pid: Pid) -> Option<Process> {
     Process::parse(pid, &fs::read(format!("/proc/{}/stat", raw(pid))).ok()?)
 }
 
-/// Returns this process's group ID, or zero if the group was created outside this PID namespace.
-/// `getpgrp` cannot represent that case. On Linux, also returns zero if `/proc` is not usable.
+/// Returns this process's group ID, or zero if the group was created outside this PID namespace. On
+/// Linux, also returns zero if `/proc` is not usable.
+///
+/// The ID is read from `/proc`, because `getpgrp` cannot represent a group outside the namespace.
 pub(crate) fn own_group() -> i32 {
     match find(getpid()) {
         Some(process) => process.group,

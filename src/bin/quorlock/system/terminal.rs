@@ -50,10 +50,11 @@ pub(crate) fn would_stop_on_write(output: impl AsFd) -> bool {
         && tcgetattr(&output).is_ok_and(|modes| modes.local_modes.contains(LocalModes::TOSTOP))
 }
 
-/// Calls `callback` on a new thread when standard input ends, if it is a pipe, socket or terminal.
+/// Calls `callback` on a new thread when standard input ends.
 ///
-/// For other input, `callback` is never called, because a file or `/dev/null` would end
-/// immediately. Cron jobs and background commands get such input.
+/// Standard input must be a pipe, socket or terminal. Otherwise `callback` is never called, because
+/// a file or `/dev/null` would end immediately. Cron jobs and background commands have that kind of
+/// standard input.
 pub(crate) fn on_stdin_eof(callback: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let input = File::from(stdin().as_fd().try_clone_to_owned()?);
     let kind = input.metadata()?.file_type();

@@ -14,8 +14,8 @@ use crate::{
     },
 };
 
-/// The command that requests the slot map. Every server version supports it, and returns the ports
-/// that match the connection's type (TLS or plain).
+/// The command that requests the slot map. Every server version supports it. The reply lists TLS
+/// ports on a TLS connection, and plain ports on a plain one.
 pub(crate) const SLOTS_COMMAND: &[&[u8]] = &[b"CLUSTER", b"SLOTS"];
 
 /// Decoder limits that fit the largest expected `CLUSTER SLOTS` reply: one range per hash slot,
