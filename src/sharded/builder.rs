@@ -29,7 +29,7 @@ use crate::{
 ///     r#"10.0.0.1:6379 is in group "a" and in group "b": give it to one"#,
 /// );
 /// ```
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until a locker is connected from it"]
 pub struct ShardedBuilder {
     settings: Builder,
@@ -43,10 +43,16 @@ pub(super) struct ParsedGroup {
     pub(super) config: Config,
 }
 
+impl Default for ShardedBuilder {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl ShardedBuilder {
     /// Creates a builder with default settings and no groups.
     pub fn new() -> Self {
-        Self::default()
+        Self { settings: Builder::default(), groups: Vec::new() }
     }
 
     /// Adds a group of 1 to 15 nodes, with URLs in the format of [`Builder::node`].
