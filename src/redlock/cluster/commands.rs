@@ -54,8 +54,8 @@ pub(super) enum Status {
     /// The reply arrived at the given time, but is held back. It counts as a vote on a lock only
     /// after checks, such as whether the server is still a master.
     Held(Route, Time),
-    /// The command waits for `server` to become usable. At `until` or earlier, another try is made
-    /// to send it, after which it may fail or wait again.
+    /// The command waits for `server` to become usable. By `until` it is sent, fails or is made
+    /// to wait again.
     ///
     /// `redirected_by` is the slot's owner, if that owner redirected the command to `server` with
     /// `ASK`.

@@ -8,8 +8,8 @@ use std::{fmt::Write, time::Duration};
 
 use crate::types::Time;
 
-/// The unexpired entries of the holder list that a shared lock or semaphore stores in its key. The
-/// calling client's entry is kept apart from the others.
+/// The unexpired entries that a shared lock or semaphore stores in its key: holders, and waiters'
+/// reservations. The calling client's entry is kept apart from the others.
 #[derive(Debug, Default)]
 pub struct List {
     /// The entries of all other clients.

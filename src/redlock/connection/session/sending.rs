@@ -120,7 +120,7 @@ impl Session {
         true
     }
 
-    /// Sends a read that checks whether `key` is held as a shared (read) lock. Does nothing if the
+    /// Sends a read that checks whether `key` stores a list of readers. Does nothing if the
     /// connection is not ready, is about to close or has a large backlog.
     pub fn probe_for_readers(&mut self, key: &[u8], request: RequestId, deadline: Time) {
         let purpose = Purpose::ReaderProbe(request);
