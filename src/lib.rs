@@ -121,7 +121,7 @@ pub mod internal {
             util::{hash_slot, ids, names, nodes, random, sha1, slab, timers},
             wire::{
                 acl, ballot, command, compare_commands, contention_marker, failover, handshake,
-                notification, resp, server_error,
+                notification, queue, resp, server_error,
             },
         },
         telemetry::Nodes,

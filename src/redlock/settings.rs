@@ -39,6 +39,8 @@ pub struct Settings {
     pub longest_ttl: Ttl,
     /// `true` if held locks are restored on nodes that lack them.
     pub repair: bool,
+    /// `true` if waiting requests use the wait queues on the nodes.
+    pub wait_queue: bool,
     pub send_window: SendWindow,
 }
 

@@ -292,6 +292,7 @@ fn settings(count: usize, flags: u8, drift: Drift) -> Settings {
         restart_guard: RestartGuard::default(),
         failover_window: STALE_MASTER_WINDOW,
         longest_ttl: Ttl::NONE,
+        wait_queue: true,
         send_window: SendWindow::default(),
         repair: flags & 128 != 0,
     }

@@ -105,7 +105,9 @@ impl<'a> ParsedCommand<'a> {
         match self.args[..] {
             [b"EVAL" | b"EVALSHA", script, ..] => match Script::named(script) {
                 Some(
-                    Script::Release
+                    // Cluster nodes get no offers, so the queue script grants nothing there.
+                    Script::Queue
+                    | Script::Release
                     | Script::ReleaseAll
                     | Script::ReleaseAny
                     | Script::ReleaseListed,

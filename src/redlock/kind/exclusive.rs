@@ -3,7 +3,7 @@
 //! The key holds the token, optionally followed by a label. Any quorum of grants admits the holder,
 //! because two quorums share a node and that node's key has only one value.
 
-use super::{Profile, Script};
+use super::{Profile, Script, Sharing};
 
 pub(super) const PROFILE: Profile = Profile {
     acquire: None,
@@ -13,6 +13,7 @@ pub(super) const PROFILE: Profile = Profile {
     release: Script::Release,
     repair: Script::Repair,
     is_exclusive: true,
+    sharing: Sharing::None,
     has_many_keys: false,
     reserves_tokens: true,
     has_admission_rule: false,

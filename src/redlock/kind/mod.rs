@@ -21,6 +21,19 @@ pub use self::{
 };
 use crate::redlock::util::names;
 
+/// The suffix that turns a lock's key into the key of its fencing counter. In cluster mode, a key
+/// without a hash tag is first wrapped in braces.
+pub const COUNTER_SUFFIX: &[u8] = b":fencing-counter";
+
+/// The clients with which a holder shares each of its keys. The wait queue admits consecutive
+/// waiters together if they can share the key.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Sharing {
+    None,
+    Readers,
+    Permits,
+}
+
 /// The kind of a requested or held lock, which determines how the nodes store it and who else can
 /// hold it.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
@@ -53,6 +66,7 @@ struct Profile {
     repair: Script,
     /// `true` if a holder excludes all other holders.
     is_exclusive: bool,
+    sharing: Sharing,
     /// `true` if the lock's name is a list of resource names, encoded by [`names`].
     has_many_keys: bool,
     /// `true` if the `acquire_fenced` script can reserve several fencing tokens. The spare tokens
@@ -79,6 +93,10 @@ impl LockKind {
     /// because other clients can hold the other slots.
     pub fn is_exclusive(self) -> bool {
         self.profile().is_exclusive
+    }
+
+    pub fn sharing(self) -> Sharing {
+        self.profile().sharing
     }
 
     /// Returns `true` if the lock's name is a list of resource names.

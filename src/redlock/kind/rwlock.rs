@@ -9,7 +9,7 @@
 //! short reservation in the list, which blocks new readers so that the writer cannot starve.
 //! Reservations do not block other writers, or two writers could wait for each other.
 
-use super::{LockKind, Profile, Script, exclusive};
+use super::{LockKind, Profile, Script, Sharing, exclusive};
 
 /// The lock kind of a read lock. An exclusive lock changes to this kind when it is downgraded.
 pub const READER: LockKind = LockKind::Shared;
@@ -22,6 +22,7 @@ pub(super) const READER_PROFILE: Profile = Profile {
     release: Script::ReleaseListed,
     repair: Script::RepairListed,
     is_exclusive: false,
+    sharing: Sharing::Readers,
     has_many_keys: false,
     reserves_tokens: false,
     has_admission_rule: false,

@@ -15,6 +15,8 @@ pub enum Script {
     ExtendListed,
     ExtendPermit,
     Permit,
+    /// Updates and serves the wait queue of a lock of any kind.
+    Queue,
     Release,
     ReleaseAll,
     ReleaseAny,
@@ -31,7 +33,7 @@ macro_rules! lua {
 }
 
 impl Script {
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::Acquire,
         Self::AcquireShared,
         Self::AcquireWriting,
@@ -42,6 +44,7 @@ impl Script {
         Self::ExtendListed,
         Self::ExtendPermit,
         Self::Permit,
+        Self::Queue,
         Self::Release,
         Self::ReleaseAll,
         Self::ReleaseAny,
@@ -89,6 +92,7 @@ impl Script {
             Self::ExtendListed => lua!("parts/list" "extend_listed"),
             Self::ExtendPermit => lua!("parts/list" "parts/entered" "extend_permit"),
             Self::Permit => lua!("permit" "parts/list" "parts/entered" "permit_among"),
+            Self::Queue => lua!("parts/run" "parts/count" "parts/list" "parts/waiters" "queue"),
             Self::Release => lua!("release"),
             Self::ReleaseAll => lua!("release_all"),
             Self::ReleaseAny => lua!("release_any"),
@@ -113,7 +117,7 @@ impl Script {
             };
         }
         digest!(Acquire AcquireShared AcquireWriting Confirm ConfirmShared Extend ExtendAll ExtendListed
-            ExtendPermit Permit Release ReleaseAll ReleaseAny ReleaseListed Repair RepairListed)
+            ExtendPermit Permit Queue Release ReleaseAll ReleaseAny ReleaseListed Repair RepairListed)
     }
 
     /// Returns the script whose digest or source is `word`.
@@ -134,6 +138,7 @@ impl Script {
             | Self::AcquireShared
             | Self::AcquireWriting
             | Self::Permit
+            | Self::Queue
             | Self::Repair
             | Self::RepairListed => true,
             Self::Confirm

@@ -31,7 +31,7 @@
 
 use smallvec::SmallVec;
 
-use super::{Profile, Script, rwlock};
+use super::{Profile, Script, Sharing, rwlock};
 use crate::{
     redlock::{
         quorum::Quorum,
@@ -45,6 +45,7 @@ pub(super) const PROFILE: Profile = Profile {
     acquire_fenced: Script::Permit,
     confirm: Script::ExtendPermit,
     extend: Script::ExtendPermit,
+    sharing: Sharing::Permits,
     has_admission_rule: true,
     ..rwlock::READER_PROFILE
 };

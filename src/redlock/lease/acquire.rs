@@ -6,7 +6,7 @@ use super::{Lease, Phase};
 use crate::{
     error::{Attempt, Vote},
     redlock::{
-        kind::Verb,
+        kind::{COUNTER_SUFFIX, Verb},
         quorum::{Quorum, Verdict},
         request::Request,
         rules::{Fence, Supervision, TokenBlock},
@@ -15,10 +15,6 @@ use crate::{
     },
     types::{Fencing, FencingToken, Time},
 };
-
-/// The suffix that turns a lock's key into the key of its fencing counter. In cluster mode, a key
-/// without a hash tag is first wrapped in braces.
-pub const COUNTER_SUFFIX: &[u8] = b":fencing-counter";
 
 /// The minimum wait for replies in a confirmation round, the second round of a fenced or semaphore
 /// acquire. After the wait, a round without a result can be repeated with other nodes. A busy

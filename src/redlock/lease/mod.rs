@@ -24,11 +24,12 @@ mod stray;
 
 use std::time::Duration;
 
-pub use self::{acquire::COUNTER_SUFFIX, extend::Extension, hold::Ownership, nodes::Membership};
 use self::{
     acquire::FencingState, extend::Extensions, hold::Hold, nodes::NodeStates, repair::Repairs,
     round::Round, stray::Strays,
 };
+pub use self::{extend::Extension, hold::Ownership, nodes::Membership};
+pub use super::kind::COUNTER_SUFFIX;
 use crate::{
     redlock::{
         kind::{Conflicts, KindState, LockKind},

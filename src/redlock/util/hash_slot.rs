@@ -29,6 +29,33 @@ pub fn sibling_key(key: &[u8], suffix: &[u8]) -> Option<SmallVec<[u8; 128]>> {
     Some([open, key, close, suffix].into_iter().flatten().copied().collect())
 }
 
+/// Returns `key` followed by `suffix` and, unless `key` has a hash tag, a tag that keeps the result
+/// in the slot of `key`. Returns `None` if a stray `{` in `key` defeats that tag.
+pub fn tagged_key(key: &[u8], suffix: &[u8]) -> Option<SmallVec<[u8; 128]>> {
+    let mut name: SmallVec<_> = key.iter().chain(suffix).copied().collect();
+    if tag(key).is_none() {
+        name.push(b'{');
+        name.extend(tag_for(slot_of(key)));
+        name.push(b'}');
+    }
+    (slot_of(&name) == slot_of(key)).then_some(name)
+}
+
+/// Returns a hash tag of four characters from `@` to `O` that hashes to `slot`.
+///
+/// A CRC is linear, so flipping a fixed set of bits in the tag flips one bit of its slot.
+fn tag_for(slot: u16) -> [u8; 4] {
+    /// For each bit of the slot, the bits to flip in the low halves of the four characters.
+    const FLIPS: [u16; 14] = [
+        0x1afa, 0x06ed, 0x277b, 0x110c, 0x2a91, 0x39c0, 0x1f63, 0x277f, 0x1104, 0x2208, 0x1bea,
+        0x04cd, 0x233b, 0x198c,
+    ];
+    let difference = slot ^ slot_of(b"@@@@");
+    let flips = (0..).zip(FLIPS).filter(|(bit, _)| difference >> bit & 1_u16 == 1);
+    let [high, low] = flips.fold(0, |bits, (_, flip)| bits ^ flip).to_be_bytes();
+    [high >> 4, high & 15, low >> 4, low & 15].map(|half| b'@' | half)
+}
+
 /// Returns a key of the form `name{N}` that hashes to one of `slots`, or `None` if none is found.
 ///
 /// `N` is the lowest number that works, so all clients choose the same key, and the choice rarely
@@ -116,6 +143,17 @@ const fn table() -> [u16; 256] {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tagged_key_keeps_the_prefix_and_the_slot() {
+        assert!((0..SLOTS).all(|slot| slot_of(&tag_for(slot)) == slot));
+        for key in ["locks/job", "a}b"].map(str::as_bytes) {
+            let name = tagged_key(key, b":q").unwrap();
+            assert!(name.starts_with(key) && slot_of(&name) == slot_of(key));
+        }
+        assert_eq!(tagged_key(b"{a}/1", b":q").as_deref(), Some(&b"{a}/1:q"[..]));
+        assert_eq!(tagged_key(b"a{b", b":q"), None);
+    }
 
     /// The checksum is the example in the cluster specification. The slots come from
     /// `CLUSTER KEYSLOT` on Redis 7.0.

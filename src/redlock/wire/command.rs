@@ -130,6 +130,7 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
         Script::ReleaseAny | Script::ReleaseListed => run_with(&[token]),
         Script::Release | Script::ReleaseAll if keep_for.is_zero() => run_with(&[token]),
         Script::Release | Script::ReleaseAll => run_with(&[token, millis(keep_for).as_bytes()]),
+        Script::Queue => unreachable!("no lock kind uses the queue script for a verb"),
         Script::Repair => {
             let numbers = [ttl(), number(count), counter_ttl()];
             let [ttl, count, counter_ttl] = numbers.each_ref().map(Decimal::as_bytes);

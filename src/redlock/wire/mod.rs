@@ -13,6 +13,7 @@ pub mod failover;
 pub mod handshake;
 pub mod notification;
 mod queries;
+pub mod queue;
 pub mod resp;
 pub mod server_error;
 

@@ -96,6 +96,7 @@ impl World {
             restart_guard: RestartGuard::default(),
             failover_window: STALE_MASTER_WINDOW,
             longest_ttl: Ttl::NONE,
+            wait_queue: true,
             send_window: SendWindow::default(),
             repair: false,
         }

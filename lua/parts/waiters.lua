@@ -1,0 +1,71 @@
+-- Reads and writes the wait queue in KEYS[2]. docs/formats.md describes the value. It is one string, sorted by ticket, so that it
+-- needs no ACL permission beyond GET and SET. Only the entries at the front are parsed.
+local QUEUE_BYTES_MAX = 262144
+
+-- Returns the queue, or nothing if the key holds another value.
+local function load_queue()
+  local stored = redis.pcall('GET', KEYS[2]) or 'queue:1 0 - -'
+  if type(stored) ~= 'string' then
+    return
+  end
+  local gap, ticket, token, at = string.match(stored, '^queue:1 (%d+) ([%d-]+) ([%x-]+)()')
+  return gap and {gap = tonumber(gap), ticket = ticket, token = token, entries = string.sub(stored, at)}
+end
+
+-- Returns the offset of the line after the one that contains offset AT.
+local function next_line(entries, at)
+  return string.find(entries, '\n', at + 1, true) or #entries + 1
+end
+
+-- Returns the offset of the first entry whose ticket is not below TICKET.
+local function locate(entries, ticket)
+  local low, high = 1, #entries + 1
+  while low < high do
+    local middle = math.floor((low + high) / 2)
+    local at = next_line(entries, middle - 1)
+    if at <= #entries and string.sub(entries, at + 1, at + 40) < ticket then
+      low = at + 1
+    else
+      high = middle
+    end
+  end
+  return next_line(entries, low - 1)
+end
+
+-- Returns the entry at offset AT, or nothing if it is malformed.
+local function parse_entry(entries, at)
+  local ticket, kind, limit, wake, state, seen, due, offer, label =
+    string.match(entries, '^\n(%d+) ([xrp])(%d+) (%l+) (%l+) (%d+) (%d+) (%S+) ([^\n]*)', at)
+  return ticket and {
+    ticket = ticket, kind = kind, limit = tonumber(limit), is_subscribed = wake == 'push', is_called = state == 'called',
+    seen = tonumber(seen), due = tonumber(due), offer = offer, label = label,
+  }
+end
+
+local function format_entry(entry)
+  return string.format('\n%s %s%d %s %s %.0f %.0f %s %s', entry.ticket, entry.kind, entry.limit,
+    entry.is_subscribed and 'push' or 'pull', entry.is_called and 'called' or 'waits', entry.seen, entry.due, entry.offer, entry.label)
+end
+
+-- Replaces the entry of TICKET with the text that REPLACE returns. REPLACE receives the old entry, if any, and its offset.
+local function update_entry(queue, ticket, replace)
+  local entries = queue.entries
+  local at = locate(entries, ticket)
+  local exists = string.sub(entries, at + 1, at + 40) == ticket
+  local line = replace(exists and parse_entry(entries, at), at)
+  queue.entries = string.sub(entries, 1, at - 1) .. line .. string.sub(entries, exists and next_line(entries, at) or at)
+end
+
+local function store_queue(queue, ttl)
+  local heading = string.format('queue:1 %.0f %s %s', queue.gap, queue.ticket, queue.token)
+  redis.call('SET', KEYS[2], heading .. queue.entries, 'PX', ttl)
+end
+
+-- Publishes NOTICE to the locker that owns TICKET. Returns false if that locker is gone, and nothing if PUBLISH is not allowed.
+local function notify(ticket, notice)
+  local message = notice and ticket .. ' ' .. notice .. '\n' .. KEYS[1] or ''
+  local receivers = redis.pcall('PUBLISH', 'quorlock:wake:' .. string.sub(ticket, 17, 34), message)
+  if type(receivers) == 'number' then
+    return receivers > 0
+  end
+end

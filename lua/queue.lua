@@ -1,0 +1,261 @@
+-- Updates the caller's entry in a lock's wait queue, and then serves the waiters at the front.
+--
+-- KEYS: lock, queue, and if the server allows them the contention marker and the fencing counter.
+-- ARGV: operation, ticket, run, and unless the operation is "leave": mode, wake, the queue's ttl, label, token, offer, is_new.
+--   join   Adds or refreshes the entry. With an offer, the lock may be granted to the token, now or by a later call.
+--   claim  Also lifts the reservation if it is the caller's turn, so that the acquire that follows can succeed.
+--   leave  Removes the entry, if there is one.
+-- Replies "MICROSECONDS NOTICE". src/redlock/wire/queue.rs lists the notices.
+--
+-- This script never deletes or shortens a holder's lock, and it writes a token only where nobody holds the lock.
+local operation, ticket, run = ARGV[1], ARGV[2], ARGV[3]
+
+-- How long a called waiter has to respond.
+local CALL = 300
+-- How long the queue keeps newcomers out of a holder list without hearing from its first waiter.
+local BLOCK = 750
+-- How long the lock is left free for a client that does not know the queue.
+local GAP = 50
+-- The token of the queue's reservation in a holder list.
+local RESERVATION = string.rep('0', 40)
+-- Entries further back than this many bytes store no offer, because it would be stale before their turn.
+local OFFER_BYTES_MAX = 12288
+
+local time = redis.call('TIME')
+local function reply(notice)
+  return string.format('%.0f %s', time[1] * 1000000 + time[2], notice)
+end
+
+local queue = load_queue()
+if not queue then
+  return redis.error_reply('QUEUE the key of the wait queue holds another value')
+end
+local marker = KEYS[3] and redis.pcall('GET', KEYS[3])
+
+if operation == 'leave' then
+  update_entry(queue, ticket, function() return '' end)
+elseif #queue.entries > QUEUE_BYTES_MAX and not string.find(queue.entries, ticket, 1, true) then
+  operation = 'full'
+end
+
+local value = redis.call('GET', KEYS[1])
+local heading = value and (string.match(value, '^(shared:1)\n') or string.match(value, '^(permits:1)\n'))
+local list = read(heading and value or '', RESERVATION)
+-- True if one client holds the whole lock.
+local is_held = value and not heading
+-- True if the key lists holders, or reservations of older clients.
+local is_listed = #list > 0
+local is_managed = is_held and string.sub(value, 1, 40) == queue.token or is_listed and queue.token ~= '-'
+
+-- The caller's own offer. It is stored only if a grant can be published.
+local own_offer, is_subscribed, is_offer_stored = '-', false, false
+if (operation == 'join' or operation == 'claim') and not (is_held and string.sub(value, 1, 40) == ARGV[8]) then
+  update_entry(queue, ticket, function(old, at)
+    -- The client repeats an offer as new only if it knows that this node has neither stored nor granted it. Any other call can
+    -- only refresh a stored offer, so a node grants each token at most once.
+    if ARGV[9] and (ARGV[10] == '1' or old and string.sub(old.offer, 1, 40) == ARGV[8]) then
+      own_offer = ARGV[8] .. ',' .. ARGV[9]
+    end
+    is_subscribed = ARGV[5] == 'push' and (old and old.is_subscribed or notify(ticket)) or false
+    is_offer_stored = own_offer ~= '-' and is_subscribed and at <= OFFER_BYTES_MAX
+    return format_entry({
+      ticket = ticket, kind = string.sub(ARGV[4], 1, 1), limit = tonumber(string.sub(ARGV[4], 2)), is_subscribed = is_subscribed,
+      seen = now, due = 0, offer = is_offer_stored and own_offer or '-', label = ARGV[7],
+    })
+  end)
+  -- Two waiters may each have been granted some of the nodes. The younger one gives way unless it has a quorum.
+  if is_held and is_managed and ticket < queue.ticket then
+    notify(queue.ticket, 'yield ' .. queue.token)
+  end
+end
+
+-- Older clients set the marker to "1" when they lose a race. Every other turn is then left to them.
+if marker == '1' and queue.gap == 0 and queue.entries ~= '' and not is_held and not is_listed then
+  redis.call('DEL', KEYS[3])
+  queue.gap = now + GAP
+  if value then
+    redis.call('DEL', KEYS[1])
+  end
+  list.own = nil
+elseif is_held and queue.gap > 0 then
+  queue.gap = 1
+end
+local is_gap = now < queue.gap
+
+-- The waiters whose turn it is, and the earliest and latest time by which one of them must respond.
+local called, first_due, last_due = {}, math.huge, 0
+
+local function has_room_for(entry)
+  if is_held or is_gap or called[1] and (entry.kind == 'x' or entry.kind ~= called[1].kind) then
+    return false
+  elseif entry.kind == 'x' then
+    return not is_listed
+  end
+  local is_same_list = heading == (entry.kind == 'p' and 'permits:1' or 'shared:1')
+  return (is_same_list or not is_listed) and list.holders + #called < entry.limit
+end
+
+-- Returns the notice for a waiter that has POSITION others between it and the front.
+local function place(position, is_turn, is_own)
+  local state, ttl = 'reserved', is_gap and queue.gap - now or math.max(first_due - now + 1, 0)
+  if is_turn then
+    state, ttl = 'turn', CALL
+  elseif is_held then
+    state, ttl = 'held', redis.call('PTTL', KEYS[1])
+  elseif not is_gap and not called[1] then
+    state, ttl = 'listed', CALL
+  end
+  local flags = ((is_managed or called[1]) and 1 or 0) + (is_own and is_subscribed and 2 or 0) + (is_own and is_offer_stored and 4 or 0)
+  return string.format('%s %d %.0f %d', state, position, ttl, flags)
+end
+
+-- Writes the offered token to the lock, as a delayed acquire would. Returns the notice, or nothing if the offer cannot be used.
+local function grant(entry, offer)
+  local token, round, ttl, fresh, block, counter_ttl = string.match(offer, '^(%x+),(%d+),(%d+),(%d+),(%d+),(%d+)$')
+  if not token or math.abs(now - entry.seen) > tonumber(fresh) or block ~= '0' and not KEYS[4] then
+    return
+  end
+  local is_ok, number = true, '0'
+  if block ~= '0' then
+    is_ok, number = pcall(count, 4, counter_ttl, run, tonumber(block))
+  end
+  if is_ok and number then
+    redis.call('SET', KEYS[1], entry.label == '' and token or token .. ' ' .. entry.label, 'PX', ttl)
+    is_held, is_managed, queue.gap, queue.ticket, queue.token = true, true, 0, entry.ticket, token
+    return string.format('grant %s %s %s', token, round, number)
+  end
+end
+
+local own_notice, has_granted, has_called = nil, false, false
+local is_changed = operation == 'leave'
+-- A waiter without a subscription reacts to a reservation. If it was last seen before one that has now lapsed, it is gone.
+local silent_before = 0
+
+-- Serves a waiter whose turn it is. Returns true if it stays in the queue.
+local function serve(entry, is_own)
+  if not is_own and entry.is_called then
+    return true
+  end
+  local is_reachable = is_own or nil
+  if not is_own and entry.is_subscribed then
+    is_reachable = notify(entry.ticket)
+  end
+  if is_reachable == false then
+    return false
+  end
+  local notice = is_reachable and entry.kind == 'x' and grant(entry, is_own and own_offer or entry.offer)
+  if notice and is_own then
+    own_notice = notice
+  elseif is_reachable and not is_own then
+    notify(entry.ticket, notice or place(0, true))
+  end
+  if notice then
+    has_granted = true
+    return false
+  end
+  entry.is_called, entry.due, queue.gap, has_called = true, now + CALL, 0, has_called or not is_own
+  return true
+end
+
+-- Keeps the first waiter that must go on waiting informed. Returns true if it stays in the queue.
+local function inform(entry, is_own)
+  if entry.is_called or not is_listed or called[1] then
+    entry.is_called, entry.due = false, 0
+  end
+  if is_listed and not called[1] and entry.due == 0 then
+    entry.due = now + BLOCK
+  end
+  return is_own or not entry.is_subscribed or is_managed and not is_changed or notify(entry.ticket, place(0)) ~= false
+end
+
+local entries, at, first = queue.entries, 1, nil
+while at <= #entries and not first do
+  local entry = parse_entry(entries, at)
+  at = next_line(entries, at)
+  local is_own = entry and entry.ticket == ticket
+  if not entry or not entry.is_subscribed and entry.seen < silent_before then
+    is_changed = true
+  elseif entry.due > 0 and entry.due < now and not is_held then
+    is_changed, silent_before = true, entry.due - (entry.is_called and CALL or BLOCK)
+    if entry.is_subscribed then
+      notify(entry.ticket, 'reserved 0 0 0')
+    end
+  elseif not has_room_for(entry) then
+    first = inform(entry, is_own) and entry
+    is_changed = is_changed or not first
+  else
+    is_changed = is_changed or not (is_own or entry.is_called)
+    if serve(entry, is_own) then
+      called[#called + 1], first_due, last_due = entry, math.min(first_due, entry.due), math.max(last_due, entry.due)
+      own_notice = is_own and place(0, true, true) or own_notice
+    end
+    is_changed = is_changed or has_granted
+  end
+end
+
+-- The called waiters may be paused, and so may the ones behind them. Waiters at doubling distances therefore check later.
+local own_at, position = operation ~= 'leave' and not own_notice and locate(entries, ticket) or 0, 0
+local line, distance, own_position = at, 1, 0
+while line <= #entries and position < 999 and (line <= own_at or has_called and position < 128) do
+  position = position + 1
+  own_position = line <= own_at and position or own_position
+  if has_called and position == distance then
+    local entry = parse_entry(entries, line)
+    distance = distance * 2
+    if entry and entry.is_subscribed and entry.ticket ~= ticket then
+      notify(entry.ticket, place(position))
+    end
+  end
+  line = next_line(entries, line)
+end
+
+-- A reservation in the lock's key keeps newcomers out while waiters are called or blocked by a holder list.
+local front = called[1] or first
+local may_pass = operation == 'claim' and own_notice
+if not is_held and not is_gap then
+  local what = is_listed and heading or front and front.kind == 'p' and 'permits:1' or 'shared:1'
+  local ends = list.own and list.own.ends or 0
+  if may_pass or not front then
+    if list.own then
+      write(what, list)
+    end
+  elseif ends < (is_listed and now + BLOCK / 2 or last_due) then
+    local since = string.sub(front.ticket, 1, 13)
+    add(list, 'w', is_listed and BLOCK or last_due - now, since .. ' ' .. RESERVATION)
+    write(what, list)
+  end
+end
+if may_pass then
+  queue.ticket, queue.token = ticket, ARGV[8]
+end
+
+-- An older client that keeps retaking the lock pauses if it finds the marker.
+local is_overtaken = is_held and not is_managed and first and now - string.sub(first.ticket, 1, 13) > GAP
+if is_overtaken and marker == false then
+  redis.call('SET', KEYS[3], 'queue', 'PX', 10000)
+elseif marker == 'queue' and not is_overtaken then
+  redis.call('DEL', KEYS[3])
+end
+
+for i = 1, #called do
+  called[i] = format_entry(called[i])
+end
+queue.entries = table.concat(called) .. (first and format_entry(first) or '') .. string.sub(entries, at)
+if front then
+  store_queue(queue, math.max(redis.call('PTTL', KEYS[2]), tonumber(ARGV[6] or BLOCK)))
+elseif has_granted then
+  -- The heading lets an older waiter that arrives late ask this one to yield.
+  store_queue(queue, CALL)
+else
+  redis.call('DEL', KEYS[2])
+end
+
+if operation == 'full' then
+  return redis.error_reply('QUEUE the wait queue is full')
+elseif operation == 'leave' then
+  return reply((front or has_granted or marker == '1') and 'busy' or 'idle')
+end
+own_notice = own_notice or place(own_position, false, true)
+-- The last read subscribes a tracking connection to the next change.
+redis.call('PTTL', KEYS[1])
+return reply(own_notice)

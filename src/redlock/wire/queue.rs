@@ -1,0 +1,368 @@
+//! Calls of the wait queue script, `lua/queue.lua`, and the notices that it replies or publishes.
+//!
+//! | Notice | Meaning |
+//! | --- | --- |
+//! | `STATE POSITION TTL FLAGS` | The waiter's [`Place`]. |
+//! | `grant TOKEN ROUND COUNT` | The node has written the offered token to the lock's key. |
+//! | `yield TOKEN` | An older waiter wants the node that was granted to the token. |
+//! | `busy`, `idle` | The reply to `leave`: whether other clients wait. |
+//!
+//! A reply is `MICROSECONDS NOTICE`, with the server's time. A published message is
+//! `TICKET NOTICE`, a line feed and the lock's key. An empty message only tests that the locker is
+//! alive.
+
+use std::{fmt, io::Write, str, time::Duration};
+
+use bytes::BufMut;
+use smallvec::SmallVec;
+
+use super::{
+    command::Invocation,
+    resp::{
+        decode::{Reply, ReplyKind},
+        encode::{Decimal, command, command_from_parts},
+    },
+    server_error::{ServerError, strip_script_wrapper},
+};
+use crate::{
+    error::ProtocolError,
+    redlock::{
+        kind::{COUNTER_SUFFIX, Sharing, script::Script},
+        util::hash_slot::{slot_of, tagged_key},
+    },
+    types::{FencingToken, Token, Ttl},
+};
+
+/// The suffix that turns a lock's key into the key of its wait queue.
+pub const QUEUE_SUFFIX: &[u8] = b":wait-queue";
+
+/// The suffix that turns a lock's key into the key of its contention marker, by which the queue and
+/// clients that do not know it ask each other for a turn.
+pub const CONTENTION_SUFFIX: &[u8] = b":somebody-waits";
+
+/// The start of the name of each locker's channel. The locker's ID follows.
+pub const CHANNEL_PREFIX: &str = "quorlock:wake:";
+
+/// How long a node reserves the lock for a waiter that it has called. `CALL` in the script.
+pub const CALL: Duration = Duration::from_millis(300);
+
+/// Returns the key of the wait queue for the lock `key`.
+///
+/// In cluster mode the key gets a hash tag that puts it into the lock's slot. It still starts with
+/// the lock's key, so the same ACL pattern covers both. Returns `None` if no tag can do that.
+pub fn queue_key(key: &[u8], is_cluster_mode: bool) -> Option<SmallVec<[u8; 128]>> {
+    if is_cluster_mode { tagged_key(key, QUEUE_SUFFIX) } else { Some(suffixed(key, QUEUE_SUFFIX)) }
+}
+
+fn suffixed(key: &[u8], suffix: &[u8]) -> SmallVec<[u8; 128]> {
+    let mut name = SmallVec::from_slice(key);
+    name.extend_from_slice(suffix);
+    name
+}
+
+/// A request's rank in the wait queues of all nodes. Lower tickets are served first.
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub struct Ticket {
+    /// The request's arrival in Unix microseconds, by the servers' clocks.
+    pub micros: u64,
+    /// The locker's random ID, which also names its channel.
+    pub locker: u64,
+    /// A number that distinguishes requests of one locker that arrive in the same microsecond.
+    pub serial: u32,
+}
+
+impl Ticket {
+    /// The number of digits in a ticket.
+    pub const LEN: usize = 40;
+    /// The number of distinct locker IDs.
+    pub const LOCKERS: u64 = 10_u64.pow(18);
+    const MICROS: u64 = 10_u64.pow(16);
+    const SERIALS: u32 = 10_u32.pow(6);
+
+    /// Creates a ticket, reducing each part to the digits that it has room for.
+    pub fn new(micros: u64, locker: u64, serial: u32) -> Self {
+        let (locker, serial) = (locker % Self::LOCKERS, serial % Self::SERIALS);
+        Self { micros: micros.min(Self::MICROS - 1), locker, serial }
+    }
+
+    pub fn parse(text: &str) -> Option<Self> {
+        let (micros, rest) = text.split_at_checked(16).filter(|_| text.len() == Self::LEN)?;
+        let (locker, serial) = rest.split_at_checked(18)?;
+        Some(Self { micros: digits(micros)?, locker: digits(locker)?, serial: digits(serial)? })
+    }
+}
+
+impl fmt::Display for Ticket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016}{:018}{:06}", self.micros, self.locker, self.serial)
+    }
+}
+
+/// A waiter's entry in a queue.
+#[derive(Clone, Copy, Debug)]
+pub struct Entry<'a> {
+    pub sharing: Sharing,
+    pub max_holders: u32,
+    /// How long the queue's key lives if no waiter refreshes it.
+    pub queue_ttl: Duration,
+    pub label: &'a str,
+}
+
+/// A waiter's permission for a node to write `token` to the lock's key when its turn comes.
+#[derive(Clone, Copy, Debug)]
+pub struct Offer {
+    pub token: Token,
+    /// The number of this sending of the offer, which the grant echoes.
+    pub round: u32,
+    pub ttl: Ttl,
+    /// How long after receiving the offer the node may grant it.
+    pub fresh_for: Duration,
+    /// The number of fencing tokens to reserve, or zero for a lock without fencing.
+    pub fencing_block_len: u32,
+    pub counter_ttl: Duration,
+    /// `true` if the node may store the offer, and `false` if it may only refresh a stored one.
+    pub is_new: bool,
+}
+
+/// The change that a call makes to the caller's entry before the node serves the queue.
+#[derive(Clone, Copy, Debug)]
+pub enum Operation<'a> {
+    /// Adds or refreshes the entry.
+    Join(Entry<'a>, Option<Offer>),
+    /// Refreshes the entry and, if it is the waiter's turn, lifts the reservation that would refuse
+    /// the acquire of the token.
+    Claim(Entry<'a>, Token),
+    /// Removes the entry, if there is one.
+    Leave,
+}
+
+/// One call of the queue script.
+#[derive(Clone, Copy, Debug)]
+pub struct Call<'a> {
+    /// The lock's key.
+    pub key: &'a [u8],
+    pub ticket: Ticket,
+    pub operation: Operation<'a>,
+}
+
+/// The properties of a connection that affect the encoding of a [`Call`].
+#[derive(Clone, Copy, Debug)]
+pub struct Peer<'a> {
+    pub by: Invocation,
+    pub is_cluster_mode: bool,
+    /// `true` if the connection has subscribed to the locker's channel.
+    pub is_subscribed: bool,
+    pub run_id: &'a str,
+}
+
+/// Appends `call` to `out`. `queue` must be the [`queue_key`] of the call's lock.
+pub fn encode(out: &mut impl BufMut, call: Call<'_>, queue: &[u8], peer: Peer<'_>) {
+    let (marker, counter) =
+        (suffixed(call.key, CONTENTION_SUFFIX), suffixed(call.key, COUNTER_SUFFIX));
+    // Cluster nodes take no offers, so they need no counter.
+    let key_count: u8 = match peer.is_cluster_mode {
+        true if slot_of(&marker) == slot_of(call.key) => 3,
+        true => 2,
+        false => 4,
+    };
+    let count = Decimal::new(key_count.into());
+    let (eval, script): (&[u8], &[u8]) = match peer.by {
+        Invocation::Source => (b"EVAL", Script::Queue.source().as_bytes()),
+        _ => (b"EVALSHA", Script::Queue.digest()),
+    };
+    let head = [eval, script, count.as_bytes(), call.key, queue, &marker, &counter];
+    let head = &head[..3 + usize::from(key_count)];
+    let (ticket, run) = (text(format_args!("{}", call.ticket)), peer.run_id.as_bytes());
+    let (name, entry, token, offer): (&[u8], _, _, _) = match call.operation {
+        Operation::Leave => return command_from_parts(out, head, &[b"leave", &ticket, run]),
+        Operation::Claim(entry, token) => (b"claim", entry, Some(token), None),
+        Operation::Join(entry, offer) => (b"join", entry, offer.map(|it| it.token), offer),
+    };
+    let mode = match entry.sharing {
+        Sharing::None => text(format_args!("x1")),
+        Sharing::Readers => text(format_args!("r{}", entry.max_holders)),
+        Sharing::Permits => text(format_args!("p{}", entry.max_holders)),
+    };
+    let wake: &[u8] = if peer.is_subscribed { b"push" } else { b"pull" };
+    let queue_ttl = text(format_args!("{}", entry.queue_ttl.as_millis()));
+    let terms = offer.map(|offer| {
+        let Offer { round, fencing_block_len: block, .. } = offer;
+        let (ttl, fresh) = (offer.ttl.millis(), offer.fresh_for.as_millis());
+        text(format_args!("{round},{ttl},{fresh},{block},{}", offer.counter_ttl.as_millis()))
+    });
+    let arguments = [
+        name,
+        &ticket,
+        run,
+        &mode,
+        wake,
+        &queue_ttl,
+        entry.label.as_bytes(),
+        token.as_ref().map_or(b"-", Token::as_bytes),
+        terms.as_deref().unwrap_or_default(),
+        if offer.is_some_and(|offer| offer.is_new) { b"1" } else { b"0" },
+    ];
+    command_from_parts(out, head, &arguments[..if offer.is_some() { 10 } else { 8 }]);
+}
+
+/// Appends the command that subscribes to the channel of the locker with the ID `locker`.
+pub fn encode_subscribe(out: &mut impl BufMut, locker: u64) {
+    command(out, &[b"SUBSCRIBE", &text(format_args!("{CHANNEL_PREFIX}{locker:018}"))]);
+}
+
+/// Formats a short argument on the stack.
+fn text(arguments: fmt::Arguments<'_>) -> SmallVec<[u8; 64]> {
+    let mut buffer = [0; 128];
+    let mut rest = &mut buffer[..];
+    rest.write_fmt(arguments).expect("the arguments are a few numbers");
+    let unused = rest.len();
+    SmallVec::from_slice(&buffer[..buffer.len() - unused])
+}
+
+/// Information from a node's wait queue for one waiter.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Notice {
+    Place(Place),
+    /// The node has granted the lock to `token`, as offered in `round`. `count` is its fencing
+    /// counter, or zero for a lock without fencing.
+    Grant {
+        token: Token,
+        round: u32,
+        count: u64,
+    },
+    /// An older waiter is queued on a node that has granted the lock to `token`.
+    Yield {
+        token: Token,
+    },
+    /// The caller has no entry. `is_busy` is `true` if other clients wait for the lock.
+    Left {
+        is_busy: bool,
+    },
+}
+
+/// A waiter's place in one node's queue.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Place {
+    pub state: State,
+    /// The number of waiters ahead that have not been called yet, up to 999.
+    pub position: u16,
+    /// How long the state lasts unless a client changes it, or `None` if it has no end.
+    pub ttl: Option<Duration>,
+    /// `true` if the holder came through the queue, so that it will serve the queue on release.
+    pub is_managed: bool,
+    /// `true` if the node can publish notices to the waiter. Set only in a reply.
+    pub is_subscribed: bool,
+    /// `true` if the node has stored the waiter's offer. Set only in a reply.
+    pub has_offer: bool,
+}
+
+/// The state of a lock on one node, as it affects one waiter.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum State {
+    /// The node has reserved the lock for this waiter.
+    Turn,
+    /// The node has reserved the lock for another waiter.
+    Reserved,
+    /// Readers or permit holders leave no room for the first waiter.
+    Listed,
+    /// One client holds the whole lock.
+    Held,
+}
+
+/// A node's reply to a [`Call`].
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Answer {
+    /// The script ran at the time `micros`, in Unix microseconds.
+    Notice { micros: u64, notice: Notice },
+    /// The server does not have the script.
+    NoScript,
+    /// The call failed. `is_denied` is `true` if the ACL does not allow it.
+    Failed { is_denied: bool },
+}
+
+/// Parses the reply to a [`Call`].
+pub fn parse_answer(reply: Reply<'_>) -> Result<Answer, ProtocolError> {
+    match reply.kind() {
+        ReplyKind::Error(text) | ReplyKind::BulkError(text) => {
+            Ok(match ServerError::classify(strip_script_wrapper(text)) {
+                ServerError::NoScript | ServerError::EvalshaRejected => Answer::NoScript,
+                error => Answer::Failed {
+                    is_denied: matches!(error, ServerError::Denied | ServerError::KeyDenied),
+                },
+            })
+        }
+        ReplyKind::Bulk(text) => {
+            let answer = str::from_utf8(text).ok().and_then(|text| {
+                let (micros, notice) = text.split_once(' ')?;
+                Some(Answer::Notice { micros: digits(micros)?, notice: parse_notice(notice)? })
+            });
+            answer.ok_or(ProtocolError::UnexpectedReply)
+        }
+        _ => Err(ProtocolError::UnexpectedReply),
+    }
+}
+
+/// A notice that a node has published for the waiter with `ticket` in the queue of the lock `key`.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Message {
+    pub key: Box<[u8]>,
+    pub ticket: Ticket,
+    pub notice: Notice,
+}
+
+/// Returns `true` if `push` confirms a `SUBSCRIBE`. In RESP3 it takes the place of the reply.
+pub fn is_subscribed(push: Reply<'_>) -> bool {
+    push.children().next().is_some_and(|kind| kind.kind() == ReplyKind::Bulk(b"subscribe"))
+}
+
+/// Parses a push as a published notice. Returns `None` for any other push.
+pub fn parse_message(push: Reply<'_>) -> Option<Message> {
+    let mut parts = push.children().map(|part| part.kind());
+    let (ReplyKind::Bulk(b"message"), ReplyKind::Bulk(payload)) = (parts.next()?, parts.nth(1)?)
+    else {
+        return None;
+    };
+    let end = payload.iter().position(|byte| *byte == b'\n')?;
+    let (ticket, notice) = str::from_utf8(&payload[..end]).ok()?.split_once(' ')?;
+    let (ticket, notice) = (Ticket::parse(ticket)?, parse_notice(notice)?);
+    Some(Message { key: payload[end + 1..].into(), ticket, notice })
+}
+
+fn parse_notice(text: &str) -> Option<Notice> {
+    let mut words = text.split(' ');
+    let mut next = || words.next();
+    let state = match next()? {
+        "busy" => return (text == "busy").then_some(Notice::Left { is_busy: true }),
+        "idle" => return (text == "idle").then_some(Notice::Left { is_busy: false }),
+        "yield" => {
+            let token = next()?.parse().ok()?;
+            return next().is_none().then_some(Notice::Yield { token });
+        }
+        "grant" => {
+            let (token, round, count) = (next()?.parse().ok()?, digits(next()?)?, digits(next()?)?);
+            let is_valid = count <= FencingToken::COUNT_MAX && next().is_none();
+            return is_valid.then_some(Notice::Grant { token, round, count });
+        }
+        "turn" => State::Turn,
+        "reserved" => State::Reserved,
+        "listed" => State::Listed,
+        "held" => State::Held,
+        _ => return None,
+    };
+    let position = digits(next()?)?;
+    let ttl = match next()? {
+        "-1" => None,
+        // The key expired while the script ran.
+        "-2" => Some(Duration::ZERO),
+        millis => Some(Duration::from_millis(digits(millis)?)),
+    };
+    let flags: u8 = digits(next()?)?;
+    let [is_managed, is_subscribed, has_offer] = [1, 2, 4].map(|bit| flags & bit != 0);
+    let place = Place { state, position, ttl, is_managed, is_subscribed, has_offer };
+    next().is_none().then_some(Notice::Place(place))
+}
+
+/// Parses a decimal number that has no sign.
+fn digits<T: str::FromStr>(digits: &str) -> Option<T> {
+    digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
+}
