@@ -72,6 +72,7 @@ pub(crate) struct Options {
     pub(crate) linger: Duration,
     pub(crate) spin: Duration,
     pub(crate) tracking: bool,
+    pub(crate) wait_queue: bool,
     pub(crate) restart_guard: RestartGuard,
     pub(crate) repair: bool,
     pub(crate) naming: Naming,
@@ -109,6 +110,7 @@ impl Builder {
             linger: Duration::from_millis(100),
             spin: Duration::ZERO,
             tracking: true,
+            wait_queue: true,
             restart_guard: RestartGuard::default(),
             repair: true,
             naming: Naming::default(),
@@ -371,6 +373,24 @@ impl Builder {
     #[doc(alias = "notifications")]
     pub fn tracking(mut self, tracking: bool) -> Self {
         self.options.tracking = tracking;
+        self
+    }
+
+    /// Sets whether waiters join the lock's wait queue on the nodes.
+    ///
+    /// The queue serves the waiters of all processes in order of arrival. A writer in the queue
+    /// therefore blocks the readers that arrive after it. Other Redlock libraries do not join the
+    /// queue, so they rarely find the lock free while it has waiters.
+    ///
+    /// If the queue is disabled, this locker's waiters race for the lock after each release. There
+    /// is no order between processes and no writer priority, and libraries that poll get a fair
+    /// chance. Disable the queue on every locker that uses the resource, because waiters in the
+    /// queue are served before those that race. Mutual exclusion does not depend on this setting.
+    ///
+    /// The default is `true`.
+    #[doc(alias("fifo", "fair"))]
+    pub fn wait_queue(mut self, enabled: bool) -> Self {
+        self.options.wait_queue = enabled;
         self
     }
 

@@ -129,6 +129,9 @@ pub struct Settings {
     pub ttl_max: Option<Duration>,
     /// The ACL user. See [`Builder::user`]. Defaults to the server's `default` user.
     pub user: Option<String>,
+    /// Whether callers that wait for a lock are served in order by a queue on the nodes. See
+    /// [`Builder::wait_queue`]. Defaults to `true`.
+    pub wait_queue: Option<bool>,
 }
 
 impl Settings {
@@ -158,6 +161,7 @@ impl Settings {
             timeout: Some(options.timeout),
             tracking: Some(options.tracking),
             ttl: Some(options.ttl),
+            wait_queue: Some(options.wait_queue),
             ..Self::default()
         }
     }
@@ -204,6 +208,7 @@ impl Settings {
             ttl: self.ttl.or(others.ttl),
             ttl_max: self.ttl_max.or(others.ttl_max),
             user: self.user.or(others.user),
+            wait_queue: self.wait_queue.or(others.wait_queue),
         }
     }
 }
@@ -238,6 +243,7 @@ impl From<Settings> for Builder {
             recheck: settings.recheck.unwrap_or(default.recheck),
             counter_ttl: settings.counter_ttl.unwrap_or(default.counter_ttl),
             hand_overs: settings.hand_overs.unwrap_or(default.hand_overs),
+            wait_queue: settings.wait_queue.unwrap_or(default.wait_queue),
             ..default
         };
         let builder = Self {
@@ -330,6 +336,7 @@ tracking = false
 ttl = "20s"
 ttl_max = "50s"
 user = "ann"
+wait_queue = false
 "#;
 
     #[test]
@@ -349,6 +356,7 @@ user = "ann"
         assert_eq!((config.ttl, config.nodes.len()), (Duration::from_secs(20), 2));
         assert_eq!((config.drift.ppm, &*config.key_prefix), (7, &b"p/"[..]));
         assert_eq!(config.restart_guard, RestartGuard::TrustPersisted);
+        assert!(!config.wait_queue);
         let empty = Settings::default().or(others.clone()).or(settings);
         assert_eq!((empty.ttl, empty.nodes.len()), (others.ttl, 1));
         assert_eq!(

@@ -120,7 +120,7 @@ pub(crate) fn driver(config: &Config, now: Time) -> Result<Driver, ConnectError>
         failover_window: STALE_MASTER_WINDOW,
         repair: config.repair,
         longest_ttl: config.ttl_max.unwrap_or(Ttl::NONE),
-        wait_queue: true,
+        wait_queue: config.wait_queue,
         send_window: SendWindow::default(),
     };
     let probe_key = probe_key(config).map_err(io)?;

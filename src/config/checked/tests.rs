@@ -30,7 +30,7 @@ fn defaults_are_as_documented() {
     assert_eq!((config.drift.ppm, config.drift.constant), (10_000, ms(2)));
     assert_eq!((config.retry.min, config.retry.max), (ms(50), ms(250)));
     assert_eq!((config.recheck, config.counter_ttl), (ms(5_000), DAY * 7));
-    assert_eq!(config.hand_overs, 7);
+    assert_eq!((config.hand_overs, config.wait_queue), (7, true));
     assert_eq!(&*config.key_prefix, b"");
     assert_eq!(&*config.client_name, "quorlock");
     assert_eq!((config.linger, config.spin, config.tracking), (ms(100), ms(0), true));
@@ -51,6 +51,7 @@ fn setters_are_applied() {
         .recheck(ms(70))
         .counter_ttl(HOUR)
         .hand_overs(2)
+        .wait_queue(false)
         .key_prefix(*b"\0\xff")
         .client_name("worker-7")
         .label("here:7")
@@ -68,7 +69,7 @@ fn setters_are_applied() {
     assert_eq!(config.drift, Drift::new(0, Duration::ZERO));
     assert_eq!(config.retry, RetryPolicy::jittered(ms(5), ms(5)));
     assert_eq!((config.recheck, config.counter_ttl), (ms(70), HOUR));
-    assert_eq!(config.hand_overs, 2);
+    assert_eq!((config.hand_overs, config.wait_queue), (2, false));
     assert_eq!(&*config.key_prefix, b"\0\xff");
     assert_eq!((&*config.client_name, &*config.label), ("worker-7", "here:7"));
     assert_eq!((config.linger, config.spin, config.tracking), (ms(6), ms(1), false));

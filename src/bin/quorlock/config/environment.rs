@@ -204,7 +204,7 @@ fn is_url(text: &str) -> bool {
 }
 
 /// The names of all settings except `nodes` and `groups`.
-const KEYS: [&str; 27] = [
+const KEYS: [&str; 28] = [
     "ca",
     "cert",
     "client_name",
@@ -232,6 +232,7 @@ const KEYS: [&str; 27] = [
     "ttl",
     "ttl_max",
     "user",
+    "wait_queue",
 ];
 
 #[cfg(test)]
