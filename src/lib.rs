@@ -153,4 +153,5 @@ pub use types::{
     node_report::{Clock, Encryption, NodeReport, Reached},
     resource::Resource,
     token::Token,
+    waiter::{WaitMode, Waiter},
 };

@@ -16,7 +16,7 @@ use crate::{
 };
 
 impl Builder {
-    /// Returns the state of `resource` on every node, in the configured order.
+    /// Returns the state and the wait queue of `resource` on every node, in the configured order.
     ///
     /// This is a read-only diagnostic. The nodes are read at slightly different times, and the
     /// result may be out of date when you receive it. To act on a resource, lock it.
@@ -110,8 +110,8 @@ impl Builder {
     /// It runs `SCAN` over all keys of each node, a few hundred at a time, and needs the ACL
     /// permissions `+scan +getrange`. The scan of a server stops after about 10,000 locks or five
     /// seconds. Only keys that contain a lock token in this crate's format are listed, so fencing
-    /// counters and the locks of other libraries are skipped. So are keys that the ACL user may not
-    /// read.
+    /// counters, wait queues and the locks of other libraries are skipped. So are keys that the ACL
+    /// user may not read.
     ///
     /// # Errors
     ///

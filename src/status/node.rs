@@ -1,11 +1,11 @@
-//! The state of a resource on one node, and the holders that a quorum of nodes agrees on.
+//! The state of a resource on one node, and the holders and waiters across all nodes.
 
 use std::{cmp::Reverse, time::Duration};
 
 use crate::{
-    driver::inspect::KeyStatus,
+    driver::inspect::{KeyStatus, queues::Queue},
     error::NodeError,
-    types::{Holder, KeyState},
+    types::{Holder, KeyState, Waiter},
 };
 
 /// The state of a resource on one node. Returned by [`Builder::status`](crate::Builder::status).
@@ -14,14 +14,16 @@ pub struct NodeStatus {
     pub(super) name: Box<str>,
     pub(super) master: Option<Box<str>>,
     pub(super) state: KeyState,
+    pub(super) is_reserved: bool,
+    pub(super) queue: Queue,
     pub(super) unfit: Option<NodeError>,
     pub(super) tells: Option<bool>,
 }
 
 impl NodeStatus {
     pub(super) fn new(name: Box<str>, status: KeyStatus, tells: Option<bool>) -> Self {
-        let KeyStatus { state, unfit, master } = status;
-        Self { name, master, state, unfit, tells }
+        let KeyStatus { state, is_reserved, queue, unfit, master } = status;
+        Self { name, master, state, is_reserved, queue, unfit, tells }
     }
 
     /// Returns the node's [name](crate::NodeConfig::name), which is its address without
@@ -39,6 +41,27 @@ impl NodeStatus {
     /// Returns the state of the resource's key on this node.
     pub fn state(&self) -> &KeyState {
         &self.state
+    }
+
+    /// Returns the lock's [wait queue](crate::Builder::wait_queue) on this node, in the order in
+    /// which it is served. See [`waiters`](Self::waiters) for the waiters on all nodes.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the queue could not be read, for example because the ACL user lacks
+    /// `+getrange` or the queue's key holds another value. This does not affect
+    /// [`state`](Self::state).
+    pub fn queue(&self) -> Result<&[Waiter], &NodeError> {
+        self.queue.as_deref()
+    }
+
+    /// Returns `true` if the wait queue has reserved the resource on this node, which keeps clients
+    /// that are not in the queue from acquiring it.
+    ///
+    /// The reservation is stored in a holder list, so the [`state`](Self::state) is then
+    /// [`Shared`](KeyState::Shared) or [`Permits`](KeyState::Permits), possibly without holders.
+    pub fn is_reserved(&self) -> bool {
+        self.is_reserved
     }
 
     /// Returns the reason why the node cannot vote even though it replies. Either it does not allow
@@ -139,6 +162,34 @@ impl NodeStatus {
         holders.sort_by_key(|(index, _)| *index);
         holders.into_iter().map(|(_, holder)| holder).collect()
     }
+
+    /// Returns the requests that are in the [wait queue](crate::Builder::wait_queue) on any of
+    /// `nodes`, in the order in which they are served. Each [`waited`](Waiter::waited) time is the
+    /// median over the nodes that list the request.
+    ///
+    /// If several callers of one locker wait for a resource, only the first is in the queue.
+    /// Clients that do not use the queue are missing. A waiter whose process has died is listed
+    /// until the queue reaches it or expires.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # let servers = quorlock::testing::Servers::start(3)?;
+    /// # let urls = servers.patient_urls();
+    /// use quorlock::{Builder, NodeStatus};
+    ///
+    /// let nodes = Builder::new().nodes(&urls).status("nightly-report")?;
+    /// for waiter in NodeStatus::waiters(&nodes) {
+    ///     println!("{:?} has waited for {:?}", waiter.label, waiter.waited);
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn waiters(nodes: &[Self]) -> Vec<Waiter> {
+        let mut entries: Vec<_> = nodes.iter().flat_map(Self::queue).flatten().collect();
+        entries.sort_by_key(|waiter| (&waiter.ticket, waiter.waited));
+        let matching = entries.chunk_by(|one, other| one.ticket == other.ticket);
+        matching.map(|matching| matching[matching.len() / 2].clone()).collect()
+    }
 }
 
 /// Returns the holder's remaining time, or `Duration::MAX` if its key never expires.
@@ -162,7 +213,31 @@ mod tests {
     use super::*;
 
     fn node_in(state: KeyState) -> NodeStatus {
-        NodeStatus { name: "".into(), master: None, state, unfit: None, tells: None }
+        let queue = Ok(Vec::new());
+        let status = KeyStatus { state, is_reserved: false, queue, unfit: None, master: None };
+        NodeStatus::new("".into(), status, None)
+    }
+
+    #[test]
+    fn waiters_are_merged_by_ticket_with_the_median_time() {
+        let waiter = |(ticket, secs): &(&str, u64)| Waiter {
+            ticket: (*ticket).into(),
+            mode: crate::WaitMode::Exclusive,
+            label: None,
+            waited: Duration::from_secs(*secs),
+        };
+        let with = |queue| NodeStatus { queue, ..node_in(KeyState::Free) };
+        let node = |queue: &[(&str, u64)]| with(Ok(queue.iter().map(waiter).collect()));
+        let nodes = [
+            node(&[("2", 90), ("3", 1)]),
+            with(Err(NodeError::Timeout)),
+            node(&[("2", 4)]),
+            node(&[("1", 7), ("2", 5)]),
+        ];
+        assert_eq!(
+            NodeStatus::waiters(&nodes),
+            [("1", 7), ("2", 5), ("3", 1)].map(|it| waiter(&it))
+        );
     }
 
     #[test]

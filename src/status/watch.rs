@@ -11,7 +11,10 @@ use super::{
 };
 use crate::{
     config::Builder,
-    driver::inspect::follow::{Observation, ObservationChannel, follow},
+    driver::inspect::{
+        follow::{Observation, ObservationChannel, follow},
+        queues::Queue,
+    },
     error::ConfigError,
     types::KeyState,
 };
@@ -29,7 +32,7 @@ pub struct Watch {
 }
 
 impl Builder {
-    /// Starts watching `resource` for changes in who holds its lock and for how long.
+    /// Starts watching `resource` for changes in its holders, their TTLs and its waiters.
     ///
     /// A watch is read-only. Use it for monitoring, or to follow the leader of an election. It
     /// keeps one connection to each node. It reads the key when the node sends a notification, when
@@ -90,8 +93,9 @@ impl Watch {
     /// Waits for the resource to change, and updates [`nodes`](Self::nodes).
     ///
     /// Returns `true` if there was a change, and `false` if `timeout` expired first. An extension
-    /// counts as a change, and so does a node that fails or recovers. The normal countdown of the
-    /// TTL does not. Reports that arrive within 100 ms of the first change are combined with it.
+    /// counts as a change, and so does a node that fails or recovers, or a waiter that joins or
+    /// leaves the queue. The normal countdown of the TTL does not. Reports that arrive within
+    /// 100 ms of the first change are combined with it.
     ///
     /// # Blocking
     ///
@@ -117,15 +121,21 @@ impl Watch {
         }
     }
 
-    /// Stores an update from one node. Returns `true` if the key's state changed by more than the
-    /// normal countdown of its TTL.
+    /// Stores an update from one node. Returns `true` if the key or its queue changed by more than
+    /// the passage of time.
     fn apply(&mut self, update: Observation) -> bool {
         let Observation { node, status, sends_notifications, was_notified } = update;
         let node = &mut self.nodes[node];
-        let is_change = has_state_changed(&node.state, &status.state, was_notified);
+        let is_change = has_state_changed(&node.state, &status.state, was_notified)
+            || node.is_reserved != status.is_reserved
+            || !tickets(&node.queue).eq(tickets(&status.queue));
         *node = NodeStatus::new(mem::take(&mut node.name), status, sends_notifications);
         is_change
     }
+}
+
+fn tickets(queue: &Queue) -> impl Iterator<Item = &str> {
+    queue.iter().flatten().map(|waiter| &*waiter.ticket)
 }
 
 /// Returns `true` if the two states differ by more than the normal countdown of the TTL.

@@ -35,13 +35,13 @@ pub enum KeyState {
         )]
         remaining: Option<Duration>,
     },
-    /// The resource is held on this node by [readers](crate::LockRequest::shared), or is reserved
-    /// for a writer that waited for them.
+    /// The resource is held on this node by [readers](crate::LockRequest::shared), or is
+    /// [reserved](crate::NodeStatus::is_reserved) for a waiter.
     Shared {
         /// The readers, oldest first.
         holders: Vec<Holder>,
-        /// The reservations that waiting writers have stored in the key. They block new readers.
-        /// There is not necessarily exactly one reservation for each waiting writer.
+        /// The reservations that waiting writers of older versions have stored in the key. They
+        /// block new readers. There is not necessarily exactly one for each such writer.
         waiting: Vec<Holder>,
     },
     /// The resource is a [semaphore](crate::Locker::semaphore) on this node.
@@ -49,8 +49,8 @@ pub enum KeyState {
         /// The permit holders, oldest first. A client that is still trying to acquire a permit
         /// appears here briefly.
         holders: Vec<Holder>,
-        /// The clients that the key lists as waiting for a permit. Usually only the longest-waiting
-        /// client is listed. The next permit is reserved for that client.
+        /// The clients of older versions that the key lists as waiting for a permit. Usually only
+        /// the longest-waiting one is listed. The next permit is reserved for that client.
         waiting: Vec<Holder>,
     },
     /// The key contains a value that is not a string, such as a hash, which prevents locking the
@@ -94,7 +94,8 @@ impl KeyState {
 
     /// Returns the clients that the key records as waiting for the lock.
     ///
-    /// Only shared locks and semaphores record waiters, and they do not record all of them.
+    /// Only older versions of quorlock, which have no wait queue, record waiters in the key. See
+    /// [`NodeStatus::waiters`](crate::NodeStatus::waiters) for the queue.
     pub fn waiting(&self) -> &[Holder] {
         match self {
             Self::Shared { waiting, .. } | Self::Permits { waiting, .. } => waiting,

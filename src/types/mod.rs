@@ -14,6 +14,7 @@ pub(crate) mod stats;
 pub mod time;
 pub mod token;
 pub mod ttl;
+pub(crate) mod waiter;
 
 pub(crate) use self::{
     drift::Drift,
@@ -25,4 +26,5 @@ pub(crate) use self::{
     time::Time,
     token::Token,
     ttl::{Ttl, max_lifetime, valid_until},
+    waiter::{WaitMode, Waiter},
 };

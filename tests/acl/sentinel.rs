@@ -32,6 +32,17 @@ fn each_lock_works_or_names_the_missing_permission() {
 }
 
 #[test]
+fn status_reads_the_queue_with_the_rules_of_the_previous_release() {
+    with_node(|node, _| {
+        node.grant(&format!("{FIRST_RELEASE} {SECOND_RELEASE}"));
+        let queue = format!("queue:1 0 - -\n{} x1 pull waits 1 0 - ann", "1".repeat(40));
+        on_all(node.servers, &["SET", "locks/r:wait-queue", &queue]);
+        let nodes = node.builder().status("r").unwrap();
+        assert_eq!(nodes[0].queue().unwrap()[0].label.as_deref(), Some("ann"));
+    });
+}
+
+#[test]
 fn sentinel_user_needs_only_the_master_lookup() {
     with_node(|mut node, sentinels| {
         node.url += "?sentinel_user=s&sentinel_pass=pw";

@@ -18,6 +18,7 @@ mod locker;
 mod min_hold;
 mod mock_cluster;
 mod outages;
+mod queue_status;
 #[cfg(feature = "tokio")]
 mod runtime;
 mod sharded;

@@ -23,6 +23,7 @@ mod operating;
 #[path = "../support/preload.rs"]
 #[allow(dead_code, unreachable_pub)]
 mod preload;
+mod queue_status;
 mod report;
 mod signals;
 mod status;

@@ -43,6 +43,26 @@ fn status_queries_the_master_that_owns_the_slot() {
     drop(guards);
 }
 
+#[test]
+fn status_reads_the_queue_in_the_slot_of_its_lock() {
+    let cluster = Cluster::start(2, &[]);
+    let builder = || unhurried().node(cluster.url());
+    let queue = format!("queue:1 0 - -\n{} x1 pull waits 1 0 - ann", "1".repeat(40));
+    let name = cluster.name_at(1);
+    for name in [format!("{{{name}}}/tagged"), name] {
+        let key = quorlock::internal::queue::queue_key(name.as_bytes(), true).unwrap();
+        let key = std::str::from_utf8(&key).unwrap();
+        cluster.servers[1].command(&["SET", key, &queue]).unwrap();
+        let watch = builder().watch(&name).unwrap();
+        for nodes in [&builder().status(&name).unwrap()[..], watch.nodes()] {
+            assert_eq!(NodeStatus::waiters(nodes).len(), 1, "{nodes:?}");
+        }
+    }
+    assert!(builder().status_all("").unwrap().found.is_empty());
+    // No hash tag can put a queue into the slot of this key.
+    assert_eq!(builder().status("a{}b").unwrap()[0].queue().unwrap(), []);
+}
+
 /// A migrated key is on a master that does not own its slot yet.
 #[test]
 fn status_all_reports_an_incomplete_scan_during_a_migration() {

@@ -27,6 +27,7 @@ use crate::{
         wire::{
             cluster::map::LIMITS,
             handshake::{Handshake, HandshakeConfig, Progress},
+            notification::parse_invalidation,
             resp::decode::Reply,
         },
     },
@@ -51,8 +52,28 @@ pub(super) struct BlockingConnection {
     /// The socket, possibly wrapped in TLS. An empty placeholder while disconnected.
     stream: Box<dyn Stream>,
     deadline: Deadline,
-    /// Whether a push message has arrived that `wait_for_notification` has not reported yet.
-    was_notified: bool,
+    /// The most significant push message that `wait_for_notification` has not reported yet.
+    notification: Option<Notification>,
+    /// The key whose invalidations are reported as [`Notification::Queue`].
+    queue_key: Option<Box<[u8]>>,
+}
+
+/// The subject of a push message. Later variants are more significant.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) enum Notification {
+    /// The watched lock's wait queue has changed.
+    Queue,
+    /// The lock itself may have changed.
+    Lock,
+}
+
+impl Notification {
+    fn of(push: Reply<'_>, queue_key: Option<&[u8]>) -> Self {
+        match parse_invalidation(push) {
+            Some(Some(key)) if Some(&*key) == queue_key => Self::Queue,
+            _ => Self::Lock,
+        }
+    }
 }
 
 /// The current deadline. It is shared with the raw socket, which a TLS stream may wrap.
@@ -74,7 +95,8 @@ impl BlockingConnection {
     pub(super) fn new(handshake: Handshake) -> Self {
         let connection = Untracked::for_inspection(handshake, NO_TIME);
         let deadline = Deadline::new(Instant::now().into());
-        Self { connection, stream: Box::new(io::empty()), deadline, was_notified: false }
+        let stream = Box::new(io::empty());
+        Self { connection, stream, deadline, notification: None, queue_key: None }
     }
 
     /// Connects to `node` and completes a handshake with the given settings.
@@ -123,7 +145,6 @@ impl BlockingConnection {
         while !self.connection.is_ready() {
             match self.connection.next(NO_TIME)? {
                 Some(Input::Handshake(Progress::Again)) => self.flush()?,
-                Some(Input::Push(_)) => self.was_notified = true,
                 Some(_) => {}
                 None => self.read()?,
             }
@@ -138,7 +159,7 @@ impl BlockingConnection {
         deadline: Instant,
     ) -> Result<(), NodeError> {
         self.connection.close(NO_TIME);
-        (self.stream, self.was_notified) = (Box::new(io::empty()), false);
+        (self.stream, self.notification) = (Box::new(io::empty()), None);
         self.set_deadline(deadline);
         self.connection.start_connecting(NO_TIME);
         self.stream = socket(node, self.deadline.clone())?;
@@ -169,6 +190,11 @@ impl BlockingConnection {
         self.connection.handshake()
     }
 
+    /// Returns `true` if the handshake has shown that the server runs in cluster mode.
+    pub(super) fn is_cluster_mode(&self) -> bool {
+        self.handshake().capabilities().identity.is_cluster_mode
+    }
+
     /// Raises the reply size limits, so that a cluster's slot map fits. Call this only after all
     /// earlier replies have been read.
     pub(super) fn expect_slot_map(&mut self) {
@@ -194,26 +220,37 @@ impl BlockingConnection {
         loop {
             match self.connection.next(NO_TIME)? {
                 Some(Input::Reply { reply, .. }) => return Ok(parse(reply)),
-                Some(Input::Push(_)) => self.was_notified = true,
+                Some(Input::Push(push)) => {
+                    let notification = Notification::of(push, self.queue_key.as_deref());
+                    self.notification = self.notification.max(Some(notification));
+                }
                 Some(Input::Handshake(_)) => {}
                 None => self.read()?,
             }
         }
     }
 
-    /// Waits for a push message. Returns `false` if the deadline passes first.
-    pub(super) fn wait_for_notification(&mut self) -> Result<bool, NodeError> {
-        while !mem::take(&mut self.was_notified) {
+    /// Sets the key whose invalidations are reported as [`Notification::Queue`].
+    pub(super) fn set_queue_key(&mut self, key: Option<Box<[u8]>>) {
+        self.queue_key = key;
+    }
+
+    /// Waits for a push message. Returns `None` if the deadline passes first.
+    pub(super) fn wait_for_notification(&mut self) -> Result<Option<Notification>, NodeError> {
+        loop {
             match self.connection.next(NO_TIME)? {
-                Some(Input::Push(_)) => self.was_notified = true,
+                Some(Input::Push(push)) => {
+                    let notification = Notification::of(push, self.queue_key.as_deref());
+                    self.notification = self.notification.max(Some(notification));
+                }
                 Some(_) => return Err(ProtocolError::Unasked.into()),
+                None if self.notification.is_some() => return Ok(self.notification.take()),
                 None => match self.read() {
-                    Err(NodeError::Timeout) => return Ok(false),
+                    Err(NodeError::Timeout) => return Ok(None),
                     read => read?,
                 },
             }
         }
-        Ok(true)
     }
 
     /// Writes all outgoing bytes. They are discarded if the write fails.

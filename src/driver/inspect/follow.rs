@@ -1,8 +1,8 @@
 //! Watches one key on every node.
 //!
-//! One thread per node reads the key, and reads it again after an invalidation or a timeout. Every
-//! observation is forwarded, and the receiver decides whether it is a change. A thread exits when
-//! it finds that the receiver has been dropped.
+//! One thread per node reads the key and its wait queue, and reads them again after an invalidation
+//! or a timeout. Every observation is forwarded, and the receiver decides whether it is a change. A
+//! thread exits when it finds that the receiver has been dropped.
 
 use std::{
     sync::mpsc::{Receiver, Sender, channel},
@@ -12,9 +12,9 @@ use std::{
 
 use super::{
     GRACE, KeyStatus,
-    blocking::{BlockingConnection, time_left},
+    blocking::{BlockingConnection, Notification, time_left},
     masters::{follow_redirect, is_redirect, masters, parse_redirect, unowned},
-    state,
+    queues, state,
 };
 use crate::{
     config::Config,
@@ -25,10 +25,12 @@ use crate::{
     },
     error::NodeError,
     redlock::wire::{
-        cluster::endpoint::Redirection, handshake::HandshakeConfig, key_query, notification,
+        cluster::endpoint::Redirection,
+        handshake::HandshakeConfig,
+        key_query::{self, Reading},
+        notification,
         resp::encode::command,
     },
-    types::KeyState,
 };
 
 /// The result of reading the watched key once on one node.
@@ -57,7 +59,7 @@ pub(crate) fn follow(config: &Config, key: &[u8]) -> (Vec<Observation>, Observat
     let (sender, receiver) = channel();
     for node in 0..config.nodes.len() {
         let (config, key, sender) = (config.clone(), key.into(), sender.clone());
-        let follower = Follower { config, node, key, sender: sender.clone() };
+        let follower = Follower { config, node, key, sender: sender.clone(), queue_failure: None };
         let thread = thread::Builder::new().name("quorlock-watch".into());
         if let Err(error) = thread.spawn(move || follower.run()) {
             let _ = sender.send(Observation::unknown(node, error.into()));
@@ -89,14 +91,35 @@ struct Follower {
     node: usize,
     key: Box<[u8]>,
     sender: Sender<Observation>,
+    /// When a read of the wait queue last broke the connection, and the error. A proxy may do that
+    /// at every read, so the lock is watched without its queue for [`QUEUE_RETRY_INTERVAL`].
+    queue_failure: Option<(Instant, NodeError)>,
+}
+
+/// The reason for leaving a connection on which the lock's key could be read.
+enum Stop {
+    /// The receiver of the observations has been dropped.
+    Dropped,
+    /// Reading the wait queue broke the connection.
+    QueueFailed(NodeError),
 }
 
 impl Follower {
     /// Watches the key and reconnects after each error, until the receiver of `self.sender` is
     /// dropped.
-    fn run(self) {
+    fn run(mut self) {
         let mut was_moved = false;
-        while let Err(error) = self.follow() {
+        loop {
+            let error = match self.follow() {
+                Ok(Stop::Dropped) => return,
+                Ok(Stop::QueueFailed(error)) => {
+                    self.queue_failure = Some((Instant::now(), error));
+                    continue;
+                }
+                Err(error) => error,
+            };
+            // The node is failing as a whole, so an earlier failure was not due to the queue.
+            self.queue_failure = None;
             let is_moved = is_redirect(&error);
             // After a first redirection, look up the key's new owner without reporting an error.
             if !std::mem::replace(&mut was_moved, is_moved) && is_moved {
@@ -110,9 +133,8 @@ impl Follower {
         }
     }
 
-    /// Watches the key over one connection. Returns `Ok` once the receiver of `self.sender` has
-    /// been dropped.
-    fn follow(&self) -> Result<(), NodeError> {
+    /// Watches the key over one connection.
+    fn follow(&self) -> Result<Stop, NodeError> {
         let Self { config, key, .. } = self;
         let node = &config.nodes[self.node];
         let timeout = config.connect_timeout_of(node);
@@ -128,6 +150,7 @@ impl Follower {
             BlockingConnection::open(node, master.adapt_handshake(handshake), deadline)?;
         let is_tracking = connection.handshake().capabilities().supports_tracking
             && enable_tracking(&mut connection)?;
+        connection.set_queue_key(queues::key_on(&connection, key));
         let mut was_notified = false;
         loop {
             let read_at = Instant::now();
@@ -141,30 +164,40 @@ impl Follower {
                 }
                 _ => Err(error),
             })?;
-            let delay = if is_tracked { self.recheck_delay(&state) } else { POLL_INTERVAL };
-            let status = KeyStatus::new(state, node, &connection);
+            let queue = match &self.queue_failure {
+                Some((at, error)) if at.elapsed() < QUEUE_RETRY_INTERVAL => Err(error.clone()),
+                _ => match queues::read(&mut connection, &[key]) {
+                    Ok(mut queues) => queues.remove(0),
+                    Err(error) => return Ok(Stop::QueueFailed(error)),
+                },
+            };
+            let status = KeyStatus::new(state, queue, node, &connection);
+            let delay = if is_tracked { self.recheck_delay(&status) } else { POLL_INTERVAL };
             let sends_notifications = Some(is_tracked);
             let observation =
                 Observation { node: self.node, status, sends_notifications, was_notified };
             if self.sender.send(observation).is_err() {
-                return Ok(());
+                return Ok(Stop::Dropped);
             }
             connection.set_deadline(read_at + delay);
-            was_notified = connection.wait_for_notification()?;
+            was_notified = connection.wait_for_notification()? == Some(Notification::Lock);
             // Limit the read rate for a lock that changes owners constantly.
             thread::sleep(READ_INTERVAL_MIN.saturating_sub(read_at.elapsed()));
         }
     }
 
     /// Returns how long to wait for a change notification before reading the key again anyway. This
-    /// is the recheck interval, or less if a holder or waiter in `state` expires sooner.
+    /// is the recheck interval, or less if a holder or waiter in `status` expires sooner.
     ///
     /// Notifications alone are not enough. The server reports an expired key only when it notices
     /// the expiry. It never reports the expiry of one holder of a shared lock, or its own failure.
-    fn recheck_delay(&self, state: &KeyState) -> Duration {
+    fn recheck_delay(&self, status: &KeyStatus) -> Duration {
+        let state = &status.state;
         let holders = state.holders();
         let ends = holders.iter().chain(state.waiting()).filter_map(|holder| holder.remaining);
-        ends.min().map_or(self.config.recheck, |left| self.config.recheck.min(left))
+        // The queue's reservation can expire inside a holder list too.
+        let ends = ends.chain(status.is_reserved.then_some(POLL_INTERVAL));
+        ends.fold(self.config.recheck, Duration::min)
     }
 }
 
@@ -180,7 +213,7 @@ fn enable_tracking(connection: &mut BlockingConnection) -> Result<bool, NodeErro
 fn read_key(
     connection: &mut BlockingConnection,
     key: &[u8],
-) -> Result<Result<KeyState, NodeError>, NodeError> {
+) -> Result<Result<Reading, NodeError>, NodeError> {
     connection.send(|out| key_query::encode(out, key))?;
     state(connection)
 }
@@ -188,6 +221,9 @@ fn read_key(
 /// The interval for polling the watched key on a node that sends no change notifications, and for
 /// reconnecting after an error.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long the wait queue is not read after a read has broken the connection.
+const QUEUE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The shortest interval between two reads of the key.
 const READ_INTERVAL_MIN: Duration = Duration::from_millis(50);

@@ -24,12 +24,11 @@ use crate::{
                 probe::MIGRATING_SLOTS_MAX,
             },
             handshake::HandshakeConfig,
-            key_query,
+            key_query::{self, Reading},
             resp::encode::command,
             server_error::ServerError,
         },
     },
-    types::KeyState,
 };
 
 /// A server that stores keys of a Redlock node: one master of the cluster if the node is a Redis
@@ -175,7 +174,7 @@ pub(super) fn follow_redirect(
     key: &[u8],
     error: NodeError,
     deadline: Instant,
-) -> Result<KeyState, NodeError> {
+) -> Result<Reading, NodeError> {
     let Some((by, Redirection::Ask(mut to) | Redirection::Moved(mut to))) =
         parse_redirect(master, &error)
     else {
@@ -197,7 +196,7 @@ pub(super) fn follow_redirect(
     connection.reply(|_| ())?;
     let value = connection.reply(key_query::parse_value)??;
     connection.reply(|_| ())?;
-    Ok(key_query::state(value, connection.reply(key_query::parse_pttl)??))
+    Ok(key_query::reading(value, connection.reply(key_query::parse_pttl)??))
 }
 
 /// Returns `true` if `error` is a `MOVED` or `ASK` redirection.

@@ -6,6 +6,7 @@
 mod blocking;
 pub(crate) mod follow;
 mod masters;
+pub(crate) mod queues;
 pub(crate) mod search;
 pub(crate) mod visit;
 
@@ -19,12 +20,16 @@ use std::{
 use self::{
     blocking::{BlockingConnection, basic_handshake, time_left},
     masters::{Master, follow_redirect, is_redirect, masters, on_each_master, unowned},
+    queues::Queue,
 };
 use super::{connect::probe_key, files::read_timeout_error, sentinels::resolve_master};
 use crate::{
     config::{Config, NodeConfig},
     error::NodeError,
-    redlock::wire::{handshake::HandshakeConfig, key_query},
+    redlock::wire::{
+        handshake::HandshakeConfig,
+        key_query::{self, Reading},
+    },
     types::KeyState,
 };
 
@@ -33,6 +38,9 @@ use crate::{
 pub(crate) struct KeyStatus {
     /// The content of the key, or the error that prevented reading it.
     pub(crate) state: KeyState,
+    /// Whether the wait queue has reserved the key for its waiters.
+    pub(crate) is_reserved: bool,
+    pub(crate) queue: Queue,
     /// The error if the node replied but cannot vote because commands or ACL permissions are
     /// missing. Other causes, such as a restart quarantine, are not reported here.
     pub(crate) unfit: Option<NodeError>,
@@ -72,13 +80,16 @@ pub(crate) fn inspect(config: &Config, keys: Vec<Box<[u8]>>) -> Vec<Vec<KeyStatu
 }
 
 impl KeyStatus {
-    /// Creates the status for a `state` that was read from `node` over `connection`.
-    fn new(state: KeyState, node: &NodeConfig, connection: &BlockingConnection) -> Self {
-        Self { state, unfit: connection.handshake().unusable_reason(), master: node.master() }
+    /// Creates the status for a key and its queue that were read from `node` over `connection`.
+    fn new(key: Reading, queue: Queue, node: &NodeConfig, connection: &BlockingConnection) -> Self {
+        let Reading { state, is_reserved } = key;
+        let unfit = connection.handshake().unusable_reason();
+        Self { state, is_reserved, queue, unfit, master: node.master() }
     }
 
     fn unknown(error: NodeError, master: Option<Box<str>>) -> Self {
-        Self { state: KeyState::Unknown(error), unfit: None, master }
+        let (state, queue) = (KeyState::Unknown(error.clone()), Err(error));
+        Self { state, is_reserved: false, queue, unfit: None, master }
     }
 }
 
@@ -95,14 +106,17 @@ fn read_keys(
     let mut connection =
         BlockingConnection::open(node, master.adapt_handshake(handshake), deadline)?;
     let states = states(&mut connection, keys)?;
-    let status = |(state, key): (Result<_, _>, &&[u8])| {
-        let follow = |error| follow_redirect(config, (master, masters), key, error, deadline);
-        match state.or_else(follow) {
-            Ok(state) => KeyStatus::new(state, node, &connection),
-            Err(error) => KeyStatus::unknown(error, node.master()),
-        }
+    let follow = |(state, key): (Result<_, _>, &&[u8])| {
+        state.or_else(|error| follow_redirect(config, (master, masters), key, error, deadline))
     };
-    Ok(states.into_iter().zip(keys).map(status).collect())
+    let states: Vec<_> = states.into_iter().zip(keys).map(follow).collect();
+    let queues =
+        queues::read(&mut connection, keys).unwrap_or_else(|error| vec![Err(error); keys.len()]);
+    let status = |(state, queue)| match state {
+        Ok(state) => KeyStatus::new(state, queue, node, &connection),
+        Err(error) => KeyStatus::unknown(error, node.master()),
+    };
+    Ok(states.into_iter().zip(queues).map(status).collect())
 }
 
 /// Runs `query` for each node on its own thread, with sentinel nodes resolved to their current
@@ -179,7 +193,7 @@ const STUCK_MAX: usize = 8;
 fn states(
     connection: &mut BlockingConnection,
     keys: &[&[u8]],
-) -> Result<Vec<Result<KeyState, NodeError>>, NodeError> {
+) -> Result<Vec<Result<Reading, NodeError>>, NodeError> {
     let mut states = Vec::new();
     for keys in keys.chunks(KEYS_PER_BATCH) {
         connection.send(|out| keys.iter().for_each(|key| key_query::encode(out, key)))?;
@@ -192,7 +206,7 @@ fn states(
 
 /// Reads the replies to the queries for one key's value and TTL. Returns `Ok(Err(_))` for a cluster
 /// redirection, which affects no other key, and `Err(_)` for any other failure.
-fn state(connection: &mut BlockingConnection) -> Result<Result<KeyState, NodeError>, NodeError> {
+fn state(connection: &mut BlockingConnection) -> Result<Result<Reading, NodeError>, NodeError> {
     fn split<T>(reply: Result<T, NodeError>) -> Result<Result<T, NodeError>, NodeError> {
         match reply {
             Err(error) if !is_redirect(&error) => Err(error),
@@ -201,7 +215,7 @@ fn state(connection: &mut BlockingConnection) -> Result<Result<KeyState, NodeErr
     }
     let value = split(connection.reply(key_query::parse_value)?)?;
     let pttl = split(connection.reply(key_query::parse_pttl)?)?;
-    Ok(value.and_then(|value| Ok(key_query::state(value, pttl?))))
+    Ok(value.and_then(|value| Ok(key_query::reading(value, pttl?))))
 }
 
 /// The number of keys per pipeline. It is small enough that the server can reply while the client

@@ -5,7 +5,9 @@ use std::time::{Duration, SystemTime};
 use quorlock::{KeyState, NodeStatus};
 use serde::Serialize;
 
-use super::outcome::{Outcome, holders, quorum, waiting};
+use super::outcome::{
+    Outcome, WaiterVotes, holders, mode_name, queue, queue_error, quorum, reserved, waiting,
+};
 use crate::{exit::Failure, output::token_prefix};
 
 /// One line of output: the state of a lock, overall and on each node.
@@ -17,6 +19,8 @@ struct Lock<'a> {
     holder: Option<Holder<'a>>,
     holders: Vec<VotedHolder<'a>>,
     waiting: Vec<Holder<'a>>,
+    queue: Vec<Waiter>,
+    reserved: bool,
     votes: usize,
     quorum: usize,
     nodes: Vec<Node<'a>>,
@@ -37,6 +41,15 @@ struct VotedHolder<'a> {
 }
 
 #[derive(Serialize)]
+struct Waiter {
+    ticket: Box<str>,
+    mode: &'static str,
+    label: Option<Box<str>>,
+    waited_secs: f64,
+    votes: usize,
+}
+
+#[derive(Serialize)]
 struct Node<'a> {
     name: &'a str,
     master: Option<&'a str>,
@@ -44,6 +57,9 @@ struct Node<'a> {
     holder: Option<Holder<'a>>,
     error: Option<String>,
     tells: Option<bool>,
+    reserved: bool,
+    queued: Option<usize>,
+    queue_error: Option<String>,
 }
 
 /// Serializes the state of one lock as a line of JSON.
@@ -74,6 +90,8 @@ pub(crate) fn line(
         holder: state.and_then(|state| holder(state, full_token)),
         holders: holders.collect(),
         waiting: waiting(nodes).into_iter().map(convert).collect(),
+        queue: queue(nodes).into_iter().map(convert_waiter).collect(),
+        reserved: reserved(nodes) >= quorum(nodes),
         votes,
         quorum: quorum(nodes),
         nodes: nodes.iter().map(|node| convert_node(node, full_token)).collect(),
@@ -97,6 +115,9 @@ fn convert_node(node: &NodeStatus, full_token: bool) -> Node<'_> {
         holder: holder(node.state(), full_token),
         error: error.or_else(|| node.unfit()).map(ToString::to_string),
         tells: node.tells(),
+        reserved: node.is_reserved(),
+        queued: node.queue().ok().map(<[_]>::len),
+        queue_error: queue_error(node).map(ToString::to_string),
     }
 }
 
@@ -110,6 +131,11 @@ fn convert_holder(holder: &quorlock::Holder, full_token: bool) -> Holder<'_> {
     let quorlock::Holder { token, label, remaining, .. } = holder;
     let remaining_secs = remaining.map(secs);
     Holder { token: token_prefix(token, full_token), label: label.as_deref(), remaining_secs }
+}
+
+fn convert_waiter(WaiterVotes { waiter, votes }: WaiterVotes) -> Waiter {
+    let quorlock::Waiter { ticket, mode, label, waited, .. } = waiter;
+    Waiter { ticket, mode: mode_name(mode), label, waited_secs: secs(waited), votes }
 }
 
 /// Converts a duration to seconds, rounded to the millisecond precision of the nodes.
@@ -129,6 +155,11 @@ What there is not, or is not known, is null:
       "token": "6d1bdd7b", "label": "ann@web-2:4711", "remaining_secs": 24.1, "votes": 3
     }],
     "waiting": [{"token": "0c4d9912", "label": "bob@web-1:815", "remaining_secs": 0.4}],
+    "queue": [{
+      "ticket": "1767225597500000482915003718264530000001",
+      "mode": "exclusive", "label": "eve@web-3:902", "waited_secs": 2.5, "votes": 3
+    }],
+    "reserved": false,
     "votes": 3,
     "quorum": 2,
     "nodes": [{
@@ -137,14 +168,23 @@ What there is not, or is not known, is null:
       "state": "held",
       "holder": {"token": "6d1bdd7b", "label": "ann@web-2:4711", "remaining_secs": 24.1},
       "error": null,
-      "tells": true
+      "tells": true,
+      "reserved": false,
+      "queued": 1,
+      "queue_error": null
     }]
   }
 `outcome` is held, shared (for reading), permits (some are taken), free, split (no
 quorum says the same) or unknown (too few nodes answer); `votes` is how many nodes say
 so. `holder` has the lock alone. `holders` are all who are on any node, each with on how
-many; who has a quorum there holds the lock. `waiting` is who keeps others out, until he
-had his turn; not all who wait do. `token` is its start, if --full-token is not given.
+many; who has a quorum there holds the lock. `waiting` lists the reservations of older
+clients, which have no wait queue. `token` is its start, if --full-token is not given.
 `state` is held, shared, permits, free, no-lock or unknown. `error` is why a node does
 not answer, or has no vote. `master` is where the server is that has answered, if
-sentinels know that. `tells` is whether it tells `watch` of changes."#;
+sentinels know that. `tells` is whether it tells `watch` of changes.
+`queue` lists the waiters in the order in which they are served, each with the number
+of nodes that list it. `mode` is exclusive, shared or permit. `reserved` is true while
+the queue keeps other clients out, on a quorum or on that node. A node that stores only
+this reservation has the `state` shared or permits, and a quorum of such nodes has the
+`outcome` split. `queued` is the length of a node's queue, and `queue_error` is why the
+queue could not be read although the lock could."#;

@@ -83,8 +83,8 @@ fn render_nodes(resource: &[u8], nodes: &[NodeStatus], text: Renderer) -> String
     let width = names.iter().map(String::len).max().unwrap_or(0);
     let lines = names.iter().zip(nodes);
     let lines = lines.map(|(name, node)| format!("{name:width$}  {}\n", text.node(node)));
-    let participants =
-        text.participants(nodes).into_iter().map(|participant| format!("  {participant}\n"));
+    let participants = text.participants(nodes).into_iter().chain(text.queue(nodes));
+    let participants = participants.map(|participant| format!("  {participant}\n"));
     let outcome = format!("{}: {}\n", quoted(resource), text.outcome(nodes));
     lines.chain([outcome]).chain(participants).collect()
 }

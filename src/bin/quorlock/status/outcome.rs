@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorlock::{Holder, KeyState, NodeStatus};
+use quorlock::{Holder, KeyState, NodeError, NodeStatus, WaitMode, Waiter};
 
 use crate::exit;
 
@@ -86,8 +86,44 @@ pub(crate) fn holders(nodes: &[NodeStatus]) -> Vec<HolderVotes> {
         .collect()
 }
 
-/// Returns the waiters that any node lists, without duplicates. Each acquire attempt uses a new
-/// lock token, so a waiter is identified by its label if it has one.
+/// A request in the wait queue, with the number of nodes that list it.
+pub(crate) struct WaiterVotes {
+    pub(crate) waiter: Waiter,
+    pub(crate) votes: usize,
+}
+
+/// Returns the requests in the wait queue of any node, in the order in which they are served.
+pub(crate) fn queue(nodes: &[NodeStatus]) -> Vec<WaiterVotes> {
+    let mut votes = BTreeMap::new();
+    for waiter in nodes.iter().flat_map(NodeStatus::queue).flatten() {
+        *votes.entry(&*waiter.ticket).or_insert(0) += 1;
+    }
+    let with_votes = |waiter: Waiter| WaiterVotes { votes: votes[&*waiter.ticket], waiter };
+    NodeStatus::waiters(nodes).into_iter().map(with_votes).collect()
+}
+
+/// Returns the name of a waiter's mode in text and JSON output.
+pub(crate) fn mode_name(mode: WaitMode) -> &'static str {
+    match mode {
+        WaitMode::Exclusive => "exclusive",
+        WaitMode::Shared => "shared",
+        WaitMode::Permit => "permit",
+        _ => "unknown",
+    }
+}
+
+/// Returns the error if the lock could be read on `node` but its wait queue could not.
+pub(crate) fn queue_error(node: &NodeStatus) -> Option<&NodeError> {
+    node.queue().err().filter(|_| !matches!(node.state(), KeyState::Unknown(_)))
+}
+
+/// Returns the number of nodes on which the wait queue has reserved the lock.
+pub(crate) fn reserved(nodes: &[NodeStatus]) -> usize {
+    nodes.iter().filter(|node| node.is_reserved()).count()
+}
+
+/// Returns the older clients that have a reservation on any node, without duplicates. Each acquire
+/// attempt uses a new lock token, so such a waiter is identified by its label if it has one.
 pub(crate) fn waiting(nodes: &[NodeStatus]) -> Vec<&Holder> {
     let mut seen = BTreeSet::new();
     let all = nodes.iter().flat_map(|node| node.state().waiting());

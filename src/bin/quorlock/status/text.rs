@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
-use quorlock::{Holder, KeyState, NodeStatus};
+use quorlock::{Holder, KeyState, NodeStatus, Waiter};
 
-use super::outcome::{HolderVotes, Outcome, has_holder_list, holders, quorum, waiting};
+use super::outcome::{
+    HolderVotes, Outcome, WaiterVotes, has_holder_list, holders, mode_name, queue, queue_error,
+    quorum, reserved, waiting,
+};
 use crate::output::token_prefix;
 
 /// Formats node states as text.
@@ -12,7 +15,7 @@ use crate::output::token_prefix;
 pub(crate) struct Renderer {
     full_token: bool,
     /// The time since the nodes reported their states. It is subtracted from the remaining TTLs
-    /// that are displayed.
+    /// that are displayed, and added to the wait times.
     age: Duration,
 }
 
@@ -26,7 +29,8 @@ impl Renderer {
     }
 
     /// Returns a one-line summary of a lock: its overall state, the holders and waiters if it is a
-    /// shared lock or semaphore, and the nodes that report a different state.
+    /// shared lock or semaphore, the front of its queue, and the nodes that report a different
+    /// state.
     pub(crate) fn line(self, nodes: &[NodeStatus]) -> String {
         let outcome = Outcome::of(nodes);
         let participants = self.participants(nodes).join("; ");
@@ -37,7 +41,33 @@ impl Renderer {
             KeyState::Unknown(_) => format!("; {}: no answer", node.name()),
             _ => format!("; {}: {}", node.name(), self.node(node)),
         });
-        self.outcome(nodes) + &participants + &others.collect::<String>()
+        let queue = self.queue_summary(nodes);
+        self.outcome(nodes) + &participants + &queue + &others.collect::<String>()
+    }
+
+    /// Describes the first waiters in the queue for [`line`](Self::line).
+    fn queue_summary(self, nodes: &[NodeStatus]) -> String {
+        let waiters = NodeStatus::waiters(nodes);
+        if waiters.is_empty() {
+            return String::new();
+        }
+        let front: Vec<_> = waiters.iter().take(FRONT_LEN).map(|it| self.waiter(it)).collect();
+        let more = if waiters.len() > FRONT_LEN { ", …" } else { "" };
+        format!("; {} queued: {}{more}", waiters.len(), front.join(", "))
+    }
+
+    /// Describes each waiter in the queue, in the order in which they are served.
+    pub(crate) fn queue(self, nodes: &[NodeStatus]) -> Vec<String> {
+        let describe = |(place, WaiterVotes { waiter, votes })| {
+            format!("waiter {place}: {} on {votes} of {} nodes", self.waiter(&waiter), nodes.len())
+        };
+        (1_usize..).zip(queue(nodes)).map(describe).collect()
+    }
+
+    fn waiter(self, waiter: &Waiter) -> String {
+        let label = waiter.label.as_ref().map(|label| format!(" ({label})")).unwrap_or_default();
+        let waited = waiter.waited.saturating_add(self.age);
+        format!("{}{label} for {waited:.1?}", mode_name(waiter.mode))
     }
 
     /// Describes each holder and waiter of a shared lock or semaphore. Returns nothing for other
@@ -65,6 +95,9 @@ impl Renderer {
             Outcome::Shared(holders) => shared(holders),
             Outcome::Permits(holders) => permits(holders),
             Outcome::Free(free) => format!("free on {free} of {total} nodes"),
+            Outcome::Split if reserved(nodes) >= quorum => {
+                format!("{RESERVED} on {} of {total} nodes", reserved(nodes))
+            }
             Outcome::Split => format!("split: nobody holds it on a quorum of {quorum} nodes"),
             Outcome::Unknown(answered) => {
                 format!("unknown: {answered} of {total} nodes answered (need {quorum})")
@@ -75,7 +108,13 @@ impl Renderer {
     /// Describes the lock's state on one node.
     pub(crate) fn node(self, node: &NodeStatus) -> String {
         let unfit = node.unfit().map(|error| format!("; has no vote: {error}"));
-        self.state(node.state(), "") + &unfit.unwrap_or_default()
+        let queue = queue_error(node).map(|error| format!("; waiters unknown: {error}"));
+        let state = match node.state() {
+            state if !node.is_reserved() => self.state(state, ""),
+            state if state.holders().is_empty() => RESERVED.into(),
+            state => format!("{}, then {RESERVED}", self.state(state, "")),
+        };
+        state + &queue.unwrap_or_default() + &unfit.unwrap_or_default()
     }
 
     fn state(self, state: &KeyState, votes: &str) -> String {
@@ -116,6 +155,11 @@ impl Renderer {
         }
     }
 }
+
+/// The number of waiters that a one-line summary names.
+const FRONT_LEN: usize = 3;
+
+const RESERVED: &str = "reserved for the wait queue";
 
 fn shared(holders: usize) -> String {
     format!("shared by {holders}")

@@ -63,11 +63,33 @@ pub(crate) fn parse_pttl(reply: Reply<'_>) -> Result<i64, NodeError> {
     }
 }
 
+/// The content of a lock's key on one node.
+#[derive(Debug)]
+pub(crate) struct Reading {
+    pub(crate) state: KeyState,
+    /// Whether the wait queue has reserved the key for its waiters.
+    pub(crate) is_reserved: bool,
+}
+
+/// Combines the replies to `GET` and `PTTL`, and separates the wait queue's reservation from the
+/// clients that the key lists.
+pub(crate) fn reading(value: Value, pttl: i64) -> Reading {
+    let mut state = state(value, pttl);
+    let listed = state.waiting().len();
+    if let KeyState::Shared { waiting, .. } | KeyState::Permits { waiting, .. } = &mut state {
+        waiting.retain(|entry| entry.token.as_bytes() != RESERVATION);
+    }
+    Reading { is_reserved: state.waiting().len() < listed, state }
+}
+
+/// The token of the wait queue's reservation in a holder list. `RESERVATION` in `lua/queue.lua`.
+const RESERVATION: &[u8] = &[b'0'; Token::LEN];
+
 /// Combines the replies to `GET` and `PTTL` into the state of the key.
 ///
 /// The key may expire or be acquired between the two commands. It is reported as free if either
 /// reply shows that it was missing.
-pub(crate) fn state(value: Value, pttl: i64) -> KeyState {
+fn state(value: Value, pttl: i64) -> KeyState {
     let remaining = match pttl {
         -1 => None,
         // A value below -1 means that the key does not exist.

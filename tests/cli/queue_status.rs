@@ -1,0 +1,109 @@
+//! `quorlock status`: showing the wait queue.
+
+use serde_json::{Value, json};
+
+use crate::{
+    json_examples::{example, is_like, lines},
+    *,
+};
+
+fn status(servers: &Servers, args: &[&str]) -> Output {
+    let mut command = quorlock(&["status", "--connect-timeout", "10s"]);
+    output(command.env("QUORLOCK_NODES", servers.tcp_urls().join(",")).args(args))
+}
+
+/// Returns the status of "r" as JSON, after comparing it with the example in the help.
+fn json(servers: &Servers) -> Value {
+    let line = lines(&status(servers, &["--json", "r"])).remove(0);
+    assert!(is_like(&line, &example("status")), "{line:#}");
+    line
+}
+
+fn set(servers: &[Server], key: &str, value: &str) {
+    for server in servers {
+        server.command(&["SET", key, value, "PX", "600000"]).expect("an answer");
+    }
+}
+
+/// Returns an entry whose ticket is far in the future, so that its time waited is zero.
+fn entry(serial: u32, mode: &str, label: &str) -> String {
+    format!("\n9{serial:039} {mode} push waits 1 0 {},1,9,9,0,9 {label}", "0b".repeat(20))
+}
+
+#[test]
+fn waiters_are_listed_in_order() {
+    let servers = servers(3);
+    set(&servers, "r", &"0a".repeat(20));
+    let queue = [entry(1, "x1", "ann"), entry(3, "p2", "\"\u{1b}[2J"), entry(4, "x1", "eve")];
+    set(&servers, "r:wait-queue", &format!("queue:1 0 - -{}", queue.concat()));
+    set(&servers[2..], "r:wait-queue", &format!("queue:1 0 - -{}", entry(2, "r100", "")));
+
+    let shown = status(&servers, &["--full-token", "r"]);
+    assert_code(&shown, 0);
+    let expected = [
+        "  waiter 1: exclusive (ann) for 0.0ns on 2 of 3 nodes",
+        "  waiter 2: shared for 0.0ns on 1 of 3 nodes",
+        r#"  waiter 3: permit (\"\x1b[2J) for 0.0ns on 2 of 3 nodes"#,
+        "  waiter 4: exclusive (eve) for 0.0ns on 2 of 3 nodes",
+    ];
+    assert_eq!(stdout(&shown).lines().skip(4).collect::<Vec<_>>(), expected);
+
+    let all = status(&servers, &["--all"]);
+    let summary = r#"; 4 queued: exclusive (ann) for 0.0ns, shared for 0.0ns, permit (\"\x1b[2J) for 0.0ns, …"#;
+    let [line] = stdout(&all).lines().collect::<Vec<_>>()[..] else { panic!("{all:?}") };
+    assert!(line.starts_with("\"r\": held by") && line.ends_with(summary), "{line}");
+
+    let line = json(&servers);
+    let ticket = format!("9{:039}", 2);
+    let second =
+        json!({"ticket": ticket, "mode": "shared", "label": null, "waited_secs": 0.0, "votes": 1});
+    assert_eq!(line["queue"][1], second);
+    assert_eq!(line["queue"][2]["label"], r#"\"\x1b[2J"#);
+    assert_eq!([0, 1, 2].map(|node| line["nodes"][node]["queued"].clone()), [3, 3, 1]);
+    assert_eq!((&line["waiting"], &line["reserved"]), (&json!([]), &json!(false)));
+}
+
+#[test]
+fn reservation_is_not_shown_as_a_waiter() {
+    let servers = servers(3);
+    let reservation = format!("\nw 600000 1 {}", "0".repeat(40));
+    set(&servers, "r", &format!("shared:1{reservation}"));
+    let shown = status(&servers, &["r"]);
+    assert_code(&shown, 1);
+    assert_eq!(stdout(&shown).matches("  reserved for the wait queue\n").count(), 3, "{shown:?}");
+    assert!(stdout(&shown).ends_with("\"r\": reserved for the wait queue on 3 of 3 nodes\n"));
+
+    set(&servers, "r", &format!("shared:1\nr 600000 1 {} ann{reservation}", "0a".repeat(20)));
+    let shown = status(&servers, &["r"]);
+    assert_code(&shown, 0);
+    let node = "  shared by 1, then reserved for the wait queue\n";
+    assert_eq!(stdout(&shown).matches(node).count(), 3, "{shown:?}");
+    assert!(!stdout(&shown).contains("00000000"), "{shown:?}");
+    let line = json(&servers);
+    assert_eq!((&line["waiting"], &line["reserved"]), (&json!([]), &json!(true)));
+    assert_eq!(line["nodes"][0]["reserved"], true);
+}
+
+#[test]
+fn unreadable_queue_does_not_change_the_outcome() {
+    let servers = servers(3);
+    set(&servers, "r", &"0a".repeat(20));
+    set(&servers[..1], "r:wait-queue", "something else");
+    let shown = status(&servers, &["r"]);
+    assert_code(&shown, 0);
+    assert_eq!(stdout(&shown).matches("; waiters unknown: ").count(), 1, "{shown:?}");
+    let node = &json(&servers)["nodes"][0];
+    assert!(node["queue_error"].is_string() && node["error"].is_null(), "{node}");
+    assert!(node["queued"].is_null(), "{node}");
+}
+
+#[test]
+fn resource_named_like_a_queue_is_an_ordinary_lock() {
+    let servers = servers(3);
+    let _holder = start(&mut run(&servers, &["r:wait-queue", "sleep", "600"]));
+    wait_until_held(&servers);
+    let all = status(&servers, &["--all"]);
+    assert!(stdout(&all).starts_with("\"r:wait-queue\": held by "), "{all:?}");
+    assert_code(&output(&mut run(&servers, &["r", "true"])), 0);
+    assert_code(&status(&servers, &["r:wait-queue"]), 0);
+}
