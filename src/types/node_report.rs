@@ -83,6 +83,11 @@ pub struct NodeReport {
     /// if unknown, or if [`Builder::tracking`](crate::Builder::tracking) is disabled.
     #[doc(alias("sends_notifications", "tracking"))]
     pub tells: Option<bool>,
+    /// Whether the server can hand a lock to the next waiter by pub/sub, which is the fastest way.
+    /// That needs RESP3 and ACL permissions, and is not used in cluster mode. `None` if unknown, or
+    /// if [`Builder::wait_queue`](crate::Builder::wait_queue) is disabled.
+    #[doc(alias = "pubsub")]
+    pub fast_handoff: Option<bool>,
     /// The permissions that the ACL user lacks, out of those that lock operations can use. Each is
     /// in `ACL SETUSER` syntax.
     #[doc(alias("missing_permissions", "acl"))]

@@ -56,7 +56,7 @@ impl Node<'_> {
 
     /// Replaces the user's permissions with `rules`.
     pub(crate) fn grant(&self, rules: &str) {
-        let command = format!("ACL SETUSER q reset on >pw ~locks/* -@all {rules}");
+        let command = format!("ACL SETUSER q reset resetchannels on >pw ~locks/* -@all {rules}");
         on_all(self.servers, &command.split_whitespace().collect::<Vec<_>>());
     }
 

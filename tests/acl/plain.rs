@@ -19,7 +19,8 @@ use crate::{
 fn with_node(test: impl FnOnce(&Node<'_>)) {
     let servers = [Server::start().unwrap()];
     if !lacks(&servers[0], ACL) {
-        test(&Node { url: servers[0].tcp_url(), servers: &servers, scopes: &[Scope::All] });
+        let scopes = &[Scope::All, Scope::Standalone];
+        test(&Node { url: servers[0].tcp_url(), servers: &servers, scopes });
     }
 }
 

@@ -23,7 +23,8 @@ fn with_node(test: impl FnOnce(Node<'_>, &[Server])) {
     let port = servers[0].port().to_string();
     on_all(&sentinels, &["SENTINEL", "MONITOR", "svc", "127.0.0.1", &port, "1"]);
     let url = format!("redis+sentinel://127.0.0.1:{}/svc", sentinels[0].port());
-    test(Node { url, servers: &servers, scopes: &[Scope::All, Scope::Failover] }, &sentinels);
+    let scopes = &[Scope::All, Scope::Failover, Scope::Standalone];
+    test(Node { url, servers: &servers, scopes }, &sentinels);
 }
 
 #[test]

@@ -14,12 +14,12 @@ use quorlock::{
 use crate::support::{
     block_on, eventually,
     fake::{Act, Fake},
-    features::{ACL, lacks},
+    features::{ACL, HELLO, findings, lacks},
     ms, on_all, patient_shared, secs, size, unhurried,
 };
 
 fn kinds(report: &Report) -> Vec<(Severity, FindingKind)> {
-    report.findings.iter().map(|finding| (finding.severity, finding.kind)).collect()
+    findings(report).map(|finding| (finding.severity, finding.kind)).collect()
 }
 
 fn good(count: usize) -> Servers {
@@ -81,7 +81,8 @@ fn inspect_detects_several_servers_behind_one_address() {
         }
         _ => Act::Forward,
     });
-    let report = unhurried().node(fake.unwrap().url()).inspect().unwrap();
+    // The fake `INFO` has no version, so `kinds` could not omit the remark about Redis 5.
+    let report = unhurried().node(fake.unwrap().url()).wait_queue(false).inspect().unwrap();
     assert_eq!(kinds(&report), [(Severity::Fault, FindingKind::SeveralServers)]);
 }
 
@@ -123,12 +124,39 @@ fn unanswered_queries_leave_fields_unknown() {
 }
 
 #[test]
+fn proxy_without_resp3_pubsub_is_a_remark() {
+    let server = good(1);
+    if lacks(&server[0], HELLO) {
+        return;
+    }
+    let cases = [
+        ("HELLO", false, false),
+        ("SUBSCRIBE", false, false),
+        ("SUBSCRIBE", true, false),
+        ("PUBLISH", false, true),
+    ];
+    for (refused, hangs_up, is_fast) in cases {
+        let fake = Fake::start(server[0].tcp_url(), move |command| match hangs_up {
+            _ if command[0] != refused.as_bytes() => Act::Forward,
+            true => Act::Close,
+            false => Act::Reply(format!("-ERR unknown command '{refused}'\r\n").into()),
+        });
+        let builder = unhurried().node(fake.as_ref().unwrap().url());
+        let report = builder.clone().inspect().unwrap();
+        assert_eq!(report.nodes[0].fast_handoff, Some(is_fast), "{refused}");
+        let expected = (!is_fast).then_some((Severity::Remark, FindingKind::SlowHandoff));
+        assert_eq!(kinds(&report), expected.as_slice(), "{refused}");
+        assert_eq!(builder.wait_queue(false).inspect().unwrap().findings, []);
+    }
+}
+
+#[test]
 fn probe_key_expires_if_del_is_denied() {
     let server = good(1);
     if lacks(&server[0], ACL) {
         return;
     }
-    let user = ["ACL", "SETUSER", "ann", "on", ">pw", "~*", "+@all", "-del"];
+    let user = ["ACL", "SETUSER", "ann", "on", ">pw", "~*", "&*", "+@all", "-del"];
     assert_eq!(server[0].command(&user).unwrap(), Answer::Text("OK".into()));
     let url = server[0].tcp_url().replace("//", "//ann:pw@");
     let report = unhurried().node(url).inspect().unwrap();

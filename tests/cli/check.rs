@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::{
     authority::Authority,
-    features::{ACL, can, lacks},
+    features::{ACL, HELLO, can, lacks},
     json_examples::{is_like, lines},
     preload::Preload,
     *,
@@ -25,7 +25,11 @@ fn found(command: &mut Command) -> (i32, Vec<String>) {
     let output = output(command.arg("--json"));
     let report = &lines(&output)[0];
     let text = |value: &Value| value.as_str().expect("a text").to_owned();
-    let findings = report["findings"].as_array().expect("a list").iter().map(|finding| {
+    // Every Redis 5 causes this finding, which has its own test.
+    let is_redis_5 = report["nodes"].to_string().contains(r#""server":"redis 5."#);
+    let findings = report["findings"].as_array().expect("a list").iter();
+    let findings = findings.filter(|finding| !is_redis_5 || finding["kind"] != "slow-handoff");
+    let findings = findings.map(|finding| {
         let nodes: Vec<_> = finding["nodes"].as_array().expect("a list").iter().map(text).collect();
         [text(&finding["severity"]), text(&finding["kind"]), nodes.join(" ")].join(" ")
     });
@@ -67,7 +71,10 @@ fn healthy_nodes_have_no_findings_and_keep_no_keys() {
     let output = output(&mut check(&servers.tcp_urls(), &[]));
     assert_code(&output, 0);
     let lines: Vec<_> = stdout(&output).lines().collect();
-    assert_eq!(lines[3..], ["", "3 of 3 nodes have a vote (need 2)"], "{lines:?}");
+    let is_slow = lines[4].starts_with("remark [slow-handoff] ");
+    assert_eq!(is_slow, !can(&servers[0], HELLO), "{lines:?}");
+    let end = &lines[if is_slow { 7 } else { 3 }..];
+    assert_eq!(end, ["", "3 of 3 nodes have a vote (need 2)"], "{lines:?}");
     assert!(lines[..3].iter().all(|line| line.contains("  votes  ")), "{lines:?}");
     assert_eq!(keys(&servers), 0);
 }
@@ -136,7 +143,7 @@ fn missing_permissions_are_reported_by_severity() {
     }
     let url = server.tcp_url().replace("//", "//ann:pw@");
     let user = |rights: &[&str]| {
-        let user = ["ACL", "SETUSER", "ann", "reset", "on", ">pw"];
+        let user = ["ACL", "SETUSER", "ann", "reset", "on", ">pw", "allchannels"];
         let answer = server.command(&[&user, rights].concat()).expect("an answer");
         assert_eq!(answer, Answer::Text("OK".into()));
     };
@@ -159,6 +166,33 @@ fn missing_permissions_are_reported_by_severity() {
     user(&["~*", "+@all", "-config", "-info"]);
     assert_found(&url, "remark rights");
     assert_eq!(server.command(&["DBSIZE"]).expect("an answer"), Answer::Integer(0));
+}
+
+#[test]
+fn acl_line_of_the_previous_release_causes_only_a_remark() {
+    let server = start(Server::builder());
+    if lacks(&server, ACL) {
+        return;
+    }
+    let grant = |rules: &str| {
+        let words: Vec<_> = "ACL SETUSER ann".split(' ').chain(rules.split_whitespace()).collect();
+        assert_eq!(server.command(&words).expect("an answer"), Answer::Text("OK".into()));
+    };
+    grant(
+        "on >pw ~locks/* resetchannels -@all +set +get +del +pexpire +eval +evalsha +script|load \
+         +info +hello +auth +client|setname +client|tracking +client|caching +scan +getrange +pttl \
+         +select +mget +client|getredir +exists +hget +hmget +hset +time",
+    );
+    let urls = [server.tcp_url().replace("//", "//ann:pw@")];
+    let command = || check(&urls, &["--key-prefix", "locks/"]);
+    assert_eq!(found(&mut command()), (0, vec![format!("remark rights {}", name(&urls[0]))]));
+    assert_eq!(found(command().env("QUORLOCK_WAIT_QUEUE", "false")), (0, vec![]));
+
+    // The suggested rules are sufficient.
+    let shown = output(&mut command());
+    let rules = stdout(&shown).lines().find_map(|line| line.split_once("ACL SETUSER USER "));
+    grant(rules.expect("a remedy").1);
+    assert_eq!(found(&mut command()), (0, vec![]));
 }
 
 #[test]

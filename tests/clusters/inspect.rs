@@ -115,7 +115,9 @@ fn inspect_reports_the_least_healthy_master() {
     assert_eq!(well.nodes[0].master, Some(place(&cluster.servers[0]).into()));
     // Whether the servers still count as young depends on how fast the cluster formed.
     let kinds = well.findings.iter().map(|it| it.kind).filter(|kind| *kind != Kind::Young);
-    assert_eq!(kinds.collect::<Vec<_>>(), [Kind::NoPersistence], "{well:?}");
+    assert_eq!(kinds.collect::<Vec<_>>(), [Kind::NoPersistence, Kind::SlowHandoff], "{well:?}");
+    let last = well.findings.last().unwrap();
+    assert!(last.severity == quorlock::Severity::Remark && last.what.contains("cluster mode"));
 
     let worst = &cluster.servers[1];
     worst.command(&["CONFIG", "SET", "maxmemory", "100mb"]).unwrap();

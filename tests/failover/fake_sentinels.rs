@@ -184,7 +184,8 @@ fn inspect_and_status_report_the_master() {
     let address = format!("127.0.0.1:{}", servers[0].port());
     let found = |builder: Builder| {
         let report = builder.connect_timeout(secs(3)).inspect().unwrap();
-        let kinds: Vec<_> = report.findings.iter().map(|finding| finding.kind).collect();
+        let kinds: Vec<_> =
+            crate::support::features::findings(&report).map(|finding| finding.kind).collect();
         (report.votes, report.nodes[0].master.as_deref().map(String::from), kinds)
     };
     // The fake sentinels do not implement the optional commands.

@@ -158,7 +158,9 @@ fn check_reports_restart_risks_for_every_node_type() {
     let sentinel = monitor(&master);
     for url in [master.tcp_url(), service_url(&[sentinel.port()]), cluster.url()] {
         let report = builder(&url).inspect().unwrap();
-        let kinds: Vec<_> = report.findings.iter().map(|finding| finding.kind).collect();
+        let kinds = report.findings.iter().map(|finding| finding.kind);
+        // Cluster mode and Redis 5 add this finding, which is unrelated to restarts.
+        let kinds: Vec<_> = kinds.filter(|kind| *kind != FindingKind::SlowHandoff).collect();
         assert_eq!(kinds, [FindingKind::Young, FindingKind::NoPersistence], "{url}");
     }
 }

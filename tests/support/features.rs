@@ -1,7 +1,10 @@
 //! Detects the optional features of the server under test.
 #![allow(dead_code, unreachable_pub)] // every test binary uses its own part
 
-use quorlock::testing::{Answer, Server};
+use quorlock::{
+    Finding, FindingKind, Report,
+    testing::{Answer, Server},
+};
 
 /// Probe for ACL users.
 pub const ACL: &[&str] = &["ACL", "WHOAMI"];
@@ -36,4 +39,11 @@ pub fn lacks(server: &Server, feature: &[&str]) -> bool {
         println!("skipped: this server knows no {}", feature.join(" "));
     }
     lacks
+}
+
+/// Returns the findings of `report`, except the one that every Redis 5 causes by lacking RESP3.
+pub fn findings(report: &Report) -> impl Iterator<Item = &Finding> {
+    let mut servers = report.nodes.iter().filter_map(|node| node.server.as_deref());
+    let is_redis_5 = servers.any(|server| server.starts_with("redis 5."));
+    report.findings.iter().filter(move |it| !is_redis_5 || it.kind != FindingKind::SlowHandoff)
 }

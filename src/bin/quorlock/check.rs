@@ -194,6 +194,7 @@ but for a node whose sentinels say where that is:
       "eviction_policy": "noeviction",
       "scripts": true,
       "tells": true,
+      "fast_handoff": true,
       "missing_rights": ["+time"]
     }]
   }

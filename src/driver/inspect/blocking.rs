@@ -230,6 +230,22 @@ impl BlockingConnection {
         }
     }
 
+    /// Waits for the result of `SUBSCRIBE` in RESP3. Returns `None` if a push message confirms the
+    /// subscription, and otherwise passes the reply to `parse`.
+    pub(super) fn reply_unless_pushed<T>(
+        &mut self,
+        parse: impl FnOnce(Reply<'_>) -> T,
+    ) -> Result<Option<T>, NodeError> {
+        loop {
+            match self.connection.next(NO_TIME)? {
+                Some(Input::Reply { reply, .. }) => return Ok(Some(parse(reply))),
+                Some(Input::Push(_)) => return Ok(None),
+                Some(Input::Handshake(_)) => {}
+                None => self.read()?,
+            }
+        }
+    }
+
     /// Sets the key whose invalidations are reported as [`Notification::Queue`].
     pub(super) fn set_queue_key(&mut self, key: Option<Box<[u8]>>) {
         self.queue_key = key;

@@ -28,7 +28,7 @@ use crate::{
         wire::{
             acl::Permission,
             handshake::{Handshake, HandshakeConfig, Identity},
-            node_query,
+            node_query, pubsub_query,
             server_error::ServerError,
         },
     },
@@ -117,7 +117,35 @@ fn examine(config: &Config, master: &Master<'_>, report: &mut NodeReport) -> Res
     key.map_or(Ok(()), |key| {
         lock(&mut connection, &key, &config.key_prefix, follows_redirects, report)
     })?;
-    connection.handshake().unusable_reason().map_or(Ok(()), Err)
+    connection.handshake().unusable_reason().map_or(Ok(()), Err)?;
+    if config.wait_queue {
+        report.fast_handoff = test_fast_handoff(&mut connection, report);
+    }
+    Ok(())
+}
+
+/// Tests whether the server can wake a waiter by pub/sub, and records missing permissions in
+/// `report`. Returns `None` if the result is unknown. Leaves the connection subscribed.
+fn test_fast_handoff(connection: &mut BlockingConnection, report: &mut NodeReport) -> Option<bool> {
+    if connection.is_cluster_mode() || connection.handshake().uses_resp2() {
+        return Some(false);
+    }
+    connection.send(pubsub_query::encode_publish).ok()?;
+    // A script sends the real `PUBLISH`, so it does not matter if a proxy rejects this one.
+    let is_denied = connection
+        .reply(node_query::parse_probe)
+        .ok()?
+        .is_err_and(|error| pubsub_query::record_denial(report, Permission::Publish, &error));
+    connection.send(pubsub_query::encode_subscribe).ok()?;
+    match connection.reply_unless_pushed(node_query::parse_probe) {
+        Ok(None) => Some(!is_denied),
+        Ok(Some(Err(error))) => {
+            pubsub_query::record_denial(report, Permission::Subscribe, &error);
+            Some(false)
+        }
+        Ok(Some(Ok(()))) | Err(NodeError::Closed) => Some(false),
+        Err(_) => None,
+    }
 }
 
 /// Connects without a handshake and reads the server's information, persistence setting and clock.

@@ -40,6 +40,8 @@ pub enum Scope {
     Failover,
     /// The sentinels themselves.
     Sentinel,
+    /// Servers that store locks and are not in cluster mode.
+    Standalone,
     /// Servers whose version has the command that the feature uses. Older servers reject the rule
     /// for that command in `ACL SETUSER`.
     Version,
@@ -81,6 +83,30 @@ const MULTI_RESOURCE: Feature = Feature {
     scope: Scope::All,
     needs: &[P::Exists],
     without: "Multi-resource locks are refused.",
+};
+
+const WAIT_QUEUE: Feature = Feature {
+    name: "wait queue and writer priority",
+    scope: Scope::All,
+    needs: &[P::Pttl, P::Time],
+    without: "Waiters race for the lock in no order, and readers can starve a writer.",
+};
+
+/// The permissions with which the wait queue wakes a waiter or grants it the lock by pub/sub.
+pub const FAST_HANDOFF: Feature = Feature {
+    name: "fast handoff",
+    scope: Scope::Standalone,
+    needs: &[P::Publish, P::Subscribe, P::WakeChannels],
+    without: "A lock takes longer to reach the next waiter, and a dead waiter delays the queue.",
+};
+
+/// The queue script advances the fencing counter as the user that calls it, which is usually the
+/// previous holder and not the waiter.
+const FENCED_HANDOFF: Feature = Feature {
+    name: "fast handoff of fenced locks",
+    scope: Scope::Standalone,
+    needs: FENCING.needs,
+    without: "A lock that this user releases takes longer to reach a fenced waiter.",
 };
 
 /// The permissions for maintaining the failover marker. That is a key in which clients record when
@@ -134,12 +160,9 @@ pub const FEATURES: &[Feature] = &[
         needs: &[P::Pttl, P::ClientCaching, P::ClientTracking],
         without: "Waiters poll.",
     },
-    Feature {
-        name: "writer priority",
-        scope: Scope::All,
-        needs: &[P::Getrange, P::Pttl, P::Time],
-        without: "A waiting writer does not block new readers, which can starve it.",
-    },
+    WAIT_QUEUE,
+    FAST_HANDOFF,
+    FENCED_HANDOFF,
     Feature {
         name: "faster fencing",
         scope: Scope::All,
@@ -157,6 +180,12 @@ pub const FEATURES: &[Feature] = &[
         scope: Scope::All,
         needs: &[P::Pttl],
         without: "`quorlock status` cannot read the node.",
+    },
+    Feature {
+        name: "waiter listing",
+        scope: Scope::All,
+        needs: &[P::Getrange],
+        without: "`quorlock status` cannot list the node's waiters.",
     },
     Feature {
         name: "lock listing",
@@ -248,6 +277,7 @@ pub enum Permission {
     Mget,
     Pexpire,
     Pttl,
+    Publish,
     Scan,
     ScriptLoad,
     Select,
@@ -257,6 +287,8 @@ pub enum Permission {
     Subscribe,
     SwitchMasterChannel,
     Time,
+    /// The ACL channel pattern that covers every locker's channel.
+    WakeChannels,
 }
 
 /// Assigns each [`Permission`] its ACL rule and the command, if any, that tests whether the user
@@ -315,11 +347,13 @@ permissions! {
     Delex "+delex" [],
     Delifeq "+delifeq" [],
     Hello "+hello" [],
+    Publish "+publish" [],
     Select "+select" [],
     SentinelAddress "+sentinel|get-master-addr-by-name" [],
     SentinelMaster "+sentinel|master" [],
     Subscribe "+subscribe" [],
     SwitchMasterChannel "&+switch-master" [],
+    WakeChannels "&quorlock:wake:*" [],
 }
 
 /// Placeholder for the key argument of a command that tests a permission.
@@ -454,7 +488,10 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::redlock::{kind::script::Script, wire::failover::marker::MARKER_SCRIPT};
+    use crate::redlock::{
+        kind::script::Script,
+        wire::{failover::marker::MARKER_SCRIPT, queue::CHANNEL_PREFIX},
+    };
 
     const SECURITY: &str = include_str!("../../../SECURITY.md");
 
@@ -491,7 +528,10 @@ mod tests {
     #[test]
     fn security_md_grants_exactly_the_permissions_in_the_table() {
         for (start, scopes) in [
-            ("~locks/* resetchannels -@all ", &[Scope::All, Scope::Failover][..]),
+            (
+                "~locks/* resetchannels -@all ",
+                &[Scope::All, Scope::Failover, Scope::Standalone][..],
+            ),
             ("In cluster mode, add `", &[Scope::Cluster]),
             ("On the sentinels, the user needs `", &[Scope::Sentinel]),
         ] {
@@ -521,5 +561,21 @@ mod tests {
             assert!(unlisted.is_empty(), "{script:?} calls {unlisted:?}");
         }
         assert!(calls(MARKER_SCRIPT, "redis.call").is_subset(&rules_of([&LOCKS, &FAILOVER])));
+    }
+
+    #[test]
+    fn queue_script_calls_only_commands_of_its_features() {
+        let source = Script::Queue.source();
+        // The counter is advanced inside Lua's `pcall`, so its commands are optional.
+        let counter = include_str!("../../../lua/parts/count.lua");
+        let run = include_str!("../../../lua/parts/run.lua");
+        assert!(source.contains("pcall(count, ") && source.matches("count(").count() == 1);
+        let required = source.replace(counter, "").replace(run, "");
+        assert_eq!(&calls(&required, "redis.call") - &rules_of([&LOCKS]), rules_of([&WAIT_QUEUE]));
+        let all = rules_of([&LOCKS, &WAIT_QUEUE, &FAST_HANDOFF, &FENCED_HANDOFF]);
+        let unlisted = &(&calls(source, "redis.call") | &calls(source, "redis.pcall")) - &all;
+        assert!(unlisted.is_empty(), "{unlisted:?}");
+        assert_eq!(P::WakeChannels.rule(), format!("&{CHANNEL_PREFIX}*"));
+        assert!(source.contains(&format!("redis.pcall('PUBLISH', '{CHANNEL_PREFIX}' .. ")));
     }
 }

@@ -17,4 +17,4 @@ pub mod queue;
 pub mod resp;
 pub mod server_error;
 
-pub(crate) use self::queries::{key_query, key_search, node_query, queue_query};
+pub(crate) use self::queries::{key_query, key_search, node_query, pubsub_query, queue_query};

@@ -14,7 +14,10 @@ use crate::{
     driver::sentinels::Census,
     error::{NodeError, ProtocolError},
     redlock::wire::{
-        acl::{FEATURES, Feature, LACKS, LOCKS, Permission, SCRIPTS, SLOT_MIGRATION, Scope},
+        acl::{
+            FAST_HANDOFF, FEATURES, Feature, LACKS, LOCKS, Permission, SCRIPTS, SLOT_MIGRATION,
+            Scope,
+        },
         server_error::ServerError,
     },
     types::{Clock, NodeReport, Reached},
@@ -25,6 +28,8 @@ use crate::{
 pub(super) fn findings(nodes: &[NodeReport], config: &Config) -> Vec<Finding> {
     let mut found: Vec<Finding> = Vec::new();
     let per_node = nodes.iter().flat_map(|node| node_findings(node, config));
+    // This is not among the `node_findings`, because it must not affect `worst_master`.
+    let per_node = per_node.chain(nodes.iter().filter_map(slow_handoff));
     let cross_node = duplicate_servers(nodes)
         .into_iter()
         .chain(clocks(nodes))
@@ -437,6 +442,30 @@ fn lone_replica(node: &NodeReport) -> Option<Finding> {
     })
 }
 
+/// Reports a node that cannot wake waiters by pub/sub, unless a missing permission explains that.
+fn slow_handoff(node: &NodeReport) -> Option<Finding> {
+    let is_denied = FAST_HANDOFF.needs.iter().any(|permission| lacks(node, *permission));
+    if node.fast_handoff? || is_denied {
+        return None;
+    }
+    let (what, remedy) = match node.cluster {
+        Some(true) => (
+            "in cluster mode, waiters are woken by key tracking instead of pub/sub",
+            "No action is needed. Standalone and Sentinel nodes hand over contended locks faster.",
+        ),
+        _ => (
+            "RESP3 pub/sub is not available, as on Redis 5 and behind some proxies",
+            "If that matters: use Redis 6 or later, without a proxy that lacks HELLO 3 or SUBSCRIBE.",
+        ),
+    };
+    let found = finding(Severity::Remark, Kind::SlowHandoff, what, FAST_HANDOFF.without, remedy);
+    Some(for_node(node, found))
+}
+
+fn lacks(node: &NodeReport, permission: Permission) -> bool {
+    node.missing_rights.iter().any(|rule| **rule == *permission.rule())
+}
+
 /// Reports a Sentinel URL that lists the sentinels incorrectly, for example with two addresses for
 /// the same sentinel. With such a URL, a minority of the sentinels could choose the master.
 /// `census` holds the sentinels' replies.
@@ -473,8 +502,16 @@ fn missing_permissions(node: &NodeReport) -> Vec<Finding> {
         }
     }
     let findings = groups.into_iter().map(|(severity, means, rules)| {
+        // A server checks the channel only for an allowed command, so that rule may be missing too.
+        let is_channel_untested = [Permission::Publish, Permission::Subscribe]
+            .iter()
+            .all(|it| rules.contains(&it.rule()));
         let rules = rules.join(" ");
         let remedy = match severity {
+            Severity::Remark if is_channel_untested => {
+                let channels = Permission::WakeChannels.rule();
+                format!("If that matters: ACL SETUSER USER {rules} {channels}")
+            }
             Severity::Warning if rules.starts_with('~') => {
                 "To lock other resources: ACL SETUSER USER ~PATTERN".into()
             }
@@ -506,8 +543,11 @@ fn missing_rule_effect(rule: &str, node: &NodeReport) -> (Severity, String) {
     }
     let severity = if needs_rule(&SLOT_MIGRATION) { Severity::Warning } else { Severity::Remark };
     // A node that lacks the permissions for failover detection fails its handshake instead.
-    let affected = FEATURES.iter().filter(|feature| {
-        matches!(feature.scope, Scope::All | Scope::Cluster) && needs_rule(feature)
-    });
+    let applies = |scope| match scope {
+        Scope::All | Scope::Cluster => true,
+        Scope::Standalone => node.cluster != Some(true),
+        Scope::Failover | Scope::Sentinel | Scope::Version => false,
+    };
+    let affected = FEATURES.iter().filter(|feature| applies(feature.scope) && needs_rule(feature));
     (severity, affected.map(|feature| feature.without).collect::<Vec<_>>().join(" "))
 }

@@ -143,6 +143,11 @@ impl Handshake {
         self.config.credentials = credentials;
     }
 
+    /// Returns `true` if the server has rejected `HELLO`, so that connections use RESP2.
+    pub fn uses_resp2(&self) -> bool {
+        self.use_resp2
+    }
+
     /// Returns what the handshake has learned about the server.
     pub fn capabilities(&self) -> &NodeCapabilities {
         &self.capabilities

@@ -4,4 +4,5 @@ mod key_list;
 pub(crate) mod key_query;
 pub(crate) mod key_search;
 pub(crate) mod node_query;
+pub(crate) mod pubsub_query;
 pub(crate) mod queue_query;
