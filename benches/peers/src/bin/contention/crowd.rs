@@ -1,0 +1,95 @@
+//! The load that many waiting lockers put on the nodes.
+//!
+//! Each `Locker` has one task that acquires the lock in a loop. Tasks are used instead of threads
+//! because their acquires can be cancelled when the measurement ends. The lockers connect to the
+//! nodes directly, because a relay would double the number of file descriptors.
+
+use std::{
+    convert::Infallible,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    thread,
+    time::Duration,
+};
+
+use quorlock::{Locker, testing::Servers};
+
+use crate::{
+    Result, cell::HOLD, exclusion::Exclusion, locks::RESOURCE, monitor::Monitor, network::NODES,
+};
+
+pub const FEW: usize = 10;
+pub const MANY: usize = 1000;
+
+/// The interval between the first acquires of two lockers, which avoids a burst of requests.
+const ARRIVAL_INTERVAL: Duration = Duration::from_millis(1);
+/// The time between the last locker's first acquire and the measurement.
+const SETTLING_TIME: Duration = Duration::from_secs(2);
+/// An acquire timeout that no run reaches.
+const TIMEOUT: Duration = Duration::from_secs(3600);
+
+pub struct Crowd {
+    pub lockers: usize,
+    pub locks_per_second: f64,
+    /// The commands per node and lock. Infinite if no lock was acquired.
+    pub commands: f64,
+}
+
+#[derive(Default)]
+struct Shared {
+    exclusion: Exclusion,
+    locks: AtomicUsize,
+}
+
+pub fn measure(count: usize, time: Duration) -> Result<Crowd> {
+    let servers = Servers::start(NODES)?;
+    let monitors = servers.iter().map(Monitor::start).collect::<Result<Vec<_>>>()?;
+    let lockers = (0..count).map(|_| Ok(Locker::connect(servers.tcp_urls())?));
+    let lockers = lockers.collect::<Result<Vec<_>>>()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_time().build()?;
+    let shared = Arc::new(Shared::default());
+    let mut tasks = Vec::new();
+    for locker in &lockers {
+        tasks.push(runtime.spawn(contend(locker.clone(), shared.clone())));
+        thread::sleep(ARRIVAL_INTERVAL);
+    }
+    thread::sleep(SETTLING_TIME);
+
+    let commands = || monitors.iter().map(Monitor::commands).sum::<u64>() as f64 / NODES as f64;
+    let totals = || (commands(), shared.locks.load(Relaxed) as f64);
+    let before = totals();
+    thread::sleep(time);
+    let after = totals();
+    shared.exclusion.check()?;
+    if let Some(failed) = tasks.into_iter().find(|task| task.is_finished()) {
+        runtime.block_on(failed)??;
+    }
+
+    drop(runtime);
+    // A locker that is dropped waits for its pending releases, so drop them concurrently.
+    thread::scope(|scope| {
+        for locker in lockers {
+            scope.spawn(|| drop(locker));
+        }
+    });
+    let (commands, locks) = (after.0 - before.0, after.1 - before.1);
+    Ok(Crowd {
+        lockers: count,
+        locks_per_second: locks / time.as_secs_f64(),
+        commands: commands / locks,
+    })
+}
+
+async fn contend(locker: Locker, shared: Arc<Shared>) -> Result<Infallible> {
+    loop {
+        let guard = locker.lock(RESOURCE).timeout(TIMEOUT).acquire_async().await?;
+        shared.exclusion.enter();
+        shared.locks.fetch_add(1, Relaxed);
+        tokio::time::sleep(HOLD).await;
+        shared.exclusion.leave();
+        // On an overloaded machine, the replies to a release can exceed the node timeout.
+        let _ = guard.release_async().await;
+    }
+}

@@ -1,0 +1,90 @@
+//! The simulated network: the zone of each client and node, and the delay between them.
+
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    time::Duration,
+};
+
+use quorlock::testing::Servers;
+
+use crate::{
+    Result,
+    relay::{Relay, Route},
+    support::samples::Samples,
+};
+
+/// The number of nodes of a Redlock contender.
+pub const NODES: usize = 5;
+/// The round trip between zones, and to a single server.
+pub const FAR: Duration = Duration::from_millis(2);
+/// The round trip within a zone.
+pub const NEAR: Duration = Duration::from_micros(400);
+const ZONES: usize = 3;
+
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub enum Topology {
+    /// Clients and nodes are assigned to the zones in rotation.
+    Zones,
+    /// Every client is [`FAR`] from every node.
+    Uniform,
+}
+
+impl Topology {
+    /// All topologies, with their names on the command line.
+    pub const ALL: [(&str, Self); 2] = [("zones", Self::Zones), ("uniform", Self::Uniform)];
+}
+
+/// A relay with one route from each zone to each server.
+pub struct Network {
+    relay: Relay,
+    servers: usize,
+}
+
+impl Network {
+    /// Starts a network to Redis nodes, which counts their commands.
+    pub fn to_nodes(servers: &Servers, topology: Topology) -> Result<Self> {
+        let nodes = servers.iter().map(|server| (Ipv4Addr::LOCALHOST, server.port()).into());
+        Self::start(&nodes.collect::<Vec<_>>(), topology, true)
+    }
+
+    /// Starts a network to a single server that does not use the Redis protocol.
+    pub fn to_server(server: SocketAddr) -> Result<Self> {
+        Self::start(&[server], Topology::Uniform, false)
+    }
+
+    fn start(servers: &[SocketAddr], topology: Topology, is_redis: bool) -> Result<Self> {
+        let mut routes = Vec::new();
+        for zone in 0..ZONES {
+            for (index, &server) in servers.iter().enumerate() {
+                let is_near = topology == Topology::Zones && index % ZONES == zone;
+                routes.push(Route {
+                    server,
+                    round_trip: if is_near { NEAR } else { FAR },
+                    is_redis,
+                });
+            }
+        }
+        Ok(Self { relay: Relay::start(routes)?, servers: servers.len() })
+    }
+
+    /// Returns the address at which `client` reaches each server.
+    pub fn addresses(&self, client: usize) -> &[SocketAddr] {
+        &self.relay.addresses()[client % ZONES * self.servers..][..self.servers]
+    }
+
+    pub fn redis_urls(&self, client: usize) -> Vec<String> {
+        self.addresses(client).iter().map(|address| format!("redis://{address}")).collect()
+    }
+
+    /// Returns the mean number of commands that clients have sent to each of the first `nodes`
+    /// nodes.
+    pub fn commands_per_node(&self, nodes: usize) -> f64 {
+        let routes = (0..ZONES * self.servers).filter(|route| route % self.servers < nodes);
+        routes.map(|route| self.relay.commands(route)).sum::<u64>() as f64 / nodes.max(1) as f64
+    }
+
+    /// Returns how late the relay forwarded each chunk since the previous call.
+    pub fn take_lateness(&self) -> Samples {
+        self.relay.take_lateness()
+    }
+}

@@ -1,0 +1,158 @@
+//! The measurement of one contender in one cell, with a thread for each client.
+
+use std::{
+    ops::Range,
+    thread,
+    time::{Duration, Instant},
+};
+
+use quorlock::testing::random::Random;
+
+use crate::{
+    Result,
+    cell::{Cell, HOLD},
+    contender::Contender,
+    exclusion::Exclusion,
+    locks::Lock,
+    network::Topology,
+    support::samples::{Samples, Sorted},
+};
+
+/// The time before the measurement, in which clients load scripts and detect stopped nodes.
+const WARM_UP: Duration = Duration::from_millis(500);
+
+pub struct Outcome {
+    /// The duration of each acquire. Acquires that were pending when the measurement ended are
+    /// included, so that a starved client is not overlooked.
+    pub waits: Sorted,
+    pub locks_per_second: f64,
+    /// The lowest and the highest number of locks of a client, over the mean.
+    pub shares: (f64, f64),
+    /// The commands per running Redis node and lock. `None` for other servers.
+    pub commands: Option<f64>,
+    pub failed_releases: usize,
+    /// The 99th percentile of the time by which the relay exceeded a delay.
+    pub relay_lateness: Duration,
+}
+
+/// The measurements of one client.
+#[derive(Default)]
+struct Record {
+    waits: Samples,
+    locks: usize,
+    failed_releases: usize,
+}
+
+pub fn measure(
+    contender: Contender,
+    cell: Cell,
+    topology: Topology,
+    time: Duration,
+) -> Result<Outcome> {
+    let mut deployment = contender.deploy(cell.clients(), topology)?;
+    let (network, nodes) = (&deployment.network, deployment.running_nodes);
+    let start = Instant::now() + WARM_UP;
+    let window = start..start + time;
+    let (records, (commands, lateness)) = run(&mut deployment.clients, cell, &window, || {
+        thread::sleep(window.start.saturating_duration_since(Instant::now()));
+        let before = network.commands_per_node(nodes);
+        network.take_lateness();
+        thread::sleep(window.end.saturating_duration_since(Instant::now()));
+        (network.commands_per_node(nodes) - before, network.take_lateness())
+    })?;
+
+    let counts = || records.iter().map(|record| record.locks as f64);
+    let locks: f64 = counts().sum();
+    if locks == 0.0 || lateness.len() == 0 {
+        return Err("no lock was acquired in the measured time".into());
+    }
+    let mean = locks / records.len() as f64;
+    let mut waits = Samples::default();
+    records.iter().for_each(|record| waits.extend(record.waits.clone()));
+    Ok(Outcome {
+        waits: waits.sorted(),
+        locks_per_second: locks / time.as_secs_f64(),
+        shares: (counts().fold(locks, f64::min) / mean, counts().fold(0.0, f64::max) / mean),
+        commands: (nodes > 0).then_some(commands / locks),
+        failed_releases: records.iter().map(|record| record.failed_releases).sum(),
+        relay_lateness: lateness.sorted().p99(),
+    })
+}
+
+/// Runs all clients until the end of `window`, and calls `observe` while they run.
+fn run<T>(
+    clients: &mut [Box<dyn Lock>],
+    cell: Cell,
+    window: &Range<Instant>,
+    observe: impl FnOnce() -> T,
+) -> Result<(Vec<Record>, T)> {
+    let exclusion = &Exclusion::default();
+    let (records, observed) = thread::scope(|scope| {
+        let mut threads = Vec::new();
+        for (seed, lock) in (0..).zip(clients) {
+            // Fixed seeds give every contender the same think times.
+            let random = Random(seed);
+            threads.push(scope.spawn(move || client(&mut **lock, cell, random, window, exclusion)));
+        }
+        let observed = observe();
+        let records = threads.into_iter().map(|thread| thread.join().expect("a client panicked"));
+        (records.collect::<Result<Vec<_>>>(), observed)
+    });
+    exclusion.check()?;
+    Ok((records?, observed))
+}
+
+fn client(
+    lock: &mut dyn Lock,
+    cell: Cell,
+    mut random: Random,
+    window: &Range<Instant>,
+    exclusion: &Exclusion,
+) -> Result<Record> {
+    let mut record = Record::default();
+    loop {
+        let remaining = window.end.saturating_duration_since(Instant::now());
+        thread::sleep(exponential(cell.think_time(), &mut random).min(remaining));
+        let requested = Instant::now();
+        if requested >= window.end {
+            return Ok(record);
+        }
+        let release = lock.acquire()?;
+        let acquired = Instant::now();
+        exclusion.enter();
+        thread::sleep(HOLD);
+        exclusion.leave();
+        record.failed_releases += usize::from(release().is_err());
+        record.locks += usize::from(window.contains(&acquired));
+        if acquired >= window.start {
+            record.waits.add(acquired - requested);
+        }
+    }
+}
+
+fn exponential(mean: Duration, random: &mut Random) -> Duration {
+    const STEPS: u64 = 1 << 53;
+    mean.mul_f64((STEPS as f64 / random.between(1, STEPS) as f64).ln())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::locks::Release;
+
+    struct NoExclusion;
+
+    impl Lock for NoExclusion {
+        fn acquire(&mut self) -> Result<Release<'_>> {
+            Ok(Box::new(|| Ok(())))
+        }
+    }
+
+    #[test]
+    fn lock_that_does_not_exclude_fails_the_run() {
+        let mut clients: [Box<dyn Lock>; 2] = [Box::new(NoExclusion), Box::new(NoExclusion)];
+        let window = Instant::now()..Instant::now() + Duration::from_millis(200);
+        let error = run(&mut clients, Cell::Saturated(2), &window, || ()).err().unwrap();
+        assert!(error.to_string().contains("mutual exclusion"), "{error}");
+    }
+}
