@@ -4,7 +4,7 @@
 QUORLOCK_SERVER ?= $(shell cat .tools/server 2>/dev/null)
 export QUORLOCK_SERVER
 
-.PHONY: search setup setup-tests demo check test test-all compat interop matrix fuzz bench bench-test soak mutants cargo-mutants examples release-check
+.PHONY: search setup setup-tests demo check test test-all compat interop matrix fuzz bench bench-contention bench-test soak mutants cargo-mutants examples release-check
 
 setup:
 	scripts/setup.sh
@@ -54,6 +54,12 @@ fuzz:
 # machine that has nothing else to do; `make bench MODE=quick` shows only that everything runs.
 bench: setup
 	scripts/bench.sh $(MODE)
+
+# Measures the wait for a contended lock beside an ideal queue, PostgreSQL, etcd and rslock, in about six minutes. To run a part:
+# CELLS=half,8,32,crowd CONTENDERS=ideal,quorlock SECONDS=4. TOPOLOGY=uniform makes every round trip 2 ms.
+bench-contention: setup
+	scripts/bench-contention.sh $(if $(CELLS),cells=$(CELLS)) $(if $(CONTENDERS),contenders=$(CONTENDERS)) \
+		$(if $(SECONDS),seconds=$(SECONDS)) $(if $(TOPOLOGY),topology=$(TOPOLOGY))
 
 # Whether every benchmark runs, each for a moment. Nothing is measured.
 bench-test: setup
