@@ -45,6 +45,10 @@ scale=40
 quick "$mode" && scale=8
 printf '\n== peers\n' >&2
 cargo run "${peers[@]}" -- "scale=$scale"
+printf '\n== contention\n' >&2
+seconds=12
+quick "$mode" && seconds=1
+scripts/bench-contention.sh "seconds=$seconds"
 printf '\n== resp\n' >&2
 cargo bench --quiet --manifest-path benches/peers/Cargo.toml --bench resp
 
@@ -79,5 +83,5 @@ network's share of both is larger.
 TAIL
 }
 
-page latency runtime telemetry faults together tls cluster peers-latency throughput peers-callers peers-hand-over hand_over waiters lost keep_alive scale engine resp >BENCHMARKS.md
+page latency runtime telemetry faults together tls cluster peers-latency throughput peers-callers peers-hand-over contention hand_over waiters lost keep_alive scale engine resp >BENCHMARKS.md
 echo "wrote BENCHMARKS.md" >&2
