@@ -1,6 +1,6 @@
 -- Takes the lock for reading, if nobody writes or waits to write. KEYS: lock, and its counter if there is one. ARGV: value,
 -- ttl, how many may read at a time, and for a counter how long it stays and which run this is.
--- Replies "set COUNT ID" or "taken ID", ID being the start of our token; "taken ID 1" if it is one who waits, or how many read.
+-- Replies "set COUNT ID" or "taken ID", ID being the start of our token.
 local id = string.sub(ARGV[1], 1, 8)
 -- The first who reads, by one command: each costs more than all that Lua does here.
 if not ARGV[4] and redis.call('SET', KEYS[1], 'shared:1\nr 0 ' .. ARGV[2] .. ' ' .. ARGV[1], 'NX', 'PX', ARGV[2]) then

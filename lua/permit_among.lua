@@ -4,14 +4,14 @@ if list.own then
   -- A repair overtook this command. Leave the entry's expiry alone.
   return 'taken ' .. id
 end
--- One place is kept for who has waited longest. He says so now and then, as each change is told to all who wait.
+-- The wait queue's reservation refuses every newcomer.
+if list.wish > 0 and string.find(table.concat(list), '\nw %d+ %d+ ' .. string.rep('0', 40)) then
+  return 'taken ' .. id
+end
+-- An older client's reservation keeps one permit from those who have waited less.
 local is_first = since < list.first + 10
 if list.holders + (is_first and 0 or 1) >= tonumber(ARGV[3]) then
-  if is_first and ARGV[6] ~= '0' and list.wish < now + ARGV[6] / 2 then
-    add(list, 'w', ARGV[6], string.format('%.0f %s', since, ARGV[1]))
-    write('permits:1', list)
-  end
-  return 'taken ' .. id .. (is_first and ' 1' or '')
+  return 'taken ' .. id
 end
 local kept = {holders = 0, ends = list.ends, wish = 0}
 for i = 1, #list do

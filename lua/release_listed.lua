@@ -1,5 +1,5 @@
 -- Undoes whatever the token has here: a place in the list, or the lock for writing. KEYS: lock. ARGV: token, and if something is
--- to stay there for how many milliseconds he does, and for how many others who come anew are kept out, as he goes on waiting.
+-- to stay there for how many milliseconds he does.
 -- Replies as release.lua does.
 local value = redis.call('GET', KEYS[1])
 if not value then

@@ -16,7 +16,7 @@ if before == at and after and tonumber(after) >= tonumber(ends) and tonumber(end
     return 1
   end
 end
-local list, stays, waits = read(value, ARGV[1]), tonumber(ARGV[2] or 0), tonumber(ARGV[3] or 0)
+local list, stays = read(value, ARGV[1]), tonumber(ARGV[2] or 0)
 local what = string.match(value, '^([^\n]*)\n') or 'shared:1'
 if string.sub(value, 1, 40) == ARGV[1] then
   if stays > 0 then
@@ -26,9 +26,6 @@ elseif not list.own then
   return -1
 elseif stays > 0 then
   add(list, list.own.kind, stays, list.own.rest)
-end
-if waits > 0 then
-  add(list, 'w', waits, list.own and list.own.rest or string.format('%.0f %s', now, ARGV[1]))
 end
 write(what, list, overwrite)
 return 1

@@ -11,26 +11,22 @@ use super::{
     wire::Meaning,
 };
 
-/// Returns the exclusive-lock command that a waiting writer's script is equivalent to if there are
-/// no readers.
+/// Returns the exclusive-lock command that the release of a holder list entry is equivalent to if
+/// the key holds no list.
 pub fn exclusive_equivalent(asked: &Command) -> Option<Command> {
-    let Command::ScriptCall(Call { script, keys, counters, token, rest, by_source }) = asked else {
+    let Command::ScriptCall(Call {
+        script: Script::ReleaseListed,
+        keys,
+        token,
+        rest,
+        by_source,
+        ..
+    }) = asked
+    else {
         return None;
     };
     let claim = KeyAndToken { key: keys[0].clone(), token: token.clone().into() };
-    let by_source = *by_source;
-    match (script, counters.first().cloned()) {
-        (Script::AcquireWriting, None) => Some(Command::Set { claim, ttl_ms: rest[0] }),
-        (Script::AcquireWriting, Some(counter)) => {
-            Some(Command::SetFenced { claim, counter, ttl_ms: rest[0], holders: 1, by_source })
-        }
-        (Script::ReleaseListed, _) => Some(Command::Release {
-            claim,
-            stay_ms: rest.first().copied().filter(|ms| *ms > 0),
-            by_source,
-        }),
-        _ => None,
-    }
+    Some(Command::Release { claim, stay_ms: rest.first().copied(), by_source: *by_source })
 }
 
 pub fn releases(call: &Call) -> bool {

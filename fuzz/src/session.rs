@@ -267,7 +267,7 @@ const KINDS: [LockKind; 8] = [
     LockKind::Exclusive,
     LockKind::Exclusive,
     LockKind::Exclusive,
-    LockKind::WriteIntent,
+    LockKind::Shared,
     LockKind::MultiResource,
     LockKind::Shared,
     LockKind::Permit,

@@ -202,10 +202,6 @@ impl<'a, L> LockRequest<'a, L> {
     ///
     /// `acquire` uses this delay if it has to poll, for example because the nodes cannot notify it
     /// when the lock is free.
-    ///
-    /// A waiting writer may leave a reservation on the nodes to block new readers, and a semaphore
-    /// client may leave one for the next permit. Each attempt renews the reservation, so the delay
-    /// is then capped at 250 ms.
     #[doc(alias = "backoff")]
     pub fn retry(mut self, retry: RetryPolicy) -> Self {
         self.retry = Some(retry);

@@ -108,12 +108,6 @@ impl Request {
         self.spec.kind
     }
 
-    /// Changes the lock kind for all later attempts. For example, a writer that finds the lock held
-    /// by readers switches to a kind that blocks new readers.
-    pub fn set_kind(&mut self, kind: LockKind) {
-        self.spec.kind = kind;
-    }
-
     /// Returns the lock's Redis key, including the key prefix. If the request names several
     /// resources or numbered locks (slots), returns all their keys as one encoded list.
     pub fn key(&self) -> &[u8] {
@@ -196,17 +190,6 @@ impl Request {
         std::mem::replace(&mut self.last_failure, attempt)
     }
 
-    /// Returns the TTL of the reservation that a node may store if it refuses the current attempt.
-    /// A reservation keeps new clients out, so that a waiting writer or semaphore client is not
-    /// starved.
-    ///
-    /// The TTL is three retry delays, each capped at [`RESERVATION_RETRY_MAX`]. It is zero if the
-    /// request does not retry. The attempt must have [begun](Self::begin_attempt).
-    pub fn reservation_ttl(&self) -> Duration {
-        let delay = |_| self.spec.retry.max_delay(self.attempts - 1).min(RESERVATION_RETRY_MAX) * 3;
-        self.spec.deadline.map_or(Duration::ZERO, delay)
-    }
-
     /// Returns the deadline for the votes on an attempt that starts at `now`.
     pub fn attempt_deadline(&self, now: Time) -> Time {
         let deadline = now.after(self.spec.node_timeout);
@@ -249,13 +232,6 @@ impl Request {
         }
     }
 }
-
-/// The longest retry delay for a waiting writer or semaphore client that has a reservation. A
-/// reservation makes the nodes keep new clients out.
-///
-/// Each attempt renews the reservation for three retry delays. This limit therefore also bounds how
-/// long a client still blocks others after it has stopped waiting.
-pub const RESERVATION_RETRY_MAX: Duration = Duration::from_millis(250);
 
 /// The minimum time allowed for a request's first attempt, even if the caller's deadline is
 /// earlier. A shorter node timeout replaces this minimum. The value equals the longest default node

@@ -109,8 +109,30 @@ impl Pair {
                 self.model.write(key.as_bytes(), Some((value.clone().into(), until)));
                 format!("somebody writes {value:?} to {key}")
             }
+            8 => self.reserve(rng),
             _ => self.ask(rng),
         }
+    }
+
+    /// Adds a reservation to a holder list, as the wait queue or an older client does.
+    fn reserve(&mut self, rng: &mut Random) -> String {
+        let (key, now) = (rng.pick(&KEYS[..2]), self.now());
+        let (mut heading, mut list) = (rng.pick(&["shared:1", "permits:1"]), List::default());
+        if let Some((value, until)) = self.model.live(now, key.as_bytes()) {
+            let is_its = |heading: &&str| value.starts_with(format!("{heading}\n").as_bytes());
+            let Some(its) = ["shared:1", "permits:1"].into_iter().find(is_its) else {
+                return format!("{key} holds no list");
+            };
+            (heading, list) = (its, List::read(now, (value, *until), ""));
+        }
+        let (since, digit) = (self.now_ms - rng.pick(&[0, 10, 20]), rng.pick(&["0", "d"]));
+        list.add(now, 'w', rng.pick(&[1, 50_000]), &format!("{since} {}", digit.repeat(40)));
+        let (value, until) = list.written(heading).unwrap();
+        let (text, left) = (String::from_utf8_lossy(&value), until.since(now).as_millis());
+        self.server.command(&["SET", key, &text, "PX", &(left + SPARE_MS).to_string()]).unwrap();
+        let description = format!("a waiter writes {text:?} to {key}");
+        self.model.write(key.as_bytes(), Some((value, until)));
+        description
     }
 
     /// Advances the test's time by `time` milliseconds, and adjusts the server's expiries to match.
@@ -205,10 +227,10 @@ fn name(source: &[u8]) -> String {
 
 impl Lock {
     fn draw(rng: &mut Random) -> Self {
-        use LockKind::{Exclusive, MultiResource, Permit, Shared, WriteIntent};
+        use LockKind::{Exclusive, MultiResource, Permit, Shared};
         let kind = rng.pick(&[
             Exclusive,
-            WriteIntent,
+            Permit,
             MultiResource,
             MultiResource,
             MultiResource,
@@ -259,7 +281,6 @@ fn command(lock: &Lock, run_id: &str, rng: &mut Random) -> Vec<u8> {
             fencing_block_len: rng.pick(&[1, 1, 8]),
             max_holders: rng.pick(&[1, 2, 3, 100]),
             waited: Duration::from_millis(rng.pick(&[0, 1, 9, 10, 11, 100_000])),
-            reservation_ttl: if rng.coin() { millis(rng) / 2 } else { Duration::ZERO },
             round: rng.below(3) as u32,
         },
     };
@@ -370,10 +391,9 @@ fn scripts_leave_foreign_values_unchanged() {
 }
 
 /// The replies that each script must produce at least once. The empty name matches any script.
-const REPLIES: [(&str, &[&str]); 14] = [
+const REPLIES: [(&str, &[&str]); 13] = [
     ("Acquire ", &["set", "taken"]),
     ("AcquireShared ", &["set", "taken"]),
-    ("AcquireWriting ", &["set", "taken"]),
     ("Confirm ", &["count", "gone"]),
     ("ConfirmShared ", &["count", "gone"]),
     ("ExtendAll ", &["2", "-2", "-3"]),

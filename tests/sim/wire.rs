@@ -161,9 +161,7 @@ fn call(words: &[&[u8]]) -> Option<Call> {
 
 fn together(call: &Call, words: &[&[u8]]) -> Command {
     let script = match call.script {
-        Script::Acquire | Script::AcquireShared | Script::AcquireWriting | Script::Permit => {
-            Script::Acquire
-        }
+        Script::Acquire | Script::AcquireShared | Script::Permit => Script::Acquire,
         Script::Confirm | Script::ConfirmShared => Script::Confirm,
         Script::Extend | Script::ExtendAll | Script::ExtendListed | Script::ExtendPermit => {
             Script::Extend
@@ -172,6 +170,7 @@ fn together(call: &Call, words: &[&[u8]]) -> Command {
             Script::Release
         }
         Script::Repair | Script::RepairListed => Script::Repair,
+        Script::Queue => unreachable!("the queue script is not parsed as a `Call`"),
     };
     let names_the_run =
         matches!(script, Script::Acquire | Script::Confirm) && !call.counters.is_empty();

@@ -148,11 +148,8 @@ impl Engine {
         }
         lease.name_conflicts(&mut attempt, &self.settings);
         let contended = lease.contended_nodes();
-        let keeps_reservation = self.waiting().attempt_failed(now, by, id);
-        if let (Some(lease), Some(request)) = (self.leases.get_mut(id), self.requests.get_mut(by)) {
-            if !keeps_reservation {
-                lease.cancel_reservation();
-            }
+        self.waiting().attempt_failed(now, by, id);
+        if let Some(request) = self.requests.get_mut(by) {
             request.end_attempt(attempt.elapsed);
         }
         self.begin_release(now, id, false);

@@ -169,13 +169,7 @@ impl Engine {
     }
 
     /// Releases the keys of an acquire attempt whose request will not retry.
-    ///
-    /// A release can also reserve the lock for the client's next attempt. There will be none, so
-    /// this method cancels the reservation first.
     pub(super) fn abandon_attempt(&mut self, now: Time, id: LeaseId) {
-        if let Some(lease) = self.leases.get_mut(id) {
-            lease.cancel_reservation();
-        }
         self.begin_release(now, id, false);
         self.settle(now, id);
     }

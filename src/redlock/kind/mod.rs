@@ -41,9 +41,6 @@ pub enum LockKind {
     /// A standard Redlock lock: one key whose value is the holder's lock token.
     #[default]
     Exclusive,
-    /// An exclusive lock whose request was blocked by readers. Its attempts also ask the nodes to
-    /// admit no new readers.
-    WriteIntent,
     /// An exclusive lock on several resources, which each node grants together or not at all.
     MultiResource,
     /// A read lock. The key holds a list of the readers.
@@ -81,7 +78,6 @@ impl LockKind {
     fn profile(self) -> &'static Profile {
         match self {
             Self::Exclusive => &exclusive::PROFILE,
-            Self::WriteIntent => &rwlock::WRITER_PROFILE,
             Self::MultiResource => &multi::PROFILE,
             Self::Shared => &rwlock::READER_PROFILE,
             Self::Permit => &semaphore::PROFILE,

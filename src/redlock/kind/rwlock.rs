@@ -5,11 +5,10 @@
 //! either: a reader's and a writer's quorums share a node, whose key is a list or a token but not
 //! both. Clients that do not know the list format see the key as taken.
 //!
-//! A writer that finds readers retries as [`LockKind::WriteIntent`]. Each such attempt leaves a
-//! short reservation in the list, which blocks new readers so that the writer cannot starve.
-//! Reservations do not block other writers, or two writers could wait for each other.
+//! A reservation (a `w` entry) blocks new readers, so that a waiting writer cannot starve. The wait
+//! queue writes it, and so do older clients that do not know the queue.
 
-use super::{LockKind, Profile, Script, Sharing, exclusive};
+use super::{LockKind, Profile, Script, Sharing};
 
 /// The lock kind of a read lock. An exclusive lock changes to this kind when it is downgraded.
 pub const READER: LockKind = LockKind::Shared;
@@ -26,14 +25,6 @@ pub(super) const READER_PROFILE: Profile = Profile {
     has_many_keys: false,
     reserves_tokens: false,
     has_admission_rule: false,
-};
-
-pub(super) const WRITER_PROFILE: Profile = Profile {
-    acquire: Some(Script::AcquireWriting),
-    acquire_fenced: Script::AcquireWriting,
-    release: Script::ReleaseListed,
-    reserves_tokens: false,
-    ..exclusive::PROFILE
 };
 
 impl LockKind {

@@ -7,7 +7,6 @@ use crate::redlock::util::sha1;
 pub enum Script {
     Acquire,
     AcquireShared,
-    AcquireWriting,
     Confirm,
     ConfirmShared,
     Extend,
@@ -33,10 +32,9 @@ macro_rules! lua {
 }
 
 impl Script {
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 16] = [
         Self::Acquire,
         Self::AcquireShared,
-        Self::AcquireWriting,
         Self::Confirm,
         Self::ConfirmShared,
         Self::Extend,
@@ -71,7 +69,6 @@ impl Script {
             self,
             Self::Acquire
                 | Self::AcquireShared
-                | Self::AcquireWriting
                 | Self::Confirm
                 | Self::ConfirmShared
                 | Self::Repair
@@ -84,7 +81,6 @@ impl Script {
             Self::AcquireShared => {
                 lua!("acquire_shared" "parts/run" "parts/count" "parts/list" "acquire_shared_among")
             }
-            Self::AcquireWriting => lua!("parts/run" "parts/count" "parts/list" "acquire_writing"),
             Self::Confirm => lua!("parts/run" "parts/raise" "confirm"),
             Self::ConfirmShared => lua!("parts/run" "parts/raise" "parts/list" "confirm_shared"),
             Self::Extend => lua!("extend"),
@@ -116,7 +112,7 @@ impl Script {
                 }
             };
         }
-        digest!(Acquire AcquireShared AcquireWriting Confirm ConfirmShared Extend ExtendAll ExtendListed
+        digest!(Acquire AcquireShared Confirm ConfirmShared Extend ExtendAll ExtendListed
             ExtendPermit Permit Queue Release ReleaseAll ReleaseAny ReleaseListed Repair RepairListed)
     }
 
@@ -136,7 +132,6 @@ impl Script {
         match self {
             Self::Acquire
             | Self::AcquireShared
-            | Self::AcquireWriting
             | Self::Permit
             | Self::Queue
             | Self::Repair

@@ -25,7 +25,6 @@ pub struct KindState {
     kind: LockKind,
     max_holders: u32,
     requested_at: Time,
-    reservation_ttl: Duration,
     conflicts: Conflicts,
     admission: Admission,
 }
@@ -35,13 +34,9 @@ pub struct KindState {
 pub struct ScriptArgs {
     /// The number of permits of a semaphore, or the maximum number of readers of a shared lock.
     pub max_holders: u32,
-    /// How long the client has been waiting. A node reserves the next semaphore permit for the
-    /// longest waiter that it knows of.
+    /// How long the client has been waiting. If semaphore clients compete for the last permit, the
+    /// longest waiter keeps trying and the others withdraw.
     pub waited: Duration,
-    /// How long a node may reserve the lock for a writer or semaphore client that it has refused.
-    /// The reservation blocks clients that arrive later, so that they do not starve the refused
-    /// one.
-    pub reservation_ttl: Duration,
     /// The number of the lock's current round. A round sends one command, such as an acquire or an
     /// extension, to the nodes. Semaphore scripts echo the number, so that a reply to an earlier
     /// round can be recognized.
@@ -50,45 +45,25 @@ pub struct ScriptArgs {
     pub fencing_block_len: u32,
 }
 
-/// The numeric codes that nodes sent to explain why they refused an attempt.
+/// The resources that made nodes refuse a multi-resource lock.
 ///
-/// - Multi-resource lock: the code is the 1-based index of the first resource that is taken. It is
-///   omitted if that index is 1.
-/// - Read or write lock: 1 means that the key stores a list of readers.
-/// - Semaphore: 1 means that this client counts as the longest waiter, so it may reserve the next
-///   free permit.
+/// A node sends the 1-based index of the first resource that is taken, and omits it if it is 1.
 #[derive(Clone, Debug, Default)]
 pub struct Conflicts(SmallVec<[(NodeId, u16); 0]>);
 
 impl Conflicts {
-    /// Returns `true` if no node sent a code that explains its refusal.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// Returns the index of the key that made `node` refuse, or 0 if it did not name one.
     pub fn key_index(&self, node: NodeId) -> usize {
         let conflict = self.0.iter().find(|(other, _)| *other == node);
         conflict.map_or(0, |(_, code)| usize::from(*code) - 1)
     }
-
-    /// Replaces the codes with those of `other`, reusing the buffer.
-    pub fn copy_from(&mut self, other: &Self) {
-        self.0.clone_from(&other.0);
-    }
 }
 
 impl KindState {
     /// Resets the state for a new attempt, reusing its buffers.
-    pub fn begin(
-        &mut self,
-        kind: LockKind,
-        max_holders: u32,
-        since: Time,
-        reservation_ttl: Duration,
-    ) {
+    pub fn begin(&mut self, kind: LockKind, max_holders: u32, since: Time) {
         (self.kind, self.max_holders) = (kind, max_holders);
-        (self.requested_at, self.reservation_ttl) = (since, reservation_ttl);
+        self.requested_at = since;
         self.conflicts.0.clear();
         self.admission.begin();
     }
@@ -107,16 +82,9 @@ impl KindState {
         ScriptArgs {
             max_holders: self.max_holders,
             waited: now.since(self.requested_at),
-            reservation_ttl: self.reservation_ttl,
             round,
             fencing_block_len,
         }
-    }
-
-    /// Stops later commands from reserving the lock for this client. A reservation makes the nodes
-    /// refuse clients that arrive later.
-    pub fn cancel_reservation(&mut self) {
-        self.reservation_ttl = Duration::ZERO;
     }
 
     /// Records the code with which `node` explained its refusal of an attempt. Code 0 means that

@@ -280,19 +280,10 @@ impl Lease {
         let validity = self.valid_until.since(now);
         assert!(validity <= self.ttl.duration(), "more validity than was requested");
         self.phase = Phase::Held;
-        self.cancel_reservation();
         self.hold.set_round_trip(elapsed);
         if self.is_adopted() {
             self.nodes.iter_mut().for_each(|state| state.set_reached(true));
         }
-    }
-
-    /// Stops this lease's later commands from reserving the lock.
-    ///
-    /// A reservation briefly keeps newcomers out, so that a waiting request can try again. Without
-    /// this call, the release of a failed attempt can leave one on the nodes.
-    pub fn cancel_reservation(&mut self) {
-        self.kind.cancel_reservation();
     }
 
     /// For a multi-resource lock, records in `attempt` which resource was already locked on each
@@ -301,7 +292,7 @@ impl Lease {
         let refused =
             self.nodes.ids().filter(|node| matches!(self.claim.vote(*node), Vote::Refused));
         let name = |node: NodeId| {
-            let key = self.keys().nth(self.conflicts().key_index(node))?;
+            let key = self.keys().nth(self.kind.conflicts().key_index(node))?;
             Some((node.index(), key.get(settings.key_prefix.len()..)?.into()))
         };
         attempt.taken = self.kind().has_many_keys().then(|| refused.filter_map(name).collect());

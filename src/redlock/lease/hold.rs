@@ -82,7 +82,7 @@ impl Lease {
     /// the lock token.
     pub fn recover(&mut self, now: Time, owner: Ownership<'_>, settings: &Settings) {
         *self = Self::default();
-        self.kind.begin(owner.kind, 0, Time::default(), Duration::ZERO);
+        self.kind.begin(owner.kind, 0, Time::default());
         owner.kind.write_keys(&mut self.key, &settings.key_prefix, owner.resource, b"");
         self.owner = Owner { token: owner.token, origin: Origin::Recovered };
         self.node_timeout = owner.node_timeout;

@@ -32,7 +32,7 @@ pub use self::{extend::Extension, hold::Ownership, nodes::Membership};
 pub use super::kind::COUNTER_SUFFIX;
 use crate::{
     redlock::{
-        kind::{Conflicts, KindState, LockKind},
+        kind::{KindState, LockKind},
         quorum::{Quorum, Verdict},
         request::Request,
         rules::HandoffStreak,
@@ -176,7 +176,7 @@ impl Lease {
     ) {
         let (spec, (kind, key), nodes) = (request.spec(), request.target(), settings.names.len());
         self.phase = Phase::Claiming { request: id };
-        self.kind.begin(kind, spec.max_holders, request.requested_at(), request.reservation_ttl());
+        self.kind.begin(kind, spec.max_holders, request.requested_at());
         self.key.clear();
         self.key.extend_from_slice(key);
         self.owner = match spec.token {
@@ -229,12 +229,6 @@ impl Lease {
 
     pub fn valid_until(&self) -> Time {
         self.valid_until
-    }
-
-    /// Returns the reasons that nodes gave for refusing the acquire, as numeric codes. For example,
-    /// a code can identify which of several resources was taken.
-    pub fn conflicts(&self) -> &Conflicts {
-        self.kind.conflicts()
     }
 
     pub fn deferred(&self) -> Option<DeferredSend> {

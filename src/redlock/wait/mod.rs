@@ -27,7 +27,7 @@ use super::{
     connection::session::{Session, TtlQuery},
     kind::LockKind,
     lease::Lease,
-    request::{RESERVATION_RETRY_MAX, Request},
+    request::Request,
     settings::Settings,
 };
 use crate::{
@@ -167,19 +167,14 @@ impl Waiting<'_> {
 
     /// Records why the nodes refused an attempt. Must be called before the attempt's `lease` is
     /// released.
-    ///
-    /// Returns `true` if the release should leave a reservation on the nodes, which briefly keeps
-    /// newcomers out so that this request can try again.
-    pub(super) fn attempt_failed(&mut self, now: Time, id: RequestId, lease: LeaseId) -> bool {
-        let (Some(request), Some(lease)) = (self.requests.get(id), self.leases.get(lease)) else {
-            return false;
+    pub(super) fn attempt_failed(&mut self, _now: Time, id: RequestId, _lease: LeaseId) {
+        let Some(request) = self.requests.get(id) else {
+            return;
         };
         let waiter = self.waiters.by_request.at(id.slot());
-        waiter.conflicts.copy_from(lease.conflicts());
         if !request.slots().has_more() {
             waiter.misses = if waiter.free_at.take().is_some() { waiter.misses + 1 } else { 0 };
         }
-        request.latest_retry(now).is_some() && waiter.has_reservation(request.kind())
     }
 
     /// Plans the next attempt after the failed `attempt`. `contended` lists the nodes on which
@@ -201,9 +196,7 @@ impl Waiting<'_> {
         };
         let (kind, Waiters { queues, by_request, .. }) = (request.kind(), &mut *self.waiters);
         let waiter = by_request.at(id.slot());
-        let limit =
-            if waiter.has_reservation(kind) { RESERVATION_RETRY_MAX } else { Duration::MAX };
-        waiter.poll_at = now.after(delay.min(limit));
+        waiter.poll_at = now.after(delay);
         if !waiter.is_queued && (queues.get(request.key()).is_none() || !kind.is_exclusive()) {
             let is_head = queues.join(kind, request.key(), id);
             waiter.is_queued = is_head.is_some();

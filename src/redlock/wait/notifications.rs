@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 use super::{Waiting, availability::Availability};
 use crate::{
-    error::{NodeError, Vote},
+    error::Vote,
     redlock::{
         connection::session::{Command, Output, TtlQuery},
         kind::{LockKind, Verb},
@@ -151,22 +151,8 @@ impl Waiting<'_> {
         }
     }
 
-    /// Changes the exclusive request `id` to `WriteIntent`, because readers block it. Its later
-    /// attempts then ask the nodes to admit no new readers. If the request is between attempts, it
-    /// retries at once.
-    ///
-    /// Does nothing if the ACLs of too many nodes forbid `WriteIntent`.
     fn readers_found(&mut self, now: Time, id: RequestId) {
-        // If the ACL forbids the intent's script, the writer keeps waiting for a plain lock.
-        let checks = self.sessions.iter_mut().filter_map(|session| {
-            session.check_permissions(now, LockKind::WriteIntent, Verb::Acquire).err()
-        });
-        let is_allowed = checks.filter(NodeError::is_permanent).count() <= self.quorum.spare();
-        let upgrades = is_allowed && self.is(id, LockKind::Exclusive);
-        if let Some(request) = self.requests.get_mut(id).filter(|_| upgrades) {
-            request.set_kind(LockKind::WriteIntent);
-            self.retry_now(now, id);
-        }
+        let _ = (&self, now, id);
     }
 
     /// Handles a notification that `key` has changed, or that all keys have if it is `None`.

@@ -65,7 +65,7 @@ impl Waiter {
     /// Resets the state for a new request, reusing its buffers.
     pub(super) fn begin(&mut self, is_queued: bool) {
         self.availability.reset();
-        self.conflicts.copy_from(&Conflicts::default());
+        self.conflicts = Conflicts::default();
         (self.is_queued, self.is_listening) = (is_queued, false);
         (self.holder_departed, self.owns_marker) = (false, false);
         (self.recheck, self.free_at, self.misses, self.streak) =
@@ -77,8 +77,7 @@ impl Waiter {
     /// That is the case for a request for a slot or a permit. It is also the case for a reader that
     /// is kept out by the limit on readers or by a waiting writer.
     pub(super) fn is_blocked_by_group(&self, kind: LockKind) -> bool {
-        matches!(kind, LockKind::AnySlot | LockKind::Permit)
-            || kind == LockKind::Shared && !self.conflicts.is_empty()
+        matches!(kind, LockKind::AnySlot | LockKind::Permit) || kind == LockKind::Shared
     }
 
     /// Returns `true` if this waiter must retry periodically, even if the nodes notify it of
@@ -89,16 +88,7 @@ impl Waiter {
     /// notification. Another reason is that servers do not notify a connection of its own changes,
     /// such as the release of another permit in this process.
     pub(super) fn must_poll(&self, kind: LockKind) -> bool {
-        kind == LockKind::Permit || kind != LockKind::MultiResource && !self.conflicts.is_empty()
-    }
-
-    /// Returns `true` if this waiter may have a reservation, which makes the nodes keep newcomers
-    /// out. This is judged from the nodes' latest refusals.
-    ///
-    /// A reservation is for a writer that is blocked by readers, or for the client that has waited
-    /// longest for a semaphore permit.
-    pub(super) fn has_reservation(&self, kind: LockKind) -> bool {
-        matches!(kind, LockKind::WriteIntent | LockKind::Permit) && !self.conflicts.is_empty()
+        matches!(kind, LockKind::Permit | LockKind::Shared)
     }
 
     /// Returns the keys whose changes the request should watch on `node`: the key that made the
@@ -120,10 +110,9 @@ impl Waiter {
     /// always win. A waiter that is due to get the lock next keeps a short delay.
     pub(super) fn max_jitter(&self, request: &Request) -> Duration {
         let round_trip = request.elapsed().clamp(JITTER_MIN, JITTER_MAX);
-        let has_permit_reserved = request.kind() == LockKind::Permit && !self.conflicts.is_empty();
         match self.misses % JITTER_CYCLE {
             0 => Duration::ZERO,
-            _ if self.owns_marker || has_permit_reserved => round_trip,
+            _ if self.owns_marker => round_trip,
             misses => round_trip * (1 << (2 * misses.min(3))),
         }
     }

@@ -443,7 +443,7 @@ fn features_of(kind: LockKind, is_fenced: bool) -> impl Iterator<Item = &'static
     let of_kind = match kind {
         LockKind::Exclusive | LockKind::AnySlot => None,
         LockKind::MultiResource => Some(&MULTI_RESOURCE),
-        LockKind::Shared | LockKind::Permit | LockKind::WriteIntent => Some(&HOLDER_LISTS),
+        LockKind::Shared | LockKind::Permit => Some(&HOLDER_LISTS),
     };
     of_kind.into_iter().chain(is_fenced.then_some(&FENCING))
 }
@@ -505,7 +505,6 @@ mod tests {
     fn scripts_call_only_commands_that_their_lock_kind_requires() {
         let kinds = [
             LockKind::Exclusive,
-            LockKind::WriteIntent,
             LockKind::MultiResource,
             LockKind::Shared,
             LockKind::Permit,

@@ -214,8 +214,7 @@ mod tests {
     use super::*;
     use crate::redlock::wire::resp::decode::{Decoder, Limits};
 
-    const LOCKS: [Lock; 5] =
-        [Lock::Exclusive, Lock::WriteIntent, Lock::MultiResource, Lock::Shared, Lock::Permit];
+    const LOCKS: [Lock; 4] = [Lock::Exclusive, Lock::MultiResource, Lock::Shared, Lock::Permit];
 
     #[test]
     fn each_verb_accepts_only_its_own_replies() {

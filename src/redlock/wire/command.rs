@@ -67,7 +67,7 @@ impl Invocation {
 /// Appends the command that performs `verb` to `out`.
 pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandArgs<'_>) {
     let CommandArgs { kind, key, count, keep_for, script_args, .. } = args;
-    let ScriptArgs { max_holders, waited, reservation_ttl, round, fencing_block_len } = script_args;
+    let ScriptArgs { max_holders, waited, round, fencing_block_len } = script_args;
     let (token, run) = (args.token.as_bytes(), args.run_id.as_bytes());
     let labelled = (!args.label.is_empty()).then(|| labelled(args));
     let value = labelled.as_deref().unwrap_or(token);
@@ -98,20 +98,16 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
             run_with(&[value, ttl, counter_ttl, block_len, run]);
         }
         Script::Acquire => run_with(&[value, ttl().as_bytes(), counter_ttl().as_bytes(), run]),
-        Script::AcquireShared | Script::AcquireWriting => {
-            let rule = match script {
-                Script::AcquireShared => number(max_holders),
-                _ => millis(reservation_ttl),
-            };
+        Script::AcquireShared => {
+            let max = number(max_holders);
             let len = if counter.is_empty() { 3 } else { 5 };
             let (ttl, counter_ttl) = (ttl(), counter_ttl());
-            run_with(&[value, ttl.as_bytes(), rule.as_bytes(), counter_ttl.as_bytes(), run][..len]);
+            run_with(&[value, ttl.as_bytes(), max.as_bytes(), counter_ttl.as_bytes(), run][..len]);
         }
         Script::Permit => {
-            let (waited, reservation) = (millis(waited), millis(reservation_ttl));
-            let numbers = [ttl(), number(max_holders), waited, number(round), reservation];
-            let [ttl, max, waited, round, reservation] = numbers.each_ref().map(Decimal::as_bytes);
-            run_with(&[value, ttl, max, waited, round, reservation]);
+            let numbers = [ttl(), number(max_holders), millis(waited), number(round)];
+            let [ttl, max, waited, round] = numbers.each_ref().map(Decimal::as_bytes);
+            run_with(&[value, ttl, max, waited, round]);
         }
         Script::Confirm | Script::ConfirmShared => {
             run_with(&[value, number(count).as_bytes(), run]);
@@ -124,12 +120,11 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
             run_with(&[value, ttl().as_bytes(), number(max_holders).as_bytes()]);
         }
         Script::RepairListed => run_with(&[value, ttl().as_bytes()]),
-        Script::ReleaseListed if !(keep_for.is_zero() && reservation_ttl.is_zero()) => {
-            run_with(&[token, millis(keep_for).as_bytes(), millis(reservation_ttl).as_bytes()]);
-        }
-        Script::ReleaseAny | Script::ReleaseListed => run_with(&[token]),
-        Script::Release | Script::ReleaseAll if keep_for.is_zero() => run_with(&[token]),
-        Script::Release | Script::ReleaseAll => run_with(&[token, millis(keep_for).as_bytes()]),
+        Script::ReleaseAny => run_with(&[token]),
+        Script::Release | Script::ReleaseAll | Script::ReleaseListed => match keep_for.is_zero() {
+            true => run_with(&[token]),
+            false => run_with(&[token, millis(keep_for).as_bytes()]),
+        },
         Script::Queue => unreachable!("no lock kind uses the queue script for a verb"),
         Script::Repair => {
             let numbers = [ttl(), number(count), counter_ttl()];
@@ -175,7 +170,7 @@ mod tests {
 
     #[test]
     fn encodes_every_kind_and_verb() {
-        use LockKind::{Exclusive, MultiResource, Permit, Shared, WriteIntent};
+        use LockKind::{Exclusive, MultiResource, Permit, Shared};
         for (kind, verb, counter, keep_for_ms, script, arguments) in [
             (Exclusive, Verb::AcquireFenced, "c", 0, Script::Acquire, "2 k c TOKEN 3000 60000 run"),
             (Exclusive, Verb::Confirm, "c", 0, Script::Confirm, "2 k c TOKEN 7 run"),
@@ -208,24 +203,13 @@ mod tests {
             ),
             (Shared, Verb::Confirm, "c", 0, Script::ConfirmShared, "2 k c TOKEN 7 run"),
             (Shared, Verb::Extend, "c", 0, Script::ExtendListed, "1 k TOKEN 3000"),
-            (Shared, Verb::Release, "c", 2, Script::ReleaseListed, "1 k TOKEN 2 400"),
-            (WriteIntent, Verb::Acquire, "", 0, Script::AcquireWriting, "1 k TOKEN 3000 400"),
-            (
-                WriteIntent,
-                Verb::AcquireFenced,
-                "c",
-                0,
-                Script::AcquireWriting,
-                "2 k c TOKEN 3000 400 60000 run",
-            ),
-            (WriteIntent, Verb::Extend, "", 0, Script::Extend, "1 k TOKEN 3000"),
-            (WriteIntent, Verb::Release, "", 0, Script::ReleaseListed, "1 k TOKEN 0 400"),
-            (Permit, Verb::Acquire, "", 0, Script::Permit, "1 k TOKEN 3000 100 5 2 400"),
+            (Shared, Verb::Release, "c", 2, Script::ReleaseListed, "1 k TOKEN 2"),
+            (Permit, Verb::Acquire, "", 0, Script::Permit, "1 k TOKEN 3000 100 5 2"),
             (Permit, Verb::Confirm, "", 0, Script::ExtendPermit, "1 k TOKEN 3000 2"),
             (Permit, Verb::Extend, "", 0, Script::ExtendPermit, "1 k TOKEN 3000 2"),
             (Permit, Verb::Repair, "", 0, Script::RepairListed, "1 k TOKEN 3000 100"),
             (Shared, Verb::Repair, "c", 0, Script::RepairListed, "1 k TOKEN 3000"),
-            (Permit, Verb::Release, "", 0, Script::ReleaseListed, "1 k TOKEN 0 400"),
+            (Permit, Verb::Release, "", 0, Script::ReleaseListed, "1 k TOKEN"),
         ] {
             let (key, counter) = (named(kind, "k"), named(kind, counter));
             let keep_for = Duration::from_millis(keep_for_ms);
@@ -274,7 +258,6 @@ mod tests {
             script_args: ScriptArgs {
                 max_holders: 100,
                 waited: Duration::from_millis(5),
-                reservation_ttl: Duration::from_millis(400),
                 round: 2,
                 fencing_block_len: 1,
             },

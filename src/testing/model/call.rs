@@ -15,7 +15,7 @@ use super::{
 use crate::{redlock::kind::script::Script, types::Time};
 
 /// One invocation of a Lua script, with its keys and arguments. It covers the scripts for shared,
-/// semaphore and multi-resource locks, and for a writer that waits for readers.
+/// semaphore and multi-resource locks.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Call {
     pub script: Script,
@@ -47,7 +47,6 @@ impl Call {
                 number(ours.is_some().into())
             }
             Script::AcquireShared => self.acquire_shared(now, server),
-            Script::AcquireWriting => self.acquire_writing(now, server),
             Script::ConfirmShared => match self.list(now, server).own {
                 Some(own) if own.kind == 'r' => self.raise(server),
                 _ => self.reply(Answer::Gone),
@@ -135,7 +134,7 @@ impl Call {
         let mut list = self.list(now, server);
         if list.own.is_some() || list.reserved_until() > 0 || list.holders() >= index(self.rest[1])
         {
-            return bulk(&format!("taken {} 1", self.id()));
+            return self.reply(Answer::Taken);
         }
         self.advance_counters(server, |server, count| {
             list.add(now, 'r', self.rest[0], &self.entry_tail(millis(now)));
@@ -144,30 +143,9 @@ impl Call {
         })
     }
 
-    fn acquire_writing(&self, now: Time, server: &mut Server) -> Vec<u8> {
-        if !self.is_list_or_absent(now, server, SHARED) {
-            return self.reply(Answer::Taken);
-        }
-        let mut list = self.list(now, server);
-        if list.own.as_ref().is_some_and(|own| own.kind == 'r') {
-            return bulk(&format!("taken {} 1", self.id()));
-        }
-        if list.holders() > 0 {
-            if list.reserved_until() < millis(now) + self.rest[1].div_ceil(2) {
-                list.add(now, 'w', self.rest[1], &self.entry_tail(millis(now)));
-                server.write(&self.keys[0], list.written(SHARED));
-            }
-            return bulk(&format!("taken {} 1", self.id()));
-        }
-        self.advance_counters(server, |server, count| {
-            server.hold(now, &self.keys[0], self.token.as_bytes(), self.rest[0]);
-            self.reply(Answer::Set(count))
-        })
-    }
-
     fn permit(&self, now: Time, server: &mut Server) -> Vec<u8> {
-        let [ttl, permits, waited, round, reservation_ttl] = self.rest[..] else {
-            panic!("permit.lua takes five numbers")
+        let [ttl, permits, waited, round] = self.rest[..] else {
+            panic!("permit.lua takes four numbers")
         };
         if !self.is_list_or_absent(now, server, PERMITS) {
             return self.reply(Answer::Taken);
@@ -177,20 +155,13 @@ impl Call {
             return bulk(&format!("in {round} {}", self.id()));
         }
         let mut list = self.list(now, server);
-        if list.own.is_some() {
+        if list.own.is_some() || list.is_reserved_by_queue() {
             return self.reply(Answer::Taken);
         }
         let since = millis(now).saturating_sub(waited);
         let is_first = list.earliest_reservation().is_none_or(|first| since < first + 10);
         if list.holders() + usize::from(!is_first) >= index(permits) {
-            if is_first
-                && reservation_ttl > 0
-                && list.reserved_until() < millis(now) + reservation_ttl.div_ceil(2)
-            {
-                list.add(now, 'w', reservation_ttl, &self.entry_tail(since));
-                server.write(&self.keys[0], list.written(PERMITS));
-            }
-            return bulk(&format!("taken {}{}", self.id(), if is_first { " 1" } else { "" }));
+            return self.reply(Answer::Taken);
         }
         list.retain(|line| line.kind != 'w' || line.since + 10 <= since);
         let reply = self.permit_reply(now, round, &list);
@@ -266,11 +237,8 @@ impl Call {
         };
         let mut list = self.list(now, server);
         let hold_ms = self.rest.first().copied().unwrap_or(0);
-        let reserve_ms = self.rest.get(1).copied().unwrap_or(0);
         let is_exclusive = value == self.token.as_bytes();
-        if List::sole_token(&value).is_some_and(|token| token == self.token)
-            && hold_ms + reserve_ms == 0
-        {
+        if List::sole_token(&value).is_some_and(|token| token == self.token) && hold_ms == 0 {
             server.keys.remove(key);
             return number(1);
         }
@@ -282,10 +250,6 @@ impl Call {
             None if !is_exclusive => return number(-1),
             Some(own) if hold_ms > 0 => list.add(now, own.kind, hold_ms, &own.rest),
             _ => {}
-        }
-        if reserve_ms > 0 {
-            let rest = list.own.as_ref().map(|own| own.rest.clone());
-            list.add(now, 'w', reserve_ms, &rest.unwrap_or_else(|| self.entry_tail(millis(now))));
         }
         let heading = if is_exclusive { SHARED.to_owned() } else { first_line(&value) };
         server.write(key, list.written(&heading));

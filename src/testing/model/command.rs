@@ -163,7 +163,7 @@ impl Command {
         let is_fenced = match script {
             Script::Acquire | Script::Repair => rest.len() > 2,
             Script::Confirm | Script::ConfirmShared => true,
-            Script::AcquireShared | Script::AcquireWriting => rest.len() > 3,
+            Script::AcquireShared => rest.len() > 3,
             _ => false,
         };
         let is_one_lock = match script {

@@ -92,6 +92,11 @@ impl List {
         self.latest_expiry(|kind| kind == 'w')
     }
 
+    /// Returns `true` if the list contains the wait queue's reservation, whose token is all zeros.
+    pub fn is_reserved_by_queue(&self) -> bool {
+        self.lines.iter().any(|line| line.kind == 'w' && line.token.starts_with(&"0".repeat(40)))
+    }
+
     /// Appends an entry that expires in `left` milliseconds.
     pub fn add(&mut self, now: Time, kind: char, left: u64, rest: &str) {
         let line = format!("{kind} {} {rest}", millis(now) + left);
