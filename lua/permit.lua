@@ -1,6 +1,7 @@
 -- Adds a candidate for a permit to the list and names the other entries. The client decides from the replies of all nodes.
 -- KEYS: lock. ARGV: value, ttl, number of permits, time waited so far, round.
 -- Replies "in ROUND ID" and then " WAITED:TOKEN" for each other entry; or "taken ID".
+-- If an entry has another number of permits, that number follows ID.
 local id = string.sub(ARGV[1], 1, 8)
 -- The first who asks, in one command.
 local since = ARGV[4] == '0' and ARGV[2] or ARGV[2] + ARGV[4]

@@ -4,6 +4,14 @@ if list.own then
   -- A repair overtook this command. Leave the entry's expiry alone.
   return 'taken ' .. id
 end
+-- Report the first entry whose client uses another number of permits.
+for i = 1, #list do
+  local limit = string.match(list[i], ' limit ([1-9]%d?%d?)$', -10)
+  if limit and limit ~= ARGV[3] then
+    id = id .. ' ' .. limit
+    break
+  end
+end
 -- The wait queue's reservation refuses every newcomer.
 if list.wish > 0 and string.find(table.concat(list), '\nw %d+ %d+ ' .. string.rep('0', 40)) then
   return 'taken ' .. id

@@ -59,6 +59,11 @@ fn text_meaning(call: &Call, words: &[&str], checks_token_ids: bool) -> Option<M
     let counts = u64::from(!call.counters.is_empty())..1 << 53;
     match (call.script, words) {
         (ExtendPermit | Permit, ["in", round, id, others @ ..]) if is_id(id) => {
+            // The entries may be preceded by another client's number of permits.
+            let others = match others {
+                [limit, rest @ ..] if refused(&[limit]).is_some() => rest,
+                _ => others,
+            };
             let are_valid = others.iter().all(|other| is_other_entry(other));
             let round = number(round)?.try_into().ok()?;
             are_valid.then_some(Meaning::Entered(round, others.len()))

@@ -198,5 +198,12 @@ pub(crate) fn no_quorum(
             vote => vote,
         })
         .collect();
-    ConnectError::NoQuorum(Box::new(Attempt { elapsed, names, number: 1, taken: None, votes }))
+    ConnectError::NoQuorum(Box::new(Attempt {
+        elapsed,
+        names,
+        number: 1,
+        permit_mismatch: None,
+        taken: None,
+        votes,
+    }))
 }

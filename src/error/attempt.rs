@@ -19,6 +19,7 @@ pub struct Attempt {
     /// The node names for display. The name of a Sentinel node ends in ` (master HOST:PORT)`.
     pub(crate) names: Arc<[Box<str>]>,
     pub(crate) number: u32,
+    pub(crate) permit_mismatch: Option<u16>,
     /// For a multi-resource lock, the resource that caused each node's refusal.
     pub(crate) taken: Option<ContendedResources>,
     pub(crate) votes: SmallVec<[Vote; 7]>,
@@ -54,6 +55,18 @@ impl Attempt {
     pub fn taken(&self) -> impl Iterator<Item = (&str, &[u8])> {
         let taken = self.taken.iter().flat_map(|taken| &**taken);
         taken.map(|(node, resource)| (without_master(&self.names[*node]), &**resource))
+    }
+
+    /// Returns another client's number of permits, if this attempt on a
+    /// [semaphore](crate::Locker::semaphore) found a holder that uses a different number.
+    ///
+    /// The semaphore can then have as many holders as the larger number allows. The mismatch is
+    /// reported whether or not the attempt succeeded. [`Stats::permit_mismatches`] also counts the
+    /// earlier attempts of a request that waits.
+    ///
+    /// [`Stats::permit_mismatches`]: crate::Stats::permit_mismatches
+    pub fn permit_mismatch(&self) -> Option<u32> {
+        self.permit_mismatch.map(u32::from)
     }
 
     /// Returns the number of nodes that granted the request.

@@ -7,7 +7,14 @@ use super::*;
 fn attempt(votes: Vec<Vote>) -> Box<Attempt> {
     let names = (0..votes.len()).map(|i| format!("10.0.0.{i}:6379").into()).collect();
     let elapsed = Duration::from_micros(4_120);
-    Box::new(Attempt { elapsed, taken: None, names, number: 2, votes: votes.into() })
+    Box::new(Attempt {
+        elapsed,
+        permit_mismatch: None,
+        taken: None,
+        names,
+        number: 2,
+        votes: votes.into(),
+    })
 }
 
 fn io() -> NodeError {

@@ -155,8 +155,9 @@ impl Locker {
     /// Creates a request for one permit of the semaphore `name`.
     ///
     /// At most `permits` guards, 1 to 100, can hold the semaphore at once. All clients must pass
-    /// the same number, because each client enforces only the limit that it passed. To change the
-    /// number, use a new name. An exclusive [`lock`](Self::lock) on `name` excludes all permit
+    /// the same number, because each client enforces only the limit that it passed. A request that
+    /// finds a holder with another number [reports it](crate::Attempt::permit_mismatch). To change
+    /// the number, use a new name. An exclusive [`lock`](Self::lock) on `name` excludes all permit
     /// holders.
     ///
     /// Acquiring takes one round trip if no other client holds or wants a permit, and usually two

@@ -188,6 +188,7 @@ mod tests {
             token: (*token).into(),
             label: None,
             remaining: Some(Duration::from_secs(*secs)),
+            permits: None,
         };
         let node = |holders: &[(&str, u64)]| {
             let holders = holders.iter().map(holder).collect();

@@ -43,8 +43,10 @@ pub(super) struct LockTrace {
     /// The acquire span, or `Span::none()` after the request has finished.
     span: Span,
     attempts: u32,
-    /// The resource name to log if the lock is lost. `None` if the application hides the name from
-    /// traces, or if the `WARN` level is disabled.
+    /// Whether this request has logged that another client uses a different number of permits.
+    has_logged_mismatch: bool,
+    /// The resource name to log in warnings. `None` if the application hides the name from traces,
+    /// or if the `WARN` level is disabled.
     resource: Option<String>,
 }
 
@@ -56,11 +58,18 @@ impl LockTrace {
         } else {
             acquire_span!(resource, parent: None)
         };
-        Self { span, attempts: 0, resource }
+        Self { span, attempts: 0, has_logged_mismatch: false, resource }
     }
 
     pub(super) fn attempted(&mut self, attempt: &Attempt) {
         self.attempts = attempt.number();
+        if let Some(permits) = attempt.permit_mismatch().filter(|_| !self.has_logged_mismatch) {
+            self.has_logged_mismatch = true;
+            let (span, resource) = (self.span.clone(), self.resource.clone());
+            call_deferred(move || {
+                with_span_subscriber(&span, || log_mismatch(&span, resource.as_deref(), permits));
+            });
+        }
         if enabled!(target: "quorlock", Level::DEBUG) {
             let (span, attempt) = (self.span.clone(), attempt.clone());
             call_deferred(move || with_span_subscriber(&span, || log_attempt(&span, &attempt)));
@@ -246,6 +255,19 @@ fn log_attempt(span: &Span, attempt: &Attempt) {
             "quorlock.elapsed_seconds" = attempt.elapsed().as_secs_f64(),
         },
         "asked for a lock"
+    );
+}
+
+fn log_mismatch(span: &Span, resource: Option<&str>, permits: u32) {
+    warn!(
+        name: "quorlock.permits.mismatch",
+        target: "quorlock",
+        parent: span,
+        {
+            "quorlock.resource" = resource,
+            "quorlock.other_permits" = permits,
+        },
+        "another client uses this semaphore with a different number of permits"
     );
 }
 

@@ -77,6 +77,9 @@ pub struct Holder {
         serde(rename = "remaining_secs", serialize_with = "serialize::secs")
     )]
     pub remaining: Option<Duration>,
+    /// The number of permits that this holder passed to [`semaphore`](crate::Locker::semaphore).
+    /// `None` for other kinds of lock, and if the entry does not record the number.
+    pub permits: Option<u32>,
 }
 
 impl KeyState {
@@ -85,7 +88,7 @@ impl KeyState {
         match self {
             Self::Held { token, label, remaining } => {
                 let (token, label, remaining) = (token.clone(), label.clone(), *remaining);
-                vec![Holder { token, label, remaining }]
+                vec![Holder { token, label, remaining, permits: None }]
             }
             Self::Shared { holders, .. } | Self::Permits { holders, .. } => holders.clone(),
             Self::Free | Self::NotALock | Self::Unknown(_) => Vec::new(),
@@ -109,6 +112,7 @@ impl fmt::Debug for Holder {
             .field("token", &format_args!("{}…", token_prefix(&self.token)))
             .field("label", &self.label)
             .field("remaining", &self.remaining)
+            .field("permits", &self.permits)
             .finish()
     }
 }

@@ -50,6 +50,7 @@ mod tests {
     #[test]
     fn attempt_serializes_votes_by_node_name() {
         let attempt = Attempt {
+            permit_mismatch: None,
             taken: None,
             elapsed: Duration::from_millis(250),
             names: ["a:1", "b:1", "c:1"].map(Into::into).into(),

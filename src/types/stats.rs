@@ -61,6 +61,9 @@ pub struct Stats {
     pub abandoned_replies: u64,
     /// The number of connections closed because a reply was malformed or unexpected.
     pub protocol_errors: u64,
+    /// The number of attempts on a semaphore that found a holder with a different number of
+    /// permits. See [`Attempt::permit_mismatch`](crate::Attempt::permit_mismatch).
+    pub permit_mismatches: u64,
     /// The time from requesting each lock to acquiring it.
     pub waits: Histogram,
     /// How long each lock was held. The time runs from the start of the successful attempt, or from
@@ -228,6 +231,7 @@ impl Stats {
         self.handed_over += other.handed_over;
         self.abandoned_replies += other.abandoned_replies;
         self.protocol_errors += other.protocol_errors;
+        self.permit_mismatches += other.permit_mismatches;
         self.waits.merge(&other.waits);
         self.holds.merge(&other.holds);
         self.nodes.extend(other.nodes);
@@ -336,6 +340,7 @@ mod tests {
                 handed_over: 15 * scale,
                 abandoned_replies: 11 * scale,
                 protocol_errors: 12 * scale,
+                permit_mismatches: 17 * scale,
                 waits,
                 holds,
                 nodes,

@@ -410,3 +410,65 @@ fn concurrent_first_uses_of_a_script_need_no_eval() {
     assert!(waiting.into_iter().all(|request| block_on(request).is_ok()));
     assert_eq!(calls(&servers[0], "eval"), 0);
 }
+
+#[test]
+fn different_number_of_permits_is_reported() {
+    let (servers, one, other) = lockers(3);
+    let first = one.semaphore("s", 2).try_acquire().unwrap();
+    let second = one.semaphore("s", 2).try_acquire().unwrap();
+    assert_eq!(second.attempt().permit_mismatch(), None);
+    second.extend(TTL).unwrap();
+    first.release().unwrap();
+    assert_eq!(one.flush(TTL), 0);
+
+    let refused = other.semaphore("s", 1).try_acquire().unwrap_err();
+    assert!(refused.is_contended(), "{refused}");
+    assert_eq!(refused.attempt().unwrap().permit_mismatch(), Some(2));
+    let admitted = other.semaphore("s", 100).try_acquire().unwrap();
+    assert_eq!(admitted.attempt().permit_mismatch(), Some(2));
+    second.release().unwrap();
+    admitted.release().unwrap();
+
+    let alone = other.semaphore("s", 5).try_acquire().unwrap();
+    assert_eq!(alone.attempt().permit_mismatch(), None);
+    alone.release().unwrap();
+    assert_eq!([&one, &other].map(|locker| locker.stats().unwrap().permit_mismatches), [0, 2]);
+    assert_nothing_is_left(&servers, [&one, &other]);
+}
+
+/// The adopter of a permit may not know the number of permits, so it must not store its guess.
+#[test]
+fn repair_stores_the_number_of_permits_unless_adopted() {
+    let (servers, one, other) = lockers(3);
+    let entry_after_repair = |guard: &LockGuard, locker: &Locker| {
+        assert_eq!(locker.flush(TTL), 0);
+        servers[0].command(&["DEL", "s"]).unwrap();
+        let begun = Instant::now();
+        loop {
+            guard.extend(TTL).unwrap();
+            if let Some(value) = servers[0].get("s").unwrap() {
+                return value;
+            }
+            assert!(begun.elapsed() < TTL, "the entry was not repaired");
+        }
+    };
+    let guard = one.semaphore("s", 3).try_acquire().unwrap();
+    assert!(entry_after_repair(&guard, &one).ends_with(" limit 3"));
+    let token = guard.into_token();
+    let adopted = other.semaphore("s", 1).adopt(&token).unwrap();
+    assert_eq!(adopted.attempt().permit_mismatch(), None);
+    assert!(entry_after_repair(&adopted, &other).ends_with(&token.to_string()));
+}
+
+#[test]
+fn only_the_queues_reservation_refuses_every_new_permit() {
+    let (servers, one, _) = lockers(1);
+    for (digit, is_refused) in [("0", true), ("a", false)] {
+        let list = format!("permits:1\nw 9999999999999 1 {}", digit.repeat(40));
+        servers[0].command(&["SET", digit, &list]).unwrap();
+        let first = one.semaphore(digit, 2).try_acquire();
+        assert_eq!(first.as_ref().is_err_and(AcquireError::is_contended), is_refused, "{first:?}");
+        // An older client's reservation keeps the last permit.
+        assert!(one.semaphore(digit, 2).try_acquire().unwrap_err().is_contended());
+    }
+}

@@ -205,3 +205,29 @@ fn extend_needs_the_number_of_permits_only_if_no_node_lists_all_holders() {
     let plain = step(&["acquire", "plain"]);
     assert_code(&step(&["extend", "--permits", "3", stdout(&plain).trim_end()]), 64);
 }
+
+#[test]
+fn different_number_of_permits_causes_a_warning() {
+    let (servers, scratch) = (servers(3), Scratch::new("mismatch"));
+    let _ann = holder(&servers, &scratch, "ann", &["--permits", "2", "r"]);
+    let warnings = |args: &[&str], code| {
+        let output = output(on(&servers, args).stdin(Stdio::null()));
+        assert_code(&output, code);
+        stderr(&output).matches("warning: a holder of \"r\" uses ").count()
+    };
+    assert_eq!(warnings(&["run", "-n", "--permits", "2", "r", "true"], 0), 0);
+    assert_eq!(warnings(&["run", "-n", "--permits", "5", "r", "true"], 0), 1);
+    assert_eq!(warnings(&["run", "-n", "--permits", "1", "r", "true"], 1), 1);
+    assert_eq!(warnings(&["run", "-w", "1500ms", "--permits", "1", "r", "true"], 1), 1);
+    assert_eq!(warnings(&["hold", "--permits", "5", "r"], 0), 1);
+    assert!(!status(&servers, &["r"], 0).contains("--permits"));
+
+    let bob = output(&mut on(&servers, &["acquire", "--label", "bob", "--permits", "5", "r"]));
+    assert!(stderr(&bob).contains("--permits 2, but this command uses --permits 5"), "{bob:?}");
+    let shown = status(&servers, &["r"], 0);
+    assert!(shown.contains("uses --permits 2") && shown.contains("uses --permits 5"), "{shown}");
+    let shown: Value = serde_json::from_str(&status(&servers, &["--json", "r"], 0)).expect("JSON");
+    let holders = shown["holders"].as_array().expect("a list").iter();
+    let holders = holders.map(|it| format!("{} {}", it["label"], it["permits"]));
+    assert!(holders.eq([r#""ann" 2"#, r#""bob" 5"#]), "{shown:#}");
+}

@@ -280,6 +280,7 @@ fn command(lock: &Lock, run_id: &str, rng: &mut Random) -> Vec<u8> {
         script_args: ScriptArgs {
             fencing_block_len: rng.pick(&[1, 1, 8]),
             max_holders: rng.pick(&[1, 2, 3, 100]),
+            stores_limit: kind == LockKind::Permit && rng.permille(800),
             waited: Duration::from_millis(rng.pick(&[0, 1, 9, 10, 11, 100_000])),
             round: rng.below(3) as u32,
         },

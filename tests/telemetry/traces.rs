@@ -259,3 +259,17 @@ fn subscriber_panic_does_not_affect_locks() {
     assert!(guard.is_valid());
     guard.release().unwrap();
 }
+
+#[test]
+fn different_number_of_permits_logs_one_warning_per_request() {
+    told();
+    let servers = Servers::start(1).unwrap();
+    let locker = patient_shared(servers.tcp_urls());
+    let _held = [(); 2].map(|()| locker.semaphore("mismatch", 2).try_acquire().unwrap());
+    locker.semaphore("mismatch", 1).timeout(ms(500)).acquire().unwrap_err();
+    let warnings = || find("quorlock.permits.mismatch", "quorlock.resource", "mismatch");
+    eventually("the warning is logged", || !warnings().is_empty());
+    locker.close(secs(60)).unwrap();
+    let [(_, warning)] = &warnings()[..] else { panic!("expected one warning") };
+    assert_eq!((warning.level, warning.field("quorlock.other_permits")), (Level::WARN, "2"));
+}

@@ -131,6 +131,7 @@ impl Engine {
             return;
         };
         let mut attempt = lease.end_claim(now, verdict, request.attempts(), &self.settings);
+        self.stats.permit_mismatches += u64::from(attempt.permit_mismatch.is_some());
         for (node, vote) in self.stats.nodes.iter_mut().zip(&attempt.votes) {
             node.record_vote(vote);
         }

@@ -178,8 +178,9 @@ impl Engine {
                     lease.record_count(node, command.verb, round, count)
                 })
             }
-            Ballot::Listed { entry, .. } => {
+            Ballot::Listed { entry, detail, .. } => {
                 if let Some(lease) = self.leases.get_mut(id) {
+                    lease.record_conflict(node, detail);
                     lease.record_listed(now, node, round, drift);
                     // A quarantined node may have forgotten other holders.
                     if self.quarantines.remaining(now, node).is_none() {

@@ -50,7 +50,14 @@ impl Engine {
             Vote::NotSent(error.unwrap_or(NodeError::LeftOut))
         });
         let (votes, names) = (votes.collect(), self.names());
-        let attempt = Attempt { elapsed: Duration::ZERO, names, number: 1, taken: None, votes };
+        let attempt = Attempt {
+            elapsed: Duration::ZERO,
+            names,
+            number: 1,
+            permit_mismatch: None,
+            taken: None,
+            votes,
+        };
         let validity = self.valid_until(id).since(now);
         if attempt.permanently_failed() > self.quorum.spare() && !validity.is_zero() {
             return Err(ExtendError::NoQuorum { attempt: Box::new(attempt), validity });

@@ -16,6 +16,9 @@
 //! A node leaves the set when the entry there may have expired. A late or repaired entry joins only
 //! by a new admission, which replaces the old one: two admitted sets are never merged.
 //!
+//! Each client enforces only its own k. Its entry records k, so that `permit.lua` can report a
+//! disagreement to the next client. The report has no effect on admission.
+//!
 //! # Proof
 //!
 //! Suppose that k + 1 permits are valid at one instant. Each rests on a quorum within one admitted
@@ -49,6 +52,24 @@ pub(super) const PROFILE: Profile = Profile {
     has_admission_rule: true,
     ..rwlock::READER_PROFILE
 };
+
+/// The text that precedes the number of permits at the end of a holder's entry. A label has no
+/// spaces, so it cannot contain this text.
+pub const LIMIT_PREFIX: &str = " limit ";
+
+/// Splits the number of permits off the end of `entry`. An entry lacks the number if an older
+/// client wrote it, or if it was repaired after an adoption.
+pub fn split_limit(entry: &[u8]) -> (&[u8], Option<u32>) {
+    let len = entry.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
+    let (rest, digits) = entry.split_at(entry.len() - len);
+    match (rest.strip_suffix(LIMIT_PREFIX.as_bytes()), digits) {
+        (Some(rest), [b'1'..=b'9', ..]) if len <= 3 => {
+            let limit = digits.iter().fold(0, |limit, digit| limit * 10 + u32::from(digit - b'0'));
+            (rest, Some(limit))
+        }
+        _ => (entry, None),
+    }
+}
 
 /// Returns how many extra round trips an attempt may make to find a free semaphore permit.
 ///

@@ -24,6 +24,10 @@ use crate::{
 pub struct KindState {
     kind: LockKind,
     max_holders: u32,
+    /// `true` if `max_holders` may be lower than the real number, because the permit was adopted.
+    is_max_inferred: bool,
+    /// Another client's number of permits, if a node reported one that differs from `max_holders`.
+    permit_mismatch: Option<u16>,
     requested_at: Time,
     conflicts: Conflicts,
     admission: Admission,
@@ -34,6 +38,8 @@ pub struct KindState {
 pub struct ScriptArgs {
     /// The number of permits of a semaphore, or the maximum number of readers of a shared lock.
     pub max_holders: u32,
+    /// `true` if a new entry in the holder list records `max_holders`.
+    pub stores_limit: bool,
     /// How long the client has been waiting. If semaphore clients compete for the last permit, the
     /// longest waiter keeps trying and the others withdraw.
     pub waited: Duration,
@@ -64,6 +70,7 @@ impl KindState {
     pub fn begin(&mut self, kind: LockKind, max_holders: u32, since: Time) {
         (self.kind, self.max_holders) = (kind, max_holders);
         self.requested_at = since;
+        (self.is_max_inferred, self.permit_mismatch) = (false, None);
         self.conflicts.0.clear();
         self.admission.begin();
     }
@@ -81,16 +88,28 @@ impl KindState {
     pub fn script_args(&self, now: Time, round: u32, fencing_block_len: u32) -> ScriptArgs {
         ScriptArgs {
             max_holders: self.max_holders,
+            stores_limit: self.kind.has_admission_rule() && !self.is_max_inferred,
             waited: now.since(self.requested_at),
             round,
             fencing_block_len,
         }
     }
 
-    /// Records the code with which `node` explained its refusal of an attempt. Code 0 means that
-    /// the reply had none.
+    /// Records the code in the reply of `node` to an attempt. Code 0 means that the reply had none.
+    ///
+    /// For a semaphore, the code is another client's different number of permits. For a
+    /// multi-resource lock, see [`Conflicts`].
     pub fn record_conflict(&mut self, node: NodeId, code: u16) {
-        self.conflicts.0.extend((code > 0).then_some((node, code)));
+        match code {
+            0 => {}
+            _ if self.kind.has_admission_rule() => self.permit_mismatch = Some(code),
+            _ => self.conflicts.0.push((node, code)),
+        }
+    }
+
+    /// Returns another client's number of permits, if a node reported one that differs.
+    pub fn permit_mismatch(&self) -> Option<u16> {
+        self.permit_mismatch
     }
 
     pub fn conflicts(&self) -> &Conflicts {
@@ -118,6 +137,7 @@ impl KindState {
     /// be unknown. It is safe because no node lists more clients than there are permits, as long as
     /// all clients use the same number.
     pub fn infer_max_holders(&mut self, entry: &Listing) {
+        self.is_max_inferred = true;
         self.max_holders = self.max_holders.max(u32::try_from(entry.others.len() + 1).unwrap_or(0));
     }
 

@@ -271,7 +271,8 @@ impl Lease {
             // A node that has the adopted permit must not be reported as a refusal.
             self.claim.revoke_unadmitted(&self.kind);
         }
-        self.claim.record(now, number, &settings.names)
+        let permit_mismatch = self.kind.permit_mismatch();
+        Attempt { permit_mismatch, ..self.claim.record(now, number, &settings.names) }
     }
 
     /// Moves the lease to [`Phase::Held`] after a successful acquire or adoption, which took

@@ -200,8 +200,8 @@ impl Lease {
         self.kind.admission().forget(node);
     }
 
-    /// Records the code that `node` sent to explain why it refused the lock, for example which of
-    /// several resources was taken.
+    /// Records the code in the reply of `node` to an attempt: which of several resources was taken,
+    /// or another client's different number of permits.
     pub fn record_conflict(&mut self, node: NodeId, code: u16) {
         self.kind.record_conflict(node, code);
     }

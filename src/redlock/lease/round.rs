@@ -152,6 +152,7 @@ impl Round {
             elapsed: now.since(self.started),
             names: names.clone(),
             number,
+            permit_mismatch: None,
             taken: None,
             votes: self.votes.clone(),
         }

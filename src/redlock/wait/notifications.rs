@@ -151,7 +151,7 @@ impl Waiting<'_> {
         }
     }
 
-    fn readers_found(&mut self, now: Time, id: RequestId) {
+    fn readers_found(&self, now: Time, id: RequestId) {
         let _ = (&self, now, id);
     }
 

@@ -43,6 +43,8 @@ pub enum Ballot {
     Listed {
         id: [u8; ID_LEN],
         entry: Box<Listing>,
+        /// Another client's different number of permits, or 0 for none.
+        detail: u16,
     },
     /// The command must be sent again with `EVAL`. Either the server has not cached the script, or
     /// it rejected `EVALSHA` or a native command that was sent in place of the script.
@@ -56,7 +58,7 @@ pub enum Ballot {
     RefusedByScript {
         id: [u8; ID_LEN],
         /// A code that explains the refusal, such as which of several resources is taken, or 0 for
-        /// none. See [`Conflicts`](crate::redlock::kind::Conflicts).
+        /// none. See [`record_conflict`](crate::redlock::kind::KindState::record_conflict).
         detail: u16,
     },
     /// This crate's Redis Cluster routing code could not deliver the command to a server that would
@@ -163,14 +165,18 @@ impl<'a> Words<'a> {
         Some(Ballot::RefusedByScript { id, detail })
     }
 
-    /// Parses the rest of a semaphore script's reply, `ROUND ID [WAITED:TOKEN]...`.
+    /// Parses the rest of a semaphore script's reply, `ROUND ID [LIMIT] [WAITED:TOKEN]...`.
     ///
     /// `ROUND` echoes the sequence number that was sent with the command. `ID` is the start of this
-    /// client's lock token. Each `WAITED:TOKEN` is another client that holds or wants a permit.
+    /// client's lock token. `LIMIT` is another client's different number of permits. Each
+    /// `WAITED:TOKEN` is another client that holds or wants a permit.
     fn listed(&mut self) -> Option<Ballot> {
         let (round, id) = (self.number()?.try_into().ok()?, self.id()?);
-        let others = self.0.by_ref().map(rival).collect::<Option<_>>()?;
-        Some(Ballot::Listed { id, entry: Box::new(Listing { round, others }) })
+        let mut words = self.0.by_ref().peekable();
+        let limit = words.next_if(|word| !word.contains(':'));
+        let detail = limit.map_or(Some(0), |word| digits(word)?.try_into().ok())?;
+        let others = words.map(rival).collect::<Option<_>>()?;
+        Some(Ballot::Listed { id, entry: Box::new(Listing { round, others }), detail })
     }
 }
 
@@ -286,6 +292,9 @@ mod tests {
             (format!("in 0 abcdefgh 5:{token} 0:{token}"), Some((0, vec![other(5), other(0)]))),
             (format!("in 0 abcdefgh 5:{}", &token[1..]), None),
             (format!("in 0 abcdefgh {token}"), None),
+            (format!("in 0 abcdefgh 3 5:{token}"), Some((0, vec![other(5)]))),
+            (format!("in 0 abcdefgh 5:{token} 3"), None),
+            ("in 0 abcdefgh 65536".into(), None),
             ("in 0".into(), None),
             ("set 0 abcdefgh".into(), None),
         ] {

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use super::resp::encode::{Decimal, command, command_from_parts};
 pub use crate::redlock::kind::{ScriptArgs, Verb};
 use crate::{
-    redlock::kind::{LockKind, script::Script},
+    redlock::kind::{LockKind, script::Script, semaphore::LIMIT_PREFIX},
     types::{Token, Ttl},
 };
 
@@ -67,10 +67,10 @@ impl Invocation {
 /// Appends the command that performs `verb` to `out`.
 pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandArgs<'_>) {
     let CommandArgs { kind, key, count, keep_for, script_args, .. } = args;
-    let ScriptArgs { max_holders, waited, round, fencing_block_len } = script_args;
+    let ScriptArgs { max_holders, stores_limit, waited, round, fencing_block_len } = script_args;
     let (token, run) = (args.token.as_bytes(), args.run_id.as_bytes());
-    let labelled = (!args.label.is_empty()).then(|| labelled(args));
-    let value = labelled.as_deref().unwrap_or(token);
+    let annotated = (stores_limit || !args.label.is_empty()).then(|| annotated(args));
+    let value = annotated.as_deref().unwrap_or(token);
     let ttl = || number(args.ttl.millis());
     let Some(script) = Script::of(kind, verb) else {
         return command(out, &[b"SET", key, value, b"NX", b"PX", ttl().as_bytes()]);
@@ -134,15 +134,21 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
     }
 }
 
-/// Returns the value to store in the key of a lock that has a label: the lock token, a space and
-/// the label.
+/// Returns the value that identifies a holder: the lock token, then a space and the label if there
+/// is one, then ` limit N` if the entry records the number of permits.
 ///
 /// The extend and release scripts compare only the lock token, so a client with another label can
 /// extend and release the lock.
-fn labelled(args: CommandArgs<'_>) -> SmallVec<[u8; VALUE_LEN_MAX]> {
+fn annotated(args: CommandArgs<'_>) -> SmallVec<[u8; VALUE_LEN_MAX]> {
     let mut value = SmallVec::from_slice(args.token.as_bytes());
-    value.push(b' ');
-    value.extend_from_slice(args.label.as_bytes());
+    if !args.label.is_empty() {
+        value.push(b' ');
+        value.extend_from_slice(args.label.as_bytes());
+    }
+    if args.script_args.stores_limit {
+        value.extend_from_slice(LIMIT_PREFIX.as_bytes());
+        value.extend_from_slice(number(args.script_args.max_holders).as_bytes());
+    }
     value
 }
 
@@ -155,8 +161,8 @@ fn number(number: impl TryInto<u64>) -> Decimal {
     Decimal::new(number.try_into().unwrap_or(u64::MAX))
 }
 
-/// The size of the stack buffer for a lock key's value, which fits a lock token and the longest
-/// label.
+/// The size of the stack buffer for a lock key's value, which fits a lock token, the longest label
+/// and a number of permits.
 const VALUE_LEN_MAX: usize = 128;
 
 /// The number of leading arguments of a script call that are stored without allocating: the command
@@ -231,6 +237,18 @@ mod tests {
         }
     }
 
+    #[test]
+    fn permit_value_ends_in_the_number_of_permits() {
+        for (label, suffix) in [("", " limit 100"), ("me@here:1", " me@here:1 limit 100")] {
+            let script_args = ScriptArgs { stores_limit: true, ..args(label).script_args };
+            let args = CommandArgs { kind: LockKind::Permit, script_args, ..args(label) };
+            let value = "0".repeat(Token::LEN) + suffix;
+            let digest = &Script::RepairListed.digest()[..];
+            let words = [b"EVALSHA", digest, b"1", b"k", value.as_bytes(), b"3000", b"100"];
+            assert_encoded(Verb::Repair, Invocation::Digest, args, &words);
+        }
+    }
+
     /// Returns `name`, or a list of two names for a multi-resource lock.
     fn named(kind: LockKind, name: &str) -> Vec<u8> {
         if kind != LockKind::MultiResource || name.is_empty() {
@@ -257,6 +275,7 @@ mod tests {
             run_id: "run",
             script_args: ScriptArgs {
                 max_holders: 100,
+                stores_limit: false,
                 waited: Duration::from_millis(5),
                 round: 2,
                 fencing_block_len: 1,

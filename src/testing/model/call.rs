@@ -12,7 +12,13 @@ use super::{
     server::{RUN, Server},
     signed,
 };
-use crate::{redlock::kind::script::Script, types::Time};
+use crate::{
+    redlock::kind::{
+        script::Script,
+        semaphore::{LIMIT_PREFIX, split_limit},
+    },
+    types::Time,
+};
 
 /// One invocation of a Lua script, with its keys and arguments. It covers the scripts for shared,
 /// semaphore and multi-resource locks.
@@ -24,6 +30,8 @@ pub struct Call {
     /// The fencing counter of each lock key. Empty if the lock is not fenced.
     pub counters: Vec<Vec<u8>>,
     pub token: String,
+    /// The number of permits that the caller's entry records.
+    pub limit: Option<u32>,
     /// The numeric arguments that follow the lock token. Their meaning depends on the script.
     pub rest: Vec<u64>,
     /// Whether the script was sent with `EVAL` instead of `EVALSHA`.
@@ -155,16 +163,22 @@ impl Call {
             return bulk(&format!("in {round} {}", self.id()));
         }
         let mut list = self.list(now, server);
-        if list.own.is_some() || list.is_reserved_by_queue() {
+        if list.own.is_some() {
             return self.reply(Answer::Taken);
         }
+        let mut limits =
+            list.others().iter().filter_map(|line| split_limit(line.rest.as_bytes()).1);
+        let mismatch = limits.find(|limit| u64::from(*limit) != permits);
+        let id =
+            mismatch.map_or_else(|| self.id().into(), |limit| format!("{} {limit}", self.id()));
         let since = millis(now).saturating_sub(waited);
         let is_first = list.earliest_reservation().is_none_or(|first| since < first + 10);
-        if list.holders() + usize::from(!is_first) >= index(permits) {
-            return self.reply(Answer::Taken);
+        if list.is_reserved_by_queue() || list.holders() + usize::from(!is_first) >= index(permits)
+        {
+            return bulk(&format!("taken {id}"));
         }
         list.retain(|line| line.kind != 'w' || line.since + 10 <= since);
-        let reply = self.permit_reply(now, round, &list);
+        let reply = Self::permit_reply(now, round, &id, &list);
         list.add(now, 'p', ttl, &self.entry_tail(since));
         server.write(&self.keys[0], list.written(PERMITS));
         reply
@@ -175,7 +189,7 @@ impl Call {
         let Some(own) = list.own.take().filter(|own| own.kind == 'p') else {
             return self.reply(Answer::Gone);
         };
-        let reply = self.permit_reply(now, self.rest[1], &list);
+        let reply = Self::permit_reply(now, self.rest[1], self.id(), &list);
         list.add(now, 'p', self.rest[0], &own.rest);
         server.write(&self.keys[0], list.written(PERMITS));
         reply
@@ -184,12 +198,12 @@ impl Call {
     /// Returns the reply to a successful semaphore acquire or extension. The reply lists the other
     /// clients that hold or are trying to take a permit on this node. For each, it gives the lock
     /// token and the time since that client started waiting.
-    fn permit_reply(&self, now: Time, round: u64, list: &List) -> Vec<u8> {
+    fn permit_reply(now: Time, round: u64, id: &str, list: &List) -> Vec<u8> {
         let others =
             list.others().iter().filter(|other| other.kind != 'w').map(|other| {
                 format!(" {}:{}", millis(now).saturating_sub(other.since), other.token)
             });
-        bulk(&format!("in {round} {}{}", self.id(), others.collect::<String>()))
+        bulk(&format!("in {round} {id}{}", others.collect::<String>()))
     }
 
     fn repair_listed(&self, now: Time, server: &mut Server) -> Vec<u8> {
@@ -282,10 +296,11 @@ impl Call {
         server.hold(now, &self.keys[0], list.as_bytes(), self.rest[0]);
     }
 
-    /// Returns the last two fields of the calling client's entry in a holder list: the time at
-    /// which the client started waiting (`since`), and its lock token.
+    /// Returns the end of the calling client's entry in a holder list: the time at which the client
+    /// started waiting (`since`), its lock token and its number of permits, if any.
     fn entry_tail(&self, since: u64) -> String {
-        format!("{since} {}", self.token)
+        let limit = self.limit.map(|limit| format!("{LIMIT_PREFIX}{limit}")).unwrap_or_default();
+        format!("{since} {}{limit}", self.token)
     }
 
     /// Returns `true` if `key` is an exclusive lock that stores this call's lock token.

@@ -4,7 +4,10 @@ use std::ops::Deref;
 
 use super::{call::Call, tracking::Track};
 use crate::{
-    redlock::{kind::script::Script, wire::contention_marker::CONTENTION_SUFFIX},
+    redlock::{
+        kind::{script::Script, semaphore::split_limit},
+        wire::contention_marker::CONTENTION_SUFFIX,
+    },
     types::Token,
 };
 
@@ -184,6 +187,7 @@ impl Command {
                 keys: owned(keys),
                 counters: owned(counters),
                 token: String::from_utf8_lossy(&rest[0][..Token::LEN]).into(),
+                limit: split_limit(rest[0]).1,
                 rest: numbers,
                 by_source,
             });

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use crate::support::{Build, Cli, Deployment, Probe, execute, unique};
+use crate::support::{Build, Cli, Deployment, Output, Probe, execute, unique};
 
 /// A kind of lock on one resource name, as the probe spells it.
 struct Kind {
@@ -91,6 +91,39 @@ fn fencing_tokens_rise_in_a_cluster_without_a_hash_tag() {
         }
         let mut probes = [release, Build::current()].map(|it| Probe::start(it, &deployment.urls));
         assert_tokens_rise(&mut probes, &["fenced-exclusive untagged".into()], release);
+    }
+}
+
+/// A release rewrites the whole holder list, and must keep the number of permits in other entries.
+#[test]
+fn releases_keep_the_stored_number_of_permits() {
+    for release in Build::releases(2) {
+        let deployment = Deployment::independent(release, 3);
+        let [old, new] =
+            [release, Build::current()].map(|it| Cli::with_nodes(it, &deployment.urls));
+        let acquire = |cli: &Cli<'_>, permits| {
+            let args = ["acquire", "--key-prefix", "locks/", "--permits", permits, "job"];
+            cli.run(&args).expect_code(0)
+        };
+        let with = |step, output: &Output| {
+            old.stdout(&[step, "--key-prefix", "locks/", output.stdout.trim_end()]);
+        };
+        let (first, second) = (acquire(&new, "3"), acquire(&old, "4"));
+        with("extend", &first);
+        with("extend", &second);
+        let status = old.stdout(&["status", "--key-prefix", "locks/", "job"]);
+        assert!(status.contains("2 permits are taken"), "{status}");
+        assert!(status.contains(&first.stdout[..8]), "{status}");
+
+        let agreeing = acquire(&new, "3");
+        assert!(!agreeing.stderr.contains("--permits"), "{}", agreeing.stderr);
+        with("release", &agreeing);
+        with("release", &second);
+        let differing = acquire(&new, "5");
+        assert!(differing.stderr.contains("uses --permits 3"), "{}", differing.stderr);
+        with("release", &differing);
+        with("release", &first);
+        old.stdout(&["run", "-n", "--key-prefix", "locks/", "job", "--", "true"]);
     }
 }
 

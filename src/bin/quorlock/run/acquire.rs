@@ -19,7 +19,7 @@ use super::{
 use crate::{
     exit::{self, Failure},
     output::{log, quoted},
-    resource::Target,
+    resource::{Mode, Target},
 };
 
 /// Connects to a quorum of nodes, retrying until `wait` times out.
@@ -81,8 +81,14 @@ pub(super) fn acquire(
     if let Some(keep_alive) = keep_alive {
         request = request.keep_alive(keep_alive);
     }
-    let result = wait_for_lock(locker, &request, wait).map_err(interrupted)?;
+    let mut has_warned = false;
+    let mut check_permits = |attempt: Option<&Attempt>| {
+        has_warned = has_warned || warn_about_permits(locker, target, attempt);
+    };
+    let result =
+        wait_for_lock(locker, &request, wait, || check_permits(None)).map_err(interrupted)?;
     let attempt = result.as_ref().map_or_else(AcquireError::attempt, |guard| Some(guard.attempt()));
+    check_permits(attempt);
     attempt.into_iter().for_each(|attempt| record.record_votes(attempt));
     match result {
         // If a signal arrived during the last attempt, drop the guard, which releases the lock.
@@ -96,6 +102,27 @@ pub(super) fn acquire(
             Err(Failure::new(code, format_args!("cannot lock {}: {error}{hint}", target.quoted())))
         }
     }
+}
+
+/// Warns and returns `true` if any attempt so far found a holder with a different number of
+/// permits. The warning includes that number if the `last` attempt found it.
+fn warn_about_permits(locker: &Locker, target: &Target, last: Option<&Attempt>) -> bool {
+    let Mode::Permits(own) = target.mode else {
+        return false;
+    };
+    let other = match last.and_then(Attempt::permit_mismatch) {
+        Some(permits) => format!("--permits {permits}"),
+        None if locker.stats().is_some_and(|stats| stats.permit_mismatches > 0) => {
+            "another number of permits".into()
+        }
+        None => return false,
+    };
+    log(format_args!(
+        "warning: a holder of {} uses {other}, but this command uses --permits {own}; \
+         the semaphore can have as many holders as the larger number allows",
+        target.quoted()
+    ));
+    true
 }
 
 /// Returns a hint that suggests a `--wait` long enough to outlast a node's quarantine. A quarantine
@@ -168,11 +195,12 @@ fn may_be_enclosing(resource: &OsStr) -> bool {
 }
 
 /// Waits for the lock, and logs each new cause that it finds for a missing quorum. Returns `Err` if
-/// a signal interrupts the wait.
+/// a signal interrupts the wait. Calls `on_check` every [`CHECK_INTERVAL`].
 fn wait_for_lock(
     locker: &Locker,
     request: &LockRequest<'_, Locker>,
     wait: &Wait,
+    mut on_check: impl FnMut(),
 ) -> Result<Result<LockGuard, AcquireError>, Signal> {
     let acquire = match wait.remaining() {
         Some(Duration::ZERO) => request.clone().try_acquire_async(),
@@ -184,6 +212,7 @@ fn wait_for_lock(
         if let Some(result) = wait.block_on_timeout(acquire.as_mut(), CHECK_INTERVAL)? {
             return Ok(result);
         }
+        on_check();
         if !failures.has_new_failures(locker) {
             continue;
         }

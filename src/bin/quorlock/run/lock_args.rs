@@ -27,8 +27,8 @@ pub(crate) struct LockArgs {
     #[arg(short, long)]
     shared: bool,
 
-    /// Take one of N permits, 1 to 100, as of a semaphore: so many may have the resource at a time. All who ask for one must say the
-    /// same number.
+    /// Take one of N semaphore permits (1 to 100). All clients of the resource must use the same N;
+    /// quorlock warns if a holder uses another.
     #[arg(long, value_name = "N", value_parser = parse::number::<1, 100>, conflicts_with = "shared")]
     permits: Option<u8>,
 

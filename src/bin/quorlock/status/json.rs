@@ -34,6 +34,7 @@ struct VotedHolder<'a> {
     #[serde(flatten)]
     holder: Holder<'a>,
     votes: usize,
+    permits: Option<u32>,
 }
 
 #[derive(Serialize)]
@@ -65,8 +66,11 @@ pub(crate) fn line(
     let time = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     let convert = |holder| convert_holder(holder, full_token);
     let holders = holders(nodes);
-    let holders =
-        holders.iter().map(|it| VotedHolder { holder: convert(&it.holder), votes: it.votes });
+    let holders = holders.iter().map(|it| VotedHolder {
+        holder: convert(&it.holder),
+        votes: it.votes,
+        permits: it.holder.permits,
+    });
     let lock = Lock {
         time: secs(time.unwrap_or_default()),
         resource: &String::from_utf8_lossy(resource),
@@ -126,7 +130,8 @@ What there is not, or is not known, is null:
     "outcome": "held",
     "holder": {"token": "6d1bdd7b", "label": "ann@web-2:4711", "remaining_secs": 24.1},
     "holders": [{
-      "token": "6d1bdd7b", "label": "ann@web-2:4711", "remaining_secs": 24.1, "votes": 3
+      "token": "6d1bdd7b", "label": "ann@web-2:4711", "remaining_secs": 24.1,
+      "votes": 3, "permits": null
     }],
     "waiting": [{"token": "0c4d9912", "label": "bob@web-1:815", "remaining_secs": 0.4}],
     "votes": 3,
@@ -147,4 +152,5 @@ many; who has a quorum there holds the lock. `waiting` is who keeps others out, 
 had his turn; not all who wait do. `token` is its start, if --full-token is not given.
 `state` is held, shared, permits, free, no-lock or unknown. `error` is why a node does
 not answer, or has no vote. `master` is where the server is that has answered, if
-sentinels know that. `tells` is whether it tells `watch` of changes."#;
+sentinels know that. `tells` is whether it tells `watch` of changes. `permits` is the
+number that a semaphore's holder passed to --permits."#;

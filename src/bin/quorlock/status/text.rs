@@ -1,6 +1,6 @@
 //! Human-readable output of a lock's state.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use quorlock::{Holder, KeyState, NodeStatus};
 
@@ -41,15 +41,19 @@ impl Renderer {
     }
 
     /// Describes each holder and waiter of a shared lock or semaphore. Returns nothing for other
-    /// locks.
+    /// locks. Shows each holder's number of permits if the holders disagree on it.
     pub(crate) fn participants(self, nodes: &[NodeStatus]) -> Vec<String> {
         if !nodes.iter().any(has_holder_list) {
             return Vec::new();
         }
         let name = |holder: &Holder| self.name(&holder.token, holder.label.as_deref());
-        let holders = holders(nodes).into_iter().map(|HolderVotes { holder, votes }| {
+        let holders = holders(nodes);
+        let limits: BTreeSet<_> = holders.iter().filter_map(|it| it.holder.permits).collect();
+        let holders = holders.into_iter().map(|HolderVotes { holder, votes }| {
+            let limit = holder.permits.filter(|_| limits.len() > 1);
+            let limit = limit.map(|limit| format!(", uses --permits {limit}")).unwrap_or_default();
             let expires = self.expires(holder.remaining);
-            format!("{} on {votes} of {} nodes, {expires}", name(&holder), nodes.len())
+            format!("{} on {votes} of {} nodes, {expires}{limit}", name(&holder), nodes.len())
         });
         let waiters = waiting(nodes).into_iter().map(|waiter| format!("{} waits", name(waiter)));
         holders.chain(waiters).collect()

@@ -5,7 +5,10 @@
 
 use std::time::Duration;
 
-use crate::types::{Holder, KeyState};
+use crate::{
+    redlock::kind::semaphore::split_limit,
+    types::{Holder, KeyState},
+};
 
 /// First line of the holder list of a shared lock.
 const SHARED: &[u8] = b"shared:1\n";
@@ -38,6 +41,7 @@ struct Entry {
     since: u64,
     token: Box<str>,
     label: Option<Box<str>>,
+    permits: Option<u32>,
 }
 
 impl HolderList {
@@ -69,7 +73,7 @@ impl HolderList {
         };
         let last = last(false).or_else(|| last(true)).unwrap_or(0);
         let (mut holders, mut waiting) = (Vec::new(), Vec::new());
-        for Entry { is_waiter, expires_at, token, label, .. } in self.entries {
+        for Entry { is_waiter, expires_at, token, label, permits, .. } in self.entries {
             let remaining = key_ttl.map(|key_ttl| {
                 let millis = key_ttl.as_millis().saturating_add(expires_at.into());
                 let millis = millis.saturating_sub(u128::from(last) + 1);
@@ -78,7 +82,7 @@ impl HolderList {
             // Skip expired entries.
             if remaining != Some(Duration::ZERO) {
                 let list = if is_waiter { &mut waiting } else { &mut holders };
-                list.push(Holder { token, label, remaining });
+                list.push(Holder { token, label, remaining, permits });
             }
         }
         match self.is_shared {
@@ -90,15 +94,17 @@ impl HolderList {
 
 impl Entry {
     /// Parses one holder or waiter from a line of the form `KIND END SINCE TOKEN LABEL`. `END` is
-    /// its expiry time and `SINCE` its arrival time. The label is optional.
+    /// its expiry time and `SINCE` its arrival time. The label is optional, and a number of permits
+    /// may follow it.
     fn parse(line: &[u8]) -> Option<Self> {
+        let (line, permits) = split_limit(line);
         let mut fields = line.splitn(5, |byte| *byte == b' ');
         let kind = fields.next().filter(|kind| matches!(kind, [b'a'..=b'z']))?;
         let (expires_at, since) = (number(fields.next()?)?, number(fields.next()?)?);
         let token = fields.next().filter(|token| !token.is_empty())?;
         let escaped = |text: &[u8]| text.escape_ascii().to_string().into();
         let (token, label) = (escaped(token), fields.next().map(escaped));
-        Some(Self { is_waiter: kind == b"w", expires_at, since, token, label })
+        Some(Self { is_waiter: kind == b"w", expires_at, since, token, label, permits })
     }
 }
 
@@ -162,6 +168,23 @@ mod tests {
         }
         for value in ["", "shared:1", "shared:2\n", "shared:1 \nr 9 2 bb\n", "0a0a"] {
             assert_eq!(shown(value, Some(1001)), None, "{value:?}");
+        }
+    }
+
+    #[test]
+    fn number_of_permits_is_not_part_of_the_label() {
+        for (end, label, permits) in [
+            ("", None, None),
+            (" limit 5", None, Some(5)),
+            (" ann:1 limit 100", Some("ann:1"), Some(100)),
+            (" limit limit 2", Some("limit"), Some(2)),
+            (" limit", Some("limit"), None),
+            (" limit 0", Some("limit 0"), None),
+            (" limit 99999999999", Some("limit 99999999999"), None),
+        ] {
+            let entry = Entry::parse(format!("p 9 1 aa{end}").as_bytes()).unwrap();
+            let parsed = (&*entry.token, entry.label.as_deref(), entry.permits);
+            assert_eq!(parsed, ("aa", label, permits), "{end:?}");
         }
     }
 }
