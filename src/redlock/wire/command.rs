@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use super::resp::encode::{Decimal, command, command_from_parts};
 pub use crate::redlock::kind::{ScriptArgs, Verb};
 use crate::{
-    redlock::kind::{LockKind, script::Script},
+    redlock::kind::{LockKind, script::Script, semaphore::LIMIT_PREFIX},
     types::{Token, Ttl},
 };
 
@@ -67,10 +67,10 @@ impl Invocation {
 /// Appends the command that performs `verb` to `out`.
 pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandArgs<'_>) {
     let CommandArgs { kind, key, count, keep_for, script_args, .. } = args;
-    let ScriptArgs { max_holders, waited, reservation_ttl, round, fencing_block_len } = script_args;
+    let ScriptArgs { max_holders, stores_limit, waited, round, fencing_block_len } = script_args;
     let (token, run) = (args.token.as_bytes(), args.run_id.as_bytes());
-    let labelled = (!args.label.is_empty()).then(|| labelled(args));
-    let value = labelled.as_deref().unwrap_or(token);
+    let annotated = (stores_limit || !args.label.is_empty()).then(|| annotated(args));
+    let value = annotated.as_deref().unwrap_or(token);
     let ttl = || number(args.ttl.millis());
     let Some(script) = Script::of(kind, verb) else {
         return command(out, &[b"SET", key, value, b"NX", b"PX", ttl().as_bytes()]);
@@ -98,20 +98,16 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
             run_with(&[value, ttl, counter_ttl, block_len, run]);
         }
         Script::Acquire => run_with(&[value, ttl().as_bytes(), counter_ttl().as_bytes(), run]),
-        Script::AcquireShared | Script::AcquireWriting => {
-            let rule = match script {
-                Script::AcquireShared => number(max_holders),
-                _ => millis(reservation_ttl),
-            };
+        Script::AcquireShared => {
+            let max = number(max_holders);
             let len = if counter.is_empty() { 3 } else { 5 };
             let (ttl, counter_ttl) = (ttl(), counter_ttl());
-            run_with(&[value, ttl.as_bytes(), rule.as_bytes(), counter_ttl.as_bytes(), run][..len]);
+            run_with(&[value, ttl.as_bytes(), max.as_bytes(), counter_ttl.as_bytes(), run][..len]);
         }
         Script::Permit => {
-            let (waited, reservation) = (millis(waited), millis(reservation_ttl));
-            let numbers = [ttl(), number(max_holders), waited, number(round), reservation];
-            let [ttl, max, waited, round, reservation] = numbers.each_ref().map(Decimal::as_bytes);
-            run_with(&[value, ttl, max, waited, round, reservation]);
+            let numbers = [ttl(), number(max_holders), millis(waited), number(round)];
+            let [ttl, max, waited, round] = numbers.each_ref().map(Decimal::as_bytes);
+            run_with(&[value, ttl, max, waited, round]);
         }
         Script::Confirm | Script::ConfirmShared => {
             run_with(&[value, number(count).as_bytes(), run]);
@@ -124,12 +120,11 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
             run_with(&[value, ttl().as_bytes(), number(max_holders).as_bytes()]);
         }
         Script::RepairListed => run_with(&[value, ttl().as_bytes()]),
-        Script::ReleaseListed if !(keep_for.is_zero() && reservation_ttl.is_zero()) => {
-            run_with(&[token, millis(keep_for).as_bytes(), millis(reservation_ttl).as_bytes()]);
-        }
-        Script::ReleaseAny | Script::ReleaseListed => run_with(&[token]),
-        Script::Release | Script::ReleaseAll if keep_for.is_zero() => run_with(&[token]),
-        Script::Release | Script::ReleaseAll => run_with(&[token, millis(keep_for).as_bytes()]),
+        Script::ReleaseAny => run_with(&[token]),
+        Script::Release | Script::ReleaseAll | Script::ReleaseListed => match keep_for.is_zero() {
+            true => run_with(&[token]),
+            false => run_with(&[token, millis(keep_for).as_bytes()]),
+        },
         Script::Queue => unreachable!("no lock kind uses the queue script for a verb"),
         Script::Repair => {
             let numbers = [ttl(), number(count), counter_ttl()];
@@ -139,15 +134,21 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
     }
 }
 
-/// Returns the value to store in the key of a lock that has a label: the lock token, a space and
-/// the label.
+/// Returns the value that identifies a holder: the lock token, then a space and the label if there
+/// is one, then ` limit N` if the entry records the number of permits.
 ///
 /// The extend and release scripts compare only the lock token, so a client with another label can
 /// extend and release the lock.
-fn labelled(args: CommandArgs<'_>) -> SmallVec<[u8; VALUE_LEN_MAX]> {
+fn annotated(args: CommandArgs<'_>) -> SmallVec<[u8; VALUE_LEN_MAX]> {
     let mut value = SmallVec::from_slice(args.token.as_bytes());
-    value.push(b' ');
-    value.extend_from_slice(args.label.as_bytes());
+    if !args.label.is_empty() {
+        value.push(b' ');
+        value.extend_from_slice(args.label.as_bytes());
+    }
+    if args.script_args.stores_limit {
+        value.extend_from_slice(LIMIT_PREFIX.as_bytes());
+        value.extend_from_slice(number(args.script_args.max_holders).as_bytes());
+    }
     value
 }
 
@@ -160,8 +161,8 @@ fn number(number: impl TryInto<u64>) -> Decimal {
     Decimal::new(number.try_into().unwrap_or(u64::MAX))
 }
 
-/// The size of the stack buffer for a lock key's value, which fits a lock token and the longest
-/// label.
+/// The size of the stack buffer for a lock key's value, which fits a lock token, the longest label
+/// and a number of permits.
 const VALUE_LEN_MAX: usize = 128;
 
 /// The number of leading arguments of a script call that are stored without allocating: the command
@@ -175,7 +176,7 @@ mod tests {
 
     #[test]
     fn encodes_every_kind_and_verb() {
-        use LockKind::{Exclusive, MultiResource, Permit, Shared, WriteIntent};
+        use LockKind::{Exclusive, MultiResource, Permit, Shared};
         for (kind, verb, counter, keep_for_ms, script, arguments) in [
             (Exclusive, Verb::AcquireFenced, "c", 0, Script::Acquire, "2 k c TOKEN 3000 60000 run"),
             (Exclusive, Verb::Confirm, "c", 0, Script::Confirm, "2 k c TOKEN 7 run"),
@@ -208,24 +209,13 @@ mod tests {
             ),
             (Shared, Verb::Confirm, "c", 0, Script::ConfirmShared, "2 k c TOKEN 7 run"),
             (Shared, Verb::Extend, "c", 0, Script::ExtendListed, "1 k TOKEN 3000"),
-            (Shared, Verb::Release, "c", 2, Script::ReleaseListed, "1 k TOKEN 2 400"),
-            (WriteIntent, Verb::Acquire, "", 0, Script::AcquireWriting, "1 k TOKEN 3000 400"),
-            (
-                WriteIntent,
-                Verb::AcquireFenced,
-                "c",
-                0,
-                Script::AcquireWriting,
-                "2 k c TOKEN 3000 400 60000 run",
-            ),
-            (WriteIntent, Verb::Extend, "", 0, Script::Extend, "1 k TOKEN 3000"),
-            (WriteIntent, Verb::Release, "", 0, Script::ReleaseListed, "1 k TOKEN 0 400"),
-            (Permit, Verb::Acquire, "", 0, Script::Permit, "1 k TOKEN 3000 100 5 2 400"),
+            (Shared, Verb::Release, "c", 2, Script::ReleaseListed, "1 k TOKEN 2"),
+            (Permit, Verb::Acquire, "", 0, Script::Permit, "1 k TOKEN 3000 100 5 2"),
             (Permit, Verb::Confirm, "", 0, Script::ExtendPermit, "1 k TOKEN 3000 2"),
             (Permit, Verb::Extend, "", 0, Script::ExtendPermit, "1 k TOKEN 3000 2"),
             (Permit, Verb::Repair, "", 0, Script::RepairListed, "1 k TOKEN 3000 100"),
             (Shared, Verb::Repair, "c", 0, Script::RepairListed, "1 k TOKEN 3000"),
-            (Permit, Verb::Release, "", 0, Script::ReleaseListed, "1 k TOKEN 0 400"),
+            (Permit, Verb::Release, "", 0, Script::ReleaseListed, "1 k TOKEN"),
         ] {
             let (key, counter) = (named(kind, "k"), named(kind, counter));
             let keep_for = Duration::from_millis(keep_for_ms);
@@ -244,6 +234,18 @@ mod tests {
         for (label, value) in [("", digits.clone()), ("me@here:1", digits + " me@here:1")] {
             let set = [b"SET", &b"k"[..], value.as_bytes(), b"NX", b"PX", b"3000"];
             assert_encoded(Verb::Acquire, Invocation::Digest, args(label), &set);
+        }
+    }
+
+    #[test]
+    fn permit_value_ends_in_the_number_of_permits() {
+        for (label, suffix) in [("", " limit 100"), ("me@here:1", " me@here:1 limit 100")] {
+            let script_args = ScriptArgs { stores_limit: true, ..args(label).script_args };
+            let args = CommandArgs { kind: LockKind::Permit, script_args, ..args(label) };
+            let value = "0".repeat(Token::LEN) + suffix;
+            let digest = &Script::RepairListed.digest()[..];
+            let words = [b"EVALSHA", digest, b"1", b"k", value.as_bytes(), b"3000", b"100"];
+            assert_encoded(Verb::Repair, Invocation::Digest, args, &words);
         }
     }
 
@@ -273,8 +275,8 @@ mod tests {
             run_id: "run",
             script_args: ScriptArgs {
                 max_holders: 100,
+                stores_limit: false,
                 waited: Duration::from_millis(5),
-                reservation_ttl: Duration::from_millis(400),
                 round: 2,
                 fencing_block_len: 1,
             },

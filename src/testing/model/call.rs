@@ -12,10 +12,16 @@ use super::{
     server::{RUN, Server},
     signed,
 };
-use crate::{redlock::kind::script::Script, types::Time};
+use crate::{
+    redlock::kind::{
+        script::Script,
+        semaphore::{LIMIT_PREFIX, split_limit},
+    },
+    types::Time,
+};
 
 /// One invocation of a Lua script, with its keys and arguments. It covers the scripts for shared,
-/// semaphore and multi-resource locks, and for a writer that waits for readers.
+/// semaphore and multi-resource locks.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Call {
     pub script: Script,
@@ -24,6 +30,8 @@ pub struct Call {
     /// The fencing counter of each lock key. Empty if the lock is not fenced.
     pub counters: Vec<Vec<u8>>,
     pub token: String,
+    /// The number of permits that the caller's entry records.
+    pub limit: Option<u32>,
     /// The numeric arguments that follow the lock token. Their meaning depends on the script.
     pub rest: Vec<u64>,
     /// Whether the script was sent with `EVAL` instead of `EVALSHA`.
@@ -47,7 +55,6 @@ impl Call {
                 number(ours.is_some().into())
             }
             Script::AcquireShared => self.acquire_shared(now, server),
-            Script::AcquireWriting => self.acquire_writing(now, server),
             Script::ConfirmShared => match self.list(now, server).own {
                 Some(own) if own.kind == 'r' => self.raise(server),
                 _ => self.reply(Answer::Gone),
@@ -135,7 +142,7 @@ impl Call {
         let mut list = self.list(now, server);
         if list.own.is_some() || list.reserved_until() > 0 || list.holders() >= index(self.rest[1])
         {
-            return bulk(&format!("taken {} 1", self.id()));
+            return self.reply(Answer::Taken);
         }
         self.advance_counters(server, |server, count| {
             list.add(now, 'r', self.rest[0], &self.entry_tail(millis(now)));
@@ -144,30 +151,9 @@ impl Call {
         })
     }
 
-    fn acquire_writing(&self, now: Time, server: &mut Server) -> Vec<u8> {
-        if !self.is_list_or_absent(now, server, SHARED) {
-            return self.reply(Answer::Taken);
-        }
-        let mut list = self.list(now, server);
-        if list.own.as_ref().is_some_and(|own| own.kind == 'r') {
-            return bulk(&format!("taken {} 1", self.id()));
-        }
-        if list.holders() > 0 {
-            if list.reserved_until() < millis(now) + self.rest[1].div_ceil(2) {
-                list.add(now, 'w', self.rest[1], &self.entry_tail(millis(now)));
-                server.write(&self.keys[0], list.written(SHARED));
-            }
-            return bulk(&format!("taken {} 1", self.id()));
-        }
-        self.advance_counters(server, |server, count| {
-            server.hold(now, &self.keys[0], self.token.as_bytes(), self.rest[0]);
-            self.reply(Answer::Set(count))
-        })
-    }
-
     fn permit(&self, now: Time, server: &mut Server) -> Vec<u8> {
-        let [ttl, permits, waited, round, reservation_ttl] = self.rest[..] else {
-            panic!("permit.lua takes five numbers")
+        let [ttl, permits, waited, round] = self.rest[..] else {
+            panic!("permit.lua takes four numbers")
         };
         if !self.is_list_or_absent(now, server, PERMITS) {
             return self.reply(Answer::Taken);
@@ -180,20 +166,19 @@ impl Call {
         if list.own.is_some() {
             return self.reply(Answer::Taken);
         }
+        let mut limits =
+            list.others().iter().filter_map(|line| split_limit(line.rest.as_bytes()).1);
+        let mismatch = limits.find(|limit| u64::from(*limit) != permits);
+        let id =
+            mismatch.map_or_else(|| self.id().into(), |limit| format!("{} {limit}", self.id()));
         let since = millis(now).saturating_sub(waited);
         let is_first = list.earliest_reservation().is_none_or(|first| since < first + 10);
-        if list.holders() + usize::from(!is_first) >= index(permits) {
-            if is_first
-                && reservation_ttl > 0
-                && list.reserved_until() < millis(now) + reservation_ttl.div_ceil(2)
-            {
-                list.add(now, 'w', reservation_ttl, &self.entry_tail(since));
-                server.write(&self.keys[0], list.written(PERMITS));
-            }
-            return bulk(&format!("taken {}{}", self.id(), if is_first { " 1" } else { "" }));
+        if list.is_reserved_by_queue() || list.holders() + usize::from(!is_first) >= index(permits)
+        {
+            return bulk(&format!("taken {id}"));
         }
         list.retain(|line| line.kind != 'w' || line.since + 10 <= since);
-        let reply = self.permit_reply(now, round, &list);
+        let reply = Self::permit_reply(now, round, &id, &list);
         list.add(now, 'p', ttl, &self.entry_tail(since));
         server.write(&self.keys[0], list.written(PERMITS));
         reply
@@ -204,7 +189,7 @@ impl Call {
         let Some(own) = list.own.take().filter(|own| own.kind == 'p') else {
             return self.reply(Answer::Gone);
         };
-        let reply = self.permit_reply(now, self.rest[1], &list);
+        let reply = Self::permit_reply(now, self.rest[1], self.id(), &list);
         list.add(now, 'p', self.rest[0], &own.rest);
         server.write(&self.keys[0], list.written(PERMITS));
         reply
@@ -213,12 +198,12 @@ impl Call {
     /// Returns the reply to a successful semaphore acquire or extension. The reply lists the other
     /// clients that hold or are trying to take a permit on this node. For each, it gives the lock
     /// token and the time since that client started waiting.
-    fn permit_reply(&self, now: Time, round: u64, list: &List) -> Vec<u8> {
+    fn permit_reply(now: Time, round: u64, id: &str, list: &List) -> Vec<u8> {
         let others =
             list.others().iter().filter(|other| other.kind != 'w').map(|other| {
                 format!(" {}:{}", millis(now).saturating_sub(other.since), other.token)
             });
-        bulk(&format!("in {round} {}{}", self.id(), others.collect::<String>()))
+        bulk(&format!("in {round} {id}{}", others.collect::<String>()))
     }
 
     fn repair_listed(&self, now: Time, server: &mut Server) -> Vec<u8> {
@@ -266,11 +251,8 @@ impl Call {
         };
         let mut list = self.list(now, server);
         let hold_ms = self.rest.first().copied().unwrap_or(0);
-        let reserve_ms = self.rest.get(1).copied().unwrap_or(0);
         let is_exclusive = value == self.token.as_bytes();
-        if List::sole_token(&value).is_some_and(|token| token == self.token)
-            && hold_ms + reserve_ms == 0
-        {
+        if List::sole_token(&value).is_some_and(|token| token == self.token) && hold_ms == 0 {
             server.keys.remove(key);
             return number(1);
         }
@@ -282,10 +264,6 @@ impl Call {
             None if !is_exclusive => return number(-1),
             Some(own) if hold_ms > 0 => list.add(now, own.kind, hold_ms, &own.rest),
             _ => {}
-        }
-        if reserve_ms > 0 {
-            let rest = list.own.as_ref().map(|own| own.rest.clone());
-            list.add(now, 'w', reserve_ms, &rest.unwrap_or_else(|| self.entry_tail(millis(now))));
         }
         let heading = if is_exclusive { SHARED.to_owned() } else { first_line(&value) };
         server.write(key, list.written(&heading));
@@ -318,10 +296,11 @@ impl Call {
         server.hold(now, &self.keys[0], list.as_bytes(), self.rest[0]);
     }
 
-    /// Returns the last two fields of the calling client's entry in a holder list: the time at
-    /// which the client started waiting (`since`), and its lock token.
+    /// Returns the end of the calling client's entry in a holder list: the time at which the client
+    /// started waiting (`since`), its lock token and its number of permits, if any.
     fn entry_tail(&self, since: u64) -> String {
-        format!("{since} {}", self.token)
+        let limit = self.limit.map(|limit| format!("{LIMIT_PREFIX}{limit}")).unwrap_or_default();
+        format!("{since} {}{limit}", self.token)
     }
 
     /// Returns `true` if `key` is an exclusive lock that stores this call's lock token.
