@@ -107,3 +107,39 @@ fn resource_named_like_a_queue_is_an_ordinary_lock() {
     assert_code(&output(&mut run(&servers, &["r", "true"])), 0);
     assert_code(&status(&servers, &["r:wait-queue"]), 0);
 }
+
+#[test]
+fn real_waiters_are_listed_until_they_leave_or_are_served() {
+    let (servers, scratch) = (servers(3), Scratch::new("queue"));
+    let holder = start(&mut run(&servers, &["r", "-c", &scratch.until_end()]));
+    wait_until_held(&servers);
+    let wait_until_listed = |expected: &[(&str, &str)]| {
+        let expected: Vec<_> =
+            expected.iter().map(|(label, mode)| json!([label, mode, 3])).collect();
+        wait_until(&format!("the queue {expected:?}"), || {
+            let line = json(&servers);
+            let queue = line["queue"].as_array().expect("a list").iter();
+            queue.map(|it| json!([it["label"], it["mode"], it["votes"]])).eq(expected.clone())
+        });
+    };
+    let (ann, bob, eve) = (("ann", "exclusive"), ("bob", "shared"), ("eve", "exclusive"));
+    let first = start(&mut run(&servers, &["--label", "ann", "r", "true"]));
+    wait_until_listed(&[ann]);
+    let second = start(&mut run(&servers, &["--label", "bob", "--shared", "r", "true"]));
+    wait_until_listed(&[ann, bob]);
+    let third = start(&mut run(&servers, &["--label", "eve", "r", "true"]));
+    wait_until_listed(&[ann, bob, eve]);
+    let line = json(&servers);
+    let waited = [0, 1, 2].map(|place| line["queue"][place]["waited_secs"].as_f64());
+    assert!(waited.is_sorted_by(|one, other| one >= other), "{waited:?}");
+    assert!(waited[0] > Some(0.0) && waited[0] < Some(600.0), "{waited:?}");
+
+    second.signal(Signal::TERM);
+    assert_ended_by(&second.output(), Signal::TERM);
+    wait_until_listed(&[ann, eve]);
+    scratch.end();
+    for running in [holder, first, third] {
+        assert_code(&running.output(), 0);
+    }
+    wait_until_listed(&[]);
+}
