@@ -18,7 +18,7 @@ use crate::{
         request::Spec,
         rules::Supervision,
         util::names,
-        wire::{contention_marker::CONTENTION_SUFFIX, failover::marker::MARKER_KEY},
+        wire::{failover::marker::MARKER_KEY, queue::CONTENTION_SUFFIX},
     },
     types::{Fencing, Resource, Time, Token},
 };

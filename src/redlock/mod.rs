@@ -14,6 +14,7 @@ pub(crate) mod connection;
 pub mod engine;
 pub mod kind;
 pub mod lease;
+mod quarantines;
 pub mod quorum;
 pub mod request;
 pub(crate) mod rules;

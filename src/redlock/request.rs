@@ -79,6 +79,8 @@ pub struct Request {
     attempts: u32,
     /// The ID of the lease that tracks the lock token and the votes of the attempt in progress.
     lease: Option<LeaseId>,
+    /// The ID of the lease whose token is offered to the nodes' wait queues between attempts.
+    offer: Option<LeaseId>,
     /// `true` while the engine postpones the next attempt because too many commands to the nodes
     /// are unanswered.
     is_deferred: bool,
@@ -97,7 +99,7 @@ impl Request {
         self.slots = SlotCursor::new(spec.kind, spec.resource);
         (self.requested_at, self.final_deadline) = (now, spec.final_deadline(now));
         (self.attempts, self.elapsed) = (0, Duration::ZERO);
-        (self.lease, self.is_deferred, self.last_failure) = (None, false, None);
+        (self.lease, self.offer, self.is_deferred, self.last_failure) = (None, None, false, None);
     }
 
     pub fn spec(&self) -> &Spec<'static> {
@@ -112,6 +114,16 @@ impl Request {
     /// resources or numbered locks (slots), returns all their keys as one encoded list.
     pub fn key(&self) -> &[u8] {
         &self.key
+    }
+
+    /// Returns `true` if the request needs any one of its keys, as a `slots` request does.
+    pub fn needs_any_key(&self) -> bool {
+        self.slots.current().is_some()
+    }
+
+    /// Returns `true` if the request needs more than one key at the same time.
+    pub fn needs_several_keys(&self) -> bool {
+        !self.needs_any_key() && self.kind().split(&self.key).nth(1).is_some()
     }
 
     pub fn slots(&self) -> &SlotCursor {
@@ -167,9 +179,17 @@ impl Request {
     }
 
     /// Records the start of the next attempt. `lease` tracks the attempt's votes. A `slots` request
-    /// uses `random` to pick which of its numbered locks to try.
-    pub fn begin_attempt(&mut self, lease: LeaseId, random: impl FnOnce() -> usize) {
-        self.slots.advance(random);
+    /// tries only `slot` if that is given, and otherwise uses `random` to pick where to start.
+    pub fn begin_attempt(
+        &mut self,
+        lease: LeaseId,
+        slot: Option<usize>,
+        random: impl FnOnce() -> usize,
+    ) {
+        match slot {
+            Some(slot) => self.slots.aim(slot),
+            None => self.slots.advance(random),
+        }
         self.attempts += 1;
         self.lease = Some(lease);
     }
@@ -183,6 +203,15 @@ impl Request {
     /// can release whatever the nodes have granted.
     pub fn take_lease(&mut self) -> Option<LeaseId> {
         self.lease.take()
+    }
+
+    pub fn offer(&self) -> Option<LeaseId> {
+        self.offer
+    }
+
+    /// Replaces the lease whose token the request offers, and returns the previous one.
+    pub fn replace_offer(&mut self, lease: Option<LeaseId>) -> Option<LeaseId> {
+        std::mem::replace(&mut self.offer, lease)
     }
 
     /// Replaces the stored votes of the latest failed attempt, and returns the previous ones.

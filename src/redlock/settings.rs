@@ -18,15 +18,13 @@ pub struct Settings {
     pub label: Box<str>,
     pub connect_timeout: Duration,
     pub drift: Drift,
-    /// The initial interval at which a waiting request rereads the key's TTL, in case a change
+    /// The initial interval at which a waiting request asks the nodes again, in case a
     /// notification was missed.
     pub recheck: Duration,
     /// How long a fencing counter lives after its last increment.
     pub counter_ttl: Duration,
     /// The number of times in a row that a lock may pass directly between holders in this process.
-    /// After that, this process pauses so that other processes can take the lock. The limit grows
-    /// while no other process does so. Zero disables direct handoffs, so that each holder acquires
-    /// the lock from the nodes.
+    /// After that it goes back to the nodes. With zero, each holder acquires it from the nodes.
     pub max_handoffs: u32,
     pub restart_guard: RestartGuard,
     /// The longest time for which clients may still use a node's old master after a failover.

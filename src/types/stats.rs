@@ -38,11 +38,15 @@ pub struct Stats {
     /// after a notification, a known expiry or a reconnect.
     #[doc(alias = "notified_attempts")]
     pub told: u64,
-    /// The number of times that a waiting request queried a lock's remaining TTL. A waiter does
-    /// this after the holder extends the lock, or after a long time without notifications. The
-    /// query is cheaper than an attempt to acquire the lock.
+    /// The number of times that a waiting request asked the nodes about its lock again without
+    /// attempting to acquire it, for example after an extension or a long time without
+    /// notifications.
     #[doc(alias = "ttl_checks")]
     pub looks: u64,
+    /// The number of requests that joined a [wait queue](crate::Builder::wait_queue) on the nodes.
+    pub queued: u64,
+    /// The number of locks that the wait queues granted directly, without an acquire command.
+    pub queue_grants: u64,
     /// The number of successful extensions, including those by keep-alive.
     pub extended: u64,
     /// The number of extensions that were started and failed.
@@ -66,6 +70,9 @@ pub struct Stats {
     pub permit_mismatches: u64,
     /// The time from requesting each lock to acquiring it.
     pub waits: Histogram,
+    /// The time from joining a wait queue on the nodes to acquiring the lock, for each request that
+    /// did both.
+    pub queue_waits: Histogram,
     /// How long each lock was held. The time runs from the start of the successful attempt, or from
     /// the moment when another holder on the same locker handed the lock over. It ends when the
     /// lock is released, lost or detached from its guard.

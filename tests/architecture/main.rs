@@ -38,6 +38,7 @@ const LAYERS: &[&str] = &[
     "redlock/engine/",
     "redlock/wait/",
     "redlock/lease/",
+    "redlock/quarantines.rs",
     "redlock/request.rs",
     "redlock/settings.rs",
     "redlock/cluster/",

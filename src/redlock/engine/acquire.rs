@@ -66,6 +66,7 @@ impl Engine {
         match step {
             Step::Wait => {}
             Step::Attempt => self.attempt_or_defer(now, id),
+            Step::Check | Step::Offer | Step::Yield => self.check(now, id, step),
             Step::TimeOut => self.time_out(now, id),
         }
     }
@@ -78,13 +79,16 @@ impl Engine {
         if self.requests.get(id).is_some_and(|request| request.is_over(now)) {
             return self.time_out(now, id);
         }
-        let (streak, nodes) = (self.waiting().attempt_started(id), self.nodes());
+        self.withdraw_offer(now, id);
+        let (slot, retaken_since) =
+            (self.waiting().attempt_started(id), self.waiting().retaken_since(id));
+        let nodes = self.nodes();
         let Some(request) = self.requests.get_mut(id) else {
             return;
         };
         let (lease_id, lease) = self.leases.claim();
-        request.begin_attempt(lease_id, || self.random.number());
-        lease.begin(now, (id, request), self.random.token(), streak, &self.settings);
+        request.begin_attempt(lease_id, slot, || self.random.number());
+        lease.begin(now, (id, request), self.random.token(), retaken_since, &self.settings);
         self.stats.attempts += 1;
         let (command, mut targets) =
             (lease.command(lease_id, lease.claim_verb()), NodeSet::default());
@@ -93,6 +97,11 @@ impl Engine {
                 None => targets.insert(node),
                 Some(error) => lease.record_vote(node, command, Vote::NotSent(error), None),
             }
+        }
+        let token = *lease.token();
+        let is_claimed = self.waiting().claim(now, id, token, targets);
+        if let Some(lease) = self.leases.get_mut(lease_id).filter(|_| is_claimed) {
+            lease.begin_claim();
         }
         self.broadcast(now, lease_id, command.verb, targets);
         self.settle(now, lease_id);
@@ -139,6 +148,7 @@ impl Engine {
         let is_in_time = request.final_deadline().is_none_or(|deadline| now <= deadline);
         let is_valid = is_in_time && !validity.is_zero() && validity >= request.spec().min_validity;
         if is_complete && is_valid {
+            self.stats.queue_grants += u64::from(lease.is_offer());
             lease.acquired(now, attempt.elapsed);
             return self.grant(now, id, by, attempt);
         }
@@ -148,13 +158,11 @@ impl Engine {
             Verdict::NoQuorum | Verdict::Open => self.stats.no_quorum += 1,
         }
         lease.name_conflicts(&mut attempt, &self.settings);
-        let contended = lease.contended_nodes();
-        self.waiting().attempt_failed(now, by, id);
         if let Some(request) = self.requests.get_mut(by) {
             request.end_attempt(attempt.elapsed);
         }
         self.begin_release(now, id, false);
-        self.retry_or_fail(now, by, verdict, attempt, contended);
+        self.retry_or_fail(now, by, verdict, attempt);
     }
 
     /// Reports to the caller that request `by` has acquired the lock with lease `id`, and ends that
@@ -181,14 +189,7 @@ impl Engine {
 
     /// Schedules another attempt for a request whose attempt has failed, or ends the request with
     /// an error if it cannot retry.
-    fn retry_or_fail(
-        &mut self,
-        now: Time,
-        id: RequestId,
-        verdict: Verdict,
-        attempt: Attempt,
-        contended: NodeSet,
-    ) {
+    fn retry_or_fail(&mut self, now: Time, id: RequestId, verdict: Verdict, attempt: Attempt) {
         let Some(request) = self.requests.get_mut(id) else {
             return;
         };
@@ -197,14 +198,14 @@ impl Engine {
         }
         let can_succeed = attempt.permanently_failed() <= self.quorum.spare();
         if can_succeed && request.latest_retry(now).is_some() {
-            self.waiting().plan_retry(now, id, contended, &attempt);
+            let step = self.waiting().attempt_failed(now, id, &attempt);
             if self.output.includes_attempts {
                 self.emit(Event::Attempted { request: id, attempt: Box::new(attempt.clone()) });
             }
             if let Some(request) = self.requests.get_mut(id) {
                 request.replace_failure(Some(Box::new(attempt)));
             }
-            return;
+            return self.take_step(now, id, step);
         }
         let timed_out = can_succeed && request.spec().deadline.is_some();
         self.stats.timed_out += u64::from(timed_out);
@@ -222,10 +223,13 @@ impl Engine {
         self.end_request(now, id, None);
     }
 
-    /// Removes a request from the local queue of waiters for its lock, and frees the request. If
-    /// the request succeeded, `granted` is the lease that it acquired.
+    /// Removes a request from the queues of waiters for its lock, and frees the request. If the
+    /// request succeeded, `granted` is the lease that it acquired.
     fn end_request(&mut self, now: Time, id: RequestId, granted: Option<LeaseId>) {
         self.waiting().request_ended(now, id, granted);
+        if let Some(offer) = self.requests.get_mut(id).and_then(|it| it.replace_offer(None)) {
+            self.abandon_attempt(now, offer);
+        }
         self.request_timers.reset(id.slot());
         // The slab keeps a freed request for reuse, so drop its boxed votes now.
         drop(self.requests.get_mut(id).and_then(|request| request.replace_failure(None)));

@@ -11,7 +11,10 @@ use crate::{
         quorum::{Tally, Verdict},
         rules::QuarantinePolicy,
         util::{NodeId, NodeSet},
-        wire::handshake::{Identity, NodeCapabilities},
+        wire::{
+            handshake::{Identity, NodeCapabilities},
+            queue::{Answer, Notice},
+        },
     },
     types::Time,
 };
@@ -113,6 +116,9 @@ impl Engine {
         }
         for command in self.session(node).take_parked() {
             self.command_lost(now, node, command, Vote::NotSent(error.clone()));
+        }
+        if was_ready {
+            self.withdraw_offers_on(now, node);
         }
         self.drain_backlog(now);
     }
@@ -238,7 +244,25 @@ impl Engine {
                 }
                 Some(Output::Ready) => self.node_ready(now, node)?,
                 Some(Output::Login(_)) => self.output.changes.insert(node),
-                Some(output) => self.waiting().message_received(now, node, output),
+                Some(Output::Invalidated(key)) => {
+                    self.waiting().invalidated(now, node, key.as_deref())
+                }
+                Some(Output::Message(message)) => self.handle_message(now, node, &message),
+                Some(Output::Queue { query, key_hash, answer }) => {
+                    if let Answer::Notice { notice: Notice::Left { is_busy: true }, .. } = answer {
+                        self.waiters.contended(key_hash);
+                    }
+                    if let Some(query) = query {
+                        self.handle_answer(now, node, query, answer);
+                    }
+                }
+                Some(Output::Tracking { is_refused: true }) => {
+                    self.waiting().tracking_refused(now, node)
+                }
+                Some(Output::Ttl { query, remaining }) => {
+                    self.waiting().ttl_received(now, node, query, remaining)
+                }
+                Some(_) => {}
             }
         }
     }

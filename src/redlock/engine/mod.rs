@@ -24,20 +24,21 @@ mod connections;
 mod dispatch;
 mod event;
 mod extend;
-mod quarantine;
+mod queue;
 mod release;
 mod settle;
 
 use std::collections::VecDeque;
 
 pub use self::event::{Event, Grant};
-use self::{backlog::Backlog, quarantine::Quarantines};
+use self::{backlog::Backlog, queue::Offers};
 pub use super::settings::{SendWindow, Settings};
 use crate::{
     error::{AcquireError, LostReason},
     redlock::{
         connection::session::Session,
         lease::Lease,
+        quarantines::Quarantines,
         quorum::Quorum,
         request::Request,
         util::{LeaseId, LeaseTag, NodeId, NodeSet, RequestTag, Slab, Timers, TokenSource},
@@ -68,6 +69,7 @@ pub struct Engine {
     /// only after an extension.
     spreading: usize,
     waiters: Waiters,
+    offers: Offers,
     backlog: Backlog,
     /// The source of lock tokens and of all random delays.
     random: TokenSource,
@@ -103,6 +105,7 @@ impl Engine {
             handshakes.into_iter().map(|config| Session::new(config, timeout, now)).collect();
         let nodes = u8::try_from(sessions.len()).expect("the configuration caps the nodes");
         assert_eq!(sessions.len(), settings.names.len(), "each node needs one handshake");
+        let mut random = TokenSource::new(seed);
         Self {
             quorum: Quorum::of(nodes),
             sessions,
@@ -113,9 +116,10 @@ impl Engine {
             lease_timers: Timers::default(),
             releasing: 0,
             spreading: 0,
-            waiters: Waiters::default(),
+            waiters: Waiters::new(&mut random),
+            offers: Offers::default(),
             backlog: Backlog::default(),
-            random: TokenSource::new(seed),
+            random,
             output: Output::default(),
             stats: Stats::new(&settings.names),
             scratch: Vec::new(),
@@ -269,7 +273,19 @@ impl Engine {
 
     fn waiting(&mut self) -> Waiting<'_> {
         let Self { waiters, requests, leases, sessions, random, stats, settings, .. } = self;
-        let (timers, quorum) = (&mut self.request_timers, self.quorum);
-        Waiting { waiters, requests, leases, sessions, timers, random, stats, settings, quorum }
+        let (timers, quarantines, quorum) =
+            (&mut self.request_timers, &self.quarantines, self.quorum);
+        Waiting {
+            waiters,
+            requests,
+            leases,
+            sessions,
+            quarantines,
+            timers,
+            random,
+            stats,
+            settings,
+            quorum,
+        }
     }
 }

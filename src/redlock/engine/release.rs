@@ -7,6 +7,7 @@ use crate::{
         lease::{Lease, Ownership, Phase},
         quorum::Verdict,
         util::{LeaseId, NodeSet, RequestId},
+        wait::Succession,
     },
     types::Time,
 };
@@ -88,8 +89,10 @@ impl Engine {
             return;
         };
         lease.detach();
+        let held_since = lease.held_since();
+        self.leave_queue(now, id);
         self.backlog.remove_lease(id);
-        self.stats.holds.add(now.since(lease.held_since()));
+        self.stats.holds.add(now.since(held_since));
         self.releasing += 1;
         self.wake_successor(now, id);
         self.settle(now, id);
@@ -152,7 +155,7 @@ impl Engine {
                 lease.lose(now);
                 return self.wake_successor(now, id);
             }
-            Phase::Claiming { .. } | Phase::Confirming { .. } => false,
+            Phase::Offered { .. } | Phase::Claiming { .. } | Phase::Confirming { .. } => false,
             Phase::Held | Phase::Extending { .. } => {
                 self.stats.holds.add(now.since(lease.held_since()));
                 true
@@ -160,6 +163,12 @@ impl Engine {
             Phase::Lost => true,
         };
         lease.give_up(reported);
+        if lease.is_offer() {
+            self.offers.release(*lease.token());
+            if was_held {
+                self.leave_queue(now, id);
+            }
+        }
         self.send_or_defer_release(now, id, reported);
         self.releasing += 1;
         if was_held {
@@ -171,6 +180,10 @@ impl Engine {
     /// Releases the keys of an acquire attempt whose request will not retry.
     pub(super) fn abandon_attempt(&mut self, now: Time, id: LeaseId) {
         self.begin_release(now, id, false);
+        // Nodes may have granted the lock in the waiter's turn.
+        if self.leases.get(id).is_some_and(Lease::is_queued) {
+            self.serve_queue(now, id);
+        }
         self.settle(now, id);
     }
 
@@ -210,19 +223,21 @@ impl Engine {
         }
     }
 
-    /// Notifies the waiters in this process that a lock is no longer held here, and starts the next
-    /// waiter's acquire attempt if that attempt is due.
+    /// Passes a lock that is no longer held here on to its waiters, on the nodes and in this
+    /// process.
     pub(super) fn wake_successor(&mut self, now: Time, id: LeaseId) {
-        let Some(successor) = self.waiting().lock_ended(now, id) else {
-            return;
-        };
-        let request = self.requests.get_mut(successor.request);
+        let Succession { serves_queue, successor } = self.waiting().lock_ended(now, id);
+        let request = successor.and_then(|(request, _)| self.requests.get_mut(request));
         if let Some(too_early) = request.and_then(|request| request.take_lease()) {
             self.begin_release(now, too_early, false);
             self.settle(now, too_early);
         }
-        let step = self.waiting().resume(now, successor);
-        self.take_step(now, successor.request, step);
+        if serves_queue {
+            self.serve_queue(now, id);
+        }
+        if let Some((request, step)) = successor {
+            self.take_step(now, request, step);
+        }
     }
 
     /// Returns the waiter in this process that the lock can be handed to without contacting any

@@ -3,7 +3,11 @@
 use super::Engine;
 use crate::{
     error::LostReason,
-    redlock::{lease::Phase, util::LeaseId},
+    redlock::{
+        lease::{Lease, Phase},
+        quorum::Verdict,
+        util::{LeaseId, NodeId, RequestId},
+    },
     types::Time,
 };
 
@@ -38,6 +42,9 @@ impl Engine {
                 {
                     self.lose(now, id, LostReason::Refused);
                 }
+                (Phase::Claiming { request }, None) if self.is_split(now, lease, request) => {
+                    self.settle_claim(now, id, request, Verdict::Contended);
+                }
                 (_, None) => {
                     if lease.can_spread() {
                         self.spread(now, id);
@@ -47,6 +54,16 @@ impl Engine {
             }
         }
         self.rearm(id);
+    }
+
+    /// Returns `true` if the responsive nodes have split their votes on the attempt of request
+    /// `by`, and the request should go on waiting instead of timing out the other nodes.
+    fn is_split(&self, now: Time, lease: &Lease, by: RequestId) -> bool {
+        let is_unresponsive =
+            |node: NodeId| self.sessions[node.index()].is_unresponsive(now, lease.node_timeout());
+        lease.is_stalled(self.quorum, is_unresponsive)
+            && !lease.is_adopted()
+            && self.requests.get(by).is_some_and(|request| request.latest_retry(now).is_some())
     }
 
     /// Handles the timer of a lock's lease: times out the nodes that have not replied, starts an
@@ -88,6 +105,9 @@ impl Engine {
         let is_done = lease.is_finished();
         if is_done || lease.phase() == Phase::Lost {
             self.releasing -= usize::from(is_done);
+            if lease.is_offer() {
+                self.offers.remove(lease.token());
+            }
             self.lease_timers.reset(id.slot());
             self.leases.free(id);
         } else if let Some(due) = lease.due(self.quorum) {

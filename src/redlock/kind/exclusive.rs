@@ -3,7 +3,10 @@
 //! The key holds the token, optionally followed by a label. Any quorum of grants admits the holder,
 //! because two quorums share a node and that node's key has only one value.
 
-use super::{Profile, Script, Sharing};
+use super::{LockKind, Profile, Script, Sharing};
+
+/// The lock kind of a single key that holds one token.
+pub const KIND: LockKind = LockKind::Exclusive;
 
 pub(super) const PROFILE: Profile = Profile {
     acquire: None,

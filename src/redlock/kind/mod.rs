@@ -3,9 +3,9 @@
 //! Each kind has a module with a `Profile`, which names its scripts and properties, and with any
 //! state or admission rule of its own. Leases and the engine read the profile through [`LockKind`]
 //! and keep per-lock data in a [`KindState`]. They never match on a particular kind. Only the
-//! retry heuristics in `wait/` and the ACL table in `wire/acl.rs` do.
+//! local queues in `wait/` and the ACL table in `wire/acl.rs` do.
 
-mod exclusive;
+pub mod exclusive;
 mod multi;
 pub mod rwlock;
 pub mod script;

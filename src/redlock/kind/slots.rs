@@ -44,14 +44,14 @@ impl SlotCursor {
         }
     }
 
+    /// Moves to `slot` for a pass that tries no other slot.
+    pub fn aim(&mut self, slot: usize) {
+        (self.current, self.tried) = (u16::try_from(slot).unwrap_or(0), self.count);
+    }
+
     /// Returns the index of the current slot, or `None` if the request is not for slots.
     pub fn current(&self) -> Option<usize> {
         (self.count > 0).then_some(self.current.into())
-    }
-
-    /// Returns the number of attempts that it takes to try every candidate lock once.
-    pub fn pass_len(&self) -> u32 {
-        self.count.max(1).into()
     }
 
     /// Returns `true` if the current pass through the request's candidate locks has some left to

@@ -169,7 +169,10 @@ impl Lease {
         let deadline = match self.phase {
             Phase::Confirming { .. } => self.change.deadline(),
             _ => {
-                let first_round = now.since(self.claim.started());
+                let first_round = match self.is_offer() {
+                    true => self.round_trip(),
+                    false => now.since(self.claim.started()),
+                };
                 self.fencing.patience = (first_round * 2).max(CONFIRM_PATIENCE_MIN);
                 deadline.min(self.valid_until)
             }
@@ -281,7 +284,9 @@ impl Lease {
         let validity = self.valid_until.since(now);
         assert!(validity <= self.ttl.duration(), "more validity than was requested");
         self.phase = Phase::Held;
-        self.hold.set_round_trip(elapsed);
+        if !self.is_offer() {
+            self.hold.set_round_trip(elapsed);
+        }
         if self.is_adopted() {
             self.nodes.iter_mut().for_each(|state| state.set_reached(true));
         }
@@ -297,23 +302,5 @@ impl Lease {
             Some((node.index(), key.get(settings.key_prefix.len()..)?.into()))
         };
         attempt.taken = self.kind().has_many_keys().then(|| refused.filter_map(name).collect());
-    }
-
-    /// Returns the nodes on which another client may be blocking this failed acquire: those that
-    /// refused it or have not answered it.
-    ///
-    /// For a semaphore the granting nodes are included too, because they may list other permit
-    /// holders.
-    pub fn contended_nodes(&self) -> NodeSet {
-        let is_contended = |node: &NodeId| match self.claim.vote(*node) {
-            Vote::Refused | Vote::Pending | Vote::Unknown(_) => true,
-            Vote::Granted => self.kind().has_admission_rule(),
-            Vote::Failed(_) | Vote::NotSent(_) => false,
-        };
-        self.nodes
-            .ids()
-            .filter(|node| self.nodes[*node].is_reached())
-            .filter(is_contended)
-            .collect()
     }
 }

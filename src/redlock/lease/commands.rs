@@ -275,7 +275,7 @@ impl Lease {
                     state.command_settled(Verb::Extend, true);
                 }
             }
-            Phase::Held | Phase::Lost => {}
+            Phase::Offered { .. } | Phase::Held | Phase::Lost => {}
         }
     }
 

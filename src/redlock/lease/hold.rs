@@ -30,7 +30,8 @@ pub struct Ownership<'a> {
 }
 
 /// The timestamps and settings of a lock's current holder, such as when it got the lock. If the
-/// lock is handed to a waiter in this process, only `streak` and `round_trip` carry over.
+/// lock is handed to a waiter in this process, `streak`, `retaken_since` and `round_trip` carry
+/// over.
 #[derive(Debug, Default)]
 pub(super) struct Hold {
     /// When the holder got the lock: the start of the acquire attempt, or the time at which another
@@ -42,6 +43,9 @@ pub(super) struct Hold {
     /// `true` if the engine notifies the holder when the lock is lost.
     is_supervised: bool,
     streak: HandoffStreak,
+    /// When this locker first acquired the lock, if it has been releasing and retaking it without a
+    /// break.
+    retaken_since: Option<Time>,
     /// How long the nodes took to grant the lock.
     round_trip: Duration,
     /// When to resend the releases that an ACL has rejected.
@@ -49,6 +53,11 @@ pub(super) struct Hold {
 }
 
 impl Hold {
+    /// Starts the record of a lock that is requested from the nodes at `now`.
+    pub(super) fn begin(&mut self, now: Time, retaken_since: Option<Time>) {
+        (self.streak, self.retaken_since) = (HandoffStreak::new(now), retaken_since);
+    }
+
     pub(super) fn set_round_trip(&mut self, round_trip: Duration) {
         self.round_trip = round_trip;
     }
@@ -61,19 +70,13 @@ impl Hold {
 impl Lease {
     /// Resets the per-holder state for a holder that gets the lock at `now`. `supervision` says
     /// whether the engine reports the loss of the lock and extends it automatically.
-    pub(super) fn begin_hold(
-        &mut self,
-        now: Time,
-        supervision: Supervision,
-        streak: HandoffStreak,
-    ) {
+    pub(super) fn begin_hold(&mut self, now: Time, supervision: Supervision) {
         let (is_supervised, keep_alive) = match supervision {
             Supervision::Engine { keep_alive } => (true, keep_alive),
             Supervision::Holder => (false, None),
         };
-        let (since, keep_until, round_trip) = (now, now, self.hold.round_trip);
-        self.hold =
-            Hold { since, keep_until, is_supervised, streak, round_trip, release_retry_at: None };
+        let (since, keep_until) = (now, now);
+        self.hold = Hold { since, keep_until, is_supervised, release_retry_at: None, ..self.hold };
         self.extensions.set_schedule(now, keep_alive);
     }
 
@@ -86,10 +89,26 @@ impl Lease {
         owner.kind.write_keys(&mut self.key, &settings.key_prefix, owner.resource, b"");
         self.owner = Owner { token: owner.token, origin: Origin::Recovered };
         self.node_timeout = owner.node_timeout;
-        self.hold.streak = HandoffStreak::NONE.begin(now);
+        self.hold.begin(now, None);
         self.nodes.begin(settings.names.len());
         self.nodes.iter_mut().for_each(|state| state.set_reached(true));
         self.claim.begin(settings.names.len(), now, now);
+    }
+
+    /// Restricts the release of a [recovered](Self::recover) lock to `node`.
+    pub fn confine_to(&mut self, node: NodeId) {
+        self.nodes.iter_mut().for_each(|state| state.set_reached(false));
+        self.nodes[node].set_reached(true);
+    }
+
+    /// Returns when the lock was requested from the nodes, before any local handoffs.
+    pub fn acquired_at(&self) -> Time {
+        self.claim.started()
+    }
+
+    /// Returns when this locker first acquired the lock, if it has been retaking it since.
+    pub fn retaken_since(&self) -> Option<Time> {
+        self.hold.retaken_since
     }
 
     /// Returns when the current holder got the lock.
@@ -105,17 +124,6 @@ impl Lease {
     /// Returns how long the nodes took to grant the lock.
     pub fn round_trip(&self) -> Duration {
         self.hold.round_trip
-    }
-
-    pub fn streak(&self) -> HandoffStreak {
-        self.hold.streak
-    }
-
-    /// Returns `true` if another waiter in this process may get the lock next. Consecutive local
-    /// holders are limited, so that other processes get a chance.
-    pub fn continues_streak(&self, now: Time, settings: &Settings) -> bool {
-        let limit = if settings.max_handoffs == 0 { REACQUIRES_MAX } else { settings.max_handoffs };
-        self.hold.streak.may_continue(now, self.ttl, limit)
     }
 
     /// Returns how long the keys must remain on the nodes if the lock is released at `now`. This is
@@ -176,8 +184,7 @@ impl Lease {
             && spec.kind.is_exclusive()
             && self.fencing.can_serve(spec.fencing)
             && (spec.min_validity.max(least)..=whole).contains(&self.valid_until.since(now))
-            && settings.max_handoffs > 0
-            && self.continues_streak(now, settings)
+            && self.hold.streak.may_continue(now, self.ttl, settings.max_handoffs)
     }
 
     /// Hands the lock to a waiter in this process, whose request is `spec`. Returns the votes on
@@ -187,7 +194,8 @@ impl Lease {
     pub fn hand_off(&mut self, now: Time, spec: &Spec<'_>, settings: &Settings) -> Attempt {
         self.fencing.advance();
         self.node_timeout = spec.node_timeout;
-        self.begin_hold(now, spec.supervision, self.hold.streak.next());
+        self.hold.streak = self.hold.streak.next();
+        self.begin_hold(now, spec.supervision);
         if let Some(schedule) = self.extensions.schedule_mut() {
             // Schedule as if an extension had produced the remaining validity.
             schedule.extended(self.valid_until.before(spec.ttl.validity(settings.drift)));
@@ -251,7 +259,7 @@ impl Lease {
         match (self.phase, self.deferred) {
             (Phase::Detached, _) => {
                 let busy = self.nodes.select(|state| state.is_changing() || state.is_repairing());
-                self.nodes.ids().filter(|node| self.claim.is_pending(*node)).chain(busy).collect()
+                self.nodes.ids().filter(|node| self.awaits_claim(*node)).chain(busy).collect()
             }
             (_, Some(_)) => self.nodes.select(NodeState::is_reached),
             (_, None) => self.nodes.select(NodeState::is_release_pending),
@@ -322,13 +330,6 @@ impl Lease {
         self.nodes.update(NodeState::retry_release)
     }
 }
-
-/// The initial limit on how many times in a row this process may release a lock and immediately
-/// reacquire it. At the limit, the process pauses so that other processes can take the lock. The
-/// limit grows if none of them does.
-///
-/// This applies only if direct handoffs to waiters in this process are disabled.
-const REACQUIRES_MAX: u32 = 16;
 
 /// The bounds of the delay before resending a release that an ACL has rejected.
 const RELEASE_RETRY_MIN: Duration = Duration::from_secs(1);

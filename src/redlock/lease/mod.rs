@@ -5,12 +5,12 @@
 //! nothing itself: its transitions return the nodes that the engine has to send a command to.
 //!
 //! ```text
-//! Claiming ──▶ Confirming ──▶ Held ◀──▶ Extending
-//!     │            │           ├──▶ Lost, Detached
-//!     └────────────┴───────────┴──▶ Releasing
+//! Offered ──▶ Claiming ──▶ Confirming ──▶ Held ◀──▶ Extending
+//!    │            │            │           ├──▶ Lost, Detached
+//!    └────────────┴────────────┴───────────┴──▶ Releasing
 //! ```
 //!
-//! `Confirming` is skipped unless a fencing token or a permit needs a second round. A failed
+//! Only a token that the nodes' wait queues may grant starts as `Offered`. `Confirming` is skipped unless a fencing token or a permit needs a second round. A failed
 //! adoption ends as `Lost`, because it must not release the lock. A `Lost` lease can be released.
 
 mod acquire;
@@ -18,6 +18,7 @@ mod commands;
 mod extend;
 mod hold;
 mod nodes;
+mod offer;
 mod repair;
 mod round;
 mod stray;
@@ -25,8 +26,8 @@ mod stray;
 use std::time::Duration;
 
 use self::{
-    acquire::FencingState, extend::Extensions, hold::Hold, nodes::NodeStates, repair::Repairs,
-    round::Round, stray::Strays,
+    acquire::FencingState, extend::Extensions, hold::Hold, nodes::NodeStates, offer::Queueing,
+    repair::Repairs, round::Round, stray::Strays,
 };
 pub use self::{extend::Extension, hold::Ownership, nodes::Membership};
 pub use super::kind::COUNTER_SUFFIX;
@@ -35,9 +36,8 @@ use crate::{
         kind::{KindState, LockKind},
         quorum::{Quorum, Verdict},
         request::Request,
-        rules::HandoffStreak,
         settings::Settings,
-        util::RequestId,
+        util::{NodeId, RequestId},
     },
     types::{Time, Token, Ttl, valid_until},
 };
@@ -76,11 +76,16 @@ pub struct Lease {
     extensions: Extensions,
     repairs: Repairs,
     hold: Hold,
+    queueing: Queueing,
 }
 
 /// The stage that a lock has reached between the start of its acquire and the end of its release.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Phase {
+    /// The token waits in the nodes' queues, and fewer than a quorum have granted it.
+    Offered {
+        request: RequestId,
+    },
     /// The nodes are voting on the acquire, or on the takeover (adoption) of a lock that another
     /// process acquired.
     Claiming {
@@ -165,13 +170,14 @@ impl Lease {
     ///
     /// `token` becomes the lock token, unless the request takes over an existing lock and supplies
     /// its own. Validity is counted from `now`, which must be earlier than the first write to a
-    /// node.
+    /// node. If the request retakes a lock that this locker has just released, `retaken_since` is
+    /// when the locker first acquired it.
     pub fn begin(
         &mut self,
         now: Time,
         (id, request): (RequestId, &Request),
         token: Token,
-        streak: HandoffStreak,
+        retaken_since: Option<Time>,
         settings: &Settings,
     ) {
         let (spec, (kind, key), nodes) = (request.spec(), request.target(), settings.names.len());
@@ -192,7 +198,9 @@ impl Lease {
         self.fencing.begin(request, settings);
         self.extensions.begin();
         self.repairs.reset_backoff();
-        self.begin_hold(now, spec.supervision, streak.begin(now));
+        self.queueing = Queueing::None;
+        self.hold.begin(now, retaken_since);
+        self.begin_hold(now, spec.supervision);
     }
 
     pub fn phase(&self) -> Phase {
@@ -271,7 +279,11 @@ impl Lease {
             Phase::Releasing { reported: true } if self.deferred.is_none() => {
                 self.change.verdict_on_release(quorum)
             }
-            Phase::Held | Phase::Detached | Phase::Lost | Phase::Releasing { .. } => Verdict::Open,
+            Phase::Offered { .. }
+            | Phase::Held
+            | Phase::Detached
+            | Phase::Lost
+            | Phase::Releasing { .. } => Verdict::Open,
         };
         (verdict != Verdict::Open).then_some(verdict)
     }
@@ -290,6 +302,15 @@ impl Lease {
             Phase::Confirming { .. } if self.has_late_grants() => Verdict::Won,
             _ => Verdict::Contended,
         }
+    }
+
+    /// Returns `true` if a node has refused the acquire, and a quorum of grants would need a node
+    /// for which `is_unresponsive` holds.
+    pub fn is_stalled(&self, quorum: Quorum, is_unresponsive: impl Fn(NodeId) -> bool) -> bool {
+        let may_grant = |node: &NodeId| self.claim.is_pending(*node) && !is_unresponsive(*node);
+        self.claim.has_refusal()
+            && !quorum
+                .is_met_by(self.nodes.ids().filter(may_grant).chain(self.claim.granted()).collect())
     }
 
     /// Returns `true` if a quorum of nodes has replied that it does not have the lock.
@@ -318,7 +339,7 @@ impl Lease {
             }
             (Phase::Releasing { reported: false }, _) => self.hold.release_retry_at(),
             (Phase::Detached, _) => Some(self.valid_until),
-            (Phase::Lost, _) => None,
+            (Phase::Offered { .. } | Phase::Lost, _) => None,
         }
     }
 
@@ -369,7 +390,7 @@ impl Lease {
 
     /// Returns the [`Membership`] of `node`, and `true` if the node has granted the current
     /// extension.
-    pub fn standing(&self, node: super::util::nodes::NodeId) -> (Membership, bool) {
+    pub fn standing(&self, node: NodeId) -> (Membership, bool) {
         (self.nodes[node].membership(), self.change.granted().contains(node))
     }
 }

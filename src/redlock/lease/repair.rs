@@ -30,6 +30,11 @@ impl Repairs {
         self.timer = RepairTimer::default();
     }
 
+    /// Postpones the first repair by a few round trips.
+    pub(super) fn delay(&mut self) {
+        self.timer = RepairTimer::delayed();
+    }
+
     pub(super) fn due(&self) -> Option<Time> {
         self.timer.due()
     }
@@ -40,7 +45,7 @@ impl Lease {
     /// flight.
     pub fn missing(&self, nodes: impl Iterator<Item = NodeId>) -> NodeSet {
         let is_missing = |node: &NodeId| {
-            let may_come = self.nodes[*node].is_setting() || self.claim.is_pending(*node);
+            let may_come = self.nodes[*node].is_setting() || self.awaits_claim(*node);
             !self.nodes[*node].holds() && !may_come
         };
         nodes.filter(is_missing).collect()

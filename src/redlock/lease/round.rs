@@ -40,6 +40,15 @@ impl Round {
         self.tally = Tally::default();
     }
 
+    /// Changes the start and the deadline, and keeps the votes.
+    pub(super) fn reschedule(&mut self, started: Time, deadline: Time) {
+        (self.started, self.deadline) = (started, deadline);
+    }
+
+    pub(super) fn has_refusal(&self) -> bool {
+        self.tally.refused > 0
+    }
+
     pub(super) fn started(&self) -> Time {
         self.started
     }

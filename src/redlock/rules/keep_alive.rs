@@ -139,6 +139,11 @@ pub struct RepairTimer {
 }
 
 impl RepairTimer {
+    /// Creates a timer whose first repair waits for two round trips instead of starting at once.
+    pub fn delayed() -> Self {
+        Self { due: None, tries: 2 }
+    }
+
     /// Returns the time of the next try to restore the lock on nodes that lack it, if one is
     /// planned.
     pub fn due(&self) -> Option<Time> {

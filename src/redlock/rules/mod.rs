@@ -4,6 +4,7 @@ pub mod fence;
 pub mod handoff_streak;
 pub mod keep_alive;
 pub mod master;
+pub mod offer;
 pub mod quarantine;
 pub mod restart;
 
@@ -12,6 +13,7 @@ pub(crate) use self::{
     handoff_streak::HandoffStreak,
     keep_alive::{KeepAliveParams, RepairTimer, Schedule, Supervision},
     master::MasterReports,
+    offer::Offering,
     quarantine::{ExtendedTtls, QuarantinePolicy},
     restart::{Restarts, STALE_MASTER_WINDOW},
 };

@@ -35,3 +35,9 @@ mod tests {
         assert_eq!(each(b"").next(), None);
     }
 }
+
+/// Hashes a name, so that it can be remembered without an allocation.
+pub fn hash(name: &[u8]) -> u64 {
+    use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(name)
+}

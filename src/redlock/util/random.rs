@@ -31,6 +31,11 @@ impl TokenSource {
         usize::try_from(self.rng.next_u32()).unwrap_or(0)
     }
 
+    /// Returns a random 64-bit number.
+    pub fn id(&mut self) -> u64 {
+        self.rng.next_u64()
+    }
+
     /// Returns a delay that is uniformly distributed in `min..=max`.
     pub fn delay(&mut self, min: Duration, max: Duration) -> Duration {
         let span = u64::try_from(max.saturating_sub(min).as_nanos()).unwrap_or(u64::MAX);

@@ -1,66 +1,79 @@
-//! Decides when a request that was refused tries again.
+//! Decides what a request does while it waits for a lock.
 //!
-//! The engine reports events through the public methods of [`Waiting`], which sets the request's
-//! timer and sends queries, but never starts an attempt or touches a lease. Nothing here affects
-//! safety: a wrong decision only delays a waiter or wastes an attempt.
+//! The engine reports events to [`Waiting`], which sets the request's timer and sends queries, but
+//! never starts an attempt or changes a lease. Nothing here affects safety: a wrong decision only
+//! delays a waiter or wastes an attempt.
 //!
-//! Waiters for one key form a local queue, and only its head makes attempts. After a refusal the
-//! head sends `PTTL` to the contended nodes, which also subscribes to changes of the key. It
-//! retries when a quorum may be free. If too few nodes send notifications, it polls with backoff
-//! instead.
+//! Waiters for one key form a local queue, and only its head talks to the nodes. After a refusal it
+//! *checks*: it joins the wait queue on each node (`lua/queue.lua`), with a ticket that ranks it the
+//! same everywhere. When its turn comes, it gets the lock in one of two ways:
+//!
+//! - **Offer.** A waiter for a plain exclusive lock includes a token, which the nodes grant to it
+//!   as part of the previous holder's release.
+//! - **Claim.** Any other waiter is called, while the nodes briefly reserve the lock. It then sends
+//!   a claim and an ordinary acquire.
+//!
+//! A waiter that cannot use the queue checks with `PTTL` instead, and races for the lock when a
+//! quorum may be free. Either kind of check can subscribe to changes of the key. A waiter that too
+//! few nodes would notify polls.
 
-mod availability;
-mod fairness;
-mod notifications;
-mod queue;
-mod recent;
+mod checks;
+mod contention;
+mod local;
+mod news;
+mod outlook;
+mod plan;
 mod waiter;
 
 use std::time::Duration;
 
+pub(super) use self::checks::fresh_for;
 use self::{
-    queue::Queues,
-    recent::RecentReleases,
-    waiter::{Action, Waiter},
+    contention::{Contention, RETAKING_MAX},
+    local::LocalQueues,
+    waiter::Waiter,
 };
 use super::{
-    connection::session::{Session, TtlQuery},
-    kind::LockKind,
-    lease::Lease,
-    request::Request,
+    connection::session::Session, lease::Lease, quarantines::Quarantines, request::Request,
     settings::Settings,
 };
 use crate::{
     error::{Attempt, NodeError, Vote},
     redlock::{
         quorum::Quorum,
-        rules::{HandoffStreak, Supervision},
+        rules::Supervision,
         util::{
-            BySlot, LeaseId, LeaseTag, NodeId, NodeSet, RequestId, RequestTag, Slab, Timers,
-            TokenSource,
+            BySlot, LeaseId, LeaseTag, NodeId, RequestId, RequestTag, Slab, Timers, TokenSource,
         },
+        wire::queue::Ticket,
     },
     types::{Stats, Time},
 };
 
-/// The requests of one engine that wait for a lock: their queue for each key, and what each request
-/// plans to do next.
+/// The requests of one engine that wait for a lock.
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
-    queues: Queues,
-    recent: RecentReleases,
-    /// The wait state of each request, indexed by the request's slab slot. An entry is initialized
-    /// and meaningful only for a request that has a deadline, because other requests never wait.
+    queues: LocalQueues,
+    contention: Contention,
+    /// The state of each request that has a deadline, indexed by its slab slot. Other requests
+    /// never wait.
     by_request: BySlot<Waiter>,
+    /// The locker's ID in tickets, and the serial number of the latest ticket.
+    locker: u64,
+    serial: u32,
 }
 
 impl Waiters {
+    pub(super) fn new(random: &mut TokenSource) -> Self {
+        Self { locker: random.id() % Ticket::LOCKERS, ..Self::default() }
+    }
+
     /// Returns `true` if no request is queued.
     pub(super) fn is_empty(&self) -> bool {
         self.queues.is_empty()
     }
 
-    /// Returns the first request in the queue for `key`.
+    /// Returns the first request in the local queue for `key`.
     pub(super) fn head(&self, key: &[u8]) -> Option<RequestId> {
         self.queues.get(key).map(|queue| queue.head())
     }
@@ -73,15 +86,26 @@ impl Waiters {
             .filter(|queue| queue.is_for(lease.kind()))
             .map(|queue| queue.head())
     }
+
+    /// Records that other clients wait for the key with the hash `key_hash`.
+    pub(super) fn contended(&mut self, key_hash: u64) {
+        self.contention.of_hash(key_hash).contended();
+    }
+
+    /// Returns how long a quorum of nodes took to answer the latest check of request `id`.
+    pub(super) fn round_trip(&mut self, id: RequestId) -> Duration {
+        self.by_request.at(id.slot()).pace.round_trip
+    }
 }
 
-/// The scheduler of retries for requests that wait for a lock. It is a temporary value that borrows
-/// `Waiters` and the other engine fields that scheduling needs.
+/// The scheduler for requests that wait for a lock. It is a temporary value that borrows `Waiters`
+/// and the other engine fields that scheduling needs.
 pub(super) struct Waiting<'a> {
     pub(super) waiters: &'a mut Waiters,
     pub(super) requests: &'a mut Slab<Request, RequestTag>,
     pub(super) leases: &'a Slab<Lease, LeaseTag>,
     pub(super) sessions: &'a mut [Session],
+    pub(super) quarantines: &'a Quarantines,
     /// The timer of each request, indexed by the request's slab slot.
     pub(super) timers: &'a mut Timers,
     pub(super) random: &'a mut TokenSource,
@@ -91,47 +115,69 @@ pub(super) struct Waiting<'a> {
 }
 
 /// The action that the engine must take next for a lock request.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) enum Step {
     /// Do nothing until the request's timer fires.
+    #[default]
     Wait,
     /// Start an attempt to acquire the lock.
     Attempt,
+    /// Ask the nodes about the lock, and join or refresh the request's entries in their queues.
+    Check,
+    /// Check, and offer a token even if the request had stopped doing so.
+    Offer,
+    /// Give up a minority of granted nodes, and check without offering a token.
+    Yield,
     /// Fail the request, because its deadline passed while other requests were ahead of it in the
-    /// local wait queue.
+    /// local queue.
     TimeOut,
 }
 
+/// What the engine must do for the waiters after this locker has stopped holding a lock.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Succession {
+    /// `true` if the engine must serve the queues on the nodes.
+    pub(super) serves_queue: bool,
+    /// The next local request for the lock, and its next step. If it has an attempt in progress,
+    /// the engine must abandon that first, because it was sent before the release.
+    pub(super) successor: Option<(RequestId, Step)>,
+}
+
+// The life of a request.
 impl Waiting<'_> {
-    /// Decides whether a new request makes its first attempt now or waits, and adds it to the local
-    /// wait queue for its key if necessary.
+    /// Decides how a new request starts, and adds it to the local queue for its key if necessary.
     pub(super) fn request_started(&mut self, now: Time, id: RequestId) -> Step {
         let request = self.requests.get(id);
         let Some((request, deadline)) = request.and_then(|it| Some((it, it.spec().deadline?)))
         else {
             return Step::Attempt;
         };
-        let Waiters { queues, by_request, .. } = &mut *self.waiters;
-        // A `LocalLocker` has one caller, so its request queues only after a refusal. A request
+        let Waiters { queues, by_request, contention, .. } = &mut *self.waiters;
+        let record = *contention.of(request.kind().first(request.key()));
+        // A `LocalLocker` has one caller, so its request queues only if it has to wait. A request
         // that can share the lock queues only if others already wait.
-        let joins = matches!(request.spec().supervision, Supervision::Engine { .. })
-            && (request.kind().is_exclusive() || queues.get(request.key()).is_some());
+        let joins = record.is_contended() && request.kind().is_plain()
+            || matches!(request.spec().supervision, Supervision::Engine { .. })
+                && (request.kind().is_exclusive() || queues.get(request.key()).is_some());
         let is_head = joins.then(|| queues.join(request.kind(), request.key(), id)).flatten();
-        by_request.at(id.slot()).begin(is_head.is_some());
+        by_request.at(id.slot()).begin(is_head.is_some(), record.retaken_since(now));
         if is_head == Some(false) {
             self.timers.set(id.slot(), deadline);
             return Step::Wait;
         }
-        let delay = request.spec().initial_delay.max(self.fairness_delay(now, id));
-        if delay.is_zero() {
-            return Step::Attempt;
+        let delay = request.spec().initial_delay;
+        if !delay.is_zero() {
+            self.schedule(id, now.after(delay), Step::Attempt);
+            return Step::Wait;
         }
-        self.attempt_at(id, now.after(delay));
-        Step::Wait
+        // On a contended lock, a plain acquire would only be refused or split the votes.
+        match record.is_contended() && self.rejoin(now, id) == Some(Step::Offer) {
+            true => Step::Offer,
+            false => Step::Attempt,
+        }
     }
 
-    /// Decides what a request does when its timer fires: make an attempt, time out, or reread the
-    /// key's TTL and keep waiting.
+    /// Returns the step to take for a request whose timer has fired.
     ///
     /// The engine does not call this for a request that it has postponed because of congestion.
     pub(super) fn timer_fired(&mut self, now: Time, id: RequestId) -> Step {
@@ -139,126 +185,183 @@ impl Waiting<'_> {
             return Step::Wait;
         };
         let is_head = self.waiters.head(request.key()) == Some(id);
-        let waiter = self.waiters.by_request.at(id.slot());
-        if waiter.is_queued && !is_head {
-            return Step::TimeOut;
+        match self.waiters.by_request.at(id.slot()) {
+            waiter if waiter.is_queued && !is_head => Step::TimeOut,
+            // The last attempt is made in time, however long the nodes take to answer a check.
+            _ if request.latest_retry(now).is_none() => Step::Attempt,
+            waiter => waiter.next,
         }
-        if waiter.next == Action::CheckTtl && request.kind().is_exclusive() && !request.is_over(now)
-        {
-            self.check_ttl(now, id);
+    }
+
+    /// Records that a request starts an attempt. Returns the index of the key to try, if the
+    /// request needs any one of several and knows which is best.
+    pub(super) fn attempt_started(&mut self, id: RequestId) -> Option<usize> {
+        let request = self.requests.get(id).filter(|request| request.spec().deadline.is_some())?;
+        let best_key = request.needs_any_key().then(|| self.best_key(id)).flatten();
+        let waiter = self.waiters.by_request.at(id.slot());
+        (waiter.is_listening, waiter.offer.granted_at) = (false, None);
+        self.stats.told += u64::from(waiter.pace.is_prompted);
+        best_key
+    }
+
+    /// Records that a quorum has granted the offer of request `id`, which now counts as an attempt.
+    pub(super) fn offer_accepted(&mut self, id: RequestId) {
+        let waiter = self.waiter(id);
+        (waiter.is_listening, waiter.pace.is_prompted, waiter.offer.granted_at) =
+            (false, true, None);
+    }
+
+    /// Returns since when this locker has had the lock that request `id` retakes, if it does.
+    pub(super) fn retaken_since(&mut self, id: RequestId) -> Option<Time> {
+        self.requests.get(id).filter(|request| request.spec().deadline.is_some())?;
+        self.waiter(id).retaken_since
+    }
+
+    /// Records the failed `attempt` of a request that goes on waiting, and returns its next step.
+    pub(super) fn attempt_failed(&mut self, now: Time, id: RequestId, attempt: &Attempt) -> Step {
+        let (Some(request), nodes) = (self.requests.get(id), self.nodes()) else {
             return Step::Wait;
-        }
-        Step::Attempt
-    }
-
-    /// Records that a request starts an attempt.
-    ///
-    /// Returns the request's handoff streak, which tracks how the lock has been passing from holder
-    /// to holder within this process. If the attempt succeeds, the new lock continues that streak.
-    pub(super) fn attempt_started(&mut self, id: RequestId) -> HandoffStreak {
-        if self.requests.get(id).is_none_or(|request| request.spec().deadline.is_none()) {
-            return HandoffStreak::NONE;
-        }
-        let waiter = self.waiters.by_request.at(id.slot());
-        waiter.holder_departed = false;
-        self.stats.told += u64::from(waiter.free_at.is_some());
-        std::mem::replace(&mut waiter.streak, HandoffStreak::NONE)
-    }
-
-    /// Records why the nodes refused an attempt. Must be called before the attempt's `lease` is
-    /// released.
-    pub(super) fn attempt_failed(&mut self, _now: Time, id: RequestId, _lease: LeaseId) {
-        let Some(request) = self.requests.get(id) else {
-            return;
-        };
-        let waiter = self.waiters.by_request.at(id.slot());
-        if !request.slots().has_more() {
-            waiter.misses = if waiter.free_at.take().is_some() { waiter.misses + 1 } else { 0 };
-        }
-    }
-
-    /// Plans the next attempt after the failed `attempt`. `contended` lists the nodes on which
-    /// another client may hold the key.
-    ///
-    /// If the request is first in its local wait queue, asks those nodes for the key's TTL. On a
-    /// node that supports tracking, this also subscribes to the key's next change. A disconnected
-    /// node is reconsidered when it reconnects.
-    pub(super) fn plan_retry(
-        &mut self,
-        now: Time,
-        id: RequestId,
-        contended: NodeSet,
-        attempt: &Attempt,
-    ) {
-        let delay = self.backoff(id);
-        let Some(request) = self.requests.get(id) else {
-            return;
         };
         let (kind, Waiters { queues, by_request, .. }) = (request.kind(), &mut *self.waiters);
         let waiter = by_request.at(id.slot());
-        waiter.poll_at = now.after(delay);
+        let is_failing = |(node, vote): &(NodeId, &Vote)| match vote {
+            Vote::NotSent(NodeError::Restarted { .. }) => false,
+            Vote::NotSent(_) | Vote::Unknown(_) if !self.sessions[node.index()].is_ready() => false,
+            Vote::NotSent(_) | Vote::Failed(_) | Vote::Unknown(NodeError::Timeout) => true,
+            _ => false,
+        };
+        waiter.failing =
+            nodes.zip(&attempt.votes).filter(is_failing).map(|(node, _)| node).collect();
+        waiter.retaken_since = None;
+        let pace = &mut waiter.pace;
+        let is_recent = now.since(pace.missed_at) < MISSES_FORGOTTEN;
+        pace.misses = if is_recent { pace.misses } else { 0 } + u32::from(pace.is_prompted);
+        (pace.missed_at, pace.round_trip) = (now, attempt.elapsed);
         if !waiter.is_queued && (queues.get(request.key()).is_none() || !kind.is_exclusive()) {
             let is_head = queues.join(kind, request.key(), id);
             waiter.is_queued = is_head.is_some();
             if is_head == Some(false) {
-                return self.timers.set(id.slot(), request.spec().deadline.unwrap_or(now));
+                self.timers.set(id.slot(), request.spec().deadline.unwrap_or(now));
+                return Step::Wait;
             }
         }
-        let is_first_pass = request.attempts() <= request.slots().pass_len();
-        if waiter.is_queued {
-            let contended =
-                if kind == LockKind::AnySlot { self.nodes().collect() } else { contended };
-            let taken = self.record_votes(now, id, contended, attempt);
-            self.query_ttl(now, id, taken);
-            self.set_contention_marker(now, id, taken);
-            self.probe_for_readers(now, id, taken);
-        }
-        // Nodes that were free during this attempt are no reason to retry at once. A co-holder's
-        // departure is, and on the first pass one may have left before the subscription began.
-        let waiter = self.waiters.by_request.at(id.slot());
-        let has_room =
-            waiter.is_blocked_by_group(kind) && (waiter.holder_departed || is_first_pass);
-        let free_at = waiter.availability.free_at(self.quorum).filter(|at| *at > now);
-        self.plan(now, id, if has_room { Some(now) } else { free_at });
+        Step::Check
     }
 
-    /// Removes a finished request from its wait queue, and schedules an attempt for the request
-    /// that becomes the head of that queue.
-    ///
-    /// `granted` identifies the lock that the finished request acquired, if any.
+    /// Removes a finished request from all queues, and schedules the request that becomes the head
+    /// of its local queue. `granted` identifies the lock that the request acquired, if any.
     pub(super) fn request_ended(&mut self, now: Time, id: RequestId, granted: Option<LeaseId>) {
-        let is_exclusive = self.requests.get(id).is_some_and(|it| it.kind().is_exclusive());
-        let delay = match granted.and_then(|lease| self.leases.get(lease)).filter(|_| is_exclusive)
-        {
+        let has_deadline = |request: &&Request| request.spec().deadline.is_some();
+        if self.waiters.is_empty() || self.requests.get(id).filter(has_deadline).is_none() {
+            return;
+        }
+        let lease = granted.and_then(|lease| self.leases.get(lease));
+        let membership = &mut self.waiters.by_request.at(id.slot()).membership;
+        if let Some(joined_at) = membership.joined_at.filter(|_| lease.is_some()) {
+            self.stats.queue_waits.add(now.since(joined_at));
+        }
+        // A grant has removed the entry. The other nodes should still grant the token.
+        let own_offer =
+            |lease: &&Lease| lease.outstanding_offer().map(|it| it.0) == membership.ticket;
+        if lease.filter(own_offer).is_none_or(|lease| !lease.is_offer()) {
+            self.leave(now, id);
+        }
+        let (Some(request), Waiters { queues, by_request, .. }) =
+            (self.requests.get(id), &mut *self.waiters)
+        else {
+            return;
+        };
+        let was_queued = std::mem::take(&mut by_request.at(id.slot()).is_queued);
+        let Some(head) = was_queued.then(|| queues.leave(request.key(), id)).flatten() else {
+            return;
+        };
+        let delay = match lease.filter(|_| request.kind().is_exclusive()) {
             // `lock_ended` wakes the next request, which would be refused until then.
             Some(lease) if lease.is_supervised() => Duration::MAX,
             Some(_) => self.backoff(id),
             None => Duration::ZERO,
         };
-        let Some(request) = self.requests.get(id).filter(|_| !self.waiters.is_empty()) else {
-            return;
-        };
-        let Waiters { queues, by_request, .. } = &mut *self.waiters;
-        let was_queued = std::mem::take(&mut by_request.at(id.slot()).is_queued);
-        if let Some(head) = was_queued.then(|| queues.leave(request.key(), id)).flatten() {
-            // The timer avoids recursion if the new head fails at once. It fires early enough for
-            // one attempt, so that a timeout error can report the contention.
-            let latest = self.requests.get(head).and_then(|head| head.latest_retry(now));
-            let at = now.after(delay);
-            self.attempt_at(head, latest.map_or(at, |latest| latest.min(at)));
-        }
+        // The timer avoids recursion if the new head fails at once. It fires early enough for one
+        // attempt, so that a timeout error can report the contention.
+        let latest = self.requests.get(head).and_then(|head| head.latest_retry(now));
+        let at = now.after(delay);
+        self.schedule(head, latest.map_or(at, |latest| latest.min(at)), Step::Attempt);
     }
 
     /// Makes a request that is between attempts try again now, because its information about the
     /// key is out of date.
     pub(super) fn retry_now(&mut self, now: Time, id: RequestId) {
         if self.requests.get(id).is_some_and(Request::is_idle) {
-            self.attempt_at(id, now);
+            let step = self.rejoin(now, id).unwrap_or(Step::Attempt);
+            self.schedule(id, now, step);
+        }
+    }
+
+    /// Updates the waiters after this locker has stopped holding a lock, whether it released the
+    /// lock, lost it or left it for another process to take over.
+    pub(super) fn lock_ended(&mut self, now: Time, id: LeaseId) -> Succession {
+        let leases = self.leases;
+        let Some(lease) = leases.get(id) else {
+            return Succession::default();
+        };
+        let is_long = |since: &Time| now.since(*since) >= RETAKING_MAX;
+        let has_retaken_long = lease.retaken_since().filter(is_long).is_some();
+        let held_since = match has_retaken_long {
+            true => now,
+            false => lease.retaken_since().unwrap_or(lease.acquired_at()),
+        };
+        let mut is_contended = lease.is_queued() || has_retaken_long;
+        for key in lease.keys() {
+            is_contended |=
+                self.waiters.contention.of(key).released(now, held_since, lease.round_trip());
+        }
+        let serves_queue = is_contended && self.settings.wait_queue;
+        if self.waiters.is_empty() {
+            return Succession { serves_queue, successor: None };
+        }
+        let is_free = lease.kind().is_exclusive() && lease.keep_for(now).is_zero();
+        let successor = self.waiters.head(lease.key()).filter(|head| {
+            is_free && self.requests.get(*head).is_some_and(|request| !request.is_deferred())
+        });
+        for (head, _) in lease.keys().flat_map(|key| self.heads(key)).collect::<Vec<_>>() {
+            if Some(head) != successor {
+                self.retry_now(now, head);
+            }
+        }
+        let Some(successor) = successor else {
+            return Succession { serves_queue, successor: None };
+        };
+        self.timers.clear(successor.slot());
+        self.waiter(successor).retaken_since = Some(held_since);
+        match self.rejoin(now, successor) {
+            // Joining serves the queue, and the successor competes there with its own ticket.
+            Some(step) => Succession { serves_queue: false, successor: Some((successor, step)) },
+            // Without the queue, only a pause gives other processes a chance.
+            None if has_retaken_long => {
+                let round_trip = lease.round_trip();
+                let (min, max) = (PAUSE_MIN.max(round_trip * 4), PAUSE_MAX.max(round_trip * 16));
+                let pause = self.random.delay(min, max);
+                self.schedule(successor, now.after(pause), Step::Attempt);
+                Succession { serves_queue, successor: Some((successor, Step::Wait)) }
+            }
+            None => Succession {
+                serves_queue: self.settings.wait_queue,
+                successor: Some((successor, Step::Attempt)),
+            },
         }
     }
 }
 
 impl Waiting<'_> {
+    /// Returns the step by which request `id` competes in the nodes' queues without asking first.
+    /// Returns `None` if it cannot use them yet.
+    fn rejoin(&mut self, now: Time, id: RequestId) -> Option<Step> {
+        let request = self.requests.get(id)?;
+        let can_offer = self.can_offer(request) && request.latest_retry(now).is_some();
+        self.prepare_queue(now, id)?.1?;
+        Some(if can_offer { Step::Offer } else { Step::Attempt })
+    }
+
     fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
         NodeId::all(u8::try_from(self.sessions.len()).unwrap_or(u8::MAX))
     }
@@ -267,149 +370,20 @@ impl Waiting<'_> {
         self.waiters.by_request.at(id.slot())
     }
 
-    /// Returns a random delay from the request's retry policy, for use if the request must poll
-    /// instead of waiting for a notification.
+    /// Returns a random delay from the request's retry policy, for use if the request must poll.
     fn backoff(&mut self, id: RequestId) -> Duration {
+        let checks = self.waiter(id).check.number;
         self.requests.get(id).map_or(Duration::ZERO, |request| {
             let retry = &request.spec().retry;
-            self.random.delay(retry.min, retry.max_delay(request.attempts()))
+            self.random.delay(retry.min, retry.max_delay(request.attempts().max(checks)))
         })
-    }
-
-    /// Schedules the request's next attempt for `at`, or for its deadline if that is earlier. Key
-    /// change notifications do not move this attempt.
-    fn attempt_at(&mut self, id: RequestId, at: Time) {
-        if let Some(request) = self.requests.get(id) {
-            self.timers.set(id.slot(), request.spec().deadline.map_or(at, |last| last.min(at)));
-            let waiter = self.waiter(id);
-            (waiter.next, waiter.is_listening, waiter.free_at) = (Action::Attempt, false, None);
-        }
-    }
-
-    /// Records whether each node could grant the lock to this request, judging by its vote on the
-    /// failed `attempt`. Returns the nodes on which another client may hold the key.
-    fn record_votes(
-        &mut self,
-        now: Time,
-        id: RequestId,
-        contended: NodeSet,
-        attempt: &Attempt,
-    ) -> NodeSet {
-        let (nodes, mut taken) = (self.nodes(), NodeSet::default());
-        let availability = &mut self.waiters.by_request.at(id.slot()).availability;
-        availability.begin(attempt.votes.len());
-        for (node, vote) in nodes.zip(&attempt.votes) {
-            let is_ready = self.sessions[node.index()].is_ready();
-            match vote {
-                Vote::NotSent(NodeError::Restarted { stays_away }) => {
-                    availability.quarantined(node, now.after(*stays_away));
-                }
-                Vote::NotSent(_) | Vote::Unknown(_) if !is_ready => availability.disconnected(node),
-                Vote::NotSent(_) | Vote::Failed(_) | Vote::Unknown(NodeError::Timeout) => {
-                    availability.failed(node);
-                }
-                _ if contended.contains(node) => {
-                    availability.taken(node);
-                    taken.insert(node);
-                }
-                _ => {}
-            }
-        }
-        taken
-    }
-
-    /// Returns the time at which a node that has not answered a query for `request` counts as dead.
-    fn overdue(&self, now: Time, request: &Request) -> Time {
-        now.after(self.settings.connect_timeout.max(request.spec().node_timeout))
-    }
-
-    /// Sends `PTTL` to `nodes`, and sets the time of the next TTL check. On a node that supports
-    /// tracking, the query also subscribes to the key's next change.
-    fn query_ttl(&mut self, now: Time, id: RequestId, nodes: NodeSet) {
-        let Some(request) = self.requests.get(id) else {
-            return;
-        };
-        let (overdue, recheck) = (self.overdue(now, request), self.settings.recheck);
-        let waiter = self.waiters.by_request.at(id.slot());
-        waiter.recheck = (waiter.recheck * 2).clamp(recheck, recheck * RECHECK_GROWTH);
-        waiter.recheck_at = now.after(self.random.delay(waiter.recheck * 7 / 8, waiter.recheck));
-        let query = TtlQuery { request: id, attempt: request.attempts() };
-        for node in nodes {
-            for key in waiter.contended_keys(request, node) {
-                self.sessions[node.index()].query_ttl(key, query, overdue);
-            }
-        }
-    }
-
-    /// Rereads the TTL of the key that a request waits for. This is done after the holder appears
-    /// to have extended the lock, or after a long time without a notification.
-    fn check_ttl(&mut self, now: Time, id: RequestId) {
-        let node_timeout = self.requests.get(id).map(|request| request.spec().node_timeout);
-        // The nodes get their whole timeout to reply before the waiter falls back to an attempt.
-        let delay = self.backoff(id).max(node_timeout.unwrap_or_default());
-        self.stats.looks += 1;
-        let waiter = self.waiter(id);
-        // The lock has a steady holder, so the next release starts a new race.
-        (waiter.misses, waiter.poll_at) = (0, now.after(delay));
-        let nodes = waiter.availability.nodes_to_query();
-        self.query_ttl(now, id, nodes);
-        self.replan(now, id);
-    }
-
-    /// Returns `true` if news about the request's key, such as a notification or a `PTTL` reply,
-    /// may reschedule its next attempt. This is possible only between attempts.
-    fn is_listening(&mut self, id: RequestId) -> bool {
-        self.requests.get(id).is_some_and(Request::is_idle) && self.waiter(id).is_listening
-    }
-
-    /// Reschedules a waiting request's next attempt or TTL check, after new information about its
-    /// key or about a node has arrived.
-    fn replan(&mut self, now: Time, id: RequestId) {
-        if self.is_listening(id) {
-            let waiter = self.waiters.by_request.at(id.slot());
-            let free_at = waiter.availability.free_at(self.quorum);
-            // Repeated news must not postpone an attempt that is about to start.
-            if free_at.is_none_or(|at| at > now) || waiter.free_at != free_at {
-                self.plan(now, id, free_at);
-            }
-        }
-    }
-
-    /// Chooses whether a waiting request next makes an attempt or rereads the key's TTL, and sets
-    /// its timer. `free_at` is the time at which the key may be free on a quorum, if known.
-    fn plan(&mut self, now: Time, id: RequestId, free_at: Option<Time>) {
-        let Some(request) = self.requests.get(id) else {
-            return;
-        };
-        let (deadline, waiter) = (request.spec().deadline, self.waiters.by_request.at(id.slot()));
-        let is_notified =
-            waiter.availability.is_notified(self.quorum) && !waiter.must_poll(request.kind());
-        let (idle_until, action) = match is_notified {
-            true => (waiter.recheck_at.max(now), Action::CheckTtl),
-            false => (waiter.poll_at.max(now), Action::Attempt),
-        };
-        let jitter = match free_at {
-            Some(at) if at > now => waiter.max_jitter(request).max(EXPIRY_JITTER),
-            _ => waiter.max_jitter(request),
-        };
-        let jitter = self.random.delay(Duration::ZERO, jitter);
-        let attempt_at = |free_at: Time| free_at.max(now).after(jitter);
-        let free_at = free_at.filter(|at| *at <= now || attempt_at(*at) <= idle_until);
-        let (at, action) =
-            free_at.map_or((idle_until, action), |at| (attempt_at(at), Action::Attempt));
-        let latest = request.latest_retry(now).or(deadline).filter(|last| *last < at);
-        let (at, action) = latest.map_or((at, action), |latest| (latest, Action::Attempt));
-        self.attempt_at(id, at);
-        let waiter = self.waiter(id);
-        (waiter.next, waiter.is_listening, waiter.free_at) = (action, true, free_at);
     }
 }
 
-/// The minimum jitter range for an attempt that is timed for a key's expiry. The attempt is delayed
-/// by a random time within that range. All waiters know the expiry to the millisecond, and would
-/// otherwise collide.
-const EXPIRY_JITTER: Duration = Duration::from_millis(5);
+/// The time after which a failed attempt no longer delays the next one.
+const MISSES_FORGOTTEN: Duration = Duration::from_secs(1);
 
-/// The longest interval between a waiter's TTL checks, as a multiple of the initial interval. The
-/// interval doubles up to this limit while the lock stays taken.
-const RECHECK_GROWTH: u32 = 6;
+/// The bounds of the random pause, on a fast network, in which other processes can take a lock that
+/// has no wait queue.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+const PAUSE_MAX: Duration = Duration::from_millis(5);

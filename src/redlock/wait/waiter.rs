@@ -1,131 +1,182 @@
-//! The wait state of one request, and the heuristics that depend on its lock kind.
+//! The state of one waiting request.
 
 use std::time::Duration;
 
-use super::availability::Availability;
+use smallvec::SmallVec;
+
+use super::{
+    Step,
+    outlook::{Outlook, Status, View},
+};
 use crate::{
     redlock::{
-        kind::{Conflicts, LockKind},
-        request::Request,
-        rules::HandoffStreak,
-        util::NodeId,
+        quorum::Quorum,
+        util::{NodeId, NodeSet},
+        wire::queue::Ticket,
     },
     types::Time,
 };
 
-/// The state of one waiting lock request: what it has learned from refused attempts, and what it
-/// plans to do next.
+/// What one waiting request has learned from the nodes, and when it must act next.
 #[derive(Debug, Default)]
 pub(super) struct Waiter {
     /// `true` if the request is in the local queue for its key.
     pub(super) is_queued: bool,
-    /// The action to take when the request's timer fires.
-    pub(super) next: Action,
-    /// `true` if a notification or reply about the key may reschedule the request's timer or change
-    /// `next`.
+    /// The step to take when the request's timer fires.
+    pub(super) next: Step,
+    /// `true` if news about the key may reschedule the request's timer.
     pub(super) is_listening: bool,
-    pub(super) availability: Availability,
-    /// The reasons that nodes gave for refusing the latest attempt, such as that readers hold the
-    /// key.
-    pub(super) conflicts: Conflicts,
-    /// `true` if a reader, permit holder or slot holder may have released its lock since this
-    /// request's latest attempt began.
-    pub(super) holder_departed: bool,
-    /// The time of the next attempt if the waiter cannot rely on notifications.
-    pub(super) poll_at: Time,
-    /// The time of the next TTL check if the waiter can rely on notifications.
-    pub(super) recheck_at: Time,
-    /// The current interval between TTL checks.
-    pub(super) recheck: Duration,
-    /// The time at which the key may be free on a quorum, if the next attempt is timed to follow
-    /// it. `None` if that attempt was scheduled for another reason, such as polling.
-    pub(super) free_at: Option<Time>,
-    /// The number of consecutive attempts that failed although the key seemed to be free on a
-    /// quorum.
-    pub(super) misses: u32,
-    /// `true` if, on some node, this waiter was the first to set the contention marker: the key
-    /// that tells the holding process that another process is waiting.
-    pub(super) owns_marker: bool,
-    /// The record of how the lock has recently passed between holders in this process. If the next
-    /// attempt succeeds, the new lock continues this record.
-    pub(super) streak: HandoffStreak,
+    /// When the locker began to hold the lock without a break, if this request retakes it.
+    pub(super) retaken_since: Option<Time>,
+    pub(super) membership: Membership,
+    pub(super) check: Check,
+    pub(super) views: Views,
+    pub(super) pace: Pace,
+    pub(super) offer: OfferState,
+    /// The nodes that failed the latest attempt for a reason other than contention.
+    pub(super) failing: NodeSet,
 }
 
-/// The action that a request takes when its timer fires between attempts.
+/// A request's presence in the wait queues on the nodes.
+#[derive(Debug, Default)]
+pub(super) struct Membership {
+    pub(super) ticket: Option<Ticket>,
+    /// `true` if the nodes have been asked for the time, which the ticket needs.
+    pub(super) has_asked_time: bool,
+    /// `true` if the request may have entries on the nodes.
+    pub(super) has_joined: bool,
+    /// When the request first joined.
+    pub(super) joined_at: Option<Time>,
+    /// The nodes on which the queue script has failed. They are tried again at `retry_at`.
+    pub(super) rejected_by: NodeSet,
+    pub(super) retry_at: Time,
+    /// When the request was first known to be at the front.
+    pub(super) first_since: Option<Time>,
+}
+
+/// The latest *check*: one query per key and node, which joins the queue or reads the key's TTL.
+#[derive(Debug, Default)]
+pub(super) struct Check {
+    /// Identifies the replies to this check.
+    pub(super) number: u32,
+    pub(super) at: Time,
+    pub(super) kind: CheckKind,
+    /// The nodes whose replies are outstanding. Their notifications are older than those replies.
+    pub(super) pending: NodeSet,
+    /// The nodes on which the key was tracked, unchanged and unexpired when the check began. If the
+    /// key turns out to be gone there, the node has failed to send a notification.
+    pub(super) unchanged: NodeSet,
+    /// The number of nodes that have replied.
+    pub(super) replies: u8,
+    /// When the next check is needed, whatever the state of the lock.
+    pub(super) again_at: Option<Time>,
+}
+
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(super) enum Action {
+pub(super) enum CheckKind {
+    /// `PTTL`, because the queue cannot be used.
     #[default]
-    Attempt,
-    /// Read the key's TTL again, without trying to acquire the lock. A request for a read lock,
-    /// permit or slot makes an attempt instead.
-    CheckTtl,
+    Ttl,
+    /// A call of the queue script that only reports the server's time.
+    Clock,
+    Join,
+    /// A join that also offers a token.
+    Offer,
+}
+
+/// The state of a request that can offer a token.
+#[derive(Debug, Default)]
+pub(super) struct OfferState {
+    /// When the first node granted the current offer.
+    pub(super) granted_at: Option<Time>,
+    /// `true` if the request gave up a minority of grants. It offers again only if the lock may be
+    /// free, because a holder may need those nodes.
+    pub(super) is_withheld: bool,
+}
+
+/// The timers that keep a waiter from asking the nodes too often or too rarely.
+#[derive(Debug, Default)]
+pub(super) struct Pace {
+    /// How long a quorum of nodes takes to reply.
+    pub(super) round_trip: Duration,
+    /// When to ask again if the waiter cannot rely on notifications.
+    pub(super) poll_at: Time,
+    /// The current polling interval in a queue that is moving, and the position last seen there.
+    pub(super) poll: Duration,
+    pub(super) position: Option<u16>,
+    /// When to ask again if the waiter can rely on notifications, and the current interval.
+    pub(super) recheck_at: Time,
+    pub(super) recheck: Duration,
+    /// `true` if the scheduled or current attempt was prompted by a lock that seemed free.
+    pub(super) is_prompted: bool,
+    /// The number of such attempts that have failed in a row, and when the last one did.
+    pub(super) misses: u32,
+    pub(super) missed_at: Time,
+    /// The lock's expiry as last seen, and the number of checks that have found it unchanged.
+    pub(super) expiry: Option<Time>,
+    pub(super) idle_checks: u32,
+}
+
+/// A waiter's view of each of its keys on each node.
+#[derive(Debug, Default)]
+pub(super) struct Views {
+    nodes: usize,
+    views: SmallVec<[View; 5]>,
 }
 
 impl Waiter {
-    /// Resets the state for a new request, reusing its buffers.
-    pub(super) fn begin(&mut self, is_queued: bool) {
-        self.availability.reset();
-        self.conflicts = Conflicts::default();
-        (self.is_queued, self.is_listening) = (is_queued, false);
-        (self.holder_departed, self.owns_marker) = (false, false);
-        (self.recheck, self.free_at, self.misses, self.streak) =
-            (Duration::ZERO, None, 0, HandoffStreak::NONE);
+    /// Resets the state for a new request.
+    pub(super) fn begin(&mut self, is_queued: bool, retaken_since: Option<Time>) {
+        *self = Self { is_queued, retaken_since, ..Self::default() };
     }
 
-    /// Returns `true` if room for the request can open up while keys that it waits for still exist.
-    ///
-    /// That is the case for a request for a slot or a permit. It is also the case for a reader that
-    /// is kept out by the limit on readers or by a waiting writer.
-    pub(super) fn is_blocked_by_group(&self, kind: LockKind) -> bool {
-        matches!(kind, LockKind::AnySlot | LockKind::Permit) || kind == LockKind::Shared
+    /// Makes sure that the next check starts no later than `at`.
+    pub(super) fn check_by(&mut self, at: Time) {
+        self.check.again_at = Some(self.check.again_at.map_or(at, |other| other.min(at)));
     }
 
-    /// Returns `true` if this waiter must retry periodically, even if the nodes notify it of
-    /// changes to the key.
-    ///
-    /// One reason is reservations, which keep newcomers out while a client waits. That client must
-    /// renew its reservation with further attempts, and a reservation expires without a
-    /// notification. Another reason is that servers do not notify a connection of its own changes,
-    /// such as the release of another permit in this process.
-    pub(super) fn must_poll(&self, kind: LockKind) -> bool {
-        matches!(kind, LockKind::Permit | LockKind::Shared)
-    }
-
-    /// Returns the keys whose changes the request should watch on `node`: the key that made the
-    /// node refuse, or all keys if the request is for any one of several slots.
-    pub(super) fn contended_keys<'a>(
-        &self,
-        request: &'a Request,
-        node: NodeId,
-    ) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        let count = if request.kind() == LockKind::AnySlot { usize::MAX } else { 1 };
-        request.kind().split(request.key()).skip(self.conflicts.key_index(node)).take(count)
-    }
-
-    /// Returns the longest random delay between a notification and the attempt that follows it.
-    /// Without a delay, waiters that are notified together would split the votes repeatedly.
-    ///
-    /// The delay starts at zero. It grows fourfold, up to a limit, each time an attempt fails
-    /// although the key seemed free. It returns to zero periodically, so that newcomers do not
-    /// always win. A waiter that is due to get the lock next keeps a short delay.
-    pub(super) fn max_jitter(&self, request: &Request) -> Duration {
-        let round_trip = request.elapsed().clamp(JITTER_MIN, JITTER_MAX);
-        match self.misses % JITTER_CYCLE {
-            0 => Duration::ZERO,
-            _ if self.owns_marker => round_trip,
-            misses => round_trip * (1 << (2 * misses.min(3))),
-        }
+    /// Returns how long to wait for the remaining nodes after some have reported a turn or a grant.
+    pub(super) fn patience(&self) -> Duration {
+        PATIENCE_MIN.max(self.pace.round_trip * 4)
     }
 }
 
-/// The bounds to which the measured round-trip time is clamped. The clamped time sets the scale of
-/// the random delay before a retry.
-const JITTER_MIN: Duration = Duration::from_micros(100);
-const JITTER_MAX: Duration = Duration::from_millis(10);
+impl Views {
+    /// Forgets all knowledge of the `keys` keys on the `nodes` nodes.
+    pub(super) fn reset(&mut self, keys: usize, nodes: usize) {
+        self.nodes = nodes;
+        self.views.clear();
+        self.views.resize(keys * nodes, View::default());
+    }
 
-/// The length of the cycle of a waiter's random retry delay. The delay returns to zero after the
-/// waiter has lost this many races in a row for a freed lock.
-///
-/// With a cycle of 8, about twelve of a hundred waiters retry without delay. That is few enough for
-/// one of them to win a quorum.
-const JITTER_CYCLE: u32 = 8;
+    pub(super) fn get_mut(&mut self, key: usize, node: NodeId) -> Option<&mut View> {
+        self.views.get_mut(key * self.nodes + node.index())
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &View> {
+        self.views.iter()
+    }
+
+    /// Iterates over the views of all keys on `node`.
+    pub(super) fn on(&mut self, node: NodeId) -> impl Iterator<Item = &mut View> {
+        self.views.iter_mut().skip(node.index()).step_by(self.nodes.max(1))
+    }
+
+    pub(super) fn set_all(&mut self, node: NodeId, status: Status) {
+        self.on(node).for_each(|view| *view = View { status, is_tracked: false });
+    }
+
+    /// Iterates over the outlook of each key.
+    pub(super) fn outlooks(
+        &self,
+        quorum: Quorum,
+        round_trip: Duration,
+    ) -> impl Iterator<Item = Outlook> + Clone {
+        let keys = self.views.chunks(self.nodes.max(1));
+        keys.map(move |views| Outlook::of(views, quorum, round_trip))
+    }
+}
+
+/// The shortest wait for the remaining nodes. A busy machine may need this long even if all nodes
+/// are healthy.
+const PATIENCE_MIN: Duration = Duration::from_millis(10);

@@ -8,7 +8,6 @@ pub mod ballot;
 pub(crate) mod cluster;
 pub mod command;
 pub mod compare_commands;
-pub mod contention_marker;
 pub mod failover;
 pub mod handshake;
 pub mod notification;

@@ -40,22 +40,6 @@ pub fn encode_pttl(out: &mut impl BufMut, key: &[u8]) {
     command(out, &[b"PTTL", key]);
 }
 
-/// Appends a command that checks whether `key` holds a shared (read) lock, whose value starts with
-/// `shared:`. It reads only those seven bytes, because the value could be arbitrarily large.
-pub fn encode_reader_probe(out: &mut impl BufMut, key: &[u8]) {
-    command(out, &[b"GETRANGE", key, b"0", b"6"]);
-}
-
-/// Parses the reply to [`encode_reader_probe`]. Returns `true` if the key stores a shared (read)
-/// lock, even if all of its readers have left.
-pub fn parse_reader_probe(reply: Reply<'_>) -> Result<bool, ProtocolError> {
-    match reply.kind() {
-        ReplyKind::Bulk(value) => Ok(value == b"shared:"),
-        ReplyKind::Null | ReplyKind::Error(_) | ReplyKind::BulkError(_) => Ok(false),
-        _ => Err(ProtocolError::UnexpectedReply),
-    }
-}
-
 /// Parses the reply to `CLIENT TRACKING` or `CLIENT CACHING`. Returns `true` if the server accepted
 /// the command.
 pub fn parse_tracking(reply: Reply<'_>) -> Result<bool, ProtocolError> {

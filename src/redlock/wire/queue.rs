@@ -256,6 +256,18 @@ pub struct Place {
     pub has_offer: bool,
 }
 
+impl Place {
+    /// Creates the place of a waiter that is not in a queue, for a key that expires after `ttl`.
+    pub fn held(ttl: Option<Duration>) -> Self {
+        let (is_managed, is_subscribed, has_offer) = (false, false, false);
+        Self { state: State::Held, position: 0, ttl, is_managed, is_subscribed, has_offer }
+    }
+
+    pub fn is_turn(self) -> bool {
+        self.state == State::Turn
+    }
+}
+
 /// The state of a lock on one node, as it affects one waiter.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum State {
@@ -276,8 +288,8 @@ pub enum Answer {
     Notice { micros: u64, notice: Notice },
     /// The server does not have the script.
     NoScript,
-    /// The call failed. `is_denied` is `true` if the ACL does not allow it.
-    Failed { is_denied: bool },
+    /// The call failed, for example because the queue is full or the ACL does not allow it.
+    Failed,
 }
 
 /// Parses the reply to a [`Call`].
@@ -286,9 +298,7 @@ pub fn parse_answer(reply: Reply<'_>) -> Result<Answer, ProtocolError> {
         ReplyKind::Error(text) | ReplyKind::BulkError(text) => {
             Ok(match ServerError::classify(strip_script_wrapper(text)) {
                 ServerError::NoScript | ServerError::EvalshaRejected => Answer::NoScript,
-                error => Answer::Failed {
-                    is_denied: matches!(error, ServerError::Denied | ServerError::KeyDenied),
-                },
+                _ => Answer::Failed,
             })
         }
         ReplyKind::Bulk(text) => {

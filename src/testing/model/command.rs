@@ -6,7 +6,7 @@ use super::{call::Call, tracking::Track};
 use crate::{
     redlock::{
         kind::{script::Script, semaphore::split_limit},
-        wire::contention_marker::CONTENTION_SUFFIX,
+        wire::queue::CONTENTION_SUFFIX,
     },
     types::Token,
 };

@@ -15,9 +15,9 @@ use crate::{
             acl::{self, Permission},
             ballot::{Ballot, ballot},
             command::Invocation,
-            contention_marker,
             handshake::parse_auth_reply,
             notification::{self, RemainingTtl},
+            queue::{self, Answer, Message},
             resp::decode::{Reply, ReplyKind},
             server_error::sanitize,
         },
@@ -47,29 +47,29 @@ pub enum Purpose {
     /// A command that tests whether the ACL user has this permission.
     Permission(Permission),
     /// `PTTL` for the key of a lock that a caller is waiting for.
-    Ttl(TtlQuery),
+    Ttl(WaitQuery),
+    /// A call of the wait queue script.
+    Queue,
+    /// `SUBSCRIBE` to the locker's channel.
+    Subscribe,
     /// `SCRIPT LOAD` for the script that the next lock command calls.
     ScriptLoad,
     /// `CLIENT TRACKING` or `CLIENT CACHING`, which make the server notify the client when a key
     /// that it queried with `PTTL` changes.
     Tracking,
-    /// Deletion of a lock's contention marker, the key that shows that another client is waiting.
-    /// The number is a hash of the lock's key.
-    TakeContentionMarker(u64),
-    /// A query on behalf of a waiting request, to check whether readers hold the lock that it
-    /// wants.
-    ReaderProbe(RequestId),
-    /// A `SET` of a lock's contention marker, on behalf of a waiting request. The marker is a key
-    /// from which the lock's holder learns that a client is waiting.
-    SetContentionMarker(RequestId),
 }
 
-/// The origin of a `PTTL` query: the waiting lock request, and the number of acquire attempts that
-/// it had made when the query was sent.
+/// The origin of one query about a key that a request waits for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct TtlQuery {
+pub struct WaitQuery {
     pub request: RequestId,
-    pub attempt: u32,
+    /// The number of the request's check, which sends one query per key to each node.
+    pub check: u32,
+    /// The index of the key among the request's keys, and whether it is the last one.
+    pub key_index: u8,
+    pub is_last: bool,
+    /// Whether the query should subscribe to the key's next change.
+    pub is_tracked: bool,
 }
 
 /// An entry in a session's queue of unanswered commands.
@@ -106,6 +106,7 @@ impl Expected {
 
     /// Interprets the reply to this command. Fails if the command cannot have such a reply.
     pub(super) fn interpret(&self, reply: Reply<'_>) -> Result<Output, ProtocolError> {
+        let is_error = matches!(reply.kind(), ReplyKind::Error(_));
         Ok(match self.purpose {
             Purpose::Command(command) => {
                 let ballot = ballot(command.kind, command.verb, self.by, reply)?;
@@ -118,23 +119,18 @@ impl Expected {
             Purpose::Ttl(query) => {
                 Output::Ttl { query, remaining: notification::parse_pttl(reply)? }
             }
-            // A failed load is harmless, because the command falls back to `EVAL`. Either way the
-            // output is one that requires no action.
-            Purpose::ScriptLoad => match reply.kind() {
-                ReplyKind::Bulk(_) | ReplyKind::Error(_) => Output::ContentionMarkerTaken(None),
-                _ => return Err(ProtocolError::UnexpectedReply),
-            },
+            Purpose::Queue => {
+                Output::Queue { query: None, key_hash: 0, answer: queue::parse_answer(reply)? }
+            }
+            // A failed load is harmless, because the command falls back to `EVAL`.
+            Purpose::ScriptLoad if is_error || matches!(reply.kind(), ReplyKind::Bulk(_)) => {
+                Output::Nothing
+            }
+            // A push, not a reply, confirms the subscription.
+            Purpose::Subscribe if is_error => Output::SubscriptionRefused,
+            Purpose::ScriptLoad | Purpose::Subscribe => return Err(ProtocolError::UnexpectedReply),
             Purpose::Tracking => {
                 Output::Tracking { is_refused: !notification::parse_tracking(reply)? }
-            }
-            Purpose::TakeContentionMarker(lock) => {
-                Output::ContentionMarkerTaken(contention_marker::parse_take(reply)?.then_some(lock))
-            }
-            Purpose::ReaderProbe(request) => Output::BlockedByReaders(
-                notification::parse_reader_probe(reply)?.then_some(request),
-            ),
-            Purpose::SetContentionMarker(request) => {
-                Output::ContentionMarkerSet(contention_marker::parse_set(reply)?.then_some(request))
             }
         })
     }
@@ -152,29 +148,21 @@ pub enum Output {
     /// The result of testing one ACL permission. `is_denied` is `None` if the test was
     /// inconclusive.
     Permission { permission: Permission, is_denied: Option<bool> },
-    /// The result of checking whether readers hold a lock that a request is waiting for. Contains
-    /// that request if readers hold the lock, and otherwise `None`.
-    BlockedByReaders(Option<RequestId>),
+    /// A notice from a wait queue, published on the locker's channel.
+    Message(Message),
+    /// A reply that requires no action.
+    Nothing,
+    /// The reply to a call of the wait queue script, for the key with the hash `key_hash`. `query`
+    /// is set if a waiter wants the reply.
+    Queue { query: Option<WaitQuery>, key_hash: u64, answer: Answer },
     /// The handshake has completed.
     Ready,
     /// The reply to a `PTTL` query for a lock that a caller is waiting for.
-    Ttl {
-        /// The waiting lock request that sent the query, and its attempt count at that time.
-        query: TtlQuery,
-        remaining: RemainingTtl,
-    },
+    Ttl { query: WaitQuery, remaining: RemainingTtl },
+    /// The server has rejected `SUBSCRIBE`.
+    SubscriptionRefused,
     /// The reply to a command that configures key tracking.
     Tracking { is_refused: bool },
-    /// The result of deleting a lock's contention marker, the key that a waiting client sets.
-    /// Contains the hash of the lock's key if the marker existed.
-    ///
-    /// `None` requires no action. For that reason, a reply to `SCRIPT LOAD` is also reported as
-    /// `ContentionMarkerTaken(None)`.
-    ContentionMarkerTaken(Option<u64>),
-    /// The result of setting a lock's contention marker, a key from which the holder learns that a
-    /// client is waiting. Contains the request that created the marker. `None` if the marker
-    /// already existed or could not be set.
-    ContentionMarkerSet(Option<RequestId>),
 }
 
 /// Returns the error for a reply that no command is waiting for. The text of an error reply is

@@ -6,14 +6,20 @@
 
 mod expected;
 mod parked;
+mod queue;
 mod sending;
 mod tracking;
 
 use std::{collections::VecDeque, time::Duration};
 
-use self::{expected::unsolicited_error, parked::Parked, tracking::Tracking};
+use self::{
+    expected::unsolicited_error,
+    parked::Parked,
+    queue::{QueueCalls, Subscription},
+    tracking::Tracking,
+};
 pub use self::{
-    expected::{Command, Expected, Output, Purpose, TtlQuery},
+    expected::{Command, Expected, Output, Purpose, WaitQuery},
     parked::Delivery,
 };
 use super::{Connection, Input, State};
@@ -26,6 +32,7 @@ use crate::{
             compare_commands::CompareDeleteSupport,
             handshake::{Handshake, HandshakeConfig, Identity, NodeCapabilities, Progress},
             notification,
+            queue::{is_subscribed, parse_message},
             resp::decode::Limits,
             server_error::ServerError,
         },
@@ -60,6 +67,8 @@ pub struct Session {
     is_cluster: bool,
     /// When input from the node was last processed.
     input_at: Time,
+    /// The microseconds to add to this machine's clock to get the server's wall clock, if known.
+    clock_offset: Option<i64>,
     current: PerConnection,
 }
 
@@ -75,6 +84,7 @@ struct PerConnection {
     /// outstanding replies have arrived.
     stale: Option<NodeError>,
     tracking: Tracking,
+    queue: QueueCalls,
     /// The Lua scripts loaded on this connection in addition to those that the handshake loads.
     loaded_scripts: Vec<Script>,
     /// The number of changes to tracked keys that the server failed to report. Each invalidation
@@ -103,6 +113,7 @@ impl Session {
             login_error: None,
             is_cluster: false,
             input_at: now,
+            clock_offset: None,
             current: PerConnection::default(),
         }
     }
@@ -132,6 +143,12 @@ impl Session {
     /// submitted while no reply is outstanding.
     pub fn is_silent(&self, now: Time, node_timeout: Duration) -> bool {
         self.has_pending_replies() && now.since(self.silent_since) >= node_timeout
+    }
+
+    /// Returns `true` if no reply from the node should be expected within `node_timeout`: it has
+    /// been silent for that long, or it is reconnecting after a failure.
+    pub fn is_unresponsive(&self, now: Time, node_timeout: Duration) -> bool {
+        if self.is_ready() { self.is_silent(now, node_timeout) } else { self.has_disconnected }
     }
 
     /// Returns `true` if any command is unanswered.
@@ -418,13 +435,23 @@ impl Session {
         }
         while let Some(input) = self.connection.next(now)? {
             let output = match input {
-                Input::Push(push) => {
-                    let key = notification::parse_invalidation(push);
-                    if key.is_some() {
-                        self.current.missed_notifications = 0;
+                Input::Push(push) if is_subscribed(push) => {
+                    if self
+                        .connection
+                        .answerable()
+                        .is_some_and(|it| it.purpose == Purpose::Subscribe)
+                    {
+                        self.complete_oldest(now);
                     }
-                    key.map(Output::Invalidated)
+                    None
                 }
+                Input::Push(push) => match notification::parse_invalidation(push) {
+                    Some(key) => {
+                        self.current.missed_notifications = 0;
+                        Some(Output::Invalidated(key))
+                    }
+                    None => parse_message(push).map(Output::Message),
+                },
                 Input::Handshake(Progress::Waiting) => None,
                 Input::Handshake(Progress::Again) => {
                     self.record_connect_progress(now);
@@ -451,9 +478,15 @@ impl Session {
                         Output::Tracking { is_refused } => {
                             self.current.tracking.is_refused = *is_refused
                         }
+                        Output::SubscriptionRefused => {
+                            self.current.queue.subscription = Subscription::Refused;
+                        }
                         _ => {}
                     }
-                    Some(output)
+                    match output {
+                        Output::Queue { answer, .. } => self.queue_answered(now, answer),
+                        output => Some(output),
+                    }
                 }
             };
             if output.is_some() {

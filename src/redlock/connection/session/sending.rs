@@ -6,7 +6,7 @@ use bytes::BytesMut;
 
 use super::{
     Session, State,
-    expected::{Command, Expected, Purpose, TtlQuery},
+    expected::{Command, Expected, Purpose, WaitQuery},
     parked::Delivery,
     tracking::Args,
 };
@@ -15,11 +15,7 @@ use crate::{
     error::NodeError,
     redlock::{
         kind::{LockKind, Verb, script::Script},
-        util::RequestId,
-        wire::{
-            acl::Permission, cluster::CLAIM, command::Invocation, contention_marker, notification,
-            resp::encode,
-        },
+        wire::{acl::Permission, cluster::CLAIM, command::Invocation, notification, resp::encode},
     },
     types::Time,
 };
@@ -91,8 +87,7 @@ impl Session {
             self.load_script(Script::of(command.kind, command.verb), deadline);
         }
         if !by.is_native() && Script::of(command.kind, command.verb).is_some() {
-            let commands = self.current.tracking.before_script();
-            self.track(commands, deadline);
+            self.before_script(deadline);
         }
         let is_claim = self.is_cluster && matches!(command.verb, Verb::Adopt | Verb::Confirm);
         self.expect(Purpose::Command(command), by, deadline, |out| {
@@ -106,43 +101,15 @@ impl Session {
 
     /// Sends `PTTL` for `key` and, if the server supports tracking, subscribes to changes of the
     /// key. Returns `false` if the query could not be sent.
-    pub fn query_ttl(&mut self, key: &[u8], query: TtlQuery, deadline: Time) -> bool {
+    pub fn query_ttl(&mut self, key: &[u8], query: WaitQuery, deadline: Time) -> bool {
         if !self.accepts_optional_commands() {
             return false;
         }
-        if self.connection.capabilities().supports_tracking {
-            let commands = self.current.tracking.before_query();
-            self.track(commands, deadline);
-        }
+        self.track_next_read(deadline);
         self.expect(Purpose::Ttl(query), Invocation::Digest, deadline, |out| {
             notification::encode_pttl(out, key);
         });
         true
-    }
-
-    /// Sends a read that checks whether `key` stores a list of readers. Does nothing if the
-    /// connection is not ready, is about to close or has a large backlog.
-    pub fn probe_for_readers(&mut self, key: &[u8], request: RequestId, deadline: Time) {
-        let purpose = Purpose::ReaderProbe(request);
-        self.send_optional(purpose, deadline, |out| notification::encode_reader_probe(out, key));
-    }
-
-    /// Sets the contention marker for `key`, a separate key that shows the lock's holder that
-    /// `request` is waiting. Does nothing if the connection is not ready, is about to close or has
-    /// a large backlog.
-    pub fn set_contention_marker(&mut self, key: &[u8], request: RequestId, deadline: Time) {
-        let purpose = Purpose::SetContentionMarker(request);
-        self.send_optional(purpose, deadline, |out| contention_marker::encode_set(out, key));
-    }
-
-    /// Deletes the contention marker for `key`. The marker is a separate key that waiting clients
-    /// set, so the reply shows whether any client is waiting. `lock` identifies the lock in the
-    /// event that reports the reply.
-    ///
-    /// Does nothing if the connection is not ready, is about to close or has a large backlog.
-    pub fn take_contention_marker(&mut self, key: &[u8], lock: u64, deadline: Time) {
-        let purpose = Purpose::TakeContentionMarker(lock);
-        self.send_optional(purpose, deadline, |out| contention_marker::encode_take(out, key));
     }
 
     /// Replaces the credentials. A ready connection stays open and, if there is a password, sends
@@ -182,22 +149,23 @@ impl Session {
         }
     }
 
-    /// Queues a command that no lock depends on. Does nothing if the connection is not ready, is
-    /// about to close or has a large backlog.
-    fn send_optional(
-        &mut self,
-        purpose: Purpose,
-        deadline: Time,
-        write: impl FnOnce(&mut BytesMut),
-    ) {
-        if self.accepts_optional_commands() {
-            self.expect(purpose, Invocation::Digest, deadline, write);
+    /// Makes the server track the keys that the next command reads, if it can.
+    pub(super) fn track_next_read(&mut self, deadline: Time) {
+        if self.connection.capabilities().supports_tracking {
+            let commands = self.current.tracking.before_query();
+            self.track(commands, deadline);
         }
+    }
+
+    /// Adjusts the tracking mode before a script whose reads need not be tracked.
+    pub(super) fn before_script(&mut self, deadline: Time) {
+        let commands = self.current.tracking.before_script();
+        self.track(commands, deadline);
     }
 
     /// Returns `true` if commands that no lock depends on may be sent: the connection is ready, is
     /// not about to close and has no large backlog.
-    fn accepts_optional_commands(&self) -> bool {
+    pub(super) fn accepts_optional_commands(&self) -> bool {
         let has_backlog = self.outgoing().len() > UNWRITTEN_BYTES_MAX;
         self.is_ready() && self.current.stale.is_none() && !has_backlog
     }
@@ -210,9 +178,13 @@ impl Session {
         };
         if !self.current.loaded_scripts.contains(&script) {
             self.current.loaded_scripts.push(script);
-            let args: &[&[u8]] = &[b"SCRIPT", b"LOAD", script.source().as_bytes()];
-            self.send_args(Purpose::ScriptLoad, deadline, args);
+            self.send_script(script, deadline);
         }
+    }
+
+    pub(super) fn send_script(&mut self, script: Script, deadline: Time) {
+        let args: &[&[u8]] = &[b"SCRIPT", b"LOAD", script.source().as_bytes()];
+        self.send_args(Purpose::ScriptLoad, deadline, args);
     }
 
     /// Encodes and queues a command that does not act on a lock.
@@ -222,7 +194,7 @@ impl Session {
 
     /// Queues the command that `write` encodes, and appends it to the list of commands that await a
     /// reply.
-    fn expect(
+    pub(super) fn expect(
         &mut self,
         purpose: Purpose,
         by: Invocation,

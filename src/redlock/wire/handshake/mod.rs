@@ -168,6 +168,11 @@ impl Handshake {
         login(&self.config.credentials).inspect(|args| command(out, args)).is_some()
     }
 
+    /// Returns `true` if the peer seems to be a server and not a proxy.
+    pub fn is_direct(&self) -> bool {
+        self.is_direct
+    }
+
     /// Returns an ID that changes when the server restarts or fails over, for use by the fencing
     /// scripts. Returns an empty string if the ID is unknown or could change while the connection
     /// is open, as it can behind a proxy.

@@ -1,6 +1,6 @@
-//! The local queues of waiting requests, one per key.
+//! The queues of this locker's waiting requests, one per key.
 //!
-//! Only the head of a queue makes attempts, so a thousand local waiters cost the nodes no more than
+//! Only the head of a queue talks to the nodes, so a thousand local waiters cost them no more than
 //! one.
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use crate::redlock::{
 /// The queues of this process's waiting lock requests, by key. Each is a doubly linked list, so
 /// that a request can be removed without a search.
 #[derive(Debug, Default)]
-pub(super) struct Queues {
+pub(super) struct LocalQueues {
     by_key: BTreeMap<Vec<u8>, Queue>,
     /// Key buffers of removed queues, kept so that creating a queue usually needs no new buffer.
     buffers: Vec<Vec<u8>>,
@@ -39,7 +39,7 @@ struct Links {
     next: Option<RequestId>,
 }
 
-impl Queues {
+impl LocalQueues {
     /// Appends a request to the queue for `key`, and returns whether it is the head.
     ///
     /// The bytes of `key` can be one key or an encoded list of keys, depending on `kind`. If they
@@ -148,7 +148,7 @@ mod tests {
     fn leaving_does_not_search_the_queue() {
         let mut slab = Slab::<(), RequestTag>::new();
         let ids: Vec<_> = (0..1000).map(|_| slab.claim().0).collect();
-        let mut queues = Queues::default();
+        let mut queues = LocalQueues::default();
         let heads = ids
             .iter()
             .filter(|id| queues.join(LockKind::Exclusive, b"k", **id) == Some(true))
@@ -165,7 +165,7 @@ mod tests {
     fn queue_has_a_head_until_it_is_empty() {
         let mut slab = Slab::<(), RequestTag>::new();
         let ids: Vec<_> = (0..3).map(|_| slab.claim().0).collect();
-        let mut queues = Queues::default();
+        let mut queues = LocalQueues::default();
         assert_eq!(queues.join(LockKind::Exclusive, b"k", ids[0]), Some(true));
         assert_eq!(queues.join(LockKind::Exclusive, b"k", ids[1]), Some(false));
         assert_eq!(queues.join(LockKind::Exclusive, b"k", ids[2]), Some(false));

@@ -1,0 +1,144 @@
+//! Sends calls of the wait queue script, and keeps what they need: the subscription to the
+//! locker's channel and an estimate of the server's clock.
+
+use std::collections::VecDeque;
+
+use super::{Output, Purpose, Session, WaitQuery};
+use crate::{
+    redlock::{
+        kind::script::Script,
+        util::names,
+        wire::{
+            acl::Permission,
+            command::Invocation,
+            queue::{self, Answer, Call, Operation, Peer},
+        },
+    },
+    types::Time,
+};
+
+/// The state of the wait queue calls on one connection.
+#[derive(Debug, Default)]
+pub(super) struct QueueCalls {
+    /// The unanswered calls, oldest first, each with the hash of its key and its send time.
+    pending: VecDeque<(Option<WaitQuery>, u64, Time)>,
+    /// `true` if the server probably has the script, because it was sent with `EVAL`.
+    is_script_cached: bool,
+    pub(super) subscription: Subscription,
+}
+
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(super) enum Subscription {
+    #[default]
+    None,
+    /// `SUBSCRIBE` was sent and has not been refused. The script tests whether it works.
+    Requested,
+    Refused,
+}
+
+impl Session {
+    /// Returns `true` if the wait queue script can be sent now, and may be allowed to run.
+    pub fn can_queue(&self) -> bool {
+        let denied = &self.connection.capabilities().denied;
+        self.accepts_optional_commands()
+            && !denied.contains(Permission::Time)
+            && !denied.contains(Permission::Pttl)
+    }
+
+    /// Returns the time `at` in Unix microseconds by the server's clock, if a call of the queue
+    /// script has reported that clock.
+    pub fn server_micros(&self, at: Time) -> Option<u64> {
+        self.clock_offset.map(|offset| micros(at).saturating_add_signed(offset))
+    }
+
+    /// Sends `call`, unless the node cannot have a queue for its key. Returns `true` if it was sent.
+    ///
+    /// `query` identifies the waiter that wants the reply. If `query.is_tracked`, the call also
+    /// subscribes to the next change of the lock's key.
+    pub fn call_queue(
+        &mut self,
+        now: Time,
+        call: Call<'_>,
+        query: Option<WaitQuery>,
+        deadline: Time,
+    ) -> bool {
+        let is_cluster_mode = self.identity().is_cluster_mode;
+        let key = queue::queue_key(call.key, is_cluster_mode).filter(|_| self.can_queue());
+        let Some(key) = key else {
+            return false;
+        };
+        if !self.has_pending_replies() {
+            self.silent_since = now;
+        }
+        if !matches!(call.operation, Operation::Leave) {
+            self.subscribe(call.ticket.locker, deadline);
+        }
+        let by = self.queue_invocation(deadline);
+        match query.is_some_and(|query| query.is_tracked) {
+            true => self.track_next_read(deadline),
+            false => self.before_script(deadline),
+        }
+        let is_subscribed = self.current.queue.subscription == Subscription::Requested;
+        let run_id = self.run().to_owned();
+        let peer = Peer { by, is_cluster_mode, is_subscribed, run_id: &run_id };
+        self.expect(Purpose::Queue, by, deadline, |out| queue::encode(out, call, &key, peer));
+        self.current.queue.pending.push_back((query, names::hash(call.key), now));
+        true
+    }
+
+    /// Subscribes to the locker's channel, once per connection.
+    ///
+    /// A proxy may not support that, and a cluster would broadcast each message to all its servers.
+    fn subscribe(&mut self, locker: u64, deadline: Time) {
+        let is_supported = self.connection.capabilities().supports_tracking
+            && self.connection.handshake().is_direct()
+            && !self.identity().is_cluster_mode;
+        if is_supported && self.current.queue.subscription == Subscription::None {
+            self.current.queue.subscription = Subscription::Requested;
+            self.expect(Purpose::Subscribe, Invocation::Digest, deadline, |out| {
+                queue::encode_subscribe(out, locker);
+            });
+        }
+    }
+
+    /// Chooses between `EVAL` and `EVALSHA`. The first call on a connection sends the source, which
+    /// also works behind a proxy that lacks `SCRIPT LOAD`.
+    fn queue_invocation(&mut self, deadline: Time) -> Invocation {
+        let denied = &self.connection.capabilities().denied;
+        let (lacks_eval, lacks_evalsha) =
+            (denied.contains(Permission::Eval), denied.contains(Permission::Evalsha));
+        match std::mem::replace(&mut self.current.queue.is_script_cached, !lacks_evalsha) {
+            true => Invocation::Digest,
+            false if lacks_eval => {
+                self.send_script(Script::Queue, deadline);
+                Invocation::Digest
+            }
+            false => Invocation::Source,
+        }
+    }
+
+    /// Handles the reply to the oldest unanswered call of the queue script.
+    pub(super) fn queue_answered(&mut self, now: Time, answer: Answer) -> Option<Output> {
+        let (query, key_hash, sent_at) = self.current.queue.pending.pop_front()?;
+        match answer {
+            Answer::Notice { micros: server, .. } => {
+                // The script ran between `sent_at` and `now`. A reply that is read late leaves a
+                // wide range, so the estimate moves only as far as it must.
+                let offset = |at| signed(server) - signed(micros(at));
+                let (low, high) = (offset(now), offset(sent_at));
+                self.clock_offset = Some(self.clock_offset.unwrap_or(high).max(low).min(high));
+            }
+            Answer::NoScript => self.current.queue.is_script_cached = false,
+            Answer::Failed => {}
+        }
+        Some(Output::Queue { query, key_hash, answer })
+    }
+}
+
+fn micros(at: Time) -> u64 {
+    at.as_nanos() / 1000
+}
+
+fn signed(micros: u64) -> i64 {
+    i64::try_from(micros).unwrap_or(i64::MAX)
+}

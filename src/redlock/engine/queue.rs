@@ -1,0 +1,267 @@
+//! Connects leases to the nodes' wait queues: offers their tokens, counts the grants, and serves the
+//! queue after a release.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::Engine;
+use crate::{
+    redlock::{
+        connection::session::WaitQuery,
+        kind::exclusive,
+        lease::{Ownership, Phase},
+        util::{LeaseId, NodeId, NodeSet, RequestId},
+        wait::{Step, fresh_for},
+        wire::queue::{Answer, Call, Message, Notice, Operation, Ticket},
+    },
+    types::{Time, Token, Ttl},
+};
+
+/// The tokens that this engine has offered to the nodes.
+#[derive(Debug, Default)]
+pub(super) struct Offers {
+    /// The lease of each offered token, for as long as that lease exists.
+    leases: BTreeMap<Box<str>, LeaseId>,
+    /// The latest offered tokens that were released. A node can still grant one, if the command
+    /// that removes it from the queue was lost.
+    released: VecDeque<Token>,
+}
+
+impl Offers {
+    /// Forgets the lease of `token`, which is about to be freed.
+    pub(super) fn remove(&mut self, token: &Token) {
+        self.leases.remove(token.as_str());
+    }
+
+    /// Records that `token` is being released, so that nobody relies on it any longer.
+    pub(super) fn release(&mut self, token: Token) {
+        if self.released.len() == REMEMBERED_MAX {
+            self.released.pop_front();
+        }
+        self.released.push_back(token);
+    }
+}
+
+// Sending.
+impl Engine {
+    /// Sends a check for the waiting request `id`, and offers a token if it can.
+    pub(super) fn check(&mut self, now: Time, id: RequestId, step: Step) {
+        if step == Step::Yield {
+            self.withdraw_offer(now, id);
+        }
+        let offer = self.requests.get(id).and_then(|request| self.leases.get(request.offer()?));
+        let granted = offer.and_then(|lease| lease.offering()).map(|offering| offering.granted());
+        let Some(plan) = self.waiting().begin_check(now, id, step, granted.unwrap_or_default())
+        else {
+            return;
+        };
+        let offer = plan.offers_as.and_then(|ticket| self.renew_offer(now, id, ticket));
+        if offer.is_none() {
+            self.withdraw_offer(now, id);
+        }
+        let fresh_for = self.requests.get(id).map(|it| fresh_for(it.spec(), &self.settings));
+        for node in plan.nodes {
+            let lease = offer.and_then(|lease| self.leases.get_mut(lease));
+            let offer = lease.and_then(|it| it.send_offer(node, fresh_for?, &self.settings));
+            self.waiting().send_check(now, id, (plan, node), offer);
+        }
+        self.waiting().check_sent(now, id);
+    }
+
+    /// Starts the next round of the request's offer, or creates the offer. Returns its lease.
+    fn renew_offer(&mut self, now: Time, id: RequestId, ticket: Ticket) -> Option<LeaseId> {
+        let request = self.requests.get_mut(id)?;
+        if let Some(lease) = request.offer() {
+            self.leases.get_mut(lease)?.offering_mut()?.refresh(now);
+            return Some(lease);
+        }
+        let (lease_id, lease) = self.leases.claim();
+        lease.begin(now, (id, request), self.random.token(), None, &self.settings);
+        lease.begin_offer(now, id, ticket);
+        request.replace_offer(Some(lease_id));
+        self.offers.leases.insert(lease.token().as_str().into(), lease_id);
+        Some(lease_id)
+    }
+
+    /// Releases the token that request `id` has offered, if any.
+    ///
+    /// The caller must then replace or remove the request's entries on the nodes.
+    pub(super) fn withdraw_offer(&mut self, now: Time, id: RequestId) {
+        if let Some(lease) = self.requests.get_mut(id).and_then(|it| it.replace_offer(None)) {
+            self.begin_release(now, lease, false);
+            self.settle(now, lease);
+        }
+    }
+
+    /// Withdraws the offer of request `id` and makes a new one at once, in the same write.
+    fn replace_offer(&mut self, now: Time, id: RequestId) {
+        self.withdraw_offer(now, id);
+        self.check(now, id, Step::Offer);
+    }
+
+    /// Withdraws every open offer that was sent to `node`, whose connection has closed. A command
+    /// that was lost with the connection may still store the offer, and a grant may have been lost.
+    pub(super) fn withdraw_offers_on(&mut self, now: Time, node: NodeId) {
+        let leases = self.offers.leases.values().filter_map(|id| self.leases.get(*id));
+        let requests = leases.filter_map(|lease| match lease.phase() {
+            Phase::Offered { request } if lease.has_reached(node) => Some(request),
+            _ => None,
+        });
+        for request in requests.collect::<Vec<_>>() {
+            self.replace_offer(now, request);
+        }
+    }
+
+    /// Removes the token of the held lock `id` from the queues that have not granted it yet.
+    pub(super) fn leave_queue(&mut self, now: Time, id: LeaseId) {
+        if let Some((ticket, nodes)) = self.leases.get(id).and_then(|it| it.outstanding_offer()) {
+            self.send_leave(now, id, ticket, nodes);
+        }
+    }
+
+    /// Makes the nodes serve the waiters for the keys of lease `id`, after its release.
+    pub(super) fn serve_queue(&mut self, now: Time, id: LeaseId) {
+        let ticket = self.waiting().idle_ticket();
+        self.send_leave(now, id, ticket, self.nodes().collect());
+    }
+
+    fn send_leave(&mut self, now: Time, id: LeaseId, ticket: Ticket, nodes: NodeSet) {
+        let Some(lease) = self.leases.get(id) else {
+            return;
+        };
+        let overdue = lease.overdue(now, self.settings.connect_timeout);
+        for key in lease.keys() {
+            let call = Call { key, ticket, operation: Operation::Leave };
+            for node in nodes {
+                self.sessions[node.index()].call_queue(now, call, None, overdue);
+            }
+        }
+    }
+}
+
+// Receiving.
+impl Engine {
+    /// Handles the reply of `node` to a call of the queue script for a waiter's check.
+    pub(super) fn handle_answer(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        query: WaitQuery,
+        answer: Answer,
+    ) {
+        let is_current = self.waiting().is_current(query);
+        let offer = self.requests.get(query.request).and_then(|request| request.offer());
+        let offering = offer.and_then(|lease| self.leases.get_mut(lease)?.offering_mut());
+        match (answer, offering.filter(|_| is_current)) {
+            (Answer::Notice { notice: Notice::Place(place), .. }, Some(offering))
+                if !place.has_offer =>
+            {
+                offering.not_stored(node);
+            }
+            // The node has not seen this round, which may have been the first.
+            (Answer::NoScript, Some(_)) => return self.replace_offer(now, query.request),
+            _ => {}
+        }
+        if let Answer::Notice { notice: Notice::Grant { token, round, count }, .. } = answer {
+            // The waiter must know of the grant before it plans its next step.
+            if offer.is_some() && is_current {
+                self.waiting().offer_granted(now, query.request, node);
+            }
+            self.waiting().answer_received(now, node, query, answer);
+            return self.handle_offer_grant(now, node, token, (round, count));
+        }
+        self.waiting().answer_received(now, node, query, answer);
+    }
+
+    /// Handles a notice that `node` has published on this locker's channel.
+    pub(super) fn handle_message(&mut self, now: Time, node: NodeId, message: &Message) {
+        let (key, ticket) = (&*message.key, message.ticket);
+        match message.notice {
+            Notice::Grant { token, round, count } => {
+                if self.offers.released.contains(&token) {
+                    return self.release_orphan(now, node, key, token);
+                }
+                self.handle_offer_grant(now, node, token, (round, count));
+            }
+            Notice::Yield { token } => {
+                let lease = self.offer_lease(&token).and_then(|id| self.leases.get(id));
+                if let Some(Phase::Offered { request }) = lease.map(|lease| lease.phase()) {
+                    self.replace_offer(now, request);
+                }
+            }
+            // An entry without a waiter was left behind by a winner or by a lost command.
+            Notice::Place(place) => {
+                if !self.waiting().place_received(now, node, (key, ticket), place)
+                    && place.is_turn()
+                {
+                    let overdue = now.after(self.settings.connect_timeout);
+                    let call = Call { key, ticket, operation: Operation::Leave };
+                    self.session(node).call_queue(now, call, None, overdue);
+                }
+            }
+            Notice::Left { .. } => {}
+        }
+    }
+
+    /// Counts a grant of the offered `token` by `node`, and completes the request if a quorum has
+    /// granted it.
+    fn handle_offer_grant(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        token: Token,
+        (round, count): (u32, u64),
+    ) {
+        let Some(id) = self.offer_lease(&token) else {
+            return;
+        };
+        let may_vote = self.quarantines.remaining(now, node).is_none();
+        let Some(lease) = self.leases.get_mut(id).filter(|it| !it.phase().is_given_up()) else {
+            return;
+        };
+        let counts = may_vote && lease.record_offer_grant(node, round, count);
+        let Phase::Offered { request: by } = lease.phase() else {
+            return self.settle(now, id);
+        };
+        let Some(request) = self.requests.get_mut(by).filter(|_| counts) else {
+            // The token occupies the node without counting.
+            return self.replace_offer(now, by);
+        };
+        let round_trip = self.waiters.round_trip(by);
+        if !lease.accept_offer(now, (by, request), round_trip, self.quorum, &self.settings) {
+            return self.waiting().offer_granted(now, by, node);
+        }
+        request.replace_offer(None);
+        request.begin_attempt(id, None, || 0);
+        self.request_timers.clear(by.slot());
+        self.waiting().offer_accepted(by);
+        self.stats.attempts += 1;
+        self.settle(now, id);
+    }
+
+    /// Releases `token` on `node`, which has granted it after the token's release was sent.
+    fn release_orphan(&mut self, now: Time, node: NodeId, key: &[u8], token: Token) {
+        let Some(resource) = key.strip_prefix(&*self.settings.key_prefix) else {
+            return;
+        };
+        let (kind, node_timeout) = (exclusive::KIND, self.settings.connect_timeout);
+        let id = self
+            .recover(now, Ownership { kind, resource, token, node_timeout, min_hold: Ttl::NONE });
+        if let Some(lease) = self.leases.get_mut(id) {
+            lease.confine_to(node);
+            lease.give_up(false);
+        }
+        self.releasing += 1;
+        self.send_release(now, id);
+        let ticket = self.waiting().idle_ticket();
+        self.send_leave(now, id, ticket, NodeSet::from_iter([node]));
+        self.settle(now, id);
+    }
+
+    fn offer_lease(&self, token: &Token) -> Option<LeaseId> {
+        self.leases.latest(*self.offers.leases.get(token.as_str())?)
+    }
+}
+
+/// The number of released tokens that are remembered. A node grants a token only within half a
+/// second of its last offer.
+const REMEMBERED_MAX: usize = 256;

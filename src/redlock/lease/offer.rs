@@ -1,0 +1,147 @@
+//! A lease whose token is offered to the nodes' wait queues instead of being sent in an acquire.
+//!
+//! The lease is [`Phase::Offered`] until a quorum has granted the token. It then continues as if an
+//! acquire had won that quorum. [`Offering`] decides which grants count.
+
+use std::time::Duration;
+
+use super::{Lease, Phase};
+use crate::{
+    error::Vote,
+    redlock::{
+        quorum::Quorum,
+        request::Request,
+        rules::Offering,
+        settings::Settings,
+        util::{NodeId, NodeSet, RequestId},
+        wire::queue::{Offer, Ticket},
+    },
+    types::{Time, valid_until},
+};
+
+/// How a lease's token went through the wait queue.
+#[derive(Debug, Default)]
+pub(super) enum Queueing {
+    /// The token was sent in an acquire that bypassed the queue.
+    #[default]
+    None,
+    /// The token was sent in an acquire that claimed the waiter's turn.
+    Claimed,
+    /// Boxed, because few leases need it.
+    Offered(Box<(Ticket, Offering)>),
+}
+
+impl Lease {
+    /// Turns a lease that has just [begun](Self::begin) into an offer by the waiter with `ticket`.
+    pub fn begin_offer(&mut self, now: Time, request: RequestId, ticket: Ticket) {
+        self.phase = Phase::Offered { request };
+        self.queueing = Queueing::Offered(Box::new((ticket, Offering::new(now))));
+    }
+
+    /// Records that the acquire claims a turn in the wait queue.
+    pub fn begin_claim(&mut self) {
+        self.queueing = Queueing::Claimed;
+    }
+
+    /// Returns `true` if the token went through the wait queue. Other waiters then expect its
+    /// release to serve that queue.
+    pub fn is_queued(&self) -> bool {
+        !matches!(self.queueing, Queueing::None)
+    }
+
+    /// Returns `true` if the token was offered to the wait queue, in whatever phase the lease is
+    /// now.
+    pub fn is_offer(&self) -> bool {
+        self.offering().is_some()
+    }
+
+    /// Returns the waiter's ticket and the nodes whose queues may still grant the token.
+    pub fn outstanding_offer(&self) -> Option<(Ticket, NodeSet)> {
+        match &self.queueing {
+            Queueing::Offered(offer) => Some((offer.0, offer.1.outstanding())),
+            _ => None,
+        }
+    }
+
+    pub fn offering(&self) -> Option<&Offering> {
+        match &self.queueing {
+            Queueing::Offered(offer) => Some(&offer.1),
+            _ => None,
+        }
+    }
+
+    pub fn offering_mut(&mut self) -> Option<&mut Offering> {
+        match &mut self.queueing {
+            Queueing::Offered(offer) => Some(&mut offer.1),
+            _ => None,
+        }
+    }
+
+    /// Returns the current round of the offer for `node`, and records that it is sent there. The
+    /// node may grant it for `fresh_for` after receiving it.
+    pub fn send_offer(
+        &mut self,
+        node: NodeId,
+        fresh_for: Duration,
+        settings: &Settings,
+    ) -> Option<Offer> {
+        let offering = self.offering_mut()?;
+        let (round, is_new) = (offering.round(), offering.send(node));
+        self.nodes[node].set_reached(true);
+        Some(Offer {
+            token: *self.token(),
+            round,
+            ttl: self.ttl,
+            fresh_for,
+            fencing_block_len: if self.fencing.is_on() { self.fencing.block_len() } else { 0 },
+            counter_ttl: settings.counter_ttl,
+            is_new,
+        })
+    }
+
+    /// Records that `node` has granted the offer of `round`, with its fencing counter at `count`.
+    /// Returns `false` if the grant does not count.
+    pub fn record_offer_grant(&mut self, node: NodeId, round: u32, count: u64) -> bool {
+        let counts = (count > 0) == self.fencing.is_on()
+            && self.offering_mut().is_some_and(|offering| offering.grant(node, round));
+        if counts {
+            self.record_count(node, self.claim_verb(), 0, count);
+            self.record_claim(node, Vote::Granted);
+        }
+        counts
+    }
+
+    /// Moves an offer that a quorum has granted to [`Phase::Claiming`], where it is settled like
+    /// an acquire. Returns `false` if no quorum has granted it.
+    ///
+    /// `round_trip` is how long the nodes take to reply.
+    pub fn accept_offer(
+        &mut self,
+        now: Time,
+        (id, request): (RequestId, &Request),
+        round_trip: Duration,
+        quorum: Quorum,
+        settings: &Settings,
+    ) -> bool {
+        let offering = self.offering().filter(|offering| quorum.is_met_by(offering.granted()));
+        let Some(started) = offering.and_then(Offering::started) else {
+            return false;
+        };
+        self.phase = Phase::Claiming { request: id };
+        self.valid_until = valid_until(started, self.ttl, settings.drift);
+        self.claim.reschedule(started, request.attempt_deadline(now));
+        self.begin_hold(now, request.spec().supervision);
+        self.hold.set_round_trip(round_trip);
+        if let Some(schedule) = self.extensions.schedule_mut() {
+            schedule.extended(started);
+        }
+        // The remaining grants are probably on their way.
+        self.repairs.delay();
+        true
+    }
+
+    /// Returns `true` if `node` has yet to reply to the acquire. A node owes no reply to an offer.
+    pub(super) fn awaits_claim(&self, node: NodeId) -> bool {
+        self.claim.is_pending(node) && !self.is_offer()
+    }
+}

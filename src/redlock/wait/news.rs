@@ -1,0 +1,349 @@
+//! Updates waiters from the nodes' replies and notifications, and from connection changes.
+
+use std::time::Duration;
+
+use smallvec::SmallVec;
+
+use super::{
+    Waiting,
+    checks::{QUEUE_RETRY, WATCH_DELAY, fresh_for},
+    outlook::{Status, View, needs_tracking, will_be_called},
+    waiter::CheckKind,
+};
+use crate::{
+    error::Vote,
+    redlock::{
+        connection::session::{Command, WaitQuery},
+        kind::Verb,
+        util::{NodeId, RequestId},
+        wire::{
+            notification::RemainingTtl,
+            queue::{Answer, Notice, Place, State, Ticket},
+        },
+    },
+    types::Time,
+};
+
+/// The first request of each local queue that waits for some key, with the index of that key among
+/// the request's keys.
+type Heads = SmallVec<[(RequestId, usize); 1]>;
+
+// Replies to checks.
+impl Waiting<'_> {
+    /// Returns `true` if `query` belongs to the latest check of a request that is still waiting.
+    pub(crate) fn is_current(&mut self, query: WaitQuery) -> bool {
+        self.requests.get(query.request).is_some()
+            && self.waiter(query.request).check.number == query.check
+    }
+
+    /// Handles the reply of `node` to a `PTTL` query.
+    pub(crate) fn ttl_received(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        query: WaitQuery,
+        remaining: RemainingTtl,
+    ) {
+        let status = match remaining {
+            RemainingTtl::ExpiresIn(ttl) => {
+                Status::Taken { place: Place::held(Some(ttl)), at: now }
+            }
+            RemainingTtl::NoExpiry => Status::Taken { place: Place::held(None), at: now },
+            RemainingTtl::Gone => Status::Open,
+            RemainingTtl::Unknown => Status::Unknown,
+        };
+        self.replied(now, node, query, status);
+    }
+
+    /// Handles the reply of `node` to a call of the queue script.
+    pub(crate) fn answer_received(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        query: WaitQuery,
+        answer: Answer,
+    ) {
+        if !self.is_current(query) {
+            return;
+        }
+        let waiter = self.waiter(query.request);
+        let status = match answer {
+            Answer::Notice { notice: Notice::Place(place), .. } if place.state != State::Turn => {
+                Status::Taken { place, at: now }
+            }
+            Answer::Notice { notice: Notice::Place(_) | Notice::Grant { .. }, .. } => Status::Open,
+            Answer::Notice { .. } => Status::Unknown,
+            Answer::NoScript => {
+                waiter.check_by(now);
+                Status::Unknown
+            }
+            Answer::Failed => {
+                waiter.membership.rejected_by.insert(node);
+                waiter.membership.retry_at = now.after(QUEUE_RETRY);
+                if matches!(self.prepare_queue(now, query.request), Some((None, _))) {
+                    self.waiter(query.request).check_by(now);
+                }
+                Status::Unknown
+            }
+        };
+        self.replied(now, node, query, status);
+    }
+
+    fn replied(&mut self, now: Time, node: NodeId, query: WaitQuery, status: Status) {
+        if !self.is_current(query) {
+            return;
+        }
+        let (id, can_track) = (query.request, self.sessions[node.index()].sends_notifications());
+        let (needed, waiter) = (self.quorum.needed(), self.waiters.by_request.at(id.slot()));
+        if status == Status::Open && waiter.check.unchanged.contains(node) {
+            self.sessions[node.index()].record_missed_notification();
+        }
+        let is_reliable = can_track && waiter.pace.idle_checks < IDLE_CHECKS_MAX;
+        if let Some(view) = waiter.views.get_mut(query.key_index.into(), node) {
+            *view = View { status, is_tracked: query.is_tracked && is_reliable };
+        }
+        if query.is_last {
+            waiter.check.pending.remove(node);
+            waiter.check.replies += 1;
+        }
+        let has_quorum = query.is_last && waiter.check.replies == needed;
+        if has_quorum {
+            waiter.pace.round_trip = now.since(waiter.check.at);
+        }
+        if waiter.check.kind == CheckKind::Clock {
+            match waiter.check.pending.is_empty() {
+                true if waiter.check.replies >= needed => waiter.check_by(now),
+                _ if has_quorum => waiter.check_by(now.after(waiter.patience())),
+                _ => {}
+            }
+        }
+        if let Status::Taken { place, .. } = status {
+            self.placed(now, id, (query.key_index.into(), node), place);
+        }
+        if has_quorum {
+            self.adjust_pace(now, id);
+        }
+        self.plan(now, id);
+    }
+
+    /// Schedules the checks that follow from the waiter's `place` for a key on a node.
+    fn placed(&mut self, now: Time, id: RequestId, (key, node): (usize, NodeId), place: Place) {
+        let Some(request) = self.requests.get(id) else {
+            return;
+        };
+        if let Some(key) = request.kind().split(request.key()).nth(key) {
+            self.waiters.contention.of(key).contended();
+        }
+        let waiter = self.waiters.by_request.at(id.slot());
+        let can_track = self.sessions[node.index()].sends_notifications()
+            && waiter.pace.idle_checks < IDLE_CHECKS_MAX;
+        let first_since =
+            (place.position == 0).then(|| *waiter.membership.first_since.get_or_insert(now));
+        let is_tracked = waiter.views.get_mut(key, node).is_some_and(|view| view.is_tracked);
+        if can_track && !is_tracked && needs_tracking(place) {
+            let delayed = first_since.filter(|_| will_be_called(place));
+            waiter.check_by(delayed.map_or(now, |since| since.after(WATCH_DELAY)));
+        }
+    }
+
+    /// Adapts a waiter's timers after a quorum of nodes has replied to its check.
+    fn adjust_pace(&mut self, now: Time, id: RequestId) {
+        let delay = self.backoff(id);
+        let waiter = self.waiter(id);
+        let places = waiter.views.iter().filter_map(View::place);
+        let Some(place) = places.min_by_key(|place| (place.state == State::Held, place.position))
+        else {
+            return;
+        };
+        let pace = &mut waiter.pace;
+        // A server whose tracking table is full sends spurious notifications without end.
+        let expiry = place.ttl.map(|ttl| now.after(ttl));
+        let is_same = pace.expiry.zip(expiry).map_or(pace.expiry == expiry, |(old, new)| {
+            old.since(new).max(new.since(old)) <= EXPIRY_PRECISION + pace.round_trip
+        });
+        match is_same && place.state == State::Held {
+            true => pace.idle_checks += 1,
+            false => (pace.expiry, pace.idle_checks) = (expiry, 0),
+        }
+        if waiter.check.kind == CheckKind::Ttl {
+            return;
+        }
+        // The lock is idle while the queue waits for a polling waiter, so it polls faster while the
+        // queue moves.
+        let previous = pace.position.replace(place.position).unwrap_or(0);
+        pace.poll = match previous == place.position && place.state != State::Reserved {
+            true if pace.poll.is_zero() => delay,
+            true => pace.poll * 2,
+            false => pace.round_trip.max(POLL_MIN) * (u32::from(place.position) + 1),
+        }
+        .min(delay);
+        pace.poll_at = now.after(pace.poll);
+    }
+}
+
+// Notifications.
+impl Waiting<'_> {
+    /// Handles a `place` that `node` has published for the waiter with `ticket`. Returns `false` if
+    /// no such waiter exists.
+    pub(crate) fn place_received(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        (key, ticket): (&[u8], Ticket),
+        place: Place,
+    ) -> bool {
+        let heads = self.heads(key);
+        let mut heads = heads.into_iter();
+        let found = heads.find(|(id, _)| self.waiter(*id).membership.ticket == Some(ticket));
+        let Some((id, index, request)) =
+            found.and_then(|(id, index)| Some((id, index, self.requests.get(id)?)))
+        else {
+            return false;
+        };
+        let (can_offer, fresh_for) =
+            (self.can_offer(request), fresh_for(request.spec(), self.settings));
+        let waiter = self.waiters.by_request.at(id.slot());
+        let is_outdated = waiter.check.pending.contains(node) || !waiter.is_listening;
+        let Some(view) = waiter.views.get_mut(index, node).filter(|_| !is_outdated) else {
+            return true;
+        };
+        if place.state == State::Turn {
+            view.status = Status::Open;
+            // An offer needs no quorum of calls, because each node answers it separately.
+            waiter.offer.is_withheld = false;
+            waiter.check_by(if can_offer { now } else { now.after(waiter.patience()) });
+            waiter.check.kind = CheckKind::Join;
+        } else {
+            let had_offer = view.place().is_none_or(|place| place.has_offer);
+            let place = Place { is_subscribed: true, has_offer: had_offer, ..place };
+            view.status = Status::Taken { place, at: now };
+            // A node that has dropped the entry reports a reservation without any time left.
+            let is_dropped = place.state == State::Reserved && place.ttl == Some(Duration::ZERO);
+            let is_stale = !had_offer || now.since(waiter.check.at) > fresh_for / 2;
+            let is_next = place.position == 0 && waiter.check.kind == CheckKind::Offer;
+            if is_dropped || is_next && is_stale {
+                waiter.check_by(now);
+            }
+            self.placed(now, id, (index, node), place);
+        }
+        self.plan(now, id);
+        true
+    }
+
+    /// Records that `node` has granted the offer of request `id`, which still lacks a quorum.
+    pub(crate) fn offer_granted(&mut self, now: Time, id: RequestId, node: NodeId) {
+        let waiter = self.waiter(id);
+        waiter.views.set_all(node, Status::Open);
+        waiter.offer.granted_at.get_or_insert(now);
+        self.plan(now, id);
+    }
+
+    /// Handles a notification that `key` has changed on `node`, or that all keys have if it is
+    /// `None`.
+    pub(crate) fn invalidated(&mut self, now: Time, node: NodeId, key: Option<&[u8]>) {
+        let heads = match key {
+            Some(key) => self.heads(key),
+            None => self.all_heads(),
+        };
+        for (id, index) in heads {
+            let waiter = self.waiter(id);
+            waiter.check.unchanged.remove(node);
+            let is_outdated = waiter.check.pending.contains(node);
+            let Some(view) = waiter.views.get_mut(index, node).filter(|_| !is_outdated) else {
+                continue;
+            };
+            let was_tracked = std::mem::take(&mut view.is_tracked);
+            match view.place() {
+                Some(place) if key.is_none() || was_tracked && needs_tracking(place) => {
+                    view.status = Status::Changed { place, at: now };
+                }
+                _ => continue,
+            }
+            self.plan(now, id);
+        }
+    }
+
+    /// Handles a refusal by `node` to track keys. It may also have dropped the tracked ones.
+    pub(crate) fn tracking_refused(&mut self, now: Time, node: NodeId) {
+        for (id, _) in self.all_heads() {
+            self.waiter(id).views.on(node).for_each(|view| view.is_tracked = false);
+            self.plan(now, id);
+        }
+    }
+
+    /// Informs the waiters of a release by this locker, because a server does not notify the
+    /// connection that made a change.
+    pub(crate) fn vote_received(&mut self, now: Time, node: NodeId, command: Command, vote: &Vote) {
+        let leases = self.leases;
+        let is_release = command.verb == Verb::Release && matches!(vote, Vote::Granted);
+        for key in leases.get(command.lease).filter(|_| is_release).iter().flat_map(|it| it.keys())
+        {
+            self.invalidated(now, node, Some(key));
+        }
+    }
+
+    /// Makes the waiters check `node`, which has connected. It may have lost their entries.
+    pub(crate) fn node_connected(&mut self, now: Time, node: NodeId) {
+        for (id, _) in self.all_heads() {
+            let waiter = self.waiter(id);
+            waiter.failing.remove(node);
+            waiter.check_by(now);
+            self.plan(now, id);
+        }
+    }
+
+    /// Updates the waiters after the connection to `node` is lost.
+    ///
+    /// If `may_return` is set, they wait for [`node_connected`](Self::node_connected). Otherwise
+    /// they treat the node as one that replies with errors.
+    pub(crate) fn node_disconnected(&mut self, now: Time, node: NodeId, may_return: bool) {
+        for (id, _) in self.all_heads() {
+            let poll_at = now.after(self.backoff(id));
+            let waiter = self.waiter(id);
+            waiter.check.pending.remove(node);
+            waiter
+                .views
+                .set_all(node, if may_return { Status::Disconnected } else { Status::Unknown });
+            if !may_return {
+                waiter.failing.insert(node);
+                waiter.pace.poll_at = waiter.pace.poll_at.max(poll_at);
+            }
+            if waiter.membership.has_joined
+                && matches!(self.prepare_queue(now, id), Some((None, _)))
+            {
+                self.waiter(id).check_by(now);
+            }
+            self.plan(now, id);
+        }
+    }
+
+    /// Returns the first request of each local queue that waits for `key`.
+    pub(super) fn heads(&self, key: &[u8]) -> Heads {
+        let position = |head: RequestId| {
+            let request = self.requests.get(head)?;
+            Some((head, request.kind().split(request.key()).position(|it| it == key)?))
+        };
+        let heads = self.waiters.head(key).into_iter().chain(self.waiters.queues.multi_key_heads());
+        heads.filter_map(position).collect()
+    }
+
+    /// Returns the first request of every local queue, once for each of its keys.
+    fn all_heads(&self) -> Heads {
+        let keys = |head: RequestId| {
+            let request = self.requests.get(head);
+            let count = request.map_or(0, |request| request.kind().split(request.key()).count());
+            (0..count).map(move |index| (head, index))
+        };
+        self.waiters.queues.heads().flat_map(keys).collect()
+    }
+}
+
+/// The number of checks that may find the same holder with the same expiry before the waiter treats
+/// notifications as spurious and polls instead.
+const IDLE_CHECKS_MAX: u32 = 16;
+
+/// The tolerance for comparing expiry times, which servers report in whole milliseconds.
+const EXPIRY_PRECISION: Duration = Duration::from_millis(2);
+
+/// The shortest interval at which the first waiter polls a queue that is moving.
+const POLL_MIN: Duration = Duration::from_millis(1);

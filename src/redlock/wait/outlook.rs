@@ -1,0 +1,205 @@
+//! Combines the nodes' reports on one key into an estimate of when a quorum may be free.
+
+use std::time::Duration;
+
+use smallvec::SmallVec;
+
+use crate::{
+    redlock::{
+        quorum::Quorum,
+        wire::queue::{CALL, Place, State},
+    },
+    types::Time,
+};
+
+/// A waiter's knowledge of one key on one node.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct View {
+    pub(super) status: Status,
+    /// `true` if the node will send an invalidation when the key next changes.
+    pub(super) is_tracked: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(super) enum Status {
+    /// The waiter has no current information, and the node will send none unless it is asked.
+    #[default]
+    Unknown,
+    /// The node would grant the lock to this waiter, or has done so.
+    Open,
+    /// The lock is not available, according to a report that arrived at `at`.
+    Taken { place: Place, at: Time },
+    /// The key has changed at `at`, since the node reported `place`.
+    Changed { place: Place, at: Time },
+    /// The node has restarted and cannot vote before `until`.
+    Quarantined { until: Time },
+    /// The node is disconnected. The waiter is informed when it reconnects.
+    Disconnected,
+}
+
+impl View {
+    /// Returns the waiter's place, if the node has reported that the lock is not available.
+    pub(super) fn place(&self) -> Option<Place> {
+        match self.status {
+            Status::Taken { place, .. } => Some(place),
+            _ => None,
+        }
+    }
+
+    /// Returns when the node is worth asking again, if that is known.
+    ///
+    /// Waiters further back ask later, because one waiter at the front is enough to move the queue.
+    fn due(&self, round_trip: Duration) -> Option<Time> {
+        let stagger = |place: Place| (round_trip * place.position.into()).min(STAGGER_MAX);
+        match self.status {
+            Status::Open => Some(Time::from_nanos(0)),
+            Status::Changed { place, at } => Some(at.after(stagger(place))),
+            Status::Taken { place, at } => place.ttl.map(|ttl| {
+                // Each waiter ahead that is paused costs one call.
+                let delay = match place.state {
+                    State::Held => stagger(place),
+                    _ => CALL * place.position.into(),
+                };
+                at.after(ttl.saturating_add(EXPIRY_SLACK + delay))
+            }),
+            Status::Quarantined { until } => Some(until),
+            Status::Unknown | Status::Disconnected => None,
+        }
+    }
+
+    /// Returns `true` if the waiter will learn, without polling, when the lock is free on the node.
+    fn is_notified(&self) -> bool {
+        match self.status {
+            Status::Taken { place, .. } => self.is_tracked || will_be_called(place),
+            Status::Changed { .. } | Status::Quarantined { .. } | Status::Disconnected => true,
+            Status::Unknown | Status::Open => false,
+        }
+    }
+}
+
+/// Returns `true` if the holder is expected to serve the queue, and the node can notify the waiter.
+pub(super) fn will_be_called(place: Place) -> bool {
+    place.is_subscribed && place.is_managed
+}
+
+/// Returns `true` if the waiter should track the key. The first waiter always does, because a lock
+/// can also end without a release.
+pub(super) fn needs_tracking(place: Place) -> bool {
+    place.position == 0 || !will_be_called(place)
+}
+
+/// The prospects of one key across all nodes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Outlook {
+    /// `true` if a quorum of nodes has reported that it would grant the lock.
+    pub(super) is_open: bool,
+    /// When the lock may be free on a quorum, if that is known.
+    pub(super) due: Option<Time>,
+    /// `true` if the waiter will be informed before the lock is free on a quorum.
+    pub(super) is_notified: bool,
+    /// `true` if the waiter is first in line on a quorum, where no node is about to call it. It can
+    /// then try to acquire the lock at `due` without asking first.
+    pub(super) is_next: bool,
+}
+
+impl Outlook {
+    pub(super) fn of(views: &[View], quorum: Quorum, round_trip: Duration) -> Self {
+        let needed = usize::from(quorum.needed());
+        let count = |is: &dyn Fn(&View) -> bool| views.iter().filter(|view| is(view)).count();
+        let mut dues: SmallVec<[Time; 7]> =
+            views.iter().filter_map(|view| view.due(round_trip)).collect();
+        dues.sort_unstable();
+        let is_next = |view: &View| match view.status {
+            Status::Open => true,
+            Status::Changed { place, .. } => {
+                place.position == 0 && place.state != State::Reserved && !will_be_called(place)
+            }
+            Status::Taken { place, .. } => place.position == 0 && place.state == State::Held,
+            _ => false,
+        };
+        Self {
+            is_open: count(&|view| view.status == Status::Open) >= needed,
+            due: dues.get(needed - 1).copied(),
+            is_notified: count(&View::is_notified) > quorum.spare(),
+            is_next: count(&is_next) >= needed,
+        }
+    }
+
+    /// Combines the outlooks of two keys that are both needed.
+    pub(super) fn and(self, other: Self) -> Self {
+        // A closed key needs attention when it is due, because its queue may have to be served.
+        match (self.is_open, other.is_open) {
+            (true, _) => other,
+            (_, true) => self,
+            _ => Self { is_next: false, ..self.or(other) },
+        }
+    }
+
+    /// Combines the outlooks of two keys of which either is enough.
+    pub(super) fn or(self, other: Self) -> Self {
+        let first = if other.precedes(&self) { other } else { self };
+        Self { is_notified: self.is_notified && other.is_notified, ..first }
+    }
+
+    /// Returns `true` if this key is open or due before `other`.
+    pub(super) fn precedes(&self, other: &Self) -> bool {
+        let rank = |it: &Self| (!it.is_open, it.due.is_none(), it.due);
+        rank(self) < rank(other)
+    }
+}
+
+/// Added to a reported TTL, because a key still exists during the millisecond in which it expires.
+const EXPIRY_SLACK: Duration = Duration::from_millis(1);
+
+/// The longest delay with which a waiter reacts to a change. It is well within a call, so that the
+/// queue does not take the waiter for dead.
+const STAGGER_MAX: Duration = Duration::from_millis(100);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(millis: u64) -> Time {
+        Time::from_nanos(millis * 1_000_000)
+    }
+
+    fn held(millis: u64, position: u16, is_tracked: bool) -> View {
+        let place = Place { position, ..Place::held(Some(Duration::from_millis(millis))) };
+        View { status: Status::Taken { place, at: at(0) }, is_tracked }
+    }
+
+    fn view(status: Status) -> View {
+        View { status, is_tracked: false }
+    }
+
+    fn outlook(views: &[View]) -> Outlook {
+        Outlook::of(views, Quorum::of(views.len().try_into().unwrap()), Duration::from_millis(2))
+    }
+
+    #[test]
+    fn a_quorum_may_be_free_once_enough_keys_have_ended() {
+        let (open, unknown) = (view(Status::Open), view(Status::Unknown));
+        let quarantined = view(Status::Quarantined { until: at(20) });
+        let (late, early) = (held(30, 0, true), held(10, 0, true));
+        assert_eq!(outlook(&[late, early, unknown, unknown, unknown]).due, None);
+        assert_eq!(outlook(&[late, early, quarantined, unknown, open]).due, Some(at(20)));
+        assert_eq!(outlook(&[late, early, quarantined, open, open]).due, Some(at(11)));
+        assert!(outlook(&[open, early, quarantined, open, open]).is_open);
+        assert_eq!(outlook(&[held(10, 3, true)]).due, Some(at(17)), "three round trips later");
+    }
+
+    #[test]
+    fn waiter_needs_notifications_from_enough_nodes() {
+        let (tracked, untracked) = (held(9, 0, true), held(9, 0, false));
+        assert!(!outlook(&[tracked, untracked, untracked]).is_notified);
+        assert!(!outlook(&[tracked, untracked, view(Status::Unknown)]).is_notified);
+        assert!(outlook(&[tracked, untracked, view(Status::Disconnected)]).is_notified);
+    }
+
+    #[test]
+    fn several_keys_are_open_if_all_or_any_are() {
+        let (open, closed) = (outlook(&[view(Status::Open)]), outlook(&[held(9, 0, true)]));
+        assert_eq!((open.and(closed).is_open, open.and(closed).due), (false, Some(at(10))));
+        assert!(open.and(open).is_open && closed.or(open).is_open && !closed.or(closed).is_open);
+    }
+}
