@@ -166,6 +166,7 @@ impl Node {
             server: Server::new(number),
             outcome: Outcome::default(),
             trackers: Vec::new(),
+            subscribers: Vec::new(),
         };
         let state = Arc::new(Mutex::new(state));
         let shared = state.clone();
@@ -225,11 +226,21 @@ fn open_connection(state: Arc<Mutex<State>>, replies: Arc<ReplyBuffer>) -> Input
             match Command::try_parse(&args) {
                 None => replies.add(b"-ERR unknown command\r\n"),
                 Some(Command::Track(command)) => replies.add(tracking.apply(command)),
+                Some(Command::Subscribe { channel }) => {
+                    replies.add(&state.subscribe(&channel, &replies));
+                }
                 Some(command) => {
-                    if let Some(key) = command.key().filter(|_| is_tracked) {
+                    // The queue script reads the key again after it has written it.
+                    let reads_last =
+                        matches!(&command, Command::Queue(it) if it.waiter().is_some());
+                    let tracked = command.key().filter(|_| is_tracked);
+                    if let Some(key) = tracked.filter(|_| !reads_last) {
                         state.track(key, &replies);
                     }
                     replies.add(&state.execute(clock::now(), &command, &replies));
+                    if let Some(key) = tracked.filter(|_| reads_last) {
+                        state.track(key, &replies);
+                    }
                 }
             }
         }
@@ -247,6 +258,8 @@ struct State {
     /// The keys that clients watch through `CLIENT TRACKING`. Each is paired with the connection
     /// that gets one invalidation when the key changes.
     trackers: Vec<(Vec<u8>, Weak<ReplyBuffer>)>,
+    /// The connections that have subscribed to a channel, each with its number in `server.pubsub`.
+    subscribers: Vec<(usize, Weak<ReplyBuffer>)>,
 }
 
 impl State {
@@ -265,7 +278,39 @@ impl State {
     }
 
     fn track(&mut self, key: &[u8], connection: &Arc<ReplyBuffer>) {
-        self.trackers.push((key.into(), Arc::downgrade(connection)));
+        let connection = Arc::downgrade(connection);
+        if !self.trackers.iter().any(|(tracked, other)| tracked == key && other.ptr_eq(&connection))
+        {
+            self.trackers.push((key.into(), connection));
+        }
+    }
+
+    /// Subscribes `connection` to `channel`, and returns the confirmation.
+    fn subscribe(&mut self, channel: &str, connection: &Arc<ReplyBuffer>) -> Vec<u8> {
+        let number = self.subscribers.last().map_or(0, |(number, _)| number + 1);
+        self.subscribers.push((number, Arc::downgrade(connection)));
+        self.server.pubsub.subscribe(number, channel)
+    }
+
+    /// Ends the subscriptions of closed connections, so that `PUBLISH` does not count them.
+    fn drop_closed_subscribers(&mut self) {
+        self.subscribers.retain(|(number, connection)| {
+            let is_open = connection.strong_count() > 0;
+            if !is_open {
+                self.server.pubsub.disconnect(*number);
+            }
+            is_open
+        });
+    }
+
+    /// Sends the messages that the last command has published.
+    fn deliver_messages(&mut self) {
+        for (receiver, push) in self.server.pubsub.take_pushes() {
+            let subscriber = self.subscribers.iter().find(|(number, _)| *number == receiver);
+            if let Some(connection) = subscriber.and_then(|(_, connection)| connection.upgrade()) {
+                connection.add_push(&push);
+            }
+        }
     }
 
     /// Executes a command from the connection `sender` and returns the reply.
@@ -277,15 +322,19 @@ impl State {
             return NO_MEMORY.into();
         }
         let before = self.server.live(now, key).cloned();
+        let was_vacant = self.server.is_vacant(now, key);
+        self.drop_closed_subscribers();
         self.apply_outcome(now, key, command);
         let reply = self.server.execute(now, command);
         if let Outcome::LostAfter(time) = self.outcome {
-            let end = before.as_ref().map_or_else(|| now.after(time), |(_, end)| *end);
+            let held = before.as_ref().filter(|_| !was_vacant);
+            let end = held.map_or_else(|| now.after(time), |(_, end)| *end);
             self.cap_expiry(key, end);
         }
         if self.server.live(now, key) != before.as_ref() {
             self.notify(key, Some(sender));
         }
+        self.deliver_messages();
         reply
     }
 
@@ -296,11 +345,17 @@ impl State {
             (Outcome::Granted, Command::Set { .. } | Command::SetFenced { .. }) => {
                 keys.remove(key);
             }
+            (Outcome::Granted, Command::Queue(call))
+                if call.waiter().is_some_and(|waiter| waiter.offer.is_some()) =>
+            {
+                keys.remove(key);
+                self.server.queues.remove(&call.queue);
+            }
             (Outcome::Granted, _) => {
                 let token = command.claim().map(|claim| claim.token.clone());
                 keys.extend(token.map(|token| (key.to_vec(), (token, now.after(LONG_TTL)))));
             }
-            (Outcome::Contended, _) if self.server.live(now, key).is_none() => {
+            (Outcome::Contended, _) if self.server.is_vacant(now, key) => {
                 self.server.keys.insert(key.into(), (OTHER_TOKEN.into(), now.after(LONG_TTL)));
             }
             _ => {}
@@ -329,7 +384,8 @@ impl State {
 
 /// Returns `true` for the commands that fail under `Outcome::NoQuorum`.
 fn needs_memory(command: &Command) -> bool {
-    command.claim().is_some() && !matches!(command, Command::Release { .. })
+    matches!(command, Command::Queue(_))
+        || command.claim().is_some() && !matches!(command, Command::Release { .. })
 }
 
 const NO_MEMORY: &[u8] = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n";

@@ -14,6 +14,7 @@ mod counters;
 mod lock_kind_scripts;
 mod model;
 mod nodes;
+mod queue_script;
 mod reduction;
 mod repair;
 mod scripts;

@@ -2,7 +2,7 @@
 
 use std::ops::Deref;
 
-use super::{call::Call, tracking::Track};
+use super::{call::Call, queue::QueueCall, tracking::Track};
 use crate::{
     redlock::{kind::script::Script, wire::contention_marker::CONTENTION_SUFFIX},
     types::Token,
@@ -61,6 +61,8 @@ pub enum Command {
     /// A harmless use of a command such as `EXISTS` or `TIME`. The client sends it only to test
     /// whether its ACL user may run that command.
     PermissionProbe,
+    /// The script `queue.lua`, which updates and serves a lock's wait queue.
+    Queue(Box<QueueCall>),
     /// `GET` or `GETRANGE`.
     Read {
         key: Vec<u8>,
@@ -85,6 +87,9 @@ pub enum Command {
     /// A script for a shared, semaphore or multi-resource lock, or for a writer that waits for
     /// readers.
     ScriptCall(Call),
+    Subscribe {
+        channel: String,
+    },
     Track(Track),
     /// Sets the contention marker of the lock `key`. The marker is a separate key by which a waiter
     /// signals to other processes that it keeps losing the race for the lock.
@@ -125,6 +130,9 @@ impl Command {
             [b"CLIENT", b"TRACKING" | b"CACHING", ..] => Self::Track(Track::try_parse(args)?),
             [b"INFO", b"server" | b"memory" | b"replication"] => Self::Info,
             [b"SCRIPT", b"LOAD", _] => Self::Load,
+            [b"SUBSCRIBE", channel] => {
+                Self::Subscribe { channel: String::from_utf8_lossy(channel).into() }
+            }
             [b"SET", marker, b"1", b"NX", b"PX", _] => {
                 Self::SetContentionMarker { key: marker_lock_key(marker) }
             }
@@ -160,6 +168,9 @@ impl Command {
         let [count, rest @ ..] = args else { panic!("a script call should have a key count") };
         let (keys, rest) =
             rest.split_at(number(count).try_into().expect("the number should be small"));
+        if script == Script::Queue {
+            return Self::Queue(Box::new(QueueCall::parse(keys, rest, by_source)));
+        }
         let is_fenced = match script {
             Script::Acquire | Script::Repair => rest.len() > 2,
             Script::Confirm | Script::ConfirmShared => true,
@@ -233,6 +244,7 @@ impl Command {
         match self {
             Self::Read { key, .. } | Self::Remaining { key } => Some(key),
             Self::DeleteIf(claim) => Some(&claim.key),
+            Self::Queue(call) => Some(&call.key),
             Self::ScriptCall(call) => call.keys.first().map(|key| &**key),
             _ => self.claim().map(|claim| &*claim.key),
         }

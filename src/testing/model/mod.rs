@@ -8,6 +8,8 @@
 pub mod call;
 pub mod command;
 pub mod list;
+pub mod pubsub;
+pub mod queue;
 pub mod scripts;
 pub mod server;
 pub mod tracking;

@@ -10,6 +10,8 @@ use super::{
     command::{Command, KeyAndToken},
     list::List,
     number,
+    pubsub::PubSub,
+    queue::waiters::Queue,
     scripts::{Answer, Count, Counter, Slot},
     signed,
 };
@@ -29,6 +31,11 @@ pub struct Server {
     /// The keys of the locks that have a contention marker, which a waiter sets if it keeps losing
     /// the race for a lock.
     pub contention_markers: HashSet<Vec<u8>>,
+    /// The expiry time of each contention marker that a wait queue has set, by the lock's key.
+    pub queue_markers: HashMap<Vec<u8>, Time>,
+    /// Each wait queue and its expiry time, by the queue's key. Expired ones may remain in the map.
+    pub queues: HashMap<Vec<u8>, (Queue, Time)>,
+    pub pubsub: PubSub,
     /// The server's clock reading, which a new fencing counter takes as its starting value.
     pub clock: i64,
     /// Whether the server supports `DELEX` and `DELIFEQ`.
@@ -45,6 +52,9 @@ impl Server {
             keys,
             counters,
             contention_markers,
+            queue_markers: HashMap::new(),
+            queues: HashMap::new(),
+            pubsub: PubSub::default(),
             clock: 0,
             has_compare_commands: false,
         }
@@ -74,10 +84,12 @@ impl Server {
         self.keys.clear();
         self.counters.clear();
         self.contention_markers.clear();
+        self.queue_markers.clear();
+        self.queues.clear();
         self.clock = clock;
     }
 
-    /// Executes `command` and returns the encoded reply.
+    /// Executes `command` and returns the encoded reply. `SUBSCRIBE` subscribes connection 0.
     pub fn execute(&mut self, now: Time, command: &Command) -> Vec<u8> {
         match command {
             Command::DeleteIf(_) if !self.has_compare_commands => {
@@ -126,7 +138,9 @@ impl Server {
             Command::TakeContentionMarker { key } => {
                 number(self.contention_markers.remove(key).into())
             }
+            Command::Queue(call) => call.run(now, self),
             Command::ScriptCall(call) => call.run(now, self),
+            Command::Subscribe { channel } => self.pubsub.subscribe(0, channel),
             _ => match command.claim() {
                 Some(claim) => self.run(now, command, claim).reply(claim.id()),
                 None => b"+OK\r\n".into(),

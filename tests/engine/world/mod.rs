@@ -225,6 +225,7 @@ impl World {
     /// but its undelivered replies are lost.
     pub fn cut(&mut self, node: usize) {
         self.nodes[node].connected = false;
+        self.nodes[node].pubsub.disconnect(node::ENGINE);
         self.nodes[node].outbox.clear();
         let id = self.id(node);
         self.engine.handle_disconnected(self.now, id, quorlock::NodeError::Closed);

@@ -9,6 +9,7 @@ use std::{
 use quorlock::internal::{
     command::{CommandArgs, Invocation, ScriptArgs, Verb, encode},
     kind::LockKind,
+    queue::{self, CHANNEL_PREFIX, Call, Peer, queue_key},
     time::Time,
     token::Token,
     ttl::Ttl,
@@ -17,9 +18,14 @@ use quorlock::internal::{
 use crate::model::{
     self,
     command::{RawCommand, script},
+    invalidation,
     server::Server,
     tracking::Tracking,
 };
+
+/// The numbers of the engine's connection and of all other clients' in the server's subscriptions.
+pub const ENGINE: usize = 0;
+const OTHERS: usize = 1;
 
 /// A command as its name followed by its arguments.
 pub type Command = Vec<Vec<u8>>;
@@ -33,8 +39,8 @@ pub struct Node {
     pub inbox: Vec<u8>,
     /// Replies that have not reached the engine.
     pub outbox: Vec<u8>,
-    /// Commands executed since the last `take_log`, except for handshake, tracking and `PTTL`
-    /// commands.
+    /// Commands executed since the last `take_log`, except for handshake, tracking, `SUBSCRIBE`
+    /// and `PTTL` commands.
     pub log: Vec<Command>,
     /// The number of writes that the engine has made to this node. `commands` is the number of
     /// commands that the node has executed.
@@ -74,7 +80,45 @@ impl Node {
     pub(super) fn hang_up(&mut self) {
         self.connected = false;
         self.tracking = Tracking::default();
+        self.server.pubsub.disconnect(ENGINE);
         self.outbox.clear();
+    }
+
+    /// Subscribes another client to the channel of the locker with the ID `locker`, so that the
+    /// wait queue finds that locker alive.
+    pub fn subscribe_other(&mut self, locker: u64) {
+        self.server.pubsub.subscribe(OTHERS, &format!("{CHANNEL_PREFIX}{locker:018}"));
+    }
+
+    /// Runs the queue script for another client and returns the encoded reply. The messages and the
+    /// invalidation that it causes for the engine are appended to the outbox.
+    pub fn call_as_other(&mut self, now: Time, call: Call<'_>) -> Vec<u8> {
+        let peer = Peer {
+            by: Invocation::Digest,
+            is_cluster_mode: false,
+            is_subscribed: true,
+            run_id: "",
+        };
+        let mut bytes = Vec::new();
+        queue::encode(&mut bytes, call, &queue_key(call.key, false).unwrap(), peer);
+        let words = RawCommand::next(&mut bytes.as_slice()).unwrap();
+        let before = self.server.live(now, call.key).cloned();
+        let reply = self.server.execute(now, &model::command::Command::parse(&words));
+        self.send_messages();
+        let is_changed = self.server.live(now, call.key) != before.as_ref();
+        if is_changed && self.watched.remove(call.key) && self.connected {
+            self.outbox.extend(invalidation(call.key));
+        }
+        reply
+    }
+
+    /// Appends the messages that were published to the engine's channel to the outbox.
+    fn send_messages(&mut self) {
+        for (connection, push) in self.server.pubsub.take_pushes() {
+            if connection == ENGINE && self.connected {
+                self.outbox.extend(push);
+            }
+        }
     }
 
     pub(super) fn serve(&mut self, now: Time) {
@@ -85,11 +129,14 @@ impl Node {
             let command = words.to_vecs();
             let reply = self.instead.as_mut().and_then(|instead| instead(&command));
             let reply = reply.unwrap_or_else(|| self.execute(now, &words));
+            self.send_messages();
             if self.connected {
                 self.outbox.extend_from_slice(&reply);
             }
-            let greets =
-                matches!(words[0], b"HELLO" | b"CLIENT" | b"INFO" | b"SCRIPT" | b"AUTH" | b"PTTL");
+            let greets = matches!(
+                words[0],
+                b"HELLO" | b"CLIENT" | b"INFO" | b"SCRIPT" | b"AUTH" | b"PTTL" | b"SUBSCRIBE"
+            );
             let is_of_a_lock =
                 words[0] == b"GETRANGE" || words.get(2).is_none_or(|keys| *keys != b"0");
             if !greets && is_of_a_lock {
@@ -117,6 +164,14 @@ impl Node {
         }
         match model::command::Command::parse(words) {
             model::command::Command::Track(told) => self.tracking.apply(told).into(),
+            // The subscription would end with the connection.
+            model::command::Command::Subscribe { .. } if !self.connected => Vec::new(),
+            model::command::Command::Queue(call) => {
+                if is_remembered {
+                    self.watched.insert(call.key.clone());
+                }
+                call.run(now, &mut self.server)
+            }
             command => self.server.execute(now, &command),
         }
     }

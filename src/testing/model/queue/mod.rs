@@ -1,0 +1,111 @@
+//! A model of `lua/queue.lua`, the script that keeps and serves a lock's wait queue.
+//!
+//! This module parses a call, [`waiters`] models the stored value, and `script` runs the call.
+
+mod script;
+pub mod waiters;
+
+use super::command::number;
+use crate::{redlock::wire::queue::Ticket, types::Token};
+use waiters::{Mode, Offer};
+
+/// One call of the queue script.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct QueueCall {
+    /// The lock's key.
+    pub key: Vec<u8>,
+    /// The queue's key.
+    pub queue: Vec<u8>,
+    /// Whether the call's keys include the lock's contention marker.
+    pub has_marker: bool,
+    /// The key of the lock's fencing counter, if the call includes it.
+    pub counter: Option<Vec<u8>>,
+    pub ticket: Ticket,
+    pub operation: Operation,
+    /// Whether the script was sent with `EVAL` instead of `EVALSHA`.
+    pub by_source: bool,
+}
+
+/// The change that a call makes to the caller's entry.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Operation {
+    Join(Waiter),
+    Claim(Waiter),
+    Leave,
+}
+
+/// The arguments of `join` and `claim`.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Waiter {
+    pub mode: Mode,
+    /// Whether the caller has subscribed to its locker's channel.
+    pub wants_pushes: bool,
+    pub queue_ttl_ms: u64,
+    pub label: String,
+    /// The lock token that the caller offers, or is about to acquire the lock with.
+    pub token: Option<Token>,
+    pub offer: Option<Offer>,
+    /// Whether the node may store the offer. Otherwise it may only refresh a stored one.
+    pub is_new: bool,
+}
+
+impl QueueCall {
+    /// Parses the keys and arguments of a call. Panics if they are malformed.
+    pub(super) fn parse(keys: &[&[u8]], args: &[&[u8]], by_source: bool) -> Self {
+        let [operation, ticket, _run, ref rest @ ..] = *args else {
+            panic!("queue.lua takes an operation, a ticket and a run ID")
+        };
+        let operation = match operation {
+            b"join" => Operation::Join(Waiter::parse(rest)),
+            b"claim" => Operation::Claim(Waiter::parse(rest)),
+            b"leave" => Operation::Leave,
+            _ => panic!("an unknown queue operation: {}", operation.escape_ascii()),
+        };
+        Self {
+            key: keys[0].into(),
+            queue: keys[1].into(),
+            has_marker: keys.len() > 2,
+            counter: keys.get(3).map(|counter| counter.to_vec()),
+            ticket: Ticket::parse(text(ticket)).expect("a ticket should have 40 digits"),
+            operation,
+            by_source,
+        }
+    }
+
+    /// Returns the caller's entry, or `None` if the caller leaves the queue.
+    pub fn waiter(&self) -> Option<&Waiter> {
+        match &self.operation {
+            Operation::Join(waiter) | Operation::Claim(waiter) => Some(waiter),
+            Operation::Leave => None,
+        }
+    }
+}
+
+impl Waiter {
+    fn parse(args: &[&[u8]]) -> Self {
+        let [mode, wake, queue_ttl, label, token, ref rest @ ..] = *args else {
+            panic!("an entry should have five arguments")
+        };
+        let token = (token != b"-").then(|| text(token).parse().expect("expected a lock token"));
+        let offer = token.zip(rest.first()).map(|(token, terms)| {
+            let terms: Vec<_> = terms.split(|byte| *byte == b',').map(number).collect();
+            let [round, ttl_ms, fresh_ms, block, counter_ttl_ms] = terms[..] else {
+                panic!("an offer should have five numbers")
+            };
+            Offer { token, round, ttl_ms, fresh_ms, block, counter_ttl_ms }
+        });
+        Self {
+            mode: Mode { kind: mode[0].into(), limit: number(&mode[1..]) },
+            wants_pushes: wake == b"push",
+            queue_ttl_ms: number(queue_ttl),
+            label: text(label).into(),
+            token,
+            offer,
+            is_new: rest.get(1).is_some_and(|is_new| *is_new == b"1"),
+        }
+    }
+}
+
+fn text(bytes: &[u8]) -> &str {
+    std::str::from_utf8(bytes).expect("the argument should be text")
+}
