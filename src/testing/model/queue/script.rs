@@ -27,7 +27,7 @@ impl QueueCall {
             return b"-QUEUE the key of the wait queue holds another value\r\n".into();
         }
         let stored = server.queues.remove(&self.queue).filter(|(_, until)| now <= *until);
-        let (queue, until) = stored.unwrap_or((Queue::default(), now));
+        let (queue, until) = stored.unwrap_or_else(|| (Queue::default(), now));
         let is_full = self.waiter().is_some()
             && queue.locate(self.ticket).is_err()
             && queue.is_longer(queue.entries.len(), QUEUE_BYTES_MAX);
