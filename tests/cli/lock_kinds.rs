@@ -211,7 +211,7 @@ fn different_number_of_permits_causes_a_warning() {
     let (servers, scratch) = (servers(3), Scratch::new("mismatch"));
     let _ann = holder(&servers, &scratch, "ann", &["--permits", "2", "r"]);
     let warnings = |args: &[&str], code| {
-        let output = output(on(&servers, args).stdin(Stdio::null()));
+        let output = output(on(&servers, args).stdin(Stdio::piped()));
         assert_code(&output, code);
         stderr(&output).matches("warning: a holder of \"r\" uses ").count()
     };
