@@ -7,7 +7,7 @@ use crate::{
     config::Credentials,
     error::{NodeError, Vote},
     redlock::{
-        connection::session::{Output, Purpose},
+        connection::session::{Caller, Output, Purpose},
         quorum::{Tally, Verdict},
         rules::QuarantinePolicy,
         util::{NodeId, NodeSet},
@@ -248,12 +248,14 @@ impl Engine {
                     self.waiting().invalidated(now, node, key.as_deref())
                 }
                 Some(Output::Message(message)) => self.handle_message(now, node, &message),
-                Some(Output::Queue { query, key_hash, answer }) => {
+                Some(Output::Queue { caller, key_hash, answer }) => {
                     if let Answer::Notice { notice: Notice::Left { is_busy: true }, .. } = answer {
                         self.waiters.contended(key_hash);
                     }
-                    if let Some(query) = query {
-                        self.handle_answer(now, node, query, answer);
+                    match caller {
+                        Caller::Waiter(query) => self.handle_answer(now, node, query, answer),
+                        Caller::Lease(id) => self.offer_withdrawn(now, node, id),
+                        Caller::None => {}
                     }
                 }
                 Some(Output::Tracking { is_refused: true }) => {

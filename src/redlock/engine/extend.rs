@@ -67,6 +67,7 @@ impl Engine {
             if let Some(head) = self.waiters.head(lease.key()) {
                 self.waiting().retry_now(now, head);
             }
+            self.leave_queue(now, id);
         }
         Ok(())
     }

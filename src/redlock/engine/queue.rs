@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, VecDeque};
 use super::Engine;
 use crate::{
     redlock::{
-        connection::session::WaitQuery,
+        connection::session::{Caller, WaitQuery},
         kind::exclusive,
-        lease::{Ownership, Phase},
+        lease::{Lease, Ownership, Phase},
         util::{LeaseId, NodeId, NodeSet, RequestId},
         wait::{Step, fresh_for},
         wire::queue::{Answer, Call, Message, Notice, Operation, Ticket},
@@ -114,17 +114,23 @@ impl Engine {
     /// Removes the token of the held lock `id` from the queues that have not granted it yet.
     pub(super) fn leave_queue(&mut self, now: Time, id: LeaseId) {
         if let Some((ticket, nodes)) = self.leases.get(id).and_then(|it| it.outstanding_offer()) {
-            self.send_leave(now, id, ticket, nodes);
+            self.send_leave(now, id, (ticket, Caller::Lease(id)), nodes);
         }
     }
 
     /// Makes the nodes serve the waiters for the keys of lease `id`, after its release.
     pub(super) fn serve_queue(&mut self, now: Time, id: LeaseId) {
         let ticket = self.waiting().idle_ticket();
-        self.send_leave(now, id, ticket, self.nodes().collect());
+        self.send_leave(now, id, (ticket, Caller::None), self.nodes().collect());
     }
 
-    fn send_leave(&mut self, now: Time, id: LeaseId, ticket: Ticket, nodes: NodeSet) {
+    fn send_leave(
+        &mut self,
+        now: Time,
+        id: LeaseId,
+        (ticket, caller): (Ticket, Caller),
+        nodes: NodeSet,
+    ) {
         let Some(lease) = self.leases.get(id) else {
             return;
         };
@@ -132,7 +138,7 @@ impl Engine {
         for key in lease.keys() {
             let call = Call { key, ticket, operation: Operation::Leave };
             for node in nodes {
-                self.sessions[node.index()].call_queue(now, call, None, overdue);
+                self.sessions[node.index()].call_queue(now, call, caller, overdue);
             }
         }
     }
@@ -150,12 +156,9 @@ impl Engine {
     ) {
         let is_current = self.waiting().is_current(query);
         let offer = self.requests.get(query.request).and_then(|request| request.offer());
-        let offering = offer.and_then(|lease| self.leases.get_mut(lease)?.offering_mut());
-        match (answer, offering.filter(|_| is_current)) {
-            (Answer::Notice { notice: Notice::Place(place), .. }, Some(offering))
-                if !place.has_offer =>
-            {
-                offering.not_stored(node);
+        match (answer, offer.filter(|_| is_current).and_then(|id| self.leases.get_mut(id))) {
+            (Answer::Notice { notice: Notice::Place(place), .. }, Some(lease)) => {
+                lease.record_offer_reply(node, place.has_offer);
             }
             // The node has not seen this round, which may have been the first.
             (Answer::NoScript, Some(_)) => return self.replace_offer(now, query.request),
@@ -167,9 +170,17 @@ impl Engine {
                 self.waiting().offer_granted(now, query.request, node);
             }
             self.waiting().answer_received(now, node, query, answer);
-            return self.handle_offer_grant(now, node, token, (round, count));
+            return self.handle_offer_grant(now, node, token, (round, count), true);
         }
         self.waiting().answer_received(now, node, query, answer);
+    }
+
+    /// Handles the reply of `node` to [`leave_queue`](Self::leave_queue) for the lease `id`.
+    pub(super) fn offer_withdrawn(&mut self, now: Time, node: NodeId, id: LeaseId) {
+        if let Some(lease) = self.leases.get_mut(id) {
+            lease.record_offer_reply(node, false);
+            self.settle(now, id);
+        }
     }
 
     /// Handles a notice that `node` has published on this locker's channel.
@@ -177,10 +188,14 @@ impl Engine {
         let (key, ticket) = (&*message.key, message.ticket);
         match message.notice {
             Notice::Grant { token, round, count } => {
-                if self.offers.released.contains(&token) {
+                let phase =
+                    self.offer_lease(&token).and_then(|id| self.leases.get(id)).map(Lease::phase);
+                if matches!(phase, Some(Phase::Releasing { .. }))
+                    || self.offers.released.contains(&token)
+                {
                     return self.release_orphan(now, node, key, token);
                 }
-                self.handle_offer_grant(now, node, token, (round, count));
+                self.handle_offer_grant(now, node, token, (round, count), false);
             }
             Notice::Yield { token } => {
                 let lease = self.offer_lease(&token).and_then(|id| self.leases.get(id));
@@ -195,7 +210,7 @@ impl Engine {
                 {
                     let overdue = now.after(self.settings.connect_timeout);
                     let call = Call { key, ticket, operation: Operation::Leave };
-                    self.session(node).call_queue(now, call, None, overdue);
+                    self.session(node).call_queue(now, call, Caller::None, overdue);
                 }
             }
             Notice::Left { .. } => {}
@@ -209,7 +224,8 @@ impl Engine {
         now: Time,
         node: NodeId,
         token: Token,
-        (round, count): (u32, u64),
+        grant: (u32, u64),
+        is_reply: bool,
     ) {
         let Some(id) = self.offer_lease(&token) else {
             return;
@@ -218,12 +234,13 @@ impl Engine {
         let Some(lease) = self.leases.get_mut(id).filter(|it| !it.phase().is_given_up()) else {
             return;
         };
-        let counts = may_vote && lease.record_offer_grant(node, round, count);
+        let counts = may_vote && lease.record_offer_grant(node, grant, is_reply);
         let Phase::Offered { request: by } = lease.phase() else {
             return self.settle(now, id);
         };
         let Some(request) = self.requests.get_mut(by).filter(|_| counts) else {
             // The token occupies the node without counting.
+            self.waiting().offer_failed(by);
             return self.replace_offer(now, by);
         };
         let round_trip = self.waiters.round_trip(by);
@@ -231,6 +248,7 @@ impl Engine {
             return self.waiting().offer_granted(now, by, node);
         }
         request.replace_offer(None);
+        request.set_deferred(false);
         request.begin_attempt(id, None, || 0);
         self.request_timers.clear(by.slot());
         self.waiting().offer_accepted(by);
@@ -253,7 +271,7 @@ impl Engine {
         self.releasing += 1;
         self.send_release(now, id);
         let ticket = self.waiting().idle_ticket();
-        self.send_leave(now, id, ticket, NodeSet::from_iter([node]));
+        self.send_leave(now, id, (ticket, Caller::None), NodeSet::from_iter([node]));
         self.settle(now, id);
     }
 

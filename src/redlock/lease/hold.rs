@@ -252,14 +252,20 @@ impl Lease {
     /// Returns the nodes whose replies are still awaited after the lock was released, or detached
     /// for another process to take over.
     ///
-    /// A detached lock waits for the replies to its acquire, repairs and last extension, because
-    /// those commands could still change the key. A late extension would overwrite the TTL that the
-    /// other process sets.
+    /// A detached lock waits for the replies to its acquire, repairs and last extension, and for
+    /// the withdrawal of its offer, because any of these could still change the key. A late
+    /// extension would overwrite the TTL that the other process sets.
     pub fn pending_nodes(&self) -> NodeSet {
         match (self.phase, self.deferred) {
             (Phase::Detached, _) => {
+                let offered = self.outstanding_offer().map(|(_, nodes)| nodes).unwrap_or_default();
                 let busy = self.nodes.select(|state| state.is_changing() || state.is_repairing());
-                self.nodes.ids().filter(|node| self.awaits_claim(*node)).chain(busy).collect()
+                self.nodes
+                    .ids()
+                    .filter(|node| self.awaits_claim(*node))
+                    .chain(busy)
+                    .chain(offered)
+                    .collect()
             }
             (_, Some(_)) => self.nodes.select(NodeState::is_reached),
             (_, None) => self.nodes.select(NodeState::is_release_pending),

@@ -28,14 +28,25 @@ pub(super) enum Queueing {
     /// The token was sent in an acquire that claimed the waiter's turn.
     Claimed,
     /// Boxed, because few leases need it.
-    Offered(Box<(Ticket, Offering)>),
+    Offered(Box<Offered>),
+}
+
+/// The state of a lease whose token was offered.
+#[derive(Debug)]
+pub(super) struct Offered {
+    ticket: Ticket,
+    offering: Offering,
+    /// The nodes that have replied that they store the offer. Only they can publish a grant. A node
+    /// that has become a replica would otherwise relay the grant of its master as a second vote.
+    acknowledged: NodeSet,
 }
 
 impl Lease {
     /// Turns a lease that has just [begun](Self::begin) into an offer by the waiter with `ticket`.
     pub fn begin_offer(&mut self, now: Time, request: RequestId, ticket: Ticket) {
         self.phase = Phase::Offered { request };
-        self.queueing = Queueing::Offered(Box::new((ticket, Offering::new(now))));
+        let (offering, acknowledged) = (Offering::new(now), NodeSet::default());
+        self.queueing = Queueing::Offered(Box::new(Offered { ticket, offering, acknowledged }));
     }
 
     /// Records that the acquire claims a turn in the wait queue.
@@ -58,21 +69,21 @@ impl Lease {
     /// Returns the waiter's ticket and the nodes whose queues may still grant the token.
     pub fn outstanding_offer(&self) -> Option<(Ticket, NodeSet)> {
         match &self.queueing {
-            Queueing::Offered(offer) => Some((offer.0, offer.1.outstanding())),
+            Queueing::Offered(offer) => Some((offer.ticket, offer.offering.outstanding())),
             _ => None,
         }
     }
 
     pub fn offering(&self) -> Option<&Offering> {
         match &self.queueing {
-            Queueing::Offered(offer) => Some(&offer.1),
+            Queueing::Offered(offer) => Some(&offer.offering),
             _ => None,
         }
     }
 
     pub fn offering_mut(&mut self) -> Option<&mut Offering> {
         match &mut self.queueing {
-            Queueing::Offered(offer) => Some(&mut offer.1),
+            Queueing::Offered(offer) => Some(&mut offer.offering),
             _ => None,
         }
     }
@@ -99,11 +110,32 @@ impl Lease {
         })
     }
 
+    /// Records the reply of `node` to the latest command that sent or withdrew the offer.
+    pub fn record_offer_reply(&mut self, node: NodeId, is_stored: bool) {
+        match &mut self.queueing {
+            Queueing::Offered(offer) if is_stored => offer.acknowledged.insert(node),
+            Queueing::Offered(offer) => offer.offering.not_stored(node),
+            _ => {}
+        }
+    }
+
     /// Records that `node` has granted the offer of `round`, with its fencing counter at `count`.
-    /// Returns `false` if the grant does not count.
-    pub fn record_offer_grant(&mut self, node: NodeId, round: u32, count: u64) -> bool {
-        let counts = (count > 0) == self.fencing.is_on()
-            && self.offering_mut().is_some_and(|offering| offering.grant(node, round));
+    /// `is_reply` is `false` if the node published the grant. Returns `false` if the grant does not
+    /// count.
+    pub fn record_offer_grant(
+        &mut self,
+        node: NodeId,
+        (round, count): (u32, u64),
+        is_reply: bool,
+    ) -> bool {
+        let Queueing::Offered(offer) = &mut self.queueing else {
+            return false;
+        };
+        // A repair in flight could recreate the key after the node has begun to vote.
+        let counts = (is_reply || offer.acknowledged.contains(node))
+            && !self.nodes[node].is_repairing()
+            && (count > 0) == self.fencing.is_on()
+            && offer.offering.grant(node, round);
         if counts {
             self.record_count(node, self.claim_verb(), 0, count);
             self.record_claim(node, Vote::Granted);
@@ -130,6 +162,7 @@ impl Lease {
         self.phase = Phase::Claiming { request: id };
         self.valid_until = valid_until(started, self.ttl, settings.drift);
         self.claim.reschedule(started, request.attempt_deadline(now));
+        self.hold.begin(now, None);
         self.begin_hold(now, request.spec().supervision);
         self.hold.set_round_trip(round_trip);
         if let Some(schedule) = self.extensions.schedule_mut() {

@@ -7,12 +7,12 @@ use smallvec::SmallVec;
 
 use super::{
     Step, Waiting,
-    outlook::{Status, View, needs_tracking},
+    outlook::{Status, View, will_be_called},
     waiter::CheckKind,
 };
 use crate::{
     redlock::{
-        connection::session::WaitQuery,
+        connection::session::{Caller, WaitQuery},
         request::{Request, Spec},
         settings::Settings,
         util::{NodeId, NodeSet, RequestId},
@@ -53,19 +53,20 @@ impl Waiting<'_> {
         let kind = match (nodes, ticket) {
             (None, _) => CheckKind::Ttl,
             (_, None) => CheckKind::Clock,
-            _ if can_offer && !waiter.offer.is_withheld => CheckKind::Offer,
+            _ if can_offer && !waiter.offer.is_withheld && !waiter.offer.has_failed => {
+                CheckKind::Offer
+            }
             _ => CheckKind::Join,
         };
         // Tracking costs the servers work, so a waiter that expects to be called does without it.
-        let is_new = waiter.membership.first_since.is_some_and(|at| now < at.after(WATCH_DELAY));
         let is_tracked = match kind {
             CheckKind::Ttl => true,
             CheckKind::Clock => false,
+            _ if waiter.membership.track_from.is_some_and(|from| from <= now) => true,
             _ if waiter.check.number == 0 && request.attempts() == 0 => false,
-            _ => !waiter.views.iter().filter_map(|view| view.place()).any(|place| {
-                place.is_subscribed && place.is_managed && (is_new || !needs_tracking(place))
-            }),
+            _ => !waiter.views.iter().filter_map(View::place).any(will_be_called),
         };
+        waiter.membership.track_from = None;
         let pace = &mut waiter.pace;
         if pace.recheck_at <= now {
             pace.recheck = (pace.recheck * 2).clamp(recheck, recheck * RECHECK_GROWTH);
@@ -155,8 +156,12 @@ impl Waiting<'_> {
                 CheckKind::Clock => Operation::Leave,
                 _ => Operation::Join(entry(request, self.settings), offer),
             };
-            is_sent =
-                session.call_queue(now, Call { key, ticket, operation }, Some(query), overdue);
+            is_sent = session.call_queue(
+                now,
+                Call { key, ticket, operation },
+                Caller::Waiter(query),
+                overdue,
+            );
             if !is_sent {
                 waiter.membership.rejected_by.insert(node);
                 waiter.membership.retry_at = now.after(QUEUE_RETRY);
@@ -194,7 +199,7 @@ impl Waiting<'_> {
         for node in nodes.within(usable) {
             for key in kind.split(keys) {
                 let call = Call { key, ticket, operation };
-                self.sessions[node.index()].call_queue(now, call, None, overdue);
+                self.sessions[node.index()].call_queue(now, call, Caller::None, overdue);
             }
         }
         self.joined(now, id);
@@ -212,7 +217,7 @@ impl Waiting<'_> {
         for key in request.kind().split(request.key()).filter(|_| has_joined) {
             for session in &mut *self.sessions {
                 let call = Call { key, ticket, operation: Operation::Leave };
-                session.call_queue(now, call, None, overdue);
+                session.call_queue(now, call, Caller::None, overdue);
             }
         }
     }

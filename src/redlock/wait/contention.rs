@@ -7,7 +7,10 @@
 
 use std::time::Duration;
 
-use crate::{redlock::util::names, types::Time};
+use crate::{
+    redlock::util::{LeaseId, names},
+    types::Time,
+};
 
 /// A fixed-size cache of this locker's recent experience with each key.
 ///
@@ -26,6 +29,8 @@ pub(super) struct Record {
     retaken_until: Time,
     /// When this locker began to hold the lock without a break.
     held_since: Time,
+    /// The latest exclusive lock on the key whose end wakes the local waiters.
+    pub(super) holder: Option<LeaseId>,
 }
 
 impl Contention {

@@ -171,7 +171,8 @@ impl Waiting<'_> {
             return Step::Wait;
         }
         // On a contended lock, a plain acquire would only be refused or split the votes.
-        match record.is_contended() && self.rejoin(now, id) == Some(Step::Offer) {
+        let is_contended = record.is_contended() && !self.is_held_here(id);
+        match is_contended && self.rejoin(now, id) == Some(Step::Offer) {
             true => Step::Offer,
             false => Step::Attempt,
         }
@@ -245,17 +246,28 @@ impl Waiting<'_> {
                 return Step::Wait;
             }
         }
-        Step::Check
+        let latest = request.latest_retry(now).filter(|_| waiter.is_queued);
+        match latest.filter(|_| self.is_held_here(id)) {
+            // `lock_ended` wakes the request, which may get the lock without any command.
+            Some(latest) => {
+                self.schedule(id, latest, Step::Attempt);
+                Step::Wait
+            }
+            None => Step::Check,
+        }
     }
 
     /// Removes a finished request from all queues, and schedules the request that becomes the head
     /// of its local queue. `granted` identifies the lock that the request acquired, if any.
     pub(super) fn request_ended(&mut self, now: Time, id: RequestId, granted: Option<LeaseId>) {
+        let lease = granted.and_then(|lease| self.leases.get(lease));
+        if let Some(lease) = lease.filter(|it| it.is_supervised() && it.kind().is_exclusive()) {
+            self.waiters.contention.of(lease.kind().first(lease.key())).holder = granted;
+        }
         let has_deadline = |request: &&Request| request.spec().deadline.is_some();
         if self.waiters.is_empty() || self.requests.get(id).filter(has_deadline).is_none() {
             return;
         }
-        let lease = granted.and_then(|lease| self.leases.get(lease));
         let membership = &mut self.waiters.by_request.at(id.slot()).membership;
         if let Some(joined_at) = membership.joined_at.filter(|_| lease.is_some()) {
             self.stats.queue_waits.add(now.since(joined_at));
@@ -360,6 +372,18 @@ impl Waiting<'_> {
         let can_offer = self.can_offer(request) && request.latest_retry(now).is_some();
         self.prepare_queue(now, id)?.1?;
         Some(if can_offer { Step::Offer } else { Step::Attempt })
+    }
+
+    /// Returns `true` if this locker is known to hold the exclusive lock that request `id` wants.
+    fn is_held_here(&mut self, id: RequestId) -> bool {
+        self.requests.get(id).is_some_and(|request| {
+            let holder = self.waiters.contention.of(request.kind().first(request.key())).holder;
+            holder.and_then(|holder| self.leases.get(holder)).is_some_and(|lease| {
+                lease.phase().is_held()
+                    && lease.kind().is_exclusive()
+                    && lease.key() == request.key()
+            })
+        })
     }
 
     fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {

@@ -71,7 +71,11 @@ impl Waiting<'_> {
             Answer::Notice { notice: Notice::Place(place), .. } if place.state != State::Turn => {
                 Status::Taken { place, at: now }
             }
-            Answer::Notice { notice: Notice::Place(_) | Notice::Grant { .. }, .. } => Status::Open,
+            Answer::Notice { notice: Notice::Place(_), .. } => {
+                waiter.offer.has_failed |= waiter.check.kind == CheckKind::Offer;
+                Status::Open
+            }
+            Answer::Notice { notice: Notice::Grant { .. }, .. } => Status::Open,
             Answer::Notice { .. } => Status::Unknown,
             Answer::NoScript => {
                 waiter.check_by(now);
@@ -80,9 +84,7 @@ impl Waiting<'_> {
             Answer::Failed => {
                 waiter.membership.rejected_by.insert(node);
                 waiter.membership.retry_at = now.after(QUEUE_RETRY);
-                if matches!(self.prepare_queue(now, query.request), Some((None, _))) {
-                    self.waiter(query.request).check_by(now);
-                }
+                self.review(now, query.request);
                 Status::Unknown
             }
         };
@@ -99,7 +101,10 @@ impl Waiting<'_> {
             self.sessions[node.index()].record_missed_notification();
         }
         let is_reliable = can_track && waiter.pace.idle_checks < IDLE_CHECKS_MAX;
-        if let Some(view) = waiter.views.get_mut(query.key_index.into(), node) {
+        let is_ignored = waiter.check.kind == CheckKind::Ttl && waiter.failing.contains(node);
+        if let Some(view) =
+            waiter.views.get_mut(query.key_index.into(), node).filter(|_| !is_ignored)
+        {
             *view = View { status, is_tracked: query.is_tracked && is_reliable };
         }
         if query.is_last {
@@ -140,9 +145,14 @@ impl Waiting<'_> {
         let first_since =
             (place.position == 0).then(|| *waiter.membership.first_since.get_or_insert(now));
         let is_tracked = waiter.views.get_mut(key, node).is_some_and(|view| view.is_tracked);
-        if can_track && !is_tracked && needs_tracking(place) {
+        if can_track && needs_tracking(place) {
             let delayed = first_since.filter(|_| will_be_called(place));
-            waiter.check_by(delayed.map_or(now, |since| since.after(WATCH_DELAY)));
+            let from = delayed.map_or(now, |since| since.after(WATCH_DELAY));
+            let track_from = &mut waiter.membership.track_from;
+            *track_from = Some(track_from.map_or(from, |other| other.min(from)));
+            if !is_tracked {
+                waiter.check_by(from);
+            }
         }
     }
 
@@ -203,16 +213,22 @@ impl Waiting<'_> {
         let (can_offer, fresh_for) =
             (self.can_offer(request), fresh_for(request.spec(), self.settings));
         let waiter = self.waiters.by_request.at(id.slot());
-        let is_outdated = waiter.check.pending.contains(node) || !waiter.is_listening;
-        let Some(view) = waiter.views.get_mut(index, node).filter(|_| !is_outdated) else {
+        let (is_listening, is_pending) = (waiter.is_listening, waiter.check.pending.contains(node));
+        // The reply that is on its way is newer than the notice.
+        let is_news =
+            |view: &&mut View| is_listening && !(is_pending && view.status == Status::Unknown);
+        let Some(view) = waiter.views.get_mut(index, node).filter(is_news) else {
             return true;
         };
         if place.state == State::Turn {
             view.status = Status::Open;
             // An offer needs no quorum of calls, because each node answers it separately.
             waiter.offer.is_withheld = false;
-            waiter.check_by(if can_offer { now } else { now.after(waiter.patience()) });
-            waiter.check.kind = CheckKind::Join;
+            waiter.check_by(if can_offer && !waiter.offer.has_failed {
+                now
+            } else {
+                now.after(waiter.patience())
+            });
         } else {
             let had_offer = view.place().is_none_or(|place| place.has_offer);
             let place = Place { is_subscribed: true, has_offer: had_offer, ..place };
@@ -238,6 +254,11 @@ impl Waiting<'_> {
         self.plan(now, id);
     }
 
+    /// Records that a grant of the offer of request `id` did not count.
+    pub(crate) fn offer_failed(&mut self, id: RequestId) {
+        self.waiter(id).offer.has_failed = true;
+    }
+
     /// Handles a notification that `key` has changed on `node`, or that all keys have if it is
     /// `None`.
     pub(crate) fn invalidated(&mut self, now: Time, node: NodeId, key: Option<&[u8]>) {
@@ -248,8 +269,7 @@ impl Waiting<'_> {
         for (id, index) in heads {
             let waiter = self.waiter(id);
             waiter.check.unchanged.remove(node);
-            let is_outdated = waiter.check.pending.contains(node);
-            let Some(view) = waiter.views.get_mut(index, node).filter(|_| !is_outdated) else {
+            let Some(view) = waiter.views.get_mut(index, node) else {
                 continue;
             };
             let was_tracked = std::mem::take(&mut view.is_tracked);
@@ -271,23 +291,51 @@ impl Waiting<'_> {
         }
     }
 
-    /// Informs the waiters of a release by this locker, because a server does not notify the
-    /// connection that made a change.
+    /// Informs the waiters of the reply of `node` to one of this locker's own lock commands.
     pub(crate) fn vote_received(&mut self, now: Time, node: NodeId, command: Command, vote: &Vote) {
         let leases = self.leases;
-        let is_release = command.verb == Verb::Release && matches!(vote, Vote::Granted);
-        for key in leases.get(command.lease).filter(|_| is_release).iter().flat_map(|it| it.keys())
-        {
-            self.invalidated(now, node, Some(key));
+        for key in leases.get(command.lease).iter().flat_map(|lease| lease.keys()) {
+            match (command.verb, vote) {
+                // A server does not notify the connection that made a change.
+                (Verb::Release, Vote::Granted) => self.invalidated(now, node, Some(key)),
+                // The error may have arrived after its attempt had ended.
+                (Verb::Acquire | Verb::AcquireFenced, Vote::Failed(_)) => {
+                    for (id, _) in self.heads(key) {
+                        self.node_failed(now, id, node);
+                    }
+                }
+                _ => return,
+            }
         }
+    }
+
+    /// Makes request `id` stop relying on `node`, which replies with errors.
+    fn node_failed(&mut self, now: Time, id: RequestId, node: NodeId) {
+        let poll_at = now.after(self.backoff(id));
+        let waiter = self.waiter(id);
+        waiter.failing.insert(node);
+        waiter.views.set_all(node, Status::Unknown);
+        waiter.pace.poll_at = waiter.pace.poll_at.max(poll_at);
+        self.review(now, id);
+    }
+
+    /// Replans request `id` after it has lost a node, and with it perhaps the use of the queues.
+    fn review(&mut self, now: Time, id: RequestId) {
+        let uses_queue = self.waiter(id).check.kind != CheckKind::Ttl;
+        if uses_queue && matches!(self.prepare_queue(now, id), Some((None, _))) {
+            self.waiter(id).check_by(now);
+        }
+        self.plan(now, id);
     }
 
     /// Makes the waiters check `node`, which has connected. It may have lost their entries.
     pub(crate) fn node_connected(&mut self, now: Time, node: NodeId) {
         for (id, _) in self.all_heads() {
             let waiter = self.waiter(id);
-            waiter.failing.remove(node);
-            waiter.check_by(now);
+            // A node that has replied with errors may reconnect endlessly.
+            if !waiter.failing.contains(node) {
+                waiter.check_by(now);
+            }
             self.plan(now, id);
         }
     }
@@ -298,22 +346,14 @@ impl Waiting<'_> {
     /// they treat the node as one that replies with errors.
     pub(crate) fn node_disconnected(&mut self, now: Time, node: NodeId, may_return: bool) {
         for (id, _) in self.all_heads() {
-            let poll_at = now.after(self.backoff(id));
             let waiter = self.waiter(id);
             waiter.check.pending.remove(node);
-            waiter
-                .views
-                .set_all(node, if may_return { Status::Disconnected } else { Status::Unknown });
-            if !may_return {
-                waiter.failing.insert(node);
-                waiter.pace.poll_at = waiter.pace.poll_at.max(poll_at);
+            if may_return {
+                waiter.views.set_all(node, Status::Disconnected);
+                self.review(now, id);
+            } else {
+                self.node_failed(now, id, node);
             }
-            if waiter.membership.has_joined
-                && matches!(self.prepare_queue(now, id), Some((None, _)))
-            {
-                self.waiter(id).check_by(now);
-            }
-            self.plan(now, id);
         }
     }
 

@@ -20,6 +20,7 @@ impl Waiting<'_> {
         };
         let can_offer = self.can_offer(request);
         let waiter = self.waiters.by_request.at(id.slot());
+        let can_offer = can_offer && !waiter.offer.has_failed;
         let outlooks = waiter.views.outlooks(self.quorum, waiter.pace.round_trip);
         let combine = if request.needs_any_key() { Outlook::or } else { Outlook::and };
         let Some(outlook) = outlooks.clone().reduce(combine).filter(|_| waiter.is_listening) else {
@@ -29,10 +30,6 @@ impl Waiting<'_> {
         let prompted = outlook.due.map(|due| {
             let step = match waiter.check.kind {
                 CheckKind::Ttl => Step::Attempt,
-                // If a node would not use the offer, an ordinary acquire reports the reason.
-                CheckKind::Offer if outlook.is_open && !waiter.offer.is_withheld => {
-                    if waiter.offer.granted_at.is_some() { Step::Offer } else { Step::Attempt }
-                }
                 _ if can_offer => Step::Offer,
                 _ if outlook.is_open || outlook.is_next => Step::Attempt,
                 _ => Step::Check,

@@ -50,6 +50,8 @@ pub(super) struct Membership {
     /// The nodes on which the queue script has failed. They are tried again at `retry_at`.
     pub(super) rejected_by: NodeSet,
     pub(super) retry_at: Time,
+    /// The time from which checks must track the key.
+    pub(super) track_from: Option<Time>,
     /// When the request was first known to be at the front.
     pub(super) first_since: Option<Time>,
 }
@@ -92,6 +94,9 @@ pub(super) struct OfferState {
     /// `true` if the request gave up a minority of grants. It offers again only if the lock may be
     /// free, because a holder may need those nodes.
     pub(super) is_withheld: bool,
+    /// `true` if a node could not use an offer, or its grant did not count. The request then claims
+    /// its turn with an ordinary acquire, whose votes report any lasting cause.
+    pub(super) has_failed: bool,
 }
 
 /// The timers that keep a waiter from asking the nodes too often or too rarely.

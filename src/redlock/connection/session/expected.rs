@@ -19,7 +19,7 @@ use crate::{
             notification::{self, RemainingTtl},
             queue::{self, Answer, Message},
             resp::decode::{Reply, ReplyKind},
-            server_error::sanitize,
+            server_error::{ServerError, sanitize, strip_script_wrapper},
         },
     },
     types::Time,
@@ -72,6 +72,15 @@ pub struct WaitQuery {
     pub is_tracked: bool,
 }
 
+/// The part of the engine that wants the reply to a call of the wait queue script.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Caller {
+    None,
+    Waiter(WaitQuery),
+    /// A held lock that withdraws its offer from a node that has not granted it.
+    Lease(LeaseId),
+}
+
 /// An entry in a session's queue of unanswered commands.
 #[derive(Clone, Copy, Debug)]
 pub struct Expected {
@@ -119,9 +128,11 @@ impl Expected {
             Purpose::Ttl(query) => {
                 Output::Ttl { query, remaining: notification::parse_pttl(reply)? }
             }
-            Purpose::Queue => {
-                Output::Queue { query: None, key_hash: 0, answer: queue::parse_answer(reply)? }
-            }
+            Purpose::Queue => Output::Queue {
+                caller: Caller::None,
+                key_hash: 0,
+                answer: queue::parse_answer(reply)?,
+            },
             // A failed load is harmless, because the command falls back to `EVAL`.
             Purpose::ScriptLoad if is_error || matches!(reply.kind(), ReplyKind::Bulk(_)) => {
                 Output::Nothing
@@ -152,9 +163,8 @@ pub enum Output {
     Message(Message),
     /// A reply that requires no action.
     Nothing,
-    /// The reply to a call of the wait queue script, for the key with the hash `key_hash`. `query`
-    /// is set if a waiter wants the reply.
-    Queue { query: Option<WaitQuery>, key_hash: u64, answer: Answer },
+    /// The reply to a call of the wait queue script, for the key with the hash `key_hash`.
+    Queue { caller: Caller, key_hash: u64, answer: Answer },
     /// The handshake has completed.
     Ready,
     /// The reply to a `PTTL` query for a lock that a caller is waiting for.
@@ -163,6 +173,16 @@ pub enum Output {
     SubscriptionRefused,
     /// The reply to a command that configures key tracking.
     Tracking { is_refused: bool },
+}
+
+/// Returns the error in `reply` if it calls for a reconnect, as when the server has become a
+/// replica.
+pub(super) fn stale_error(reply: Reply<'_>) -> Option<NodeError> {
+    let ReplyKind::Error(text) = reply.kind() else {
+        return None;
+    };
+    let text = strip_script_wrapper(text);
+    Some(ServerError::classify(text)).filter(|it| it.is_stale()).map(|it| it.to_node_error(text))
 }
 
 /// Returns the error for a reply that no command is waiting for. The text of an error reply is

@@ -12,15 +12,15 @@ mod tracking;
 
 use std::{collections::VecDeque, time::Duration};
 
+pub use self::{
+    expected::{Caller, Command, Expected, Output, Purpose, WaitQuery},
+    parked::Delivery,
+};
 use self::{
-    expected::unsolicited_error,
+    expected::{stale_error, unsolicited_error},
     parked::Parked,
     queue::{QueueCalls, Subscription},
     tracking::Tracking,
-};
-pub use self::{
-    expected::{Command, Expected, Output, Purpose, WaitQuery},
-    parked::Delivery,
 };
 use super::{Connection, Input, State};
 use crate::{
@@ -269,14 +269,14 @@ impl Session {
         }
     }
 
-    /// Returns `true` if the node has yet to answer a command that takes a lock. There are three
-    /// such commands. An acquire takes a new lock, an adoption takes over a lock that its holder
-    /// detached, and a repair sets a held lock's missing key.
+    /// Returns `true` if the node has yet to answer a command that can take a lock: an acquire, an
+    /// offer, an adoption or a repair.
     pub fn has_claim(&self) -> bool {
-        self.connection.pending().iter().any(|it| match it.purpose {
-            Purpose::Command(sent) => sent.verb.is_claim() || sent.verb == Verb::Repair,
-            _ => false,
-        })
+        self.current.queue.has_offer()
+            || self.connection.pending().iter().any(|it| match it.purpose {
+                Purpose::Command(sent) => sent.verb.is_claim() || sent.verb == Verb::Repair,
+                _ => false,
+            })
     }
 
     /// Schedules a reconnect at `at` if a reply is outstanding on a connection that had been idle.
@@ -466,6 +466,9 @@ impl Session {
                 Input::Reply { reply, entry, .. } => {
                     // After an invalid reply the entry stays queued, so `fail` reports it.
                     let output = entry.ok_or_else(|| unsolicited_error(reply))?.interpret(reply)?;
+                    if let (Output::Queue { .. }, Some(error)) = (&output, stale_error(reply)) {
+                        self.current.stale = Some(error);
+                    }
                     self.complete_oldest(now);
                     match &output {
                         Output::Reply { command, ballot, .. } => {

@@ -1,9 +1,9 @@
 //! Sends calls of the wait queue script, and keeps what they need: the subscription to the
 //! locker's channel and an estimate of the server's clock.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, time::Duration};
 
-use super::{Output, Purpose, Session, WaitQuery};
+use super::{Caller, Output, Purpose, Session};
 use crate::{
     redlock::{
         kind::script::Script,
@@ -20,11 +20,28 @@ use crate::{
 /// The state of the wait queue calls on one connection.
 #[derive(Debug, Default)]
 pub(super) struct QueueCalls {
-    /// The unanswered calls, oldest first, each with the hash of its key and its send time.
-    pending: VecDeque<(Option<WaitQuery>, u64, Time)>,
-    /// `true` if the server probably has the script, because it was sent with `EVAL`.
-    is_script_cached: bool,
+    /// The unanswered calls, oldest first.
+    pending: VecDeque<PendingCall>,
+    /// The time from which calls use `EVALSHA`, or `None` if the script has not been sent yet.
+    is_cached_from: Option<Time>,
     pub(super) subscription: Subscription,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct PendingCall {
+    caller: Caller,
+    key_hash: u64,
+    sent_at: Time,
+    /// `true` if the script's source was sent with the call or just before it.
+    has_source: bool,
+    has_offer: bool,
+}
+
+impl QueueCalls {
+    /// Returns `true` if an unanswered call offers a token, so that it can take a lock.
+    pub(super) fn has_offer(&self) -> bool {
+        self.pending.iter().any(|call| call.has_offer)
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -53,13 +70,12 @@ impl Session {
 
     /// Sends `call`, unless the node cannot have a queue for its key. Returns `true` if it was sent.
     ///
-    /// `query` identifies the waiter that wants the reply. If `query.is_tracked`, the call also
-    /// subscribes to the next change of the lock's key.
+    /// A waiter's tracked query also subscribes to the next change of the lock's key.
     pub fn call_queue(
         &mut self,
         now: Time,
         call: Call<'_>,
-        query: Option<WaitQuery>,
+        caller: Caller,
         deadline: Time,
     ) -> bool {
         let is_cluster_mode = self.identity().is_cluster_mode;
@@ -73,8 +89,8 @@ impl Session {
         if !matches!(call.operation, Operation::Leave) {
             self.subscribe(call.ticket.locker, deadline);
         }
-        let by = self.queue_invocation(deadline);
-        match query.is_some_and(|query| query.is_tracked) {
+        let (by, has_source) = self.queue_invocation(now, deadline);
+        match matches!(caller, Caller::Waiter(query) if query.is_tracked) {
             true => self.track_next_read(deadline),
             false => self.before_script(deadline),
         }
@@ -82,7 +98,10 @@ impl Session {
         let run_id = self.run().to_owned();
         let peer = Peer { by, is_cluster_mode, is_subscribed, run_id: &run_id };
         self.expect(Purpose::Queue, by, deadline, |out| queue::encode(out, call, &key, peer));
-        self.current.queue.pending.push_back((query, names::hash(call.key), now));
+        let (key_hash, has_offer) =
+            (names::hash(call.key), matches!(call.operation, Operation::Join(_, Some(_))));
+        let call = PendingCall { caller, key_hash, sent_at: now, has_source, has_offer };
+        self.current.queue.pending.push_back(call);
         true
     }
 
@@ -101,25 +120,28 @@ impl Session {
         }
     }
 
-    /// Chooses between `EVAL` and `EVALSHA`. The first call on a connection sends the source, which
-    /// also works behind a proxy that lacks `SCRIPT LOAD`.
-    fn queue_invocation(&mut self, deadline: Time) -> Invocation {
+    /// Chooses between `EVAL` and `EVALSHA`, and returns whether the source is sent. The first call
+    /// on a connection uses `EVAL`, which also works behind a proxy that lacks `SCRIPT LOAD`.
+    fn queue_invocation(&mut self, now: Time, deadline: Time) -> (Invocation, bool) {
         let denied = &self.connection.capabilities().denied;
-        let (lacks_eval, lacks_evalsha) =
-            (denied.contains(Permission::Eval), denied.contains(Permission::Evalsha));
-        match std::mem::replace(&mut self.current.queue.is_script_cached, !lacks_evalsha) {
-            true => Invocation::Digest,
-            false if lacks_eval => {
-                self.send_script(Script::Queue, deadline);
-                Invocation::Digest
-            }
-            false => Invocation::Source,
+        let is_cached_from = &mut self.current.queue.is_cached_from;
+        let is_cached = is_cached_from.is_some_and(|from| from <= now);
+        is_cached_from.get_or_insert(now);
+        if is_cached && !denied.contains(Permission::Evalsha) {
+            (Invocation::Digest, false)
+        } else if denied.contains(Permission::Eval) {
+            self.send_script(Script::Queue, deadline);
+            (Invocation::Digest, true)
+        } else {
+            (Invocation::Source, true)
         }
     }
 
     /// Handles the reply to the oldest unanswered call of the queue script.
     pub(super) fn queue_answered(&mut self, now: Time, answer: Answer) -> Option<Output> {
-        let (query, key_hash, sent_at) = self.current.queue.pending.pop_front()?;
+        let PendingCall { caller, key_hash, sent_at, has_source, .. } =
+            self.current.queue.pending.pop_front()?;
+        let answer = if answer == Answer::NoScript && has_source { Answer::Failed } else { answer };
         match answer {
             Answer::Notice { micros: server, .. } => {
                 // The script ran between `sent_at` and `now`. A reply that is read late leaves a
@@ -128,12 +150,16 @@ impl Session {
                 let (low, high) = (offset(now), offset(sent_at));
                 self.clock_offset = Some(self.clock_offset.unwrap_or(high).max(low).min(high));
             }
-            Answer::NoScript => self.current.queue.is_script_cached = false,
+            Answer::NoScript => self.current.queue.is_cached_from = Some(now.after(SOURCE_PERIOD)),
             Answer::Failed => {}
         }
-        Some(Output::Queue { query, key_hash, answer })
+        Some(Output::Queue { caller, key_hash, answer })
     }
 }
+
+/// How long calls use `EVAL` after `EVALSHA` has failed. A peer that always fails it then costs
+/// only a few extra round trips per second.
+const SOURCE_PERIOD: Duration = Duration::from_millis(100);
 
 fn micros(at: Time) -> u64 {
     at.as_nanos() / 1000
