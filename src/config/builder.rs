@@ -346,9 +346,9 @@ impl Builder {
     /// [keep-alive](crate::KeepAlive). If less validity remains, the waiter acquires the lock from
     /// the nodes instead. Shared locks, semaphore permits and adopted locks are never handed over.
     ///
-    /// After this many handoffs, or after one TTL, the locker releases the lock and pauses briefly
-    /// so that other processes can acquire it. If no other process takes the lock, the next series
-    /// of handoffs may exceed `count`. That exception ends 50 ms after the series starts.
+    /// A handoff passes over the waiters in other processes. After this many handoffs, or after one
+    /// TTL, the lock therefore goes back to the nodes, where the [wait queue](Self::wait_queue)
+    /// serves the oldest waiter.
     ///
     /// Each guard that requests a [fencing token](crate::LockRequest::fencing) gets a distinct one.
     /// Acquiring from the nodes reserves up to 8 fencing tokens, one per holder, so the ninth
@@ -361,13 +361,13 @@ impl Builder {
         self
     }
 
-    /// Sets whether waiters subscribe to notifications that a lock has changed, using RESP3
-    /// `CLIENT TRACKING`.
+    /// Sets whether the nodes notify waiters, using RESP3 `CLIENT TRACKING` and pub/sub.
     ///
-    /// With tracking, a waiter is normally idle until it is notified, the holder's TTL elapses, or
-    /// the [`recheck`](Self::recheck) interval elapses. If tracking is disabled or the servers do
-    /// not support it, the waiter polls according to the [`retry`](Self::retry) policy. Semaphore
-    /// waiters and writers that are blocked by readers poll even with tracking.
+    /// With notifications, a waiter is normally idle until it is notified, the holder's TTL elapses,
+    /// or the [`recheck`](Self::recheck) interval elapses. If they are disabled or the servers do
+    /// not support them, the waiter keeps its place in the [queue](Self::wait_queue) but polls
+    /// according to the [`retry`](Self::retry) policy, and faster while the queue moves. The first
+    /// waiter behind readers or permit holders always checks about three times a second.
     ///
     /// The default is `true`.
     #[doc(alias = "notifications")]

@@ -40,12 +40,11 @@ impl LockRequest<'_, LocalLocker> {
 
     /// Acquires the lock, waiting until it is free or the [timeout](Self::timeout) expires.
     ///
-    /// After a failed attempt, the request retries as soon as the nodes
-    /// [notify](crate::Builder::tracking) it that the lock may be free. Without notifications, it
-    /// polls according to its [retry policy](Self::retry). Some requests poll in any case, such as
-    /// those for a semaphore permit and writers blocked by readers. The request holds no lock
-    /// between attempts. It may set the key `RESOURCE:somebody-waits` to signal contention to other
-    /// processes, and that key expires after ten seconds.
+    /// If the lock is taken, the request joins its [wait queue](crate::Builder::wait_queue) on the
+    /// nodes, and is served in order of arrival. The nodes [notify](crate::Builder::tracking) it
+    /// when its turn comes. Without notifications, it polls according to its [retry
+    /// policy](Self::retry). A lock that the queue grants can have up to an eighth of its TTL less
+    /// validity, or 0.5 s if that is less.
     ///
     /// # Errors
     ///

@@ -131,11 +131,10 @@ impl<'a, L> LockRequest<'a, L> {
     /// that matches no other client's token. A shared lock is extended, kept alive, lost and
     /// released like any other lock.
     ///
-    /// Once a waiting writer finds that readers hold the lock, it blocks new readers until it has
-    /// acquired the lock. Readers therefore cannot starve the writer. A waiting multi-resource or
-    /// slot request does not block new readers. After the writer releases the lock, readers and
-    /// writers compete equally. If a writer stops waiting, new readers can stay blocked for up to
-    /// 0.75 s more.
+    /// Readers and writers share one [wait queue](crate::Builder::wait_queue). A waiting writer
+    /// blocks the readers that arrive after it, so they cannot starve it, and consecutive readers in
+    /// the queue are admitted together. If a waiting writer dies, new readers can stay blocked for
+    /// up to 0.75 s more.
     ///
     /// With [fencing](Self::fencing), concurrent readers may have the same fencing token. A reader
     /// and a writer share a token only after a downgrade, in which the writer becomes that reader.

@@ -122,10 +122,10 @@ impl Locker {
     /// single guard. Each resource is locked exclusively, as by [`lock`](Self::lock), and can be
     /// released early with [`LockGuard::release_one`].
     ///
-    /// The request holds nothing while it waits, so the order of the resources does not matter and
-    /// overlapping requests cannot deadlock. It does not reserve resources that become free either,
-    /// so it succeeds only when all resources are free at the same moment, and can starve if other
-    /// clients always hold one of them, exclusively or shared.
+    /// The request waits in the [queue](crate::Builder::wait_queue) of each resource with the same
+    /// rank, so the order of the resources does not matter and overlapping requests cannot deadlock.
+    /// A resource on which its turn has come stays reserved while it waits for the others, but for
+    /// at most one TTL at a time.
     ///
     /// The whole lock is lost if an extension finds that one resource is lost on a majority of
     /// nodes. With [fencing](crate::LockRequest::fencing), the guard has one fencing token. In
@@ -161,9 +161,8 @@ impl Locker {
     /// holders.
     ///
     /// Acquiring takes one round trip if no other client holds or wants a permit, and usually two
-    /// otherwise. A semaphore tolerates as many failed nodes as a lock does. The next free permit
-    /// is reserved for the client that has waited longest. If that client stops waiting, its
-    /// reservation expires within 0.75 s.
+    /// otherwise. A semaphore tolerates as many failed nodes as a lock does. Waiters get free permits
+    /// in [order of arrival](crate::Builder::wait_queue).
     ///
     /// Permits have no fencing tokens, because several holders are valid at once. If you need them,
     /// use [`slots`](Self::slots).

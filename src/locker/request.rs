@@ -50,18 +50,14 @@ impl LockRequest<'_, Locker> {
 
     /// Acquires the lock, waiting until it is free or the [timeout](Self::timeout) expires.
     ///
-    /// After a failed attempt, the request retries as soon as the nodes
-    /// [notify](crate::Builder::tracking) it that the lock may be free. Without notifications, it
-    /// polls according to its [retry policy](Self::retry). Some requests poll even with
-    /// notifications. Examples are a request for a semaphore permit, and an exclusive request that
-    /// is blocked by readers.
+    /// If the lock is taken, the request joins its [wait queue](crate::Builder::wait_queue) on the
+    /// nodes, and is served in order of arrival. The nodes [notify](crate::Builder::tracking) it
+    /// when its turn comes. Without notifications, it polls according to its [retry
+    /// policy](Self::retry). A lock that the queue grants can have up to an eighth of its TTL less
+    /// validity, or 0.5 s if that is less.
     ///
-    /// The request holds no lock between attempts. It may set the key `RESOURCE:somebody-waits` to
-    /// signal contention to other processes, and that key expires after ten seconds.
-    ///
-    /// Exclusive requests that wait for the same resource on the same locker are served in FIFO
-    /// order. Other requests, such as `try_acquire`, can overtake them. There is no order between
-    /// different lockers.
+    /// The [guarantees](crate::manual::guarantees#order-of-waiters) list the cases in which a later
+    /// request can go first.
     ///
     /// # Errors
     ///
