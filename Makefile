@@ -67,7 +67,7 @@ soak: setup
 
 # Every order of events that a few nodes and clients can have: also the searches that take minutes. Prints how many states.
 search:
-	cargo test --release --test fencing_model --test holders_model -- --include-ignored --show-output
+	cargo test --release --test fencing_model --test holders_model --test queue_model -- --include-ignored --show-output
 
 # Every way to get the protocol wrong that is known (tests/mutants), and how soon the simulation sees it. WRITE=1 writes
 # the table, ONLY="Name Other" looks at those that are called so.
