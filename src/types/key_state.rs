@@ -35,13 +35,13 @@ pub enum KeyState {
         )]
         remaining: Option<Duration>,
     },
-    /// The resource is held on this node by [readers](crate::LockRequest::shared), or is reserved
-    /// for a writer that waited for them.
+    /// The resource is held on this node by [readers](crate::LockRequest::shared), or is
+    /// [reserved](crate::NodeStatus::is_reserved) for a waiter.
     Shared {
         /// The readers, oldest first.
         holders: Vec<Holder>,
-        /// The reservations that waiting writers have stored in the key. They block new readers.
-        /// There is not necessarily exactly one reservation for each waiting writer.
+        /// The reservations that waiting writers of older versions have stored in the key. They
+        /// block new readers. There is not necessarily exactly one for each such writer.
         waiting: Vec<Holder>,
     },
     /// The resource is a [semaphore](crate::Locker::semaphore) on this node.
@@ -49,8 +49,8 @@ pub enum KeyState {
         /// The permit holders, oldest first. A client that is still trying to acquire a permit
         /// appears here briefly.
         holders: Vec<Holder>,
-        /// The clients that the key lists as waiting for a permit. Usually only the longest-waiting
-        /// client is listed. The next permit is reserved for that client.
+        /// The clients of older versions that the key lists as waiting for a permit. Usually only
+        /// the longest-waiting one is listed. The next permit is reserved for that client.
         waiting: Vec<Holder>,
     },
     /// The key contains a value that is not a string, such as a hash, which prevents locking the
@@ -77,6 +77,9 @@ pub struct Holder {
         serde(rename = "remaining_secs", serialize_with = "serialize::secs")
     )]
     pub remaining: Option<Duration>,
+    /// The number of permits that this holder passed to [`semaphore`](crate::Locker::semaphore).
+    /// `None` for other kinds of lock, and if the entry does not record the number.
+    pub permits: Option<u32>,
 }
 
 impl KeyState {
@@ -85,7 +88,7 @@ impl KeyState {
         match self {
             Self::Held { token, label, remaining } => {
                 let (token, label, remaining) = (token.clone(), label.clone(), *remaining);
-                vec![Holder { token, label, remaining }]
+                vec![Holder { token, label, remaining, permits: None }]
             }
             Self::Shared { holders, .. } | Self::Permits { holders, .. } => holders.clone(),
             Self::Free | Self::NotALock | Self::Unknown(_) => Vec::new(),
@@ -94,7 +97,8 @@ impl KeyState {
 
     /// Returns the clients that the key records as waiting for the lock.
     ///
-    /// Only shared locks and semaphores record waiters, and they do not record all of them.
+    /// Only older versions of quorlock, which have no wait queue, record waiters in the key. See
+    /// [`NodeStatus::waiters`](crate::NodeStatus::waiters) for the queue.
     pub fn waiting(&self) -> &[Holder] {
         match self {
             Self::Shared { waiting, .. } | Self::Permits { waiting, .. } => waiting,
@@ -109,6 +113,7 @@ impl fmt::Debug for Holder {
             .field("token", &format_args!("{}…", token_prefix(&self.token)))
             .field("label", &self.label)
             .field("remaining", &self.remaining)
+            .field("permits", &self.permits)
             .finish()
     }
 }
