@@ -117,7 +117,7 @@ pub mod internal {
             engine,
             kind::{self, script, semaphore},
             lease, quorum, request,
-            rules::{fence, handoff_streak, keep_alive, master, quarantine, restart},
+            rules::{fence, handoff_streak, keep_alive, master, offer, quarantine, restart},
             util::{hash_slot, ids, names, nodes, random, sha1, slab, timers},
             wire::{
                 acl, ballot, command, compare_commands, contention_marker, failover, handshake,

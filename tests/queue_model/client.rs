@@ -15,8 +15,8 @@ pub enum Action {
     Refresh,
     /// Offers or claims with a new token, because it is the waiter's turn.
     Respond,
-    /// Abandons the token and offers a new one, because an older waiter needs a node or a
-    /// connection that carried the offer has broken.
+    /// Abandons the token and offers a new one, because an older waiter needs a node, a grant does
+    /// not count, or a connection that carried the offer has broken.
     Yield,
     /// Abandons the token and joins without an offer, because the attempt has no quorum.
     Park,
@@ -166,13 +166,14 @@ impl Model {
             }
         }
         let Client { token, round, .. } = *client;
+        let mut offering = state.offering(c);
         for n in 0..NODES {
             let view = state.view(c, n);
             view.is_turn = false;
             let command = match view.status {
                 Status::Granted | Status::Uncounted => continue,
                 Status::New | Status::Sent(_) if is_offering => {
-                    let is_new = view.status == Status::New || self.has(Flaw::AlwaysNew);
+                    let is_new = offering.send(id(n)) || self.has(Flaw::AlwaysNew);
                     view.status = Status::Sent(round);
                     Command::Offer { token, round, is_new }
                 }

@@ -90,17 +90,18 @@ pub enum Flaw {
     ValidityFromLastGrant,
     /// A refresh restarts the validity although a grant was already counted.
     RefreshMovesStart,
-    /// A grant that arrives during the confirmation round does not lower the validity.
-    ValidityFixedAtQuorum,
     /// A grant counts for the current token, whichever token it names.
     AnyToken,
     /// Every `join` may create an offer.
     AlwaysNew,
     /// After a reconnect, a waiter keeps its token, and offers it again if it is "not stored".
     OfferAgainAfterReconnect,
-    /// A grant counts on a connection that did not carry the offer.
+    /// A grant counts towards the first quorum on a connection that did not carry the offer.
     CountOnNewConnection,
+    /// A grant counts although its node is quarantined.
     CountQuarantined,
+    /// A late grant counts although a repair is on its way to the same node.
+    CountGrantDuringRepair,
     /// A node grants an offer of any age.
     NeverStale,
     /// A waiter that yields joins again with the same token.

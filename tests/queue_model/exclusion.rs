@@ -40,9 +40,7 @@ fn refreshes_may_cross_grants() {
 #[test]
 fn grant_during_the_confirmation_need_not_lower_the_validity() {
     let model = timed(2, Others::ReleaseOnce, &[Role { refreshes: 1, ..WAITER }]);
-    let model = Model { fencing: Confirmed, lagging: 2, ..model };
-    holds(&model);
-    holds(&model.with(Flaw::ValidityFixedAtQuorum));
+    holds(&Model { fencing: Confirmed, lagging: 2, ..model });
 }
 
 #[test]

@@ -49,10 +49,13 @@ fn token_must_not_be_offered_again_after_a_reconnect() {
     violates(&model.with(Flaw::OfferAgainAfterReconnect), ExtendedAfterSuperseded);
 }
 
+/// The repair can restore the granted key after it has vanished, while the node is joining.
 #[test]
-fn repair_beside_a_stored_offer_does_not_hide_another_holder() {
+fn late_grant_must_not_count_during_a_repair() {
     let holder = Role { extensions: 2, repairs: 1, ..WAITER };
-    holds(&Model { key_losses: 2, lagging: 1, ..lossy(OneRoundTrip, &[holder, RIGHT.prompt()]) });
+    let model = Model { key_losses: 2, lagging: 1, ..lossy(OneRoundTrip, &[holder, RIVAL]) };
+    holds(&model);
+    violates(&model.with(Flaw::CountGrantDuringRepair), ExtendedAfterSuperseded);
 }
 
 /// A lost acquire can restore a repaired key that has vanished. This limit does not depend on the
@@ -80,4 +83,6 @@ fn long_tokens_are_unique_and_in_order_in_larger_models() {
     }
     let model = lossy(OneRoundTrip, &[Role { refreshes: 2, extensions: 1, ..LEFT }, RIVAL]);
     holds(&Model { disconnects: 1, ..model }.with(Flaw::CountOnNewConnection));
+    let holder = Role { extensions: 2, repairs: 1, ..WAITER };
+    holds(&Model { key_losses: 2, lagging: 2, ..lossy(OneRoundTrip, &[holder, RIGHT.prompt()]) });
 }

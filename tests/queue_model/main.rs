@@ -1,7 +1,7 @@
 //! An exhaustive model check of the wait queue for exclusive locks, on three nodes.
 //!
-//! Nodes run an abstract model of `lua/queue.lua`. Clients use the crate's own quorum and fencing
-//! rules. Each test searches all states of a few small configurations, and requires a
+//! Nodes run an abstract model of `lua/queue.lua`. Clients use the crate's own offer, quorum and
+//! fencing rules. Each test searches all states of a few small configurations, and requires a
 //! counterexample for each rule that it removes.
 //!
 //! A search of every feature at once is too large. A configuration therefore turns on only a few,
@@ -23,6 +23,7 @@ mod fencing;
 mod fifo;
 mod node;
 mod notices;
+mod offering;
 mod progress;
 mod properties;
 mod search;

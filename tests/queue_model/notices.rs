@@ -4,6 +4,7 @@ use quorlock::{Fencing, internal::nodes::NodeSet};
 
 use crate::{
     config::{Flaw, Model, Style},
+    offering::validity,
     state::{Command, NODES, Notice, Phase, State, Status, id, quorum},
 };
 
@@ -40,9 +41,7 @@ impl Model {
                     self.send(state, c, n, Command::Release { token }, false);
                 }
             }
-            Notice::NotStored { round, .. } if view.status == Status::Sent(round) => {
-                (view.status, client.is_woken) = (Status::New, self.checks_progress);
-            }
+            Notice::NotStored { round, .. } => self.read_not_stored(state, c, n, round),
             Notice::Refused { .. } if view.status == Status::Sent(1) => {
                 view.status = Status::Denied;
             }
@@ -58,49 +57,56 @@ impl Model {
             Notice::Extended { has_key: false, .. } => view.status = Status::Denied,
             Notice::Extended { round, .. } => self.read_extension(state, c, n, round),
             Notice::Repaired if view.status == Status::Repairing => view.status = Status::Late,
-            Notice::NotStored { .. } | Notice::Refused { .. } | Notice::Repaired => {}
+            Notice::Refused { .. } | Notice::Repaired => {}
+        }
+    }
+
+    fn read_not_stored(&self, state: &mut State, c: usize, n: usize, round: u8) {
+        let mut offering = state.offering(c);
+        offering.not_stored(id(n));
+        let view = state.view(c, n);
+        let is_latest = view.status == Status::Sent(round) || view.status == Status::Granted;
+        if is_latest && offering.send(id(n)) {
+            view.status = Status::New;
+            state.clients[c].is_woken = self.checks_progress;
         }
     }
 
     fn read_grant(&self, state: &mut State, c: usize, n: usize, round: u8, count: u8) {
-        let is_first = state.granted(c).is_empty();
-        let is_quarantined = state.nodes[n].server.quarantine > 0;
+        let (mut offering, is_first) = (state.offering(c), state.granted(c).is_empty());
+        let may_vote = state.nodes[n].server.quarantine == 0 || self.has(Flaw::CountQuarantined);
         let (client, view) = (&mut state.clients[c], &mut state.nodes[n].links[c].view);
         match view.status {
             Status::Sent(_) => {}
+            // A lease that has its quorum is not withdrawn when a connection breaks.
+            Status::Disconnected if client.phase != Phase::Offering => {}
             Status::Disconnected if self.has(Flaw::CountOnNewConnection) => {}
+            Status::Repairing if self.has(Flaw::CountGrantDuringRepair) => {}
             _ => return,
         }
-        if is_quarantined && !self.has(Flaw::CountQuarantined) {
-            view.status = Status::Uncounted;
-            return;
-        }
-        if client.is_holder() {
+        if may_vote && client.is_holder() {
             let is_fenced = self.fencing != Fencing::Off;
             view.status = if is_fenced { Status::Late } else { Status::Granted };
             return;
         }
-        let validity = match client.round.wrapping_sub(round) {
-            _ if self.has(Flaw::ValidityFromArrival) => self.ttl,
-            _ if self.has(Flaw::ValidityFromLatestRound) => client.round_validity[0],
-            age @ (0 | 1) => client.round_validity[usize::from(age)],
-            _ if self.has(Flaw::IgnoreOldGrant) => {
-                view.status = Status::Denied;
-                return;
-            }
-            _ => {
-                view.status = Status::Uncounted;
-                return;
-            }
-        };
+        let round = if self.has(Flaw::ValidityFromLatestRound) { client.round } else { round };
+        if !may_vote || !offering.grant(id(n), round.into()) {
+            let is_ignored = self.has(Flaw::IgnoreOldGrant);
+            view.status = if is_ignored { Status::Denied } else { Status::Uncounted };
+            client.must_yield |= client.phase == Phase::Offering && !is_ignored;
+            return;
+        }
         (view.status, view.count) = (Status::Granted, count);
         let is_confirming = client.phase == Phase::Confirming;
-        if is_first && !is_confirming || self.has(Flaw::ValidityFromLastGrant) {
-            client.validity = validity;
-        } else if !(is_confirming && self.has(Flaw::ValidityFixedAtQuorum)) {
-            client.validity = client.validity.min(validity);
-        }
-        if !is_confirming && client.validity > 0 && quorum().is_met_by(state.granted(c)) {
+        client.validity = match client.phase {
+            Phase::Confirming => client.validity,
+            _ if self.has(Flaw::ValidityFromArrival) && is_first => self.ttl,
+            _ if self.has(Flaw::ValidityFromLastGrant) => {
+                client.round_validity[usize::from(client.round - round)]
+            }
+            _ => validity(&offering),
+        };
+        if !is_confirming && client.validity > 0 && quorum().is_met_by(offering.granted()) {
             self.complete_or_confirm(state, c);
         }
     }

@@ -4,6 +4,7 @@ pub mod fence;
 pub mod handoff_streak;
 pub mod keep_alive;
 pub mod master;
+pub mod offer;
 pub mod quarantine;
 pub mod restart;
 
