@@ -13,6 +13,7 @@ pub(crate) use self::{
     handoff_streak::HandoffStreak,
     keep_alive::{KeepAliveParams, RepairTimer, Schedule, Supervision},
     master::MasterReports,
+    offer::Offering,
     quarantine::{ExtendedTtls, QuarantinePolicy},
     restart::{Restarts, STALE_MASTER_WINDOW},
 };

@@ -8,7 +8,6 @@ pub mod ballot;
 pub(crate) mod cluster;
 pub mod command;
 pub mod compare_commands;
-pub mod contention_marker;
 pub mod failover;
 pub mod handshake;
 pub mod notification;
@@ -17,4 +16,4 @@ pub mod queue;
 pub mod resp;
 pub mod server_error;
 
-pub(crate) use self::queries::{key_query, key_search, node_query, queue_query};
+pub(crate) use self::queries::{key_query, key_search, node_query, pubsub_query, queue_query};

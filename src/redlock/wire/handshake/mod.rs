@@ -143,6 +143,11 @@ impl Handshake {
         self.config.credentials = credentials;
     }
 
+    /// Returns `true` if the server has rejected `HELLO`, so that connections use RESP2.
+    pub fn uses_resp2(&self) -> bool {
+        self.use_resp2
+    }
+
     /// Returns what the handshake has learned about the server.
     pub fn capabilities(&self) -> &NodeCapabilities {
         &self.capabilities
@@ -166,6 +171,11 @@ impl Handshake {
     /// there is no password.
     pub fn encode_login(&self, out: &mut BytesMut) -> bool {
         login(&self.config.credentials).inspect(|args| command(out, args)).is_some()
+    }
+
+    /// Returns `true` if the peer seems to be a server and not a proxy.
+    pub fn is_direct(&self) -> bool {
+        self.is_direct
     }
 
     /// Returns an ID that changes when the server restarts or fails over, for use by the fencing
