@@ -106,6 +106,10 @@ impl LocalLocker {
                 telemetry.attempted(attempt);
                 false
             }
+            Event::Queued { .. } => {
+                telemetry.queued();
+                false
+            }
             Event::Acquired { request: id, .. } | Event::NotAcquired { request: id, .. } => {
                 *id == request
             }
@@ -114,7 +118,7 @@ impl LocalLocker {
         drop(driver);
         match event {
             Event::Acquired { grant, .. } => {
-                telemetry.acquired(&grant.attempt);
+                telemetry.acquired(&grant.attempt, grant.is_queue_grant);
                 let resource = grant.resource(spec.resource);
                 Ok(LocalGuard::new(self.shared.clone(), resource, grant, telemetry))
             }

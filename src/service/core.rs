@@ -376,6 +376,11 @@ impl Core {
                         pending.telemetry.attempted(&attempt);
                     }
                 }
+                Event::Queued { request } => {
+                    if let Some(pending) = self.pending.at(request.slot()) {
+                        pending.telemetry.queued();
+                    }
+                }
                 Event::NotAcquired { request, error } => {
                     if let Some(pending) = self.pending.at(request.slot()).take() {
                         self.awaited_results -= 1;
@@ -410,7 +415,7 @@ impl Core {
             return self.driver.engine().decline(clock::now(), &grant);
         };
         self.awaited_results -= 1;
-        telemetry.acquired(&grant.attempt);
+        telemetry.acquired(&grant.attempt, grant.is_queue_grant);
         let (resource, until) = (grant.resource(answer.target.resource()), grant.valid_until);
         let held = self.held_pool.claim(|spare| spare.reset(resource, until));
         let undelivered = answer.offer(Ok(Granted { grant, held: held.clone() }));

@@ -28,6 +28,8 @@ pub(super) struct LockMetrics {
     state: Option<&'static str>,
     /// The time at which the lock entered its current state.
     since: Time,
+    /// The time at which the request joined the wait queues on the nodes, if it has.
+    queued_at: Option<Time>,
     clock: fn() -> Time,
 }
 
@@ -36,7 +38,7 @@ impl LockMetrics {
         let label = naming.in_metrics.as_ref().and_then(|namer| namer.name(resource));
         let resource = label.map_or_else(LabelSet::default, |label| labels!("resource" => label));
         add(WAITING, &resource, 1.0);
-        Self { resource, state: Some(WAITING), since: clock(), clock }
+        Self { resource, state: Some(WAITING), since: clock(), queued_at: None, clock }
     }
 
     pub(super) fn attempted(&self, attempt: &Attempt) {
@@ -48,9 +50,20 @@ impl LockMetrics {
         }
     }
 
-    pub(super) fn acquired(&mut self) {
+    pub(super) fn queued(&mut self) {
+        self.queued_at = Some((self.clock)());
+        count(QUEUED, self.resource.clone(), 1);
+    }
+
+    pub(super) fn acquired(&mut self, is_queue_grant: bool) {
         self.count_outcome("acquired");
         self.enter(Some(HELD), WAIT);
+        if let Some(queued_at) = self.queued_at {
+            record(&Key::from_parts(QUEUE_WAIT, &self.resource), self.since.since(queued_at));
+        }
+        if is_queue_grant {
+            count(QUEUE_GRANTS, self.resource.clone(), 1);
+        }
     }
 
     pub(super) fn not_acquired(mut self, error: &AcquireError) {
@@ -208,6 +221,9 @@ pub(super) fn describe() {
     describe_histogram!(HOLD, Unit::Seconds, "From having a lock to giving it up or losing it");
     describe_counter!(REQUESTS, Unit::Count, "Requests that are settled, by their outcome");
     describe_counter!(LOST, Unit::Count, "Locks that were lost while held, by the reason");
+    describe_counter!(QUEUED, Unit::Count, "Requests that joined a wait queue on the nodes");
+    describe_counter!(QUEUE_GRANTS, Unit::Count, "Locks that a wait queue granted directly");
+    describe_histogram!(QUEUE_WAIT, Unit::Seconds, "From joining a wait queue to having the lock");
     describe_gauge!(NODE_DOWN, Unit::Count, "Lockers that are not connected to the node");
     describe_gauge!(NODE_PROBLEMS, Unit::Count, "Lockers that see this problem of the node");
     describe_counter!(NODE_FAILURES, Unit::Count, "Attempts in which the node gave no vote");
@@ -223,6 +239,9 @@ const WAIT: &str = "quorlock_wait_seconds";
 const HOLD: &str = "quorlock_hold_seconds";
 const REQUESTS: &str = "quorlock_requests_total";
 const LOST: &str = "quorlock_lost_total";
+const QUEUED: &str = "quorlock_queued_total";
+const QUEUE_GRANTS: &str = "quorlock_queue_grants_total";
+const QUEUE_WAIT: &str = "quorlock_queue_wait_seconds";
 const NODE_DOWN: &str = "quorlock_node_down";
 const NODE_PROBLEMS: &str = "quorlock_node_problems";
 const NODE_FAILURES: &str = "quorlock_node_failures_total";

@@ -71,11 +71,18 @@ impl LockTelemetry {
         }
     }
 
-    /// Records that `attempt` acquired the lock.
-    pub(crate) fn acquired(&mut self, attempt: &Attempt) {
+    /// Records that the request has joined the wait queues on the nodes.
+    pub(crate) fn queued(&mut self) {
+        self.trace.queued();
+        self.metrics.queued();
+    }
+
+    /// Records that `attempt` acquired the lock. `is_queue_grant` is `true` if the wait queues
+    /// granted it without an acquire command.
+    pub(crate) fn acquired(&mut self, attempt: &Attempt, is_queue_grant: bool) {
         self.attempted(attempt);
-        self.trace.acquired();
-        self.metrics.acquired();
+        self.trace.acquired(is_queue_grant);
+        self.metrics.acquired(is_queue_grant);
     }
 
     /// Records that the request failed.

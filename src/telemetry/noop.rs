@@ -24,7 +24,9 @@ impl LockTrace {
 
     pub(super) fn attempted(&mut self, _: &Attempt) {}
 
-    pub(super) fn acquired(&mut self) {}
+    pub(super) fn queued(&mut self) {}
+
+    pub(super) fn acquired(&mut self, _: bool) {}
 
     pub(super) fn not_acquired(self, _: &AcquireError) {}
 

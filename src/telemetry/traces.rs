@@ -29,6 +29,8 @@ macro_rules! acquire_span {
             "otel.kind" = "client",
             "quorlock.resource" = $resource,
             "quorlock.attempts" = field::Empty,
+            "quorlock.queued" = field::Empty,
+            "quorlock.queue_grant" = field::Empty,
             "otel.status_code" = field::Empty,
             "error.type" = field::Empty,
             "error.message" = field::Empty,
@@ -76,8 +78,19 @@ impl LockTrace {
         }
     }
 
-    pub(super) fn acquired(&mut self) {
-        self.finish_span(|_| {});
+    pub(super) fn queued(&self) {
+        if !self.span.is_disabled() || enabled!(target: "quorlock", Level::DEBUG) {
+            let span = self.span.clone();
+            call_deferred(move || with_span_subscriber(&span, || log_queued(&span)));
+        }
+    }
+
+    pub(super) fn acquired(&mut self, is_queue_grant: bool) {
+        self.finish_span(move |span| {
+            if is_queue_grant {
+                span.record("quorlock.queue_grant", true);
+            }
+        });
     }
 
     pub(super) fn not_acquired(mut self, error: &AcquireError) {
@@ -256,6 +269,11 @@ fn log_attempt(span: &Span, attempt: &Attempt) {
         },
         "asked for a lock"
     );
+}
+
+fn log_queued(span: &Span) {
+    span.record("quorlock.queued", true);
+    debug!(name: "quorlock.queued", target: "quorlock", parent: span, "joined the wait queue");
 }
 
 fn log_mismatch(span: &Span, resource: Option<&str>, permits: u32) {

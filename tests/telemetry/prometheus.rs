@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeSet,
     sync::{Mutex, OnceLock},
+    thread,
 };
 
 use metrics::{
@@ -15,7 +16,11 @@ use quorlock::{
     testing::{Data, Servers},
 };
 
-use crate::support::{block_on, eventually, is_ready, ms, secs, unhurried};
+use crate::support::{
+    block_on, eventually,
+    features::{HELLO, can},
+    is_ready, ms, patient_shared, secs, unhurried,
+};
 
 /// Renders the Prometheus page. The first call installs the recorder.
 fn page() -> String {
@@ -76,6 +81,46 @@ fn requests_and_locks_are_counted() {
     assert_eq!(value("quorlock_held", &[own]), Some(0.0));
     assert_eq!(value("quorlock_waiting", &[own]), Some(0.0));
     assert!(!page().contains("orders/42"), "the resource itself");
+}
+
+#[test]
+fn queued_requests_are_counted_by_both_lockers() {
+    page();
+    let servers = Servers::start(1).unwrap();
+    let builder = labelled("queued").nodes(servers.tcp_urls()).timeout(secs(3600));
+    let (locker, other) = (builder.clone().connect().unwrap(), patient_shared(servers.tcp_urls()));
+    let names = ["queued_total", "queue_grants_total", "queue_wait_seconds_count"];
+    let of = |name| value(&format!("quorlock_{name}"), &[r#"resource="queued""#]).unwrap_or(0.0);
+    let hold = |resource| other.lock(resource).ttl(secs(3600)).try_acquire().unwrap();
+    let wait_until_queued = |resource: &str| {
+        let queue = format!("{resource}:wait-queue");
+        eventually("it has joined", || servers[0].get(&queue).unwrap().is_some());
+    };
+    drop(locker.lock("free").acquire().unwrap());
+    assert_eq!(names.map(of), [0.0; 3]);
+
+    // A cancelled request has no wait time.
+    let _held = hold("cancelled");
+    let waiting = locker.lock("cancelled").acquire_async();
+    eventually("it is counted", || of("queued_total") == 1.0);
+    drop(waiting);
+
+    // A reader is woken by the queue but acquires the lock itself.
+    let held = hold("shared");
+    let waiting = locker.lock("shared").shared().acquire_async();
+    wait_until_queued("shared");
+    drop(held);
+    let _reader = block_on(waiting).unwrap();
+    assert_eq!(names.map(of), [2.0, 0.0, 1.0]);
+
+    let held = hold("local");
+    thread::scope(|scope| {
+        scope.spawn(|| drop(builder.connect_local().unwrap().lock("local").acquire().unwrap()));
+        wait_until_queued("local");
+        drop(held);
+    });
+    let grants = if can(&servers[0], HELLO) { 1.0 } else { of("queue_grants_total") };
+    assert_eq!(names.map(of), [3.0, grants, 2.0]);
 }
 
 /// This includes requests that a closed locker drops.

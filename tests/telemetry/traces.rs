@@ -91,6 +91,7 @@ fn acquire_span_is_a_child_of_the_caller_and_contains_every_attempt() {
     let (place, span) = spans.iter().find(|(_, span)| span.parent == Some(around)).unwrap();
     // Each event is emitted by the thread that runs the event loop, so they may be out of order.
     let mut attempts = within(*place);
+    attempts.retain(|event| event.name != "quorlock.queued");
     attempts.sort_by_key(|attempt| attempt.field("quorlock.attempt").parse::<u32>().unwrap());
     assert_eq!(span.field("quorlock.attempts"), guard.attempt().number().to_string());
     assert_eq!(attempts.len().to_string(), span.field("quorlock.attempts"));
@@ -105,6 +106,30 @@ fn acquire_span_is_a_child_of_the_caller_and_contains_every_attempt() {
     let granted = |attempt: &Entry| attempt.field("quorlock.granted").parse::<u32>().unwrap() > 1;
     assert!(granted(attempts.last().unwrap()));
     assert!(attempts.iter().rev().skip(1).all(|attempt| !granted(attempt)));
+}
+
+#[test]
+fn joining_the_queue_is_recorded_once_in_the_acquire_span() {
+    told();
+    let servers = Servers::start(1).unwrap();
+    let (locker, other) = (patient_shared(servers.tcp_urls()), patient_shared(servers.tcp_urls()));
+    let theirs = other.lock("queued").ttl(secs(3600)).try_acquire().unwrap();
+    let (_, uncontended) = ended("quorlock.acquire", "queued");
+    let waiting = locker.lock("queued").timeout(secs(3600)).acquire_async();
+    eventually("it has joined", || locker.stats().unwrap().queued == 1);
+    theirs.extend(secs(3600)).unwrap();
+    drop(theirs);
+    let _guard = block_on(waiting).unwrap();
+
+    let spans = || find("quorlock.acquire", "quorlock.resource", "queued");
+    eventually("both have ended", || spans().iter().all(|(_, span)| span.handles == 0));
+    let (place, span) = spans().pop().unwrap();
+    let fields = |span: &Entry| {
+        ["quorlock.queued", "quorlock.queue_grant"].map(|name| span.field(name) == "true")
+    };
+    assert_eq!(fields(&span), [true, locker.stats().unwrap().queue_grants == 1]);
+    assert_eq!(fields(&uncontended), [false, false]);
+    assert_eq!(within(place).iter().filter(|event| event.name == "quorlock.queued").count(), 1);
 }
 
 #[test]

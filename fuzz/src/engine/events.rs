@@ -82,7 +82,9 @@ impl World {
             Event::Acquired { request, grant } => {
                 holds = Some(self.clients[c].acquired(now, request, grant))
             }
-            Event::Attempted { .. } => unreachable!("attempt events are not enabled"),
+            Event::Attempted { .. } | Event::Queued { .. } => {
+                unreachable!("attempt events are not enabled")
+            }
             Event::NotAcquired { request, error } => self.clients[c].not_acquired(request, &error),
             Event::Extended { lease, is_requested, result } => {
                 if self.clients[c].extended(now, lease, is_requested, result) {

@@ -148,9 +148,9 @@ impl Engine {
         let is_in_time = request.final_deadline().is_none_or(|deadline| now <= deadline);
         let is_valid = is_in_time && !validity.is_zero() && validity >= request.spec().min_validity;
         if is_complete && is_valid {
-            self.stats.queue_grants += u64::from(lease.is_offer());
+            let is_queue_grant = lease.is_offer();
             lease.acquired(now, attempt.elapsed);
-            return self.grant(now, id, by, attempt);
+            return self.grant(now, id, by, attempt, is_queue_grant);
         }
         match verdict {
             Verdict::Won => self.stats.expired += 1,
@@ -167,11 +167,19 @@ impl Engine {
 
     /// Reports to the caller that request `by` has acquired the lock with lease `id`, and ends that
     /// request.
-    pub(super) fn grant(&mut self, now: Time, id: LeaseId, by: RequestId, attempt: Attempt) {
+    pub(super) fn grant(
+        &mut self,
+        now: Time,
+        id: LeaseId,
+        by: RequestId,
+        attempt: Attempt,
+        is_queue_grant: bool,
+    ) {
         let (Some(lease), Some(request)) = (self.leases.get(id), self.requests.get(by)) else {
             return;
         };
         self.stats.acquired += 1;
+        self.stats.queue_grants += u64::from(is_queue_grant);
         self.stats.waits.add(now.since(request.requested_at()));
         let grant = Grant {
             lease: id,
@@ -179,6 +187,7 @@ impl Engine {
             slot: request.slots().current(),
             token: *lease.token(),
             adopted: lease.is_adopted(),
+            is_queue_grant,
             valid_until: lease.valid_until(),
             fencing_token: lease.fencing_token(),
             attempt,

@@ -42,6 +42,11 @@ pub enum Event {
         lease: LeaseId,
         reason: LostReason,
     },
+    /// A request has joined the wait queues on the nodes for the first time. Sent only after
+    /// [`report_attempts`](super::Engine::report_attempts).
+    Queued {
+        request: RequestId,
+    },
     Released {
         lease: LeaseId,
         result: Result<(), ReleaseError>,
@@ -65,6 +70,8 @@ pub struct Grant {
     pub token: Token,
     /// `true` if the request took over a lock that another process had acquired.
     pub adopted: bool,
+    /// `true` if the wait queues granted the lock directly, without an acquire command.
+    pub is_queue_grant: bool,
     pub valid_until: Time,
     pub fencing_token: Option<FencingToken>,
     pub attempt: Attempt,

@@ -88,7 +88,7 @@ struct Output {
     /// The nodes whose connection state has changed.
     changes: NodeSet,
     /// `true` if the engine emits [`Event::Attempted`] when an attempt fails and its request waits
-    /// to retry.
+    /// to retry, and [`Event::Queued`] when a request joins the wait queues.
     includes_attempts: bool,
 }
 
@@ -128,7 +128,7 @@ impl Engine {
     }
 
     /// From now on, emits an [`Event::Attempted`] whenever an attempt fails and its request waits
-    /// to retry.
+    /// to retry, and an [`Event::Queued`] when a request joins the wait queues.
     pub fn report_attempts(&mut self) {
         self.output.includes_attempts = true;
     }

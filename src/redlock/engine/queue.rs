@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::Engine;
+use super::{Engine, Event};
 use crate::{
     redlock::{
         connection::session::WaitQuery,
@@ -59,10 +59,14 @@ impl Engine {
             self.withdraw_offer(now, id);
         }
         let fresh_for = self.requests.get(id).map(|it| fresh_for(it.spec(), &self.settings));
+        let had_queued = self.waiters.has_queued(id);
         for node in plan.nodes {
             let lease = offer.and_then(|lease| self.leases.get_mut(lease));
             let offer = lease.and_then(|it| it.send_offer(node, fresh_for?, &self.settings));
             self.waiting().send_check(now, id, (plan, node), offer);
+        }
+        if self.output.includes_attempts && !had_queued && self.waiters.has_queued(id) {
+            self.emit(Event::Queued { request: id });
         }
         self.waiting().check_sent(now, id);
     }

@@ -270,7 +270,7 @@ impl Engine {
         if let Some(lease) = unneeded {
             self.abandon_attempt(now, lease);
         }
-        self.grant(now, id, successor, attempt);
+        self.grant(now, id, successor, attempt, false);
         self.settle(now, id);
     }
 }

@@ -92,6 +92,11 @@ impl Waiters {
         self.contention.of_hash(key_hash).contended();
     }
 
+    /// Returns `true` if request `id` has ever joined a wait queue on the nodes.
+    pub(super) fn has_queued(&mut self, id: RequestId) -> bool {
+        self.by_request.at(id.slot()).membership.joined_at.is_some()
+    }
+
     /// Returns how long a quorum of nodes took to answer the latest check of request `id`.
     pub(super) fn round_trip(&mut self, id: RequestId) -> Duration {
         self.by_request.at(id.slot()).pace.round_trip

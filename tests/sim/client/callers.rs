@@ -331,7 +331,9 @@ impl World {
         trace!(self, "c{c} is told {event:?}");
         match event {
             Event::Acquired { request, grant } => self.granted(c, request, &grant),
-            Event::Attempted { .. } => unreachable!("attempt events are not enabled"),
+            Event::Attempted { .. } | Event::Queued { .. } => {
+                unreachable!("attempt events are not enabled")
+            }
             Event::NotAcquired { request, error } => {
                 self.tally.not_acquired += 1;
                 self.clients[c].pending.retain(|pending| pending.id != request);
