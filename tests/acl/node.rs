@@ -124,11 +124,12 @@ impl Node<'_> {
         let blocked = request(other, (blocked, is_fenced));
         let error = blocked.clone().try_acquire().unwrap_err();
         assert!(error.is_contended(), "{lock:?}: {error}");
-        let contended = || other.stats().unwrap().contended;
-        let before = contended();
+        // After recent contention, a waiter joins the queue without an attempt.
+        let waits = || other.stats().map(|stats| stats.contended + stats.queued).unwrap();
+        let before = waits();
         thread::scope(|scope| {
             let waiter = scope.spawn(|| blocked.timeout(secs(60)).acquire().unwrap());
-            eventually("the waiter is refused", || contended() > before);
+            eventually("the waiter is refused or queued", || waits() > before);
             for guard in [first].into_iter().chain(second) {
                 guard.extend(secs(600)).unwrap();
                 guard.release().unwrap();

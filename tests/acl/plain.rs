@@ -99,8 +99,8 @@ fn writer_without_list_permissions_waits_for_readers() {
         let locker = node.builder().tracking(false).connect().unwrap();
         thread::scope(|scope| {
             let writer = scope.spawn(|| locker.lock("r").timeout(secs(120)).acquire());
-            eventually("the writer has seen the readers", || {
-                writer.is_finished() || calls(&node.servers[0], "getrange") > 1
+            eventually("the writer has been refused twice", || {
+                writer.is_finished() || locker.stats().unwrap().contended > 1
             });
             reader.release().unwrap();
             writer.join().unwrap().unwrap().release().unwrap();

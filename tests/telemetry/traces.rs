@@ -26,7 +26,7 @@ fn ended(name: &str, resource: &str) -> (usize, Entry) {
 
 /// Returns a locker that polls every few milliseconds.
 fn impatient(servers: &Servers) -> Locker {
-    let builder = unhurried().nodes(servers.tcp_urls()).tracking(false);
+    let builder = unhurried().nodes(servers.tcp_urls()).tracking(false).wait_queue(false);
     builder.retry(RetryPolicy::jittered(ms(1), ms(2))).connect().unwrap()
 }
 
@@ -91,7 +91,6 @@ fn acquire_span_is_a_child_of_the_caller_and_contains_every_attempt() {
     let (place, span) = spans.iter().find(|(_, span)| span.parent == Some(around)).unwrap();
     // Each event is emitted by the thread that runs the event loop, so they may be out of order.
     let mut attempts = within(*place);
-    attempts.retain(|event| event.name != "quorlock.queued");
     attempts.sort_by_key(|attempt| attempt.field("quorlock.attempt").parse::<u32>().unwrap());
     assert_eq!(span.field("quorlock.attempts"), guard.attempt().number().to_string());
     assert_eq!(attempts.len().to_string(), span.field("quorlock.attempts"));

@@ -103,6 +103,9 @@ impl Engine {
         if let Some(lease) = self.leases.get_mut(lease_id).filter(|_| is_claimed) {
             lease.begin_claim();
         }
+        if is_claimed {
+            self.report_joining(id);
+        }
         self.broadcast(now, lease_id, command.verb, targets);
         self.settle(now, lease_id);
     }

@@ -59,16 +59,20 @@ impl Engine {
             self.withdraw_offer(now, id);
         }
         let fresh_for = self.requests.get(id).map(|it| fresh_for(it.spec(), &self.settings));
-        let had_queued = self.waiters.has_queued(id);
         for node in plan.nodes {
             let lease = offer.and_then(|lease| self.leases.get_mut(lease));
             let offer = lease.and_then(|it| it.send_offer(node, fresh_for?, &self.settings));
             self.waiting().send_check(now, id, (plan, node), offer);
         }
-        if self.output.includes_attempts && !had_queued && self.waiters.has_queued(id) {
+        self.waiting().check_sent(now, id);
+        self.report_joining(id);
+    }
+
+    /// Emits [`Event::Queued`] if request `id` has just joined the queues for the first time.
+    pub(super) fn report_joining(&mut self, id: RequestId) {
+        if self.output.includes_attempts && self.waiters.take_first_join(id) {
             self.emit(Event::Queued { request: id });
         }
-        self.waiting().check_sent(now, id);
     }
 
     /// Starts the next round of the request's offer, or creates the offer. Returns its lease.

@@ -92,9 +92,10 @@ impl Waiters {
         self.contention.of_hash(key_hash).contended();
     }
 
-    /// Returns `true` if request `id` has ever joined a wait queue on the nodes.
-    pub(super) fn has_queued(&mut self, id: RequestId) -> bool {
-        self.by_request.at(id.slot()).membership.joined_at.is_some()
+    /// Returns `true` if request `id` has joined a wait queue on the nodes. Does so only once.
+    pub(super) fn take_first_join(&mut self, id: RequestId) -> bool {
+        let membership = &mut self.by_request.at(id.slot()).membership;
+        membership.joined_at.is_some() && !std::mem::replace(&mut membership.is_reported, true)
     }
 
     /// Returns how long a quorum of nodes took to answer the latest check of request `id`.

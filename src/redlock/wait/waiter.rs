@@ -47,6 +47,8 @@ pub(super) struct Membership {
     pub(super) has_joined: bool,
     /// When the request first joined.
     pub(super) joined_at: Option<Time>,
+    /// `true` if the engine has reported the first join to its driver.
+    pub(super) is_reported: bool,
     /// The nodes on which the queue script has failed. They are tried again at `retry_at`.
     pub(super) rejected_by: NodeSet,
     pub(super) retry_at: Time,
