@@ -2,7 +2,7 @@
 
 use crate::{
     clock::{At, MS},
-    node::{Node, Refusal},
+    node::{Node, Refusal, name},
     schedule::Fault,
     world::{Event, World, trace},
 };
@@ -97,6 +97,15 @@ impl World {
             }
             Fault::Delete => self.delete(n),
             Fault::Lose => self.lose_key(),
+            Fault::Marker => {
+                self.tally.markers += 1;
+                let key = name(self.rng.below(u64::from(self.plan.resources)) as u8);
+                for server in self.nodes.iter_mut().map(|node| &mut node.server) {
+                    if !server.queue_markers.contains_key(key) {
+                        server.contention_markers.insert(key.into());
+                    }
+                }
+            }
             _ => {}
         }
     }

@@ -6,6 +6,8 @@
 
 use std::collections::VecDeque;
 
+use quorlock::internal::queue::Ticket;
+
 use crate::{clock::At, model::tracking::Tracking, wire::Command};
 
 #[derive(Debug, Default)]
@@ -61,6 +63,10 @@ pub struct Link {
     /// those commands in the stream. The client could not have known of the denial when it queued
     /// them.
     pub queued_before_denial: Vec<(usize, u64)>,
+    /// The tickets with which the client has joined wait queues.
+    pub tickets: Vec<Ticket>,
+    /// Whether the node has rejected a call of the queue script, or lacked the script.
+    pub has_queue_failed: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -80,6 +86,8 @@ pub struct Sent {
 pub struct Reply {
     pub end: usize,
     pub said: Said,
+    /// Whether the node sent it unprompted, so that it answers no command.
+    pub is_push: bool,
 }
 
 /// The true meaning of a reply. The first field is the oracle's index of the token.
@@ -87,12 +95,13 @@ pub struct Reply {
 pub enum Said {
     /// A reply that does not affect any lock.
     Courtesy,
-    Push,
     Granted(usize),
     /// A fenced grant, with the counter's value.
     Counted(usize, u64),
     /// A confirmation, with the counter's value and the command's [`known`](Sent::known) set.
     Confirmed(usize, u64, u8),
+    /// A grant by the wait queue, with the counter's value, or 0 for a lock without fencing.
+    Admitted(usize, u64),
     Repaired(usize),
     Refused(usize),
     SetFailed(usize),
@@ -164,6 +173,11 @@ impl Link {
 
     pub fn say(&mut self, bytes: &[u8], said: Said) {
         self.down.extend_from_slice(bytes);
-        self.replies.push_back(Reply { end: self.down.len(), said });
+        self.replies.push_back(Reply { end: self.down.len(), said, is_push: false });
+    }
+
+    pub fn push(&mut self, bytes: &[u8], said: Said) {
+        self.down.extend_from_slice(bytes);
+        self.replies.push_back(Reply { end: self.down.len(), said, is_push: true });
     }
 }

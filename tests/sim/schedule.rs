@@ -79,10 +79,12 @@ pub enum Fault {
     Delete,
     /// A node loses a key that the holder does not need for its quorum.
     Lose,
+    /// A client that does not know the wait queue sets a contention marker.
+    Marker,
 }
 
 impl Fault {
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::Cut,
         Self::Partition,
         Self::PartitionUp,
@@ -101,6 +103,7 @@ impl Fault {
         Self::ClientCrash,
         Self::Delete,
         Self::Lose,
+        Self::Marker,
     ];
 }
 
@@ -146,6 +149,10 @@ pub struct Plan {
     pub node_clocks: [Clock; NODES_MAX],
     /// The nodes that do not support `HELLO`, as a bit set.
     pub plain: u8,
+    /// The clients that use the wait queue, as a bit set.
+    pub wait_queue: u8,
+    /// The nodes whose ACL denies access to channels, as a bit set.
+    pub no_channels: u8,
     /// Whether engines repair locks on nodes that lack them.
     pub repair: bool,
     /// Whether the send window is tiny, so that most commands wait in the backlog.
@@ -242,6 +249,12 @@ impl Plan {
             client_clocks: std::array::from_fn(|_| clock(mode, rng)),
             node_clocks: std::array::from_fn(|_| clock(mode, rng)),
             plain: if rng.permille(200) { rng.below(32) as u8 } else { 0 },
+            wait_queue: match rng.below(10) {
+                0 => 0,
+                1 => rng.below(16) as u8,
+                _ => u8::MAX,
+            },
+            no_channels: if rng.permille(150) { rng.pick(&[0b1, 0b110, u8::MAX]) } else { 0 },
             repair: mode == Mode::Repaired || rng.permille(800),
             wall_clocks: std::array::from_fn(|_| match mode {
                 Mode::Fenced | Mode::Repaired => rng.below(ttl),

@@ -72,6 +72,20 @@ tally! {
     by_source,
     repairs,
     invalidations,
+    /// Keys that a wait queue granted. `queue_grants_late` counts those after their release.
+    queue_grants,
+    queue_grants_late,
+    /// Acquires that followed a wait queue's call.
+    claims,
+    /// Messages published to a subscriber. `messages_lost` counts those to a closed connection.
+    messages,
+    messages_lost,
+    /// Contention markers set by clients that do not know the wait queue.
+    markers,
+    /// Grants in fault-free contests while a waiter had joined all queues. `overtaken` counts those
+    /// that a later request got from the nodes.
+    kept_waiting,
+    overtaken,
     /// Shared locks acquired. This and the following counters need schedules with all lock kinds.
     shared,
     several,

@@ -94,10 +94,12 @@ impl World {
             let patience = patience.as_nanos() as u64;
             self.links[l].asked.push_back(local + patience);
             let known = self.oracle.known(token);
-            let call = (self.plan.company && command.is_about_a_key()).then(|| {
-                self.calls.push(frame[done - len..done].to_vec());
-                self.calls.len() - 1
-            });
+            let is_queue_call = matches!(command, Command::Queue { .. });
+            let call =
+                (is_queue_call || self.plan.company && command.is_about_a_key()).then(|| {
+                    self.calls.push(frame[done - len..done].to_vec());
+                    self.calls.len() - 1
+                });
             self.links[l].queue.push_back(Sent { end, command, token, known, call });
         }
         let link = &mut self.links[l];
@@ -267,7 +269,7 @@ impl World {
             return;
         }
         self.nodes[n].counters.fill(Counter::NONE);
-        self.nodes[n].wanted.fill(false);
+        self.nodes[n].server.wipe(0);
         self.nodes[n].marker = None;
         for slot in 0..self.nodes[n].keys.len() {
             if let Some(key) = self.nodes[n].keys[slot].take() {

@@ -3,12 +3,18 @@
 //! Unlike `src/testing/model`, this also accepts a `SET` without `NX` or `PX`, so that the oracle
 //! can detect mutants that send one.
 
-use quorlock::internal::{failover::marker::MARKER_SCRIPT, lease::COUNTER_SUFFIX, script::Script};
+use quorlock::internal::{
+    failover::marker::MARKER_SCRIPT,
+    lease::COUNTER_SUFFIX,
+    queue::{CHANNEL_PREFIX, Ticket},
+    script::Script,
+};
 
 use crate::model::{
     self,
     call::Call,
-    command::{RawCommand, marker_lock_key, number, script},
+    command::{RawCommand, number, script},
+    queue::{Operation, Waiter},
     tracking::Track,
 };
 
@@ -53,40 +59,44 @@ pub enum Command {
     /// An optional command that the simulated servers do not support.
     Unknown,
     Track(Track),
-    /// Sets the contention marker of `key`.
-    LeaveWord {
+    /// The wait queue script.
+    Queue {
         key: u8,
+        ticket: Ticket,
+        step: Step,
+        process: Option<u32>,
     },
-    /// Reads the value of `key`.
-    Get {
-        key: u8,
+    /// Subscribes to the channel of the locker with this ID.
+    Subscribe(u64),
+}
+
+/// The operation of a call of the wait queue script.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Step {
+    /// A `join` without an offer.
+    Join,
+    Offer {
+        token: u128,
+        is_new: bool,
     },
-    /// Deletes the contention marker of `key`, and returns whether it was set.
-    TakeWord {
-        key: u8,
-    },
+    Claim,
+    Leave,
 }
 
 impl Command {
     /// Returns the lock token that the command carries, if any.
     pub fn token(self) -> Option<u128> {
         match self {
-            Self::Set { token, .. } | Self::Run { token, .. } => Some(token),
+            Self::Queue { step: Step::Offer { token, .. }, .. }
+            | Self::Run { token, .. }
+            | Self::Set { token, .. } => Some(token),
             _ => None,
         }
     }
 
-    /// Returns `true` if the command reads or changes a lock's key or its contention marker.
+    /// Returns `true` if the command reads or changes a lock's key.
     pub fn is_about_a_key(self) -> bool {
-        matches!(
-            self,
-            Self::Get { .. }
-                | Self::LeaveWord { .. }
-                | Self::Pttl { .. }
-                | Self::Run { .. }
-                | Self::Set { .. }
-                | Self::TakeWord { .. }
-        )
+        matches!(self, Self::Pttl { .. } | Self::Queue { .. } | Self::Run { .. } | Self::Set { .. })
     }
 
     /// Returns `true` if the command can create the lock's key.
@@ -108,10 +118,6 @@ pub fn parse(bytes: &[u8]) -> Option<(Command, usize)> {
 
 fn read(words: &[&[u8]]) -> Command {
     match *words {
-        [b"SET", word, b"1", b"NX", b"PX", _] => {
-            Command::LeaveWord { key: key_of(&marker_lock_key(word)) }
-        }
-        [b"DEL", word] => Command::TakeWord { key: key_of(&marker_lock_key(word)) },
         [b"DELEX" | b"DELIFEQ", ..] | [b"SET", _, _, b"IFEQ", ..] => Command::Unknown,
         [b"SET", key, token, ref options @ ..] => Command::Set {
             key: key_of(key),
@@ -123,10 +129,13 @@ fn read(words: &[&[u8]]) -> Command {
         [b"EVAL", script, b"1", _] if script == MARKER_SCRIPT.as_bytes() => Command::Mark,
         [eval @ (b"EVAL" | b"EVALSHA"), body, ref rest @ ..] => {
             let (script, by_source) = (script(body), eval == b"EVAL");
+            if script == Script::Queue {
+                return queue(words);
+            }
             let call = if is_plain(script, rest) { None } else { call(words) };
             call.map_or_else(|| run(script, by_source, rest), |call| together(&call, rest))
         }
-        [b"GET", key] | [b"GETRANGE", key, ..] => Command::Get { key: key_of(key) },
+        [b"SUBSCRIBE", channel] => Command::Subscribe(number(&channel[CHANNEL_PREFIX.len()..])),
         [b"PTTL", key] => Command::Pttl { key: key_of(key) },
         [b"CLIENT", b"CACHING" | b"TRACKING", ..] => {
             Command::Track(Track::try_parse(words).unwrap())
@@ -152,6 +161,23 @@ fn is_plain(script: Script, words: &[&[u8]]) -> bool {
     }
 }
 
+fn queue(words: &[&[u8]]) -> Command {
+    let model::command::Command::Queue(call) = model::command::Command::parse(words) else {
+        panic!("not a call of the queue script: {words:?}")
+    };
+    let step = match call.operation {
+        Operation::Join(Waiter { offer: Some(offer), is_new, .. }) => {
+            Step::Offer { token: token_of(offer.token.as_bytes()), is_new }
+        }
+        Operation::Join(_) => Step::Join,
+        Operation::Claim(_) => Step::Claim,
+        Operation::Leave => Step::Leave,
+    };
+    // The run ID follows the keys, the operation and the ticket.
+    let process = process_of(words[5 + number(words[2]) as usize]);
+    Command::Queue { key: key_of(&call.key), ticket: call.ticket, step, process }
+}
+
 fn call(words: &[&[u8]]) -> Option<Call> {
     match model::command::Command::parse(words) {
         model::command::Command::ScriptCall(call) => Some(call),
@@ -170,6 +196,7 @@ fn together(call: &Call, words: &[&[u8]]) -> Command {
             Script::Release
         }
         Script::Repair | Script::RepairListed => Script::Repair,
+        Script::Queue => unreachable!("the queue script has its own command"),
         Script::Queue => unreachable!("the queue script is not parsed as a `Call`"),
     };
     let names_the_run =
@@ -222,7 +249,7 @@ fn process_of(run: &[u8]) -> Option<u32> {
 }
 
 /// Returns the index of a key, which is `PREFIX` followed by one letter.
-fn key_of(key: &[u8]) -> u8 {
+pub fn key_of(key: &[u8]) -> u8 {
     assert_eq!(key.len(), PREFIX.len() + 1);
     key[PREFIX.len()] - b'a'
 }

@@ -78,7 +78,8 @@ pub struct World {
     /// By client and node, the time until which commands (`[0]`) and replies (`[1]`) are blocked.
     pub blocked: [[[At; 2]; NODES_MAX]; crate::schedule::CLIENTS_MAX],
     pub processes: u32,
-    /// The raw bytes of the key commands, in schedules with all lock kinds.
+    /// The raw bytes of the commands that the model runs: calls of the wait queue, and all key
+    /// commands in schedules with all lock kinds.
     pub calls: Vec<Vec<u8>>,
     pub steps: u32,
     /// Whether faults, delay spikes and random operations are switched off.
@@ -137,9 +138,10 @@ impl World {
             let plain = world.plan.plain & (1 << n) != 0;
             world.processes += 1;
             world.nodes.push(Node::new(world.plan.node_clocks[n], plain, world.processes));
+            world.nodes[n].server.pubsub.is_denied = world.plan.no_channels & (1 << n) != 0;
         }
         for c in 0..world.plan.clients {
-            let client = Client::new(&world.plan, world.plan.client_clocks[c], &mut world.rng);
+            let client = Client::new(&world.plan, c, &mut world.rng);
             world.clients.push(client);
         }
         world

@@ -401,7 +401,7 @@ impl World {
             }
         }
         self.oracle.orphan(c);
-        let fresh = engine(&self.plan, self.clients[c].clock, &mut self.rng, self.now);
+        let fresh = engine(&self.plan, c, &mut self.rng, self.now);
         let client = &mut self.clients[c];
         client.engine = fresh;
         client.asleep_until = 0;

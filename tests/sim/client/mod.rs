@@ -7,6 +7,7 @@ mod adoption;
 mod callers;
 mod driver;
 mod lock_kinds;
+mod overtaking;
 mod survival;
 mod teardown;
 mod waiting;
@@ -149,9 +150,10 @@ impl Hold {
 }
 
 impl Client {
-    pub fn new(plan: &Plan, clock: Clock, rng: &mut Random) -> Self {
+    pub fn new(plan: &Plan, c: usize, rng: &mut Random) -> Self {
+        let clock = plan.client_clocks[c];
         let mut client = Self {
-            engine: engine(plan, clock, rng, 0),
+            engine: engine(plan, c, rng, 0),
             clock,
             links: [None; NODES_MAX],
             asleep_until: 0,
@@ -197,7 +199,8 @@ impl Client {
     }
 }
 
-fn engine(plan: &Plan, clock: Clock, rng: &mut Random, now: At) -> Engine {
+/// Creates the engine of client `c`.
+fn engine(plan: &Plan, c: usize, rng: &mut Random, now: At) -> Engine {
     let settings = Settings {
         names: (0..plan.nodes).map(|n| ["n0", "n1", "n2", "n3", "n4"][n].into()).collect(),
         key_prefix: PREFIX.into(),
@@ -216,7 +219,7 @@ fn engine(plan: &Plan, clock: Clock, rng: &mut Random, now: At) -> Engine {
         failover_window: Duration::from_nanos(plan.left_within),
         repair: plan.repair,
         longest_ttl: Ttl::parse(Duration::from_millis(plan.ttls_ms[2]), plan.drift).unwrap(),
-        wait_queue: true,
+        wait_queue: plan.wait_queue & (1 << c) != 0,
         send_window: match plan.crowded {
             true => SendWindow { bytes_per_ms: 0, bytes_min: 1, bytes_max: 200 },
             // Scripts are long, and many are sent in full when a node does not have them yet.
@@ -236,5 +239,10 @@ fn engine(plan: &Plan, clock: Clock, rng: &mut Random, now: At) -> Engine {
         marker: plan.mode.fails_over().then(|| [PREFIX, MARKER_KEY].concat().into()),
     };
     let greetings = (0..plan.nodes).map(|_| greeting());
-    Engine::new(settings, greetings, rng.bytes(), Time::from_nanos(clock.local(now)))
+    Engine::new(
+        settings,
+        greetings,
+        rng.bytes(),
+        Time::from_nanos(plan.client_clocks[c].local(now)),
+    )
 }

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use quorlock::{
     Vote,
-    internal::{keep_alive::Supervision, ttl::Ttl},
+    internal::{keep_alive::Supervision, queue::CALL, ttl::Ttl},
 };
 
 use super::{Client, Hold, Lock};
 use crate::{
     clock::MS,
+    node::KEYS_MAX,
     oracle::Check,
     world::{World, trace},
 };
@@ -47,6 +48,8 @@ impl World {
         }
         if self.until_quiet() {
             self.check_no_keys("after the last release");
+            self.expire_queues();
+            self.check_overtaking();
             match self.plan.company {
                 true => self.check_company(),
                 false => self.check_waiting(),
@@ -165,12 +168,36 @@ impl World {
         }
     }
 
+    /// Returns for how long the entries and reservations that faults have left in the wait queues
+    /// may keep a new waiter from the first resource.
+    fn delay_by_abandoned_entries(&self) -> Duration {
+        let entries = self.nodes.iter().map(|node| node.queue(0).map_or(0, |it| it.entries.len()));
+        // One more call covers the gap for an older client, and clock drift.
+        let calls = entries.max().filter(|most| *most > 0).map_or(0, |most| most as u32 + 1);
+        let is_reserved = self.nodes.iter().any(|node| node.is_reserved(0));
+        let is_marked = self.nodes.iter().any(|node| !node.server.contention_markers.is_empty());
+        CALL * (calls + u32::from(is_marked)) + if is_reserved { BLOCK } else { Duration::ZERO }
+    }
+
+    /// Deletes what faults have left in the wait queues, as its expiry would. The checks that follow
+    /// can then demand prompt grants.
+    fn expire_queues(&mut self) {
+        for n in 0..self.plan.nodes {
+            let server = &mut self.nodes[n].server;
+            server.queues.clear();
+            server.contention_markers.clear();
+            server.keys.clear();
+            (0..KEYS_MAX as u8).for_each(|key| self.changed(n, key, None));
+        }
+    }
+
     /// Checks that client `c` can acquire, extend and release a lock.
     fn make_progress(&mut self, c: usize) {
         let ttl = self.longest_ttl();
         self.clients[c].last = None;
         self.clients[c].last_release = None;
-        let deadline = self.clients[c].time(self.now).after(ttl.duration() * 10);
+        let patience = ttl.duration() * 10 + self.delay_by_abandoned_entries();
+        let deadline = self.clients[c].time(self.now).after(patience);
         self.ask(c, Lock::on(0), ttl, Some(deadline), Duration::ZERO, Supervision::Holder);
         if !self.until("verdict", |world| world.clients[c].last.is_some()) {
             return;
@@ -195,3 +222,6 @@ impl World {
         }
     }
 }
+
+/// The longest time for which a wait queue reserves a lock without hearing from a waiter.
+const BLOCK: Duration = Duration::from_millis(750);

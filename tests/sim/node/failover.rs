@@ -46,6 +46,12 @@ impl World {
         for counter in &mut next.counters {
             *counter = if is_copied || self.rng.coin() { *counter } else { Counter::NONE };
         }
+        for l in mem::take(&mut next.subscribers) {
+            next.server.pubsub.disconnect(l);
+        }
+        if let Some(queues) = next.lagging_queues.take().filter(|_| !is_copied && self.rng.coin()) {
+            next.server.queues = queues;
+        }
         next.marker = next.marker.filter(|_| is_copied || self.rng.coin());
         let latest = self.now + self.plan.left_within;
         let late = if self.plan.mode == Mode::Divided { self.plan.longest_life() * 2 } else { 0 };

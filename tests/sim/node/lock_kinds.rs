@@ -27,7 +27,7 @@ pub struct Holder {
 
 impl Node {
     /// Returns the node's time, truncated to milliseconds as on a real server.
-    fn time(&self, now: At) -> Time {
+    pub(super) fn time(&self, now: At) -> Time {
         Time::from_nanos(self.now_ms(now) * MS)
     }
 
@@ -74,7 +74,13 @@ impl World {
     pub(super) fn run_call(&mut self, l: usize, sent: Sent, call: usize, is_remembered: bool) {
         let n = self.links[l].node;
         if !self.has_script(n, call) {
+            self.links[l].has_queue_failed |= matches!(sent.command, Command::Queue { .. });
             return self.links[l].say(NO_SCRIPT, Said::Courtesy);
+        }
+        if let Command::Queue { process, .. } = sent.command {
+            self.check_process(n, process);
+            let command::Command::Queue(call) = self.call(call) else { unreachable!() };
+            return self.run_queue(l, sent, &call, is_remembered);
         }
         if let Command::Run { script, process, count, .. } = sent.command {
             self.check_process(n, process);
@@ -126,7 +132,11 @@ impl World {
             [b"EVAL", source, ..] => {
                 self.tally.by_source += 1;
                 // Servers may evict scripts loaded by `EVAL`, so usually forget it at once.
-                let keeps = self.rng.permille(200);
+                // The queue script is sent in full once per connection, so it usually stays.
+                let keeps = match command::script(source) {
+                    Script::Queue => self.calm || self.rng.permille(900),
+                    _ => self.rng.permille(200),
+                };
                 self.nodes[n].scripts |= if keeps { bit(command::script(source)) } else { 0 };
                 true
             }
@@ -172,6 +182,7 @@ impl World {
     /// is lost.
     pub fn restart_in_company(&mut self, n: usize) {
         let forgets = std::mem::take(&mut self.nodes[n].forgets);
+        let is_over = self.nodes[n].holders(self.now).is_empty();
         let server = &mut self.nodes[n].server;
         for counter in server.counters.values_mut() {
             if let Counter::Hash { run, .. } = counter {
@@ -179,7 +190,6 @@ impl World {
             }
         }
         if forgets {
-            let is_over = server.keys.is_empty();
             assert!(is_over || self.plan.mode != Mode::Sound, "a key outlived the longest life");
             server.wipe(0);
             self.check_all_support();

@@ -2,7 +2,7 @@
 
 use quorlock::internal::script::Script;
 
-use super::Key;
+use super::{Key, lock_kinds::name};
 use crate::{
     link::{Said, Sent},
     model::scripts::{Answer, Slot},
@@ -14,13 +14,20 @@ impl World {
     pub(super) fn set(&mut self, l: usize, token: usize, key: u8, nx: bool, px: Option<u64>) {
         let n = self.links[l].node;
         self.check_sent(n, token);
-        if let (Some(there), true) = (self.nodes[n].keys[usize::from(key)], nx) {
-            trace!(self, "n{n} refuses t{token}: t{} is there", there.token);
+        let there = self.holder(n, key);
+        if let (Some(there), true) = (there, nx) {
+            trace!(self, "n{n} refuses t{token}: t{there} is there");
             let null: &[u8] = if self.nodes[n].plain { b"$-1\r\n" } else { b"_\r\n" };
             return self.links[l].say(null, Said::Refused(token));
         }
         self.links[l].say(b"+OK\r\n", Said::Granted(token));
         self.grant(l, token, key, px);
+    }
+
+    /// Returns the token in `key` on node `n`. The wait queue's reservation is [`RESERVATION`].
+    fn holder(&self, n: usize, key: u8) -> Option<usize> {
+        let held = self.nodes[n].keys[usize::from(key)].map(|there| there.token);
+        held.or_else(|| self.nodes[n].is_reserved(key).then_some(RESERVATION))
     }
 
     /// Gives the key to `token`, and checks its TTL and that no other holder is overwritten.
@@ -38,6 +45,7 @@ impl World {
                 u64::MAX
             }
         };
+        self.nodes[n].server.write(name(key), None);
         let before = self.nodes[n].keys[usize::from(key)].replace(Key { token, ends_ms });
         self.tally.heirs_votes += u64::from(self.nodes[n].is_heir && !self.is_at_former);
         trace!(self, "n{n} grants t{token} until {ends_ms} ms by its clock, late: {late}");
@@ -71,7 +79,8 @@ impl World {
             self.check_sent(n, token);
             self.oracle.tokens[token].counted_for = count;
         }
-        let there = self.nodes[n].keys[slot].map(|there| there.token);
+        // A repair replaces a reservation.
+        let there = self.holder(n, key).filter(|it| *it != RESERVATION || script != Script::Repair);
         let mut both = Slot { key: there, counter: self.nodes[n].counters[slot] };
         let (run, count) = (self.nodes[n].process, count as i64);
         let answer = match script {
@@ -126,7 +135,7 @@ impl World {
         let n = self.links[l].node;
         let slot = usize::from(key);
         let there = self.nodes[n].keys[slot];
-        let ours = there.map(|there| there.token == token);
+        let ours = self.holder(n, key).map(|there| there == token);
         trace!(self, "n{n} runs {script:?} of t{token}, ours: {ours:?}");
         if script == Script::Release {
             self.oracle.tokens[token].let_go |= 1 << n;
@@ -170,6 +179,9 @@ impl World {
         }
     }
 }
+
+/// The stand-in for the token of a reservation, which belongs to no client.
+const RESERVATION: usize = usize::MAX;
 
 /// The wall clock at the start of a schedule, in microseconds: a day in 2025.
 const WALL_CLOCK: u64 = 1_750_000_000_000_000;

@@ -8,19 +8,22 @@
 mod failover;
 mod lock_kinds;
 mod locks;
+mod queue;
 mod refusals;
 mod tracking;
 
 pub use failover::{Former, Marker};
-pub use lock_kinds::Holder;
+pub use lock_kinds::{Holder, name};
 pub use refusals::Refusal;
 
-use quorlock::internal::script::Script;
+use std::collections::HashMap;
+
+use quorlock::internal::{script::Script, time::Time};
 
 use crate::{
     clock::{At, Clock, MS},
     link::{Said, Sent},
-    model::{HELLO, NO_SCRIPT, bulk, scripts::Counter, server::Server},
+    model::{HELLO, NO_SCRIPT, bulk, queue::waiters::Queue, scripts::Counter, server::Server},
     wire::Command,
     world::{World, trace},
 };
@@ -31,10 +34,13 @@ pub struct Node {
     pub clock: Clock,
     pub keys: [Option<Key>; KEYS_MAX],
     pub counters: [Counter; KEYS_MAX],
-    /// The store that replaces `keys` and `counters` in schedules with all lock kinds.
+    /// The store that replaces `keys` and `counters` in schedules with all lock kinds. It has the
+    /// wait queues in all schedules.
     pub server: Server,
-    /// Whether the contention marker of each key is set.
-    pub wanted: [bool; KEYS_MAX],
+    /// The wait queues before their latest grant, which a lagging replica may still have.
+    lagging_queues: Option<HashMap<Vec<u8>, (Queue, Time)>>,
+    /// The links that have subscribed to a channel.
+    subscribers: Vec<usize>,
     pub scripts: u16,
     /// The ID of the server process, which changes with each restart.
     pub process: u32,
@@ -76,7 +82,8 @@ impl Node {
             keys: [None; KEYS_MAX],
             counters: [Counter::NONE; KEYS_MAX],
             server: Server::new(process),
-            wanted: [false; KEYS_MAX],
+            lagging_queues: None,
+            subscribers: Vec::new(),
             scripts: 0,
             process,
             started: None,
@@ -164,8 +171,10 @@ impl World {
             self.nodes[n].refusing.filter(|by| by.applies(sent.command, self.does(n, sent)));
         if let Some(refusal) = refusal {
             self.refuse(l, sent, refusal.text(), refusal.is_stale(), true);
-        } else if matches!(sent.command, Command::Set { .. } | Command::Run { .. })
-            && std::mem::take(&mut self.nodes[n].error_next)
+        } else if matches!(
+            sent.command,
+            Command::Queue { .. } | Command::Run { .. } | Command::Set { .. }
+        ) && std::mem::take(&mut self.nodes[n].error_next)
         {
             self.tally.errors += 1;
             self.refuse(l, sent, b"-ERR something went wrong\r\n", false, false);
@@ -209,23 +218,8 @@ impl World {
                 }
                 self.say_remaining(l, key);
             }
-            Command::Get { key } => {
-                if is_remembered {
-                    self.remember(l, key);
-                }
-                let there = self.nodes[n].keys[usize::from(key)];
-                let id = there.map(|there| self.oracle.tokens[there.token].repeated());
-                let value = id.map(|id| bulk(&id.escape_ascii().to_string()));
-                self.links[l].say(&value.unwrap_or_else(|| b"$-1\r\n".into()), Said::Courtesy);
-            }
-            Command::LeaveWord { key } => {
-                let known = std::mem::replace(&mut self.nodes[n].wanted[usize::from(key)], true);
-                self.links[l].say(if known { b"$-1\r\n" } else { b"+OK\r\n" }, Said::Courtesy);
-            }
-            Command::TakeWord { key } => {
-                let known = std::mem::take(&mut self.nodes[n].wanted[usize::from(key)]);
-                self.links[l].say(if known { b":1\r\n" } else { b":0\r\n" }, Said::Courtesy);
-            }
+            Command::Queue { .. } => unreachable!("the model runs the queue script"),
+            Command::Subscribe(locker) => self.subscribe(l, locker),
             Command::Set { key, nx, px, .. } => self.set(l, sent.token, key, nx, px),
             Command::Run { script, by_source, key, ttl_ms, count, process, .. } => {
                 if by_source {
@@ -252,6 +246,9 @@ impl World {
 
     /// Returns whether the command would write, without running it.
     fn does(&self, n: usize, sent: Sent) -> Does {
+        if let Command::Queue { .. } = sent.command {
+            return Does::Write;
+        }
         let Command::Run { script, key, .. } = sent.command else {
             return Does::Nothing;
         };
@@ -259,7 +256,7 @@ impl World {
             return self.call_does(n, call);
         }
         match (script, self.nodes[n].keys[usize::from(key)]) {
-            (Script::Acquire, None) => Does::Write,
+            (Script::Acquire, None) if !self.nodes[n].is_reserved(key) => Does::Write,
             (Script::Acquire, Some(_)) | (_, None) => Does::Nothing,
             (_, Some(_)) => Does::Write,
         }

@@ -4,7 +4,7 @@ use quorlock::internal::script::Script;
 
 use crate::{
     link::{Said, Sent},
-    wire::Command,
+    wire::{Command, Step},
     world::{World, trace},
 };
 
@@ -60,18 +60,15 @@ impl Refusal {
         use Command as C;
         match command {
             C::Hello | C::Auth => self == Self::NoAuth,
-            C::Introduce | C::Redirection | C::Track(_) => {
+            C::Introduce | C::Redirection | C::Subscribe(_) | C::Track(_) => {
                 matches!(self, Self::NoAuth | Self::Busy)
             }
             C::Info => matches!(self, Self::NoAuth | Self::Busy | Self::MasterDown),
             C::Probe | C::Unknown | C::Load(_) => {
                 matches!(self, Self::NoAuth | Self::Busy | Self::Loading)
             }
-            C::Get { .. } | C::Pttl { .. } => {
-                !matches!(self, Self::Misconf | Self::Oom | Self::ReadOnly)
-            }
-            C::Mark | C::Set { .. } | C::LeaveWord { .. } => true,
-            C::TakeWord { .. } => self != Self::Oom,
+            C::Pttl { .. } => !matches!(self, Self::Misconf | Self::Oom | Self::ReadOnly),
+            C::Mark | C::Queue { .. } | C::Set { .. } => true,
             C::Run { script: Script::Repair, .. } => true,
             // A read-only replica rejects a script only when it reaches a write.
             C::Run { .. } if self == Self::ReadOnly => does != Does::Nothing,
@@ -92,6 +89,7 @@ impl World {
     ) {
         let n = self.links[l].node;
         trace!(self, "n{n} refuses {:?}: {}", sent.command, text.escape_ascii());
+        self.links[l].has_queue_failed |= matches!(sent.command, Command::Queue { .. });
         let said = match sent.command {
             _ if stale => Said::Stale,
             Command::Set { .. } => Said::SetFailed(sent.token),
@@ -100,7 +98,9 @@ impl World {
             _ => Said::Courtesy,
         };
         match sent.command {
-            Command::Set { .. } => self.oracle.tokens[sent.token].failed |= 1 << n,
+            Command::Queue { step: Step::Offer { .. }, .. } | Command::Set { .. } => {
+                self.oracle.tokens[sent.token].failed |= 1 << n
+            }
             Command::Run { script: Script::Acquire | Script::Confirm | Script::Extend, .. } => {
                 self.oracle.tokens[sent.token].failed |= 1 << n;
             }
@@ -125,7 +125,7 @@ impl World {
         self.execute(l, sent, false);
         if !inserted {
             self.links[l].down.truncate(before);
-            self.links[l].replies.pop_back();
+            self.links[l].replies.retain(|reply| reply.end <= before);
             self.links[l].say(b"*1\r\n:7\r\n", Said::Wrong);
         }
         trace!(self, "n{} answers wrongly on link {l}", self.links[l].node);

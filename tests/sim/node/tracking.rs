@@ -12,8 +12,9 @@ impl World {
     pub(super) fn say_remaining(&mut self, l: usize, key: u8) {
         let n = self.links[l].node;
         let now_ms = self.nodes[n].now_ms(self.now);
-        let found = self.nodes[n].keys[usize::from(key)];
-        let left = found.map_or(-2, |found| found.ends_ms.saturating_sub(now_ms) as i64);
+        let held = self.nodes[n].keys[usize::from(key)].map(|found| found.ends_ms);
+        let reserved = self.nodes[n].server.keys.get(name(key)).map(|(_, it)| it.as_nanos() / MS);
+        let left = held.or(reserved).map_or(-2, |ends_ms| ends_ms.saturating_sub(now_ms) as i64);
         self.links[l].say(format!(":{left}\r\n").as_bytes(), Said::Courtesy);
     }
 
@@ -33,7 +34,7 @@ impl World {
 
     fn end_of_key(&self, n: usize, key: u8) -> At {
         let node = &self.nodes[n];
-        if self.plan.company {
+        if self.plan.company || node.is_reserved(key) {
             let until = node.server.keys.get(name(key)).map(|(_, until)| until.as_nanos() / MS);
             return until.map_or(At::MAX, |until| node.clock.at((until + 1) * MS));
         }
@@ -43,9 +44,10 @@ impl World {
     /// Removes the expired keys of node `n`.
     pub fn expire(&mut self, n: usize) {
         let now_ms = self.nodes[n].now_ms(self.now);
-        let in_company = if self.plan.company { KEYS_MAX as u8 } else { 0 };
-        for key in 0..in_company {
-            if self.end_of_key(n, key) <= self.now {
+        let in_model = if self.nodes[n].server.keys.is_empty() { 0 } else { KEYS_MAX as u8 };
+        for key in 0..in_model {
+            let is_in_model = self.nodes[n].server.keys.contains_key(name(key));
+            if is_in_model && self.end_of_key(n, key) <= self.now {
                 self.nodes[n].server.write(name(key), None);
                 self.changed(n, key, None);
             }
@@ -70,10 +72,19 @@ impl World {
             self.nodes[n].trackers.swap_remove(i);
             if self.links[l].node_open && Some(l) != by && !self.nodes[n].mute {
                 self.tally.invalidations += 1;
-                self.links[l].say(&invalidation(name(key)), Said::Push);
+                self.links[l].push(&invalidation(name(key)), Said::Courtesy);
                 self.answer(l);
             }
         }
+    }
+
+    /// Reports a change by the script that link `l` is running. If `echoes` is set, `l` is notified
+    /// too.
+    pub(super) fn changed_during(&mut self, n: usize, key: u8, l: usize, echoes: bool) {
+        if echoes && self.nodes[n].trackers.contains(&(l, key)) && !self.nodes[n].mute {
+            self.links[l].push(&invalidation(name(key)), Said::Courtesy);
+        }
+        self.changed(n, key, Some(l));
     }
 
     pub fn forget_trackers(&mut self, n: usize) {

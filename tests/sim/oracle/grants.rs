@@ -8,7 +8,6 @@ use quorlock::{
 use super::{Check, Oracle};
 use crate::{
     client::Lock,
-    clock::MS,
     schedule::{Mode, NODES_MAX},
     world::World,
 };
@@ -56,9 +55,8 @@ impl World {
         }
         self.clients[c].passed_on = None;
         self.tally.handed_over += 1;
-        // Without outside contention a streak may exceed the handoff limit, but only briefly.
-        let is_long = self.now - token.since > LEFT_MAX;
-        let is_others = token.holders > self.plan.hand_overs + 1 && is_long;
+        let is_long = self.now - token.since > self.plan.longest_life();
+        let is_others = token.holders > self.plan.hand_overs + 1 || is_long;
         if token.release_written != 0 {
             self.violated(Check::Validity, format!("c{c} is given t{t}, which is released"));
         } else if token.stays {
@@ -163,6 +161,3 @@ impl World {
         }
     }
 }
-
-/// The engine's 50 ms limit on a prolonged handoff streak, plus a margin for clock drift.
-const LEFT_MAX: u64 = 51 * MS;

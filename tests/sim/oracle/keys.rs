@@ -66,6 +66,7 @@ impl World {
         }
         for n in 0..self.plan.nodes {
             self.check_holders(n);
+            self.check_no_entries(n);
         }
         let kept =
             |token: &Token| !token.orphan && token.granted & !token.late & !token.let_go != 0;

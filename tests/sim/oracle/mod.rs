@@ -8,16 +8,19 @@ mod grants;
 mod holds;
 mod keys;
 mod lock_kinds;
+mod queue;
 mod traffic;
 
 use std::fmt;
+
+use quorlock::internal::queue::Ticket;
 
 use crate::{
     client::Lock,
     clock::At,
     model::command::ID_LEN,
     node::KEYS_MAX,
-    schedule::NODES_MAX,
+    schedule::{CLIENTS_MAX, NODES_MAX},
     world::{World, trace},
 };
 
@@ -36,6 +39,7 @@ pub enum Check {
     /// A `SET` never replaces an existing key.
     Overwrite,
     /// Every key is eventually released by its client, or expires after a TTL that was requested.
+    /// A request that ends leaves the wait queues.
     Leftover,
     /// A loss is reported when the validity ends or a quorum denies the lock, and never otherwise.
     Loss,
@@ -46,7 +50,9 @@ pub enum Check {
     Validity,
     /// A handoff streak is bounded, and no lock is handed off during its minimum hold time.
     Turns,
-    /// Each attempt uses a fresh token.
+    /// Without faults, a waiter in the wait queues is overtaken only in the documented ways.
+    Order,
+    /// Each attempt or offer uses a fresh token, and no wait queue grants a token twice.
     Token,
     /// A client closes a connection only for a reason, and always after an invalid reply.
     Connection,
@@ -81,6 +87,8 @@ pub struct Oracle {
     pub violation: Option<Violation>,
     /// If set, violations of all other checks are ignored.
     pub only: Option<Check>,
+    /// The ticket with which each client has last joined a wait queue.
+    pub tickets: [Option<Ticket>; CLIENTS_MAX],
     /// The fencing tokens issued to exclusive holders of each resource. `read` has those of
     /// readers.
     taken: [Vec<u64>; KEYS_MAX],
@@ -91,6 +99,8 @@ pub struct Oracle {
 #[derive(Debug, Default)]
 pub struct Token {
     id: u128,
+    /// The whole token, if a wait queue has received it in an offer or a claim.
+    pub text: Option<quorlock::Token>,
     pub client: usize,
     /// Whether its client has crashed or detached the lock, so that no release is expected.
     pub orphan: bool,
@@ -110,8 +120,11 @@ pub struct Token {
     /// The nodes to which the acquire was written. `release_written` is the same for the release.
     written: u8,
     release_written: u8,
+    /// The nodes to which an offer was written, and those whose wait queue has granted it.
+    offered: u8,
+    admitted: u8,
     /// The nodes on which the acquire took the key. `late` are those on which it did so after the
-    /// client had closed the link, and `failed` are those that replied with an error.
+    /// client had closed the link or, for a wait queue, after the release, and `failed` are those that replied with an error.
     pub granted: u8,
     pub late: u8,
     pub failed: u8,
@@ -160,6 +173,7 @@ impl Token {
     pub fn pass_to(&mut self, client: usize) {
         let Self { id, orphan, deleted, written, granted, late, let_go, kept, .. } = *self;
         let adopted = Self { client, adopted: true, ..Self::default() };
+        let adopted = Self { text: self.text, admitted: self.admitted, ..adopted };
         *self = Self { id, orphan, deleted, written, granted, late, let_go, kept, ..adopted };
     }
 
@@ -202,13 +216,17 @@ impl Token {
 impl Oracle {
     /// Returns the index of a token, adding the token if it is new.
     pub fn find(&mut self, id: u128) -> usize {
-        match self.tokens.iter().rposition(|token| token.id == id) {
+        match self.index_of(id) {
             Some(found) => found,
             None => {
                 self.tokens.push(Token { id, ..Token::default() });
                 self.tokens.len() - 1
             }
         }
+    }
+
+    pub fn index_of(&self, id: u128) -> Option<usize> {
+        self.tokens.iter().rposition(|token| token.id == id)
     }
 
     pub fn known(&self, t: usize) -> u8 {

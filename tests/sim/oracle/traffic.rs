@@ -5,7 +5,7 @@ use quorlock::internal::script::Script;
 use super::Check;
 use crate::{
     link::{Link, Said},
-    wire::Command,
+    wire::{Command, Step},
     world::{World, trace},
 };
 
@@ -15,6 +15,14 @@ impl World {
     pub fn asked(&mut self, l: usize, command: Command, end: u64) -> usize {
         let Link { client: c, node: n, .. } = self.links[l];
         trace!(self, "c{c} > n{n} on link {l}: {command:?}");
+        if let Command::Queue { ticket, step, .. } = command {
+            self.links[l].ready = true;
+            self.tally.claims += u64::from(step == Step::Claim);
+            if step != Step::Leave {
+                self.oracle.tickets[c] = Some(ticket);
+                self.links[l].tickets.push(ticket);
+            }
+        }
         let Some(id) = command.token() else {
             return usize::MAX;
         };
@@ -25,6 +33,7 @@ impl World {
         token.client = c;
         match command {
             Command::Set { key, .. } => self.check_claim(c, t, key, bit),
+            Command::Queue { key, .. } => self.check_offer(l, t, key),
             Command::Run { script: Script::Acquire, by_source: true, .. } => {}
             Command::Run { script: Script::Acquire, key, .. } => {
                 self.check_claim(c, t, key, bit);
@@ -65,7 +74,7 @@ impl World {
         t
     }
 
-    fn check_claim(&mut self, c: usize, t: usize, key: u8, bit: u8) {
+    pub(super) fn check_claim(&mut self, c: usize, t: usize, key: u8, bit: u8) {
         let token = &mut self.oracle.tokens[t];
         if token.written == 0 {
             let taken = &self.oracle.taken[usize::from(key)];
@@ -119,7 +128,6 @@ impl World {
             }
             let tokens = &mut self.oracle.tokens;
             match reply.said {
-                Said::Push => continue,
                 Said::Wrong => {
                     self.links[l].excused = true;
                     return true;
@@ -130,6 +138,13 @@ impl World {
                     // A repeated permit request can succeed on a node on which the first one
                     // failed.
                     tokens[t].heard_failed &= !bit;
+                }
+                Said::Admitted(t, count) => {
+                    tokens[t].heard_granted |= bit;
+                    tokens[t].heard_counts[n] = count;
+                    tokens[t].joined |= if tokens[t].fenced { bit } else { 0 };
+                    // A client that reads of a grant must release it, however late it is.
+                    tokens[t].late &= !bit;
                 }
                 Said::Counted(t, count) => {
                     tokens[t].heard_granted |= bit;
@@ -156,7 +171,9 @@ impl World {
                 Said::Deleted(t) => tokens[t].heard_deleted |= bit,
                 Said::Courtesy | Said::Absent(_) | Said::ScriptFailed(_) => {}
             }
-            self.links[l].asked.pop_front();
+            if !reply.is_push {
+                self.links[l].asked.pop_front();
+            }
         }
         false
     }
