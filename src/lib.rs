@@ -117,11 +117,11 @@ pub mod internal {
             engine,
             kind::{self, script, semaphore},
             lease, quorum, request,
-            rules::{fence, handoff_streak, keep_alive, master, quarantine, restart},
+            rules::{fence, handoff_streak, keep_alive, master, offer, quarantine, restart},
             util::{hash_slot, ids, names, nodes, random, sha1, slab, timers},
             wire::{
-                acl, ballot, command, compare_commands, contention_marker, failover, handshake,
-                notification, queue, resp, server_error,
+                acl, ballot, command, compare_commands, failover, handshake, notification, queue,
+                resp, server_error,
             },
         },
         telemetry::Nodes,
@@ -153,4 +153,5 @@ pub use types::{
     node_report::{Clock, Encryption, NodeReport, Reached},
     resource::Resource,
     token::Token,
+    waiter::{WaitMode, Waiter},
 };

@@ -23,12 +23,24 @@ fn with_node(test: impl FnOnce(Node<'_>, &[Server])) {
     let port = servers[0].port().to_string();
     on_all(&sentinels, &["SENTINEL", "MONITOR", "svc", "127.0.0.1", &port, "1"]);
     let url = format!("redis+sentinel://127.0.0.1:{}/svc", sentinels[0].port());
-    test(Node { url, servers: &servers, scopes: &[Scope::All, Scope::Failover] }, &sentinels);
+    let scopes = &[Scope::All, Scope::Failover, Scope::Standalone];
+    test(Node { url, servers: &servers, scopes }, &sentinels);
 }
 
 #[test]
 fn each_lock_works_or_names_the_missing_permission() {
     with_node(|node, _| node.assert_each_permission());
+}
+
+#[test]
+fn status_reads_the_queue_with_the_rules_of_the_previous_release() {
+    with_node(|node, _| {
+        node.grant(&format!("{FIRST_RELEASE} {SECOND_RELEASE}"));
+        let queue = format!("queue:1 0 - -\n{} x1 pull waits 1 0 - ann", "1".repeat(40));
+        on_all(node.servers, &["SET", "locks/r:wait-queue", &queue]);
+        let nodes = node.builder().status("r").unwrap();
+        assert_eq!(nodes[0].queue().unwrap()[0].label.as_deref(), Some("ann"));
+    });
 }
 
 #[test]
