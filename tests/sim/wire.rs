@@ -196,7 +196,6 @@ fn together(call: &Call, words: &[&[u8]]) -> Command {
             Script::Release
         }
         Script::Repair | Script::RepairListed => Script::Repair,
-        Script::Queue => unreachable!("the queue script has its own command"),
         Script::Queue => unreachable!("the queue script is not parsed as a `Call`"),
     };
     let names_the_run =
