@@ -150,11 +150,6 @@ impl Request {
         self.attempts
     }
 
-    /// Returns the duration of the latest failed attempt.
-    pub fn elapsed(&self) -> Duration {
-        self.elapsed
-    }
-
     /// Returns `true` if the request has a deadline and no time is left for another attempt.
     pub fn is_over(&self, now: Time) -> bool {
         self.final_deadline.is_some_and(|deadline| deadline <= now)

@@ -257,6 +257,7 @@ impl Engine {
         }
         request.replace_offer(None);
         request.set_deferred(false);
+        self.stats.told += u64::from(!is_reply || request.attempts() > 0);
         request.begin_attempt(id, None, || 0);
         self.request_timers.clear(by.slot());
         self.waiting().offer_accepted(by);

@@ -16,7 +16,7 @@ mod verb;
 
 use self::script::Script;
 pub use self::{
-    state::{Conflicts, KindState, ScriptArgs},
+    state::{KindState, ScriptArgs},
     verb::Verb,
 };
 use crate::redlock::util::names;

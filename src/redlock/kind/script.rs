@@ -31,6 +31,36 @@ macro_rules! lua {
     };
 }
 
+/// The queue script without comment lines and indentation. Each connection sends it when it first
+/// waits, and it must fit into the smallest send window.
+const QUEUE: &str = {
+    const SOURCE: &str = lua!("parts/run" "parts/count" "parts/list" "parts/waiters" "queue");
+    const COMPACT: ([u8; SOURCE.len()], usize) = compact(SOURCE.as_bytes());
+    match std::str::from_utf8(COMPACT.0.split_at(COMPACT.1).0) {
+        Ok(source) => source,
+        Err(_) => panic!("only whole lines and ASCII spaces are removed"),
+    }
+};
+
+/// Removes the indentation and the comment lines of a script, and keeps its line numbers. Returns
+/// a buffer and the length of the result in it.
+const fn compact<const N: usize>(source: &[u8]) -> ([u8; N], usize) {
+    let (mut out, mut len, mut at) = ([0; N], 0, 0);
+    let (mut is_line_start, mut is_comment) = (true, false);
+    while at < source.len() {
+        let byte = source[at];
+        is_comment = byte != b'\n'
+            && (is_comment || is_line_start && byte == b'-' && source[at + 1] == b'-');
+        is_line_start = byte == b'\n' || is_line_start && byte == b' ';
+        if !(is_comment || is_line_start && byte == b' ') {
+            out[len] = byte;
+            len += 1;
+        }
+        at += 1;
+    }
+    (out, len)
+}
+
 impl Script {
     pub const ALL: [Self; 16] = [
         Self::Acquire,
@@ -88,7 +118,7 @@ impl Script {
             Self::ExtendListed => lua!("parts/list" "extend_listed"),
             Self::ExtendPermit => lua!("parts/list" "parts/entered" "extend_permit"),
             Self::Permit => lua!("permit" "parts/list" "parts/entered" "permit_among"),
-            Self::Queue => lua!("parts/run" "parts/count" "parts/list" "parts/waiters" "queue"),
+            Self::Queue => QUEUE,
             Self::Release => lua!("release"),
             Self::ReleaseAll => lua!("release_all"),
             Self::ReleaseAny => lua!("release_any"),
@@ -169,4 +199,16 @@ pub const PROBE: &str = "return 1";
 pub fn probe_digest() -> &'static [u8; 40] {
     static DIGEST: [u8; 40] = sha1::hex_digest(PROBE.as_bytes());
     &DIGEST
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn compaction_keeps_code_and_line_numbers() {
+        let (out, len) = compact::<64>(b"-- a\nif x then\n  -- b\n  y = '-- c'\n  -1\nend\n");
+        assert_eq!(&out[..len], b"\nif x then\n\ny = '-- c'\n-1\nend\n");
+        assert!(QUEUE.len() < 15_000, "{} bytes", QUEUE.len());
+    }
 }

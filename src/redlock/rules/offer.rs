@@ -2,7 +2,7 @@
 //!
 //! A waiter *offers* a lock token to the nodes. A node writes the token to the lock's key when the
 //! waiter's turn comes, and reports that. Such a grant is an acquire that ran late, so the safety
-//! argument of Redlock applies if three rules hold:
+//! argument of Redlock applies if four rules hold:
 //!
 //! 1. Validity counts from when the offer was sent, never from when the grant arrived. Each sending
 //!    is a *round*, and a grant names the round that the node had received.
@@ -10,6 +10,8 @@
 //!    client marks it so only while it knows that the node has neither stored nor granted it.
 //! 3. A granted node is never given back alone. The client releases the whole token and offers a
 //!    new one, so a delayed release cannot delete a later grant.
+//! 4. A node grants only an offer that it received recently. Otherwise a node that restarts from an
+//!    old snapshot could grant the token again after its key had expired.
 //!
 //! This type keeps the first two. `tests/queue_model` checks that each rule is needed.
 
