@@ -26,7 +26,7 @@ fn ended(name: &str, resource: &str) -> (usize, Entry) {
 
 /// Returns a locker that polls every few milliseconds.
 fn impatient(servers: &Servers) -> Locker {
-    let builder = unhurried().nodes(servers.tcp_urls()).tracking(false);
+    let builder = unhurried().nodes(servers.tcp_urls()).tracking(false).wait_queue(false);
     builder.retry(RetryPolicy::jittered(ms(1), ms(2))).connect().unwrap()
 }
 
@@ -105,6 +105,30 @@ fn acquire_span_is_a_child_of_the_caller_and_contains_every_attempt() {
     let granted = |attempt: &Entry| attempt.field("quorlock.granted").parse::<u32>().unwrap() > 1;
     assert!(granted(attempts.last().unwrap()));
     assert!(attempts.iter().rev().skip(1).all(|attempt| !granted(attempt)));
+}
+
+#[test]
+fn joining_the_queue_is_recorded_once_in_the_acquire_span() {
+    told();
+    let servers = Servers::start(1).unwrap();
+    let (locker, other) = (patient_shared(servers.tcp_urls()), patient_shared(servers.tcp_urls()));
+    let theirs = other.lock("queued").ttl(secs(3600)).try_acquire().unwrap();
+    let (_, uncontended) = ended("quorlock.acquire", "queued");
+    let waiting = locker.lock("queued").timeout(secs(3600)).acquire_async();
+    eventually("it has joined", || locker.stats().unwrap().queued == 1);
+    theirs.extend(secs(3600)).unwrap();
+    drop(theirs);
+    let _guard = block_on(waiting).unwrap();
+
+    let spans = || find("quorlock.acquire", "quorlock.resource", "queued");
+    eventually("both have ended", || spans().iter().all(|(_, span)| span.handles == 0));
+    let (place, span) = spans().pop().unwrap();
+    let fields = |span: &Entry| {
+        ["quorlock.queued", "quorlock.queue_grant"].map(|name| span.field(name) == "true")
+    };
+    assert_eq!(fields(&span), [true, locker.stats().unwrap().queue_grants == 1]);
+    assert_eq!(fields(&uncontended), [false, false]);
+    assert_eq!(within(place).iter().filter(|event| event.name == "quorlock.queued").count(), 1);
 }
 
 #[test]

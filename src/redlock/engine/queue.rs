@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::Engine;
+use super::{Engine, Event};
 use crate::{
     redlock::{
         connection::session::{Caller, WaitQuery},
@@ -65,6 +65,14 @@ impl Engine {
             self.waiting().send_check(now, id, (plan, node), offer);
         }
         self.waiting().check_sent(now, id);
+        self.report_joining(id);
+    }
+
+    /// Emits [`Event::Queued`] if request `id` has just joined the queues for the first time.
+    pub(super) fn report_joining(&mut self, id: RequestId) {
+        if self.output.includes_attempts && self.waiters.take_first_join(id) {
+            self.emit(Event::Queued { request: id });
+        }
     }
 
     /// Starts the next round of the request's offer, or creates the offer. Returns its lease.
@@ -249,6 +257,7 @@ impl Engine {
         }
         request.replace_offer(None);
         request.set_deferred(false);
+        self.stats.told += u64::from(!is_reply || request.attempts() > 0);
         request.begin_attempt(id, None, || 0);
         self.request_timers.clear(by.slot());
         self.waiting().offer_accepted(by);
