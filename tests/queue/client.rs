@@ -106,6 +106,13 @@ impl Client {
         guard
     }
 
+    /// Completes the releases on slow nodes, which an idle `LocalLocker` would not do.
+    pub(crate) fn flush(&self) {
+        if let Self::LocalLocker(locker) = self {
+            locker.flush(LIMIT);
+        }
+    }
+
     pub(crate) fn wait(&self, kind: Kind, timeout: Duration) -> Result<Guard, AcquireError> {
         match self {
             Self::Locker(locker) if kind == Kind::Leader => {

@@ -8,12 +8,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorlock::testing::Answer;
+use quorlock::{KeepAlive, testing::Answer};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{
     client::{Kind, connect},
     nodes::{KEY, Nodes, OTHER, PREFIX, RESOURCE, wait_until},
+    stalls::assert_order,
     support::{ms, secs},
     waiters::{Holder, Waiters},
 };
@@ -34,7 +35,13 @@ fn quorlock(nodes: &Nodes, subcommand: &str) -> Command {
 /// Returns a command that prints the time while it holds the lock.
 fn run(nodes: &Nodes, label: &str, options: &[&str]) -> Command {
     let mut command = quorlock(nodes, "run");
-    command.args(["--label", label]).args(options).args([RESOURCE, "--", "date", "+%s%N"]);
+    command.args(["--label", label]).args(options).args([
+        "--resource",
+        RESOURCE,
+        "--",
+        "date",
+        "+%s%N",
+    ]);
     command
 }
 
@@ -88,35 +95,34 @@ fn ten_processes_run_in_order(nodes: &Nodes) {
     let mut processes: Vec<_> = (0..10).map(start).collect();
     holder.release();
     let times: Vec<_> = processes.iter_mut().map(Process::ran_at).collect();
-    assert!(times.is_sorted(), "{times:?}");
+    assert_order(times.is_sorted(), times);
     nodes.assert_keys(&[]);
 }
 
-#[test]
-fn interrupted_or_timed_out_process_leaves_no_key() {
-    let nodes = Nodes::plain();
-    let _holder = Holder::uncontended(&nodes);
+on_nodes!(interrupted_or_timed_out_process_leaves_no_key: plain);
+
+fn interrupted_or_timed_out_process_leaves_no_key(nodes: &Nodes) {
+    let _holder = Holder::uncontended(nodes);
     for options in [&[][..], &["--shared"], &["--permits", "2"], &["--resource", OTHER]] {
         for signal in [Signal::INT, Signal::TERM] {
-            let mut process = Process::queued(&nodes, "job", options);
+            let mut process = Process::queued(nodes, "job", options);
             process.signal(signal);
             assert_eq!(process.wait().signal(), Some(signal.as_raw()), "{options:?}");
             nodes.assert_keys(&[KEY]);
         }
         let mut process =
-            Process::start(&mut run(&nodes, "job", &[options, &["-w", "0.2"]].concat()));
+            Process::start(&mut run(nodes, "job", &[options, &["-w", "0.2"]].concat()));
         assert_eq!(process.wait().code(), Some(1), "{options:?}");
         nodes.assert_keys(&[KEY]);
     }
 }
 
-#[test]
-fn waiter_warns_about_another_number_of_permits() {
-    let nodes = Nodes::plain();
+on_nodes!(waiter_warns_about_another_number_of_permits: plain);
+
+fn waiter_warns_about_another_number_of_permits(nodes: &Nodes) {
     let locker = connect(nodes.builder());
     let permits = [(); 2].map(|()| locker.semaphore(RESOURCE, 2).acquire().unwrap());
-    let mut process =
-        Process::start(run(&nodes, "job", &["--permits", "1"]).stderr(Stdio::piped()));
+    let mut process = Process::start(run(nodes, "job", &["--permits", "1"]).stderr(Stdio::piped()));
     nodes.wait_until_queued(RESOURCE, "job");
     drop(permits);
     process.ran_at();
@@ -144,7 +150,7 @@ fn waiters_killed_before_the_live_one_joins_are_skipped(nodes: &Nodes) {
 }
 
 fn waiters_killed_after_the_live_one_joins_are_skipped(nodes: &Nodes) {
-    let holder = Holder::from_queue(nodes, None);
+    let holder = Holder::from_queue(nodes);
     let processes = hundred_waiters(nodes);
     let live = Waiters::queued(nodes, &[Kind::Exclusive]);
     kill(nodes, processes);
@@ -185,15 +191,15 @@ fn assert_served_promptly(nodes: &Nodes, holder: Holder, live: &Waiters) {
     nodes.assert_keys(&[]);
 }
 
-#[test]
-fn live_waiter_notices_the_expiry_of_a_dead_holder_behind_killed_waiters() {
-    let nodes = Nodes::plain();
-    let holder = Holder::from_queue(&nodes, None);
-    holder.guard.extend(secs(3)).unwrap();
-    let processes = ["first", "second"].map(|label| Process::queued(&nodes, label, &[]));
-    let live = Waiters::queued(&nodes, &[Kind::Exclusive]);
+on_nodes!(live_waiter_notices_the_expiry_of_a_dead_holder_behind_killed_waiters: plain);
+
+fn live_waiter_notices_the_expiry_of_a_dead_holder_behind_killed_waiters(nodes: &Nodes) {
+    let builder = nodes.builder().ttl(secs(3)).node_timeout(secs(1));
+    let holder = Holder::queued(nodes, builder, Some(KeepAlive::default()));
+    let processes = ["first", "second"].map(|label| Process::queued(nodes, label, &[]));
+    let live = Waiters::queued(nodes, &[Kind::Exclusive]);
     holder.guard.into_token();
-    kill(&nodes, processes.into());
+    kill(nodes, processes.into());
     live.assert_served_in_order();
     nodes.assert_keys(&[]);
 }
@@ -217,7 +223,7 @@ fn assert_passes_paused(nodes: &Nodes, holder: Holder, count: usize) {
     assert!(paused.iter_mut().all(|process| process.0.try_wait().unwrap().is_none()));
     drop(grant);
     let times: Vec<_> = paused.iter_mut().map(Process::ran_at).collect();
-    assert!(times.is_sorted(), "{times:?}");
+    assert_order(times.is_sorted(), times);
     nodes.assert_keys(&[]);
 }
 
@@ -226,7 +232,7 @@ on_nodes!(paused_waiters_behind_an_uncontended_holder_are_passed: plain, old_acl
 on_nodes!(paused_waiters_behind_a_holder_from_the_queue_are_passed: plain, old_acl);
 
 fn paused_waiter_costs_only_a_reservation(nodes: &Nodes) {
-    assert_passes_paused(nodes, Holder::from_queue(nodes, None), 1);
+    assert_passes_paused(nodes, Holder::from_queue(nodes), 1);
 }
 
 fn paused_waiters_behind_an_uncontended_holder_are_passed(nodes: &Nodes) {
@@ -234,14 +240,14 @@ fn paused_waiters_behind_an_uncontended_holder_are_passed(nodes: &Nodes) {
 }
 
 fn paused_waiters_behind_a_holder_from_the_queue_are_passed(nodes: &Nodes) {
-    assert_passes_paused(nodes, Holder::from_queue(nodes, None), 3);
+    assert_passes_paused(nodes, Holder::from_queue(nodes), 3);
 }
 
-#[test]
-fn waiter_that_is_paused_just_after_joining_costs_at_most_its_ttl() {
-    let nodes = Nodes::plain();
-    let holder = Holder::from_queue(&nodes, None);
-    let mut command = run(&nodes, "paused", &["--ttl", "2s"]);
+on_nodes!(waiter_that_is_paused_just_after_joining_costs_at_most_its_ttl: plain);
+
+fn waiter_that_is_paused_just_after_joining_costs_at_most_its_ttl(nodes: &Nodes) {
+    let holder = Holder::from_queue(nodes);
+    let mut command = run(nodes, "paused", &["--ttl", "2s"]);
     let mut paused = Process::start(command.env("QUORLOCK_NODE_TIMEOUT", "900ms"));
     nodes.wait_until_queued(RESOURCE, "paused");
     paused.signal(Signal::STOP);

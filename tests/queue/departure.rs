@@ -10,8 +10,8 @@ use crate::{
 };
 
 on_nodes!(timeout_leaves_no_key: plain, cluster, old_acl);
-on_nodes!(cancellation_leaves_no_key: plain, sentinel, cluster, in_process, old_acl);
-on_nodes!(closing_leaves_no_key: plain, sentinel, cluster, in_process, old_acl);
+on_nodes!(cancellation_leaves_no_key: plain, sentinel, cluster, old_acl);
+on_nodes!(closing_leaves_no_key: plain, sentinel, cluster, old_acl);
 
 fn assert_only_the_holder_remains(nodes: &Nodes, holder: &Holder) {
     nodes.wait_for_queue_len(0);
@@ -60,16 +60,16 @@ fn closing_leaves_no_key(nodes: &Nodes) {
     }
 }
 
-#[test]
-fn others_keep_their_order_when_the_first_and_a_middle_waiter_leave() {
-    let nodes = Nodes::plain();
-    let holder = Holder::from_queue(&nodes, None);
+on_nodes!(others_keep_their_order_when_the_first_and_a_middle_waiter_leave: plain);
+
+fn others_keep_their_order_when_the_first_and_a_middle_waiter_leave(nodes: &Nodes) {
+    let holder = Holder::from_queue(nodes);
     let mut waiters = Waiters::new();
     let leaving = ["first", "middle"].map(|label| {
         let locker = connect(nodes.builder().label(label));
         let future = locker.lock(RESOURCE).acquire_async();
         nodes.wait_until_queued(RESOURCE, label);
-        (0..2).for_each(|_| waiters.queue(&nodes, nodes.builder(), Kind::Exclusive));
+        (0..2).for_each(|_| waiters.queue(nodes, nodes.builder(), Kind::Exclusive));
         (future, locker)
     });
     drop(leaving);
@@ -81,17 +81,17 @@ fn others_keep_their_order_when_the_first_and_a_middle_waiter_leave() {
     nodes.assert_keys(&[]);
 }
 
+on_nodes!(waiter_that_cancels_during_its_grant_passes_the_lock_on: plain);
+
 /// The cancellation races with the grant, which must be passed on in either case.
-#[test]
-fn waiter_that_cancels_during_its_grant_passes_the_lock_on() {
-    let nodes = Nodes::plain();
+fn waiter_that_cancels_during_its_grant_passes_the_lock_on(nodes: &Nodes) {
     let (first, second) = (connect(nodes.builder()), connect(nodes.builder()));
     let kinds = [Kind::Exclusive, Kind::Confirmed, Kind::Shared, Kind::Permit(1), Kind::Multi];
     for (round, kind) in (0..15).zip(kinds.into_iter().cycle()) {
         let guard = first.lock(RESOURCE).acquire().unwrap();
         let cancelled = request(&second, kind).acquire_async();
         nodes.wait_for_queue_len(1);
-        let waiters = Waiters::queued(&nodes, &[Kind::Exclusive]);
+        let waiters = Waiters::queued(nodes, &[Kind::Exclusive]);
         drop(guard);
         thread::sleep(ms(round) / 10);
         drop(cancelled);

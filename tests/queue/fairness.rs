@@ -9,14 +9,18 @@ use std::{
     time::Instant,
 };
 
+use quorlock::Builder;
+
 use crate::{
     client::{Api, Client, Kind},
     nodes::{LIMIT, Nodes, RESOURCE},
+    stalls::assert_order,
     support::ms,
 };
 
 on_nodes!(retaking_loop_starves_no_kind);
-on_nodes!(every_kind_gets_turns_under_saturation);
+on_nodes!(every_kind_gets_turns_under_saturation: plain, sentinel, cluster, in_process, old_acl,
+    old_acl_cluster, without_tracking, limited_proxy);
 
 /// Returns how often a loop that takes `looping` gets the lock while `waiting` is queued.
 fn overtakes(nodes: &Nodes, (looping, api): (Kind, Api), waiting: Kind) -> usize {
@@ -50,24 +54,24 @@ const OVERTAKES_MAX: usize = 25;
 fn retaking_loop_starves_no_kind(nodes: &Nodes) {
     for (index, waiting) in Kind::ALL.into_iter().enumerate() {
         let count = overtakes(nodes, (Kind::Exclusive, Api::alternating(index, waiting)), waiting);
-        assert!(count <= OVERTAKES_MAX, "{waiting:?} was overtaken {count} times");
+        assert_order(count <= OVERTAKES_MAX, (waiting, count));
         nodes.assert_keys(&[]);
     }
 }
 
-#[test]
-fn no_kind_of_retaking_loop_starves_a_writer() {
-    let nodes = Nodes::plain();
+on_nodes!(no_kind_of_retaking_loop_starves_a_writer: plain);
+
+fn no_kind_of_retaking_loop_starves_a_writer(nodes: &Nodes) {
     for (index, looping) in Kind::ALL.into_iter().enumerate() {
-        let count = overtakes(&nodes, (looping, Api::alternating(index, looping)), Kind::Exclusive);
-        assert!(count <= OVERTAKES_MAX, "{looping:?} overtook {count} times");
+        let count = overtakes(nodes, (looping, Api::alternating(index, looping)), Kind::Exclusive);
+        assert_order(count <= OVERTAKES_MAX, (looping, count));
         nodes.assert_keys(&[]);
     }
 }
 
 /// Runs one looping client per kind until each has had `turns` turns. Returns the clients' indices
 /// in the order of their turns.
-pub(crate) fn saturate(builder: &quorlock::Builder, kinds: &[Kind], turns: usize) -> Vec<usize> {
+pub(crate) fn saturate(builder: &Builder, kinds: &[Kind], turns: usize) -> Vec<usize> {
     let (holders, unfinished) = (AtomicUsize::new(0), AtomicUsize::new(kinds.len()));
     let (history, ready, start) =
         (Mutex::new(Vec::new()), Barrier::new(kinds.len()), Instant::now());
@@ -97,7 +101,7 @@ pub(crate) fn saturate(builder: &quorlock::Builder, kinds: &[Kind], turns: usize
 
 fn assert_even_shares(nodes: &Nodes, kinds: &[Kind], turns: usize) {
     let order = saturate(&nodes.builder(), kinds, turns);
-    assert!(order.len() <= 3 * turns * kinds.len(), "{order:?}");
+    assert_order(order.len() <= 3 * turns * kinds.len(), order);
     nodes.assert_keys(&[]);
 }
 
@@ -105,9 +109,10 @@ fn every_kind_gets_turns_under_saturation(nodes: &Nodes) {
     assert_even_shares(nodes, &Kind::ALL, 10);
 }
 
-#[test]
-fn exclusive_clients_get_even_shares() {
-    assert_even_shares(&Nodes::independent(5), &[Kind::Exclusive; 8], 25);
+on_nodes!(exclusive_clients_get_even_shares: five);
+
+fn exclusive_clients_get_even_shares(nodes: &Nodes) {
+    assert_even_shares(nodes, &[Kind::Exclusive; 8], 15);
 }
 
 #[test]

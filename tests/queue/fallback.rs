@@ -7,7 +7,7 @@ use quorlock::{Severity, testing::Answer};
 use crate::{
     client::Kind,
     fairness::saturate,
-    nodes::{KEY, Nodes, QUEUE_KEY, wait_until},
+    nodes::{KEY, Nodes, QUEUE_KEY, RESOURCE, wait_until},
     support::{all_have, on_all, pttl, values},
     waiters::{Holder, Waiters},
 };
@@ -24,6 +24,14 @@ fn inspection_names_the_missing_permissions(nodes: &Nodes) {
     );
 }
 
+fn wait_until_refused_by_the_queue(nodes: &Nodes) {
+    let mut commands = Vec::new();
+    wait_until("the waiter has tried the queue and then checked the lock", || {
+        commands.extend(nodes.take_commands(0));
+        commands.iter().skip_while(|it| !it.contains(QUEUE_KEY)).any(|it| !it.contains(QUEUE_KEY))
+    });
+}
+
 /// Checks that a waiter of `kind` that cannot join the queue leaves the held lock alone, and gets
 /// it after the release.
 fn assert_races(nodes: &Nodes, kind: Kind, spoil_queue: impl FnOnce()) {
@@ -34,11 +42,7 @@ fn assert_races(nodes: &Nodes, kind: Kind, spoil_queue: impl FnOnce()) {
     nodes.take_commands(0);
     let mut waiters = Waiters::new();
     waiters.start(nodes.builder(), kind);
-    let mut commands = Vec::new();
-    wait_until("the waiter has tried the queue and then checked the lock", || {
-        commands.extend(nodes.take_commands(0));
-        commands.iter().skip_while(|it| !it.contains(QUEUE_KEY)).any(|it| !it.contains(QUEUE_KEY))
-    });
+    wait_until_refused_by_the_queue(nodes);
     assert_eq!(values(nodes.servers(), KEY), held);
     assert!(nodes.servers().iter().all(|server| pttl(server, KEY) > 500_000));
     waiters.assert_waiting();
@@ -47,9 +51,9 @@ fn assert_races(nodes: &Nodes, kind: Kind, spoil_queue: impl FnOnce()) {
     waiters.finish();
 }
 
-#[test]
-fn foreign_value_under_the_queue_key_is_left_alone() {
-    let nodes = Nodes::plain();
+on_nodes!(foreign_value_under_the_queue_key_is_left_alone: plain);
+
+fn foreign_value_under_the_queue_key_is_left_alone(nodes: &Nodes) {
     let dumps = || -> Vec<Answer> {
         nodes.servers().iter().map(|it| it.command(&["DUMP", QUEUE_KEY]).unwrap()).collect()
     };
@@ -58,7 +62,7 @@ fn foreign_value_under_the_queue_key_is_left_alone() {
         let before = dumps();
         for kind in Kind::ALL {
             println!("{write:?}, {kind:?}");
-            assert_races(&nodes, kind, || ());
+            assert_races(nodes, kind, || ());
             nodes.assert_keys(&[QUEUE_KEY]);
         }
         assert_eq!(dumps(), before);
@@ -67,23 +71,23 @@ fn foreign_value_under_the_queue_key_is_left_alone() {
     }
 }
 
-#[test]
-fn foreign_value_on_a_minority_keeps_the_order() {
-    let mut nodes = Nodes::plain();
+on_nodes!(foreign_value_on_a_minority_keeps_the_order: plain);
+
+fn foreign_value_on_a_minority_keeps_the_order(nodes: &mut Nodes) {
     on_all(&nodes.servers()[2..], &["SET", QUEUE_KEY, "not a queue"]);
     nodes.observed.truncate(2);
-    let holder = Holder::uncontended(&nodes);
-    let waiters = Waiters::queued(&nodes, &[Kind::Exclusive, Kind::Permit(1)].repeat(3));
+    let holder = Holder::uncontended(nodes);
+    let waiters = Waiters::queued(nodes, &[Kind::Exclusive, Kind::Permit(1)].repeat(3));
     holder.release();
     waiters.assert_served_in_order();
     nodes.assert_keys(&[QUEUE_KEY]);
     assert_eq!(nodes.servers()[2].get(QUEUE_KEY).unwrap().unwrap(), "not a queue");
 }
 
+on_nodes!(waiter_that_finds_the_queue_full_still_gets_the_lock: plain);
+
 /// The entries belong to dead waiters without pub/sub, which stay until their turn.
-#[test]
-fn waiter_that_finds_the_queue_full_still_gets_the_lock() {
-    let nodes = Nodes::plain();
+fn waiter_that_finds_the_queue_full_still_gets_the_lock(nodes: &Nodes) {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap();
     let entry = |id: u32| {
         let (micros, millis) = (now.as_micros(), now.as_millis());
@@ -92,15 +96,15 @@ fn waiter_that_finds_the_queue_full_still_gets_the_lock() {
     let queue = format!("queue:1 0 - -{}", (0..3600).map(entry).collect::<String>());
     assert!(queue.len() > 256 * 1024);
     for kind in [Kind::Exclusive, Kind::Shared] {
-        assert_races(&nodes, kind, || {
+        assert_races(nodes, kind, || {
             on_all(nodes.servers(), &["SET", QUEUE_KEY, &queue, "PX", "600000"]);
         });
     }
 }
 
-#[test]
-fn disabled_queue_is_never_used() {
-    let nodes = Nodes::plain();
+on_nodes!(disabled_queue_is_never_used: plain);
+
+fn disabled_queue_is_never_used(nodes: &Nodes) {
     let builder = nodes.builder().wait_queue(false);
     for kind in Kind::ALL {
         println!("{kind:?}");
@@ -122,11 +126,25 @@ fn disabled_queue_is_never_used() {
     }
 }
 
-#[test]
-fn clients_without_the_queue_exclude_each_other_and_all_get_turns() {
-    let nodes = Nodes::plain();
+on_nodes!(clients_without_the_queue_exclude_each_other_and_all_get_turns: plain);
+
+fn clients_without_the_queue_exclude_each_other_and_all_get_turns(nodes: &Nodes) {
     let kinds = [Kind::Exclusive, Kind::Confirmed, Kind::Exclusive];
     let order = saturate(&nodes.builder().wait_queue(false), &kinds, 5);
     assert!((0..3).all(|client| order.contains(&client)), "{order:?}");
+    nodes.assert_keys(&[]);
+}
+
+on_nodes!(waiter_joins_once_the_queue_is_usable: plain);
+
+fn waiter_joins_once_the_queue_is_usable(nodes: &Nodes) {
+    let (holder, mut waiters) = (Holder::uncontended(nodes), Waiters::new());
+    on_all(nodes.servers(), &["SET", QUEUE_KEY, "not a queue"]);
+    let label = waiters.start(nodes.builder(), Kind::Exclusive);
+    wait_until_refused_by_the_queue(nodes);
+    on_all(nodes.servers(), &["DEL", QUEUE_KEY]);
+    nodes.wait_until_queued(RESOURCE, &label);
+    holder.release();
+    waiters.assert_served_in_order();
     nodes.assert_keys(&[]);
 }

@@ -5,19 +5,23 @@
 #![allow(clippy::as_conversions, clippy::unwrap_used)] // test code, outside of test functions
 
 /// Defines a module that runs `$check` on each of the listed constructors of [`nodes::Nodes`], or
-/// on all of them.
+/// on each type of real node.
 macro_rules! on_nodes {
     ($check:ident) => {
-        on_nodes!($check: plain, sentinel, cluster, in_process, old_acl, old_acl_cluster,
-            without_tracking, limited_proxy);
+        on_nodes!($check: plain, sentinel, cluster, old_acl, old_acl_cluster, without_tracking,
+            limited_proxy);
     };
     ($check:ident: $($nodes:ident),+) => {
         mod $check {
+            use crate::nodes::Nodes;
+
             $(#[test]
             fn $nodes() {
-                if let Some(nodes) = Option::from(crate::nodes::Nodes::$nodes()) {
-                    super::$check(&nodes);
-                }
+                crate::stalls::repeat_if_stalled(|| {
+                    if let Some(nodes) = &mut Option::<Nodes>::from(Nodes::$nodes()) {
+                        super::$check(nodes);
+                    }
+                });
             })+
         }
     };
@@ -30,11 +34,13 @@ mod departure;
 mod fairness;
 mod fallback;
 mod faults;
+mod in_process;
 mod monitor;
 mod multi_resource;
 mod nodes;
 mod order;
 mod readers;
+mod stalls;
 #[path = "../support/mod.rs"]
 mod support;
 mod traffic;

@@ -14,7 +14,7 @@ use crate::{
 };
 
 on_nodes!(request_is_served_among_busy_single_locks: plain, cluster, in_process, old_acl);
-on_nodes!(holder_of_one_resource_can_take_the_other: plain, cluster, in_process, old_acl);
+on_nodes!(holder_of_one_resource_can_take_the_other: plain, cluster, old_acl);
 
 /// Each resource always has a holder and a waiter, so they are never free together by chance.
 fn request_is_served_among_busy_single_locks(nodes: &Nodes) {
@@ -72,9 +72,9 @@ fn holder_of_one_resource_can_take_the_other(nodes: &Nodes) {
     nodes.assert_keys(&[]);
 }
 
-#[test]
-fn opposite_orders_do_not_deadlock() {
-    let nodes = Nodes::plain();
+on_nodes!(opposite_orders_do_not_deadlock: plain);
+
+fn opposite_orders_do_not_deadlock(nodes: &Nodes) {
     let (builder, holders) = (nodes.builder(), AtomicUsize::new(0));
     let run = |resources: [&str; 2]| {
         let (locker, start) = (connect(builder.clone()), Instant::now());
@@ -95,13 +95,25 @@ fn opposite_orders_do_not_deadlock() {
     nodes.assert_keys(&[]);
 }
 
-#[test]
-fn releasing_one_resource_serves_its_waiter() {
-    let nodes = Nodes::plain();
+on_nodes!(releasing_one_resource_serves_its_waiter: plain);
+
+fn releasing_one_resource_serves_its_waiter(nodes: &Nodes) {
     let locker = connect(nodes.builder());
     let mut guard = locker.lock_all([RESOURCE, OTHER]).acquire().unwrap();
-    let waiters = Waiters::queued(&nodes, &[Kind::Exclusive; 2]);
+    let waiters = Waiters::queued(nodes, &[Kind::Exclusive; 2]);
     guard.release_one(RESOURCE).unwrap();
     waiters.assert_served_in_order();
     nodes.assert_keys(&["locks/{q}other"]);
+}
+
+on_nodes!(request_returns_to_the_queue_after_standing_aside: plain);
+
+fn request_returns_to_the_queue_after_standing_aside(nodes: &Nodes) {
+    let holder = Holder::uncontended(nodes);
+    let waiters = Waiters::queued(nodes, &[Kind::Multi]);
+    nodes.wait_for_queue_len(0);
+    nodes.wait_for_queue_len(1);
+    holder.release();
+    waiters.assert_served_in_order();
+    nodes.assert_keys(&[]);
 }

@@ -71,6 +71,10 @@ impl Nodes {
         Self::independent(3)
     }
 
+    pub(crate) fn five() -> Self {
+        Self::independent(5)
+    }
+
     pub(crate) fn independent(count: usize) -> Self {
         let servers = Servers::start(count).unwrap();
         let urls = servers.tcp_urls();
@@ -163,7 +167,7 @@ impl Nodes {
 
     pub(crate) fn builder(&self) -> Builder {
         let builder = unhurried().nodes(&self.urls).key_prefix(PREFIX).tracking(self.tracking);
-        builder.ttl(TTL).timeout(LIMIT * 2).recheck(secs(3600))
+        builder.linger(secs(2)).ttl(TTL).timeout(LIMIT * 2).recheck(secs(3600))
     }
 
     /// Returns the commands that lockers have sent to a server since the previous call.
@@ -178,20 +182,25 @@ impl Nodes {
         nodes.iter().map(|node| node.queue().unwrap_or(&[]).iter().map(label).collect()).collect()
     }
 
-    /// Waits until every observed node lists the waiter `label` for `resource`.
+    /// Waits until a quorum of all nodes has a queue for `resource` that satisfies `is_expected`.
+    ///
+    /// A node that the holder lacks keeps calling the waiters, so its queue does not settle.
     #[track_caller]
-    pub(crate) fn wait_until_queued(&self, resource: &str, label: &str) {
-        wait_until(&format!("{label} is queued"), || {
-            self.queues(resource).iter().all(|queue| queue.iter().any(|it| it == label))
+    fn wait_for_queue(&self, what: &str, resource: &str, is_expected: impl Fn(&[String]) -> bool) {
+        wait_until(what, || {
+            self.queues(resource).iter().filter(|it| is_expected(it)).count() > self.urls.len() / 2
         });
     }
 
-    /// Waits until every observed node has `len` waiters for [`RESOURCE`].
+    #[track_caller]
+    pub(crate) fn wait_until_queued(&self, resource: &str, label: &str) {
+        let what = format!("{label} is queued");
+        self.wait_for_queue(&what, resource, |queue| queue.iter().any(|it| it == label));
+    }
+
     #[track_caller]
     pub(crate) fn wait_for_queue_len(&self, len: usize) {
-        wait_until(&format!("{len} waiters are queued"), || {
-            self.queues(RESOURCE).iter().all(|queue| queue.len() == len)
-        });
+        self.wait_for_queue(&format!("{len} are queued"), RESOURCE, |queue| queue.len() == len);
     }
 
     /// Waits until the servers have only `expected`, apart from fencing counters and failover
@@ -229,6 +238,6 @@ pub(crate) fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
     let start = Instant::now();
     while !done() {
         assert!(start.elapsed() < LIMIT, "timed out waiting until {what}");
-        thread::sleep(ms(2) + start.elapsed() / 8);
+        thread::sleep(ms(200).min(ms(2) + start.elapsed() / 8));
     }
 }

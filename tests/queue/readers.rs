@@ -43,11 +43,8 @@ fn reader_does_not_overtake_a_waiting_writer(nodes: &Nodes) {
 
 fn downgrade_admits_the_readers_at_the_front(nodes: &Nodes) {
     for is_from_queue in [false, true] {
-        let mut holder = if is_from_queue {
-            Holder::from_queue(nodes, None)
-        } else {
-            Holder::uncontended(nodes)
-        };
+        let mut holder =
+            if is_from_queue { Holder::from_queue(nodes) } else { Holder::uncontended(nodes) };
         let waiters = Waiters::queued(nodes, &[Shared, Shared, Exclusive, Shared]);
         holder.guard.downgrade(TTL).unwrap();
         waiters.expect(&[0, 1]);
@@ -58,14 +55,14 @@ fn downgrade_admits_the_readers_at_the_front(nodes: &Nodes) {
     }
 }
 
-#[test]
-fn readers_are_admitted_when_the_writer_before_them_gives_up() {
-    let nodes = Nodes::plain();
+on_nodes!(readers_are_admitted_when_the_writer_before_them_gives_up: plain);
+
+fn readers_are_admitted_when_the_writer_before_them_gives_up(nodes: &Nodes) {
     let (locker, writer) = (connect(nodes.builder()), connect(nodes.builder()));
     let _reader = request(&locker, Shared).acquire().unwrap();
     let write = request(&writer, Exclusive).acquire_async();
     nodes.wait_for_queue_len(1);
-    let waiters = Waiters::queued(&nodes, &[Shared, Shared]);
+    let waiters = Waiters::queued(nodes, &[Shared, Shared]);
     drop(write);
     waiters.expect(&[0, 1]);
 }

@@ -3,7 +3,7 @@
 use std::{
     sync::atomic::{AtomicUsize, Ordering::SeqCst},
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use quorlock::KeepAlive;
@@ -12,7 +12,7 @@ use crate::{
     client::{Api, Client, Kind, connect, request},
     nodes::{KEY, LIMIT, Nodes, QUEUE_KEY, RESOURCE, wait_until},
     support::{
-        block_on,
+        all_have, block_on,
         features::{TRACKING, lacks},
         ms, secs,
     },
@@ -43,7 +43,7 @@ fn uncontended_locks_send_no_queue_command(nodes: &Nodes) {
 #[test]
 fn locker_stops_using_the_queue_after_the_contention_ends() {
     let nodes = Nodes::independent(1);
-    let Holder { guard, locker } = Holder::from_queue(&nodes, None);
+    let Holder { guard, locker } = Holder::from_queue(&nodes);
     guard.release().unwrap();
     let quiet_round = (0..40).find(|_| {
         // The pause keeps this from being a retaking loop, which checks for waiters.
@@ -95,24 +95,24 @@ fn checks_during(nodes: &Nodes, holder: Holder, extensions: u64) -> u64 {
     checks as u64 * extensions / actual
 }
 
-#[test]
-fn only_the_first_waiter_follows_a_kept_alive_holder_from_the_queue() {
-    let nodes = Nodes::plain();
+on_nodes!(only_the_first_waiter_follows_a_kept_alive_holder_from_the_queue: plain);
+
+fn only_the_first_waiter_follows_a_kept_alive_holder_from_the_queue(nodes: &Nodes) {
     if lacks(&nodes.servers()[0], TRACKING) {
         return;
     }
-    let holder = Holder::from_queue(&nodes, Some(KeepAlive::default().every(ms(100))));
-    assert!(checks_during(&nodes, holder, 10) <= 15);
+    let holder = Holder::queued(nodes, nodes.builder(), Some(KeepAlive::default().every(ms(100))));
+    assert!(checks_during(nodes, holder, 10) <= 15);
 }
 
-#[test]
-fn waiters_check_at_most_once_per_extension() {
-    let nodes = Nodes::plain();
+on_nodes!(waiters_check_at_most_once_per_extension: plain);
+
+fn waiters_check_at_most_once_per_extension(nodes: &Nodes) {
     if lacks(&nodes.servers()[0], TRACKING) {
         return;
     }
     let holder = Holder::acquire(nodes.builder(), Some(KeepAlive::default().every(ms(100))));
-    assert!(checks_during(&nodes, holder, 10) <= 5 * 12);
+    assert!(checks_during(nodes, holder, 10) <= 5 * 12);
 }
 
 /// Runs `jobs` jobs with their own lockers on five permits, and checks the calls per job and node.
@@ -156,4 +156,24 @@ fn crowd_for_permits_costs_few_calls_per_job(nodes: &Nodes) {
 #[ignore = "long: `make test-all`"]
 fn long_crowd_of_250_for_permits_costs_few_calls_per_job() {
     run_crowd(&Nodes::plain(), 250, ms(200));
+}
+
+on_nodes!(waiters_do_not_spin_beside_a_holder_on_a_bare_quorum: plain);
+
+/// The free node calls the first waiter whenever it asks, although that waiter cannot get a quorum.
+fn waiters_do_not_spin_beside_a_holder_on_a_bare_quorum(nodes: &Nodes) {
+    let holder = Holder::uncontended(nodes);
+    all_have(nodes.servers(), KEY);
+    nodes.servers()[2].command(&["DEL", KEY]).unwrap();
+    let waiters = Waiters::queued(nodes, &[Kind::Exclusive, Kind::Confirmed, Kind::Shared]);
+    let start = Instant::now();
+    nodes.take_commands(0);
+    thread::sleep(secs(2));
+    let count = nodes.take_commands(0).iter().filter(|it| it.contains(KEY)).count();
+    println!("{count} commands in {:?}", start.elapsed());
+    // This allows a few commands per waiter for each call that lapses.
+    assert!(count as u128 <= start.elapsed().as_millis() / 15, "{count} commands");
+    holder.release();
+    waiters.serve_all();
+    nodes.assert_keys(&[]);
 }

@@ -15,7 +15,7 @@ use crate::{
 /// Checks that a lock granted after `wait` has most of its TTL, and ends before its keys expire.
 fn assert_validity(kind: Kind, ttl: Duration, wait: Duration) {
     let nodes = Nodes::plain();
-    let (holder, mut waiters) = (Holder::from_queue(&nodes, None), Waiters::new());
+    let (holder, mut waiters) = (Holder::from_queue(&nodes), Waiters::new());
     waiters.queue(&nodes, nodes.builder().ttl(ttl), kind);
     thread::sleep(wait);
     let released_at = Instant::now();

@@ -11,6 +11,7 @@ use quorlock::{Builder, FencingToken, KeepAlive, LockGuard, Locker};
 use crate::{
     client::{Api, Client, Kind, connect},
     nodes::{LIMIT, Nodes, RESOURCE},
+    stalls::assert_order,
 };
 
 /// An exclusive lock on [`RESOURCE`] with its own locker.
@@ -33,8 +34,12 @@ impl Holder {
     }
 
     /// Acquires the lock through the queue, so that the release serves the next waiter.
-    pub(crate) fn from_queue(nodes: &Nodes, keep_alive: Option<KeepAlive>) -> Self {
-        let (first, builder) = (Self::uncontended(nodes), nodes.builder().label("holder"));
+    pub(crate) fn from_queue(nodes: &Nodes) -> Self {
+        Self::queued(nodes, nodes.builder(), None)
+    }
+
+    pub(crate) fn queued(nodes: &Nodes, builder: Builder, keep_alive: Option<KeepAlive>) -> Self {
+        let (first, builder) = (Self::uncontended(nodes), builder.label("holder"));
         let second = thread::spawn(move || Self::acquire(builder, keep_alive));
         nodes.wait_until_queued(RESOURCE, "holder");
         first.release();
@@ -90,7 +95,7 @@ impl Waiters {
     /// Starts a waiter and returns its label.
     pub(crate) fn start(&mut self, builder: Builder, kind: Kind) -> String {
         let (index, grants) = (self.threads.len(), self.sender.clone());
-        let label = format!("waiter-{index}");
+        let label = label(index);
         let builder = builder.label(&label);
         let (finish, finished) = mpsc::channel();
         let thread = thread::spawn(move || {
@@ -103,10 +108,15 @@ impl Waiters {
             let _ = grants.send(Grant { index, fencing_token, valid_until, _release });
             let _ = released.recv();
             guard.release();
+            client.flush();
             let _ = finished.recv();
         });
         self.threads.push((finish, thread));
         label
+    }
+
+    pub(crate) fn labels(&self) -> Vec<String> {
+        (0..self.threads.len()).map(label).collect()
     }
 
     /// Waits until another waiter has its lock.
@@ -123,7 +133,7 @@ impl Waiters {
             grants.push(self.next());
         }
         grants.sort_by_key(|grant| grant.index);
-        assert_eq!(grants.iter().map(|grant| grant.index).collect::<Vec<_>>(), indices);
+        assert_order(grants.iter().map(|grant| &grant.index).eq(indices), (&grants, indices));
         self.assert_waiting();
         grants
     }
@@ -151,7 +161,8 @@ impl Waiters {
 
     #[track_caller]
     pub(crate) fn assert_served_in_order(&self) {
-        assert_eq!(self.serve_all(), Vec::from_iter(0..self.threads.len()));
+        let order = self.serve_all();
+        assert_order(order.is_sorted(), order);
     }
 
     /// Waits until every waiter has released its lock and dropped its locker.
@@ -159,4 +170,8 @@ impl Waiters {
         let threads: Vec<_> = self.threads.into_iter().map(|(_, thread)| thread).collect();
         threads.into_iter().for_each(|thread| thread.join().unwrap());
     }
+}
+
+fn label(index: usize) -> String {
+    format!("waiter-{index}")
 }

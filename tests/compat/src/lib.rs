@@ -15,3 +15,4 @@ mod locks;
 mod metrics;
 mod sharding;
 mod support;
+mod waiting;
