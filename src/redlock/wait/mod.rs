@@ -351,18 +351,21 @@ impl Waiting<'_> {
         };
         self.timers.clear(successor.slot());
         self.waiter(successor).retaken_since = Some(held_since);
-        match self.rejoin(now, successor) {
+        let latest = self.requests.get(successor).and_then(|request| request.latest_retry(now));
+        match (self.rejoin(now, successor), latest) {
             // Joining serves the queue, and the successor competes there with its own ticket.
-            Some(step) => Succession { serves_queue: false, successor: Some((successor, step)) },
+            (Some(step), _) => {
+                Succession { serves_queue: false, successor: Some((successor, step)) }
+            }
             // Without the queue, only a pause gives other processes a chance.
-            None if has_retaken_long => {
+            (None, Some(latest)) if has_retaken_long => {
                 let round_trip = lease.round_trip();
                 let (min, max) = (PAUSE_MIN.max(round_trip * 4), PAUSE_MAX.max(round_trip * 16));
                 let pause = self.random.delay(min, max);
-                self.schedule(successor, now.after(pause), Step::Attempt);
+                self.schedule(successor, now.after(pause).min(latest), Step::Attempt);
                 Succession { serves_queue, successor: Some((successor, Step::Wait)) }
             }
-            None => Succession {
+            (None, _) => Succession {
                 serves_queue: self.settings.wait_queue,
                 successor: Some((successor, Step::Attempt)),
             },
