@@ -68,6 +68,7 @@ impl Waiting<'_> {
         };
         waiter.membership.track_from = None;
         let pace = &mut waiter.pace;
+        pace.checks += u32::from(kind != CheckKind::Clock);
         if pace.recheck_at <= now {
             pace.recheck = (pace.recheck * 2).clamp(recheck, recheck * RECHECK_GROWTH);
         }

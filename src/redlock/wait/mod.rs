@@ -405,7 +405,7 @@ impl Waiting<'_> {
 
     /// Returns a random delay from the request's retry policy, for use if the request must poll.
     fn backoff(&mut self, id: RequestId) -> Duration {
-        let checks = self.waiter(id).check.number;
+        let checks = self.waiter(id).pace.checks;
         self.requests.get(id).map_or(Duration::ZERO, |request| {
             let retry = &request.spec().retry;
             self.random.delay(retry.min, retry.max_delay(request.attempts().max(checks)))

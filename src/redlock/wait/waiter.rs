@@ -106,6 +106,8 @@ pub(super) struct OfferState {
 pub(super) struct Pace {
     /// How long a quorum of nodes takes to reply.
     pub(super) round_trip: Duration,
+    /// The number of checks that have asked about the lock, by which retry delays grow.
+    pub(super) checks: u32,
     /// When to ask again if the waiter cannot rely on notifications.
     pub(super) poll_at: Time,
     /// The current polling interval in a queue that is moving, and the position last seen there.
