@@ -241,8 +241,11 @@ impl Waiting<'_> {
             nodes.zip(&attempt.votes).filter(is_failing).map(|(node, _)| node).collect();
         waiter.retaken_since = None;
         let pace = &mut waiter.pace;
-        let is_recent = now.since(pace.missed_at) < MISSES_FORGOTTEN;
-        pace.misses = if is_recent { pace.misses } else { 0 } + u32::from(pace.is_prompted);
+        pace.misses = match now.since(pace.missed_at) < MISSES_FORGOTTEN {
+            true => pace.misses + u32::from(pace.is_prompted),
+            // An isolated refusal by all nodes may follow an extension instead of a lost race.
+            false => u32::from(pace.is_prompted && attempt.granted() > 0),
+        };
         (pace.missed_at, pace.round_trip) = (now, attempt.elapsed);
         if !waiter.is_queued && (queues.get(request.key()).is_none() || !kind.is_exclusive()) {
             let is_head = queues.join(kind, request.key(), id);
