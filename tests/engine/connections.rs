@@ -7,7 +7,7 @@ use quorlock::{
     internal::{engine::Event, keep_alive::Supervision, request::Spec},
 };
 
-use crate::world::{CONNECT_TIMEOUT, World, ms, secs, spec};
+use crate::world::{CONNECT_TIMEOUT, World, ms, queue_call, secs, spec};
 
 /// The engine reconnects at once after an idle disconnect or a restart, so a request made at that
 /// moment must not fail.
@@ -115,7 +115,7 @@ fn connection_to_a_replica_closes_despite_continuous_traffic() {
     panic!("it is asked for ever");
 }
 
-/// Each replica completes the handshake and then rejects the first `SET`.
+/// Each replica completes the handshake and then rejects the first write.
 #[test]
 fn reconnection_to_replicas_backs_off_and_finds_a_new_master() {
     let mut world = World::new(3);
@@ -128,6 +128,9 @@ fn reconnection_to_replicas_backs_off_and_finds_a_new_master() {
             match &*command[0] {
                 b"SET" if demoted.get() => Some(b"-READONLY You can't\r\n".into()),
                 b"EVALSHA" if demoted.get() => Some(b"-MASTERDOWN Link with MASTER\r\n".into()),
+                b"EVAL" if demoted.get() && queue_call(command).is_some() => {
+                    Some(b"-READONLY You can't\r\n".into())
+                }
                 _ => None,
             }
         }));

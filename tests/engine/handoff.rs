@@ -15,7 +15,7 @@ use quorlock::{
     },
 };
 
-use crate::world::{NODE_TIMEOUT, TTL, World, kept, ms, secs, ttl, watched};
+use crate::world::{NODE_TIMEOUT, Rival, TTL, World, kept, ms, secs, ttl, watched};
 
 fn world() -> World {
     let change = |settings: &mut Settings| settings.max_handoffs = 7;
@@ -128,40 +128,37 @@ fn lock_is_released_after_seven_handoffs_or_one_ttl() {
     let mut world = world();
     let mut grant = world.acquired_by(watched("r"));
     (0..9).for_each(|_| wait(&mut world, watched("r")));
-    let is_free = |world: &World| world.holders("r") == [None, None, None];
     for _ in 0..7 {
         assert!(is_silent(&mut world, grant.lease));
         grant = world.granted();
     }
-    assert!(!is_silent(&mut world, grant.lease) && is_free(&world));
-    world.live(ms(6));
-    grant = world.granted();
+    assert!(!is_silent(&mut world, grant.lease));
+    let previous = std::mem::replace(&mut grant, world.granted());
+    assert_ne!(grant.token, previous.token);
     for _ in 0..2 {
         world.live(secs(6));
         world.extended_by_all(grant.lease).unwrap();
     }
-    assert!(!is_silent(&mut world, grant.lease) && is_free(&world));
+    assert!(!is_silent(&mut world, grant.lease));
+    assert_ne!(world.granted().token, grant.token);
 }
 
-/// The handoff streak doubles if no other process took the lock during the pause.
 #[test]
-fn handoff_streak_grows_only_without_outside_contention() {
-    for is_wanted in [false, true] {
-        let mut world = world();
-        let mut grant = world.acquired_by(watched("r"));
-        (0..30).for_each(|_| wait(&mut world, watched("r")));
-        for hand_overs in [7, if is_wanted { 7 } else { 14 }] {
-            for _ in 0..hand_overs {
-                assert!(is_silent(&mut world, grant.lease), "wanted: {is_wanted}");
-                grant = world.granted();
-            }
-            assert!(!is_silent(&mut world, grant.lease), "wanted: {is_wanted}");
-            if is_wanted {
-                world.extended_until(world.now.after(Duration::from_micros(500)));
-            }
-            world.live(ms(6));
+fn older_waiter_in_another_process_gets_the_lock_after_each_streak() {
+    let mut world = world();
+    let mut grant = world.acquired_by(watched("r"));
+    (0..30).for_each(|_| wait(&mut world, watched("r")));
+    for _ in 0..2 {
+        (0..3).for_each(|node| world.join_as(Rival::older(), node));
+        for _ in 0..7 {
+            assert!(is_silent(&mut world, grant.lease));
             grant = world.granted();
         }
+        assert!(!is_silent(&mut world, grant.lease));
+        assert_eq!(world.held_by(Rival::older().token), [0, 1, 2]);
+        (0..3).for_each(|node| world.release_as_other(node));
+        world.settle();
+        grant = world.granted();
     }
 }
 

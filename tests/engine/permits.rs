@@ -1,4 +1,4 @@
-//! Semaphore permits, their waiters, and the check for readers that a waiting writer makes.
+//! Semaphore permits and their waiters.
 
 use quorlock::{
     Vote,
@@ -81,24 +81,4 @@ fn next_permit_is_reserved_for_the_longest_waiter() {
     assert!(events.iter().any(|event| event.starts_with("NotAcquired")), "{events:?}");
     world.live(ms(300));
     world.granted();
-}
-
-/// A waiter inspects the key to look for readers. A huge value must not break the connection, which
-/// other requests share.
-#[test]
-fn waiter_does_not_read_a_huge_value_in_full() {
-    let mut world = World::new(3);
-    let end = world.now.after(10 * TTL);
-    for node in &mut world.nodes {
-        node.keys.insert(b"lock:r".to_vec(), (vec![b'x'; 2 << 20], end));
-    }
-    world.acquire(Spec { deadline: Some(end), ..spec("r") });
-    let mut looked = 0;
-    for _ in 0..20 {
-        world.live(ms(500));
-        (0..3).for_each(|node| world.tell(node, "r"));
-        looked += world.take_logs()[0].iter().filter(|words| words[0] == b"GETRANGE").count();
-        assert_eq!(world.ready(), 3);
-    }
-    assert!(looked > 0);
 }

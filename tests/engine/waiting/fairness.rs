@@ -2,16 +2,14 @@
 
 use std::time::Duration;
 
-use quorlock::internal::{engine::Settings, request::Spec};
+use quorlock::internal::request::Spec;
 
-use super::herd::Herd;
-use crate::world::{World, ms, secs, spec, watched};
-
-const KEY: &[u8] = b"lock:r";
+use super::{herd::Herd, offers::offered, patient, world_with};
+use crate::world::{KEY, Rival, World, ms, queue_call, spec, watched};
 
 /// Returns how many of 600 acquisitions go to each of two processes with `callers` callers each.
 fn shares(callers: usize, wanted: Spec<'_>, hold: Duration) -> [usize; 2] {
-    let mut herd = Herd::new(2, 5, 7);
+    let mut herd = Herd::new(2, 5, |settings| settings.max_handoffs = 7);
     (0..2 * callers).for_each(|caller| herd.ask(caller % 2, wanted));
     let mut shares = [0; 2];
     for _ in 0..600 {
@@ -41,87 +39,67 @@ fn long_no_process_gets_more_than_twice_the_share_of_another() {
     }
 }
 
-fn world(nodes: usize) -> World {
-    let change = |settings: &mut Settings| settings.max_handoffs = 7;
-    World::with_settings(World::greetings(nodes), change).connected()
-}
-
-fn patient(world: &World) -> Spec<'static> {
-    Spec { deadline: Some(world.now.after(secs(3600))), ..spec("r") }
-}
-
-/// Acquires and releases the lock `times` times without advancing time.
-fn retake(world: &mut World, times: usize) {
-    for _ in 0..times {
-        let grant = world.acquired_by(patient(world));
-        world.release(grant.lease);
-        world.settle();
-        world.events.clear();
-    }
+/// Holds the lock for `hold`, and then releases and requests it in one write. Returns `false` if
+/// the request has to wait.
+fn retake(world: &mut World, hold: Duration) -> bool {
+    let lease = world.granted().lease;
+    world.live(hold);
+    world.engine.release(world.now, lease, false);
+    world.acquire(Spec { deadline: patient(world).deadline, ..spec("r") });
+    world.settle();
+    !world.events.is_empty()
 }
 
 #[test]
-fn uncontended_holder_never_pauses_and_rarely_checks_the_marker() {
-    let mut world = world(3);
-    retake(&mut world, 100);
+fn uncontended_holder_never_pauses_and_serves_the_queue_every_fifty_milliseconds() {
+    let mut world = World::new(3);
+    world.acquire(spec("r"));
+    world.settle();
+    assert!((0..120).all(|_| retake(&mut world, ms(1))));
     for log in world.take_logs() {
-        assert_eq!(log.iter().filter(|command| command[0] == b"DEL").count(), 3);
+        assert_eq!(log.iter().filter_map(queue_call).count(), 2);
     }
 }
 
-/// The holder and the waiter may reach different quorums, which share only one node.
 #[test]
-fn contention_marker_on_one_node_causes_one_pause() {
-    let mut world = world(5);
-    for node in [3, 4] {
-        world.nodes[node].up = false;
-        world.cut(node);
-    }
-    world.nodes[2].contention_markers.insert(KEY.into());
-    retake(&mut world, 8);
-    assert!(world.nodes[2].contention_markers.is_empty(), "the marker was consumed");
-    let only_try = world.acquired("r");
-    world.release(only_try.lease);
+fn holder_that_keeps_retaking_lets_a_waiter_in_after_fifty_milliseconds() {
+    let mut world = World::new(3);
+    world.acquire(spec("r"));
     world.settle();
-    world.events.clear();
-    world.take_logs();
-    world.acquire(patient(&world));
-    world.settle();
-    assert!(world.events.is_empty() && world.take_logs().iter().all(Vec::is_empty), "it rests");
-    world.live(ms(6));
-    let grant = world.granted();
-    world.release(grant.lease);
-    world.settle();
-    world.events.clear();
-    retake(&mut world, 7);
+    (0..3).for_each(|node| world.join_as(Rival::older(), node));
+    assert_eq!((1..100).find(|_| !retake(&mut world, ms(10))), Some(5));
+    assert_eq!(world.held_by(Rival::older().token), [0, 1, 2]);
 }
 
 /// The request must make an attempt even if its deadline falls within the pause.
 #[test]
 fn fairness_pause_does_not_fail_a_request_with_a_short_deadline() {
-    let mut world = world(3);
-    world.nodes[0].contention_markers.insert(KEY.into());
-    retake(&mut world, 8);
-    let hurried = Spec { deadline: Some(world.now.after(Duration::from_micros(10))), ..spec("r") };
-    world.acquire(hurried);
+    let mut world = world_with(3, false);
+    world.acquire(spec("r"));
+    world.settle();
+    assert!(retake(&mut world, ms(1)));
+    let lease = world.granted().lease;
+    let deadline = Some(world.now.after(ms(60) + Duration::from_micros(10)));
+    world.acquire(Spec { deadline, ..watched("r") });
+    world.settle();
+    // The engine is not polled in time for the waiter's last attempts.
+    world.now = world.now.after(ms(60));
+    world.engine.release(world.now, lease, false);
+    world.carry();
     world.live(ms(6));
     world.granted();
 }
 
+/// A client that does not know the queue sets the contention marker if it loses a race.
 #[test]
-fn waiter_refused_after_a_notification_sets_the_contention_marker() {
-    let mut world = world(3);
-    world.taken_until(world.now.after(secs(10)));
-    world.acquire(patient(&world));
-    world.settle();
-    assert!(
-        world.nodes.iter().all(|node| node.contention_markers.is_empty()),
-        "the first refusal sets no marker"
-    );
+fn contention_marker_leaves_the_lock_free_for_fifty_milliseconds() {
+    let (mut world, _) = offered();
     for node in 0..3 {
-        world.delete(node, "r");
+        world.nodes[node].contention_markers.insert(KEY.into());
+        world.release_as_other(node);
     }
-    world.taken_until(world.now.after(secs(10)));
-    world.live(ms(1));
-    assert!(world.nodes.iter().all(|node| node.contention_markers.contains(KEY)));
+    world.live(ms(49));
+    assert_eq!(world.holders("r"), [None, None, None]);
+    world.live(ms(3));
+    world.granted();
 }

@@ -1,11 +1,11 @@
-//! Thundering herd: many processes wait for one lock and are all notified at once.
+//! Many processes that wait for one lock, in the nodes' queues or as a thundering herd.
 //!
 //! Each process has its own engine and connections. Network latency and the servers'
 //! single-threaded execution use a simulated clock, so the results are the same on every machine.
 
 use std::{
     cmp::Reverse,
-    collections::{BinaryHeap, HashMap, HashSet},
+    collections::{BTreeMap, BinaryHeap, HashMap, HashSet},
     time::Duration,
 };
 
@@ -24,7 +24,7 @@ use crate::{
         tracking::Tracking,
     },
     random::Random,
-    world::{World, secs, watched},
+    world::{KEY, World, ms, secs, watched},
 };
 
 /// The mean one-way network latency. `COMMAND` is a server's time per command, and `PUSH` its time
@@ -45,9 +45,54 @@ struct Node {
     server: Server,
     free_at: Time,
     commands: usize,
-    /// The clients to notify when the lock's key changes.
+    /// The clients to notify when the lock's key changes, and when the queue's key does.
     trackers: Vec<usize>,
+    queue_trackers: Vec<usize>,
     tracking: Vec<Tracking>,
+}
+
+impl Node {
+    /// Executes a command of `client`. Returns the reply, and each push with its receiver.
+    fn execute(
+        &mut self,
+        now: Time,
+        client: usize,
+        command: &Command,
+    ) -> (Vec<u8>, Vec<(usize, Vec<u8>)>) {
+        self.commands += 1;
+        let is_tracked = self.tracking[client].tracks_next_command();
+        let before = self.server.keys.get(KEY).cloned();
+        let reply = match command {
+            Command::Track(track) => self.tracking[client].apply(*track).into(),
+            Command::Subscribe { channel } => self.server.pubsub.subscribe(client, channel),
+            Command::Queue(call) => call.run(now, &mut self.server),
+            command => self.server.execute(now, command),
+        };
+        assert!(!reply.starts_with(b"-"), "{command:?}: {}", reply.escape_ascii());
+        let is_changed = self.server.keys.get(KEY) != before.as_ref();
+        let mut pushes = Vec::new();
+        let mut access = |trackers: &mut Vec<usize>, key: &[u8], writes: bool, reads: bool| {
+            if writes {
+                let others = trackers.drain(..).filter(|tracker| *tracker != client);
+                pushes.extend(others.map(|tracker| (tracker, invalidation(key))));
+            }
+            if reads && is_tracked && !trackers.contains(&client) {
+                trackers.push(client);
+            }
+        };
+        // A write ends the tracking of earlier reads, so only a read after it counts.
+        let reads_last = match command {
+            Command::Queue(call) => {
+                access(&mut self.queue_trackers, &call.queue, true, true);
+                call.waiter().is_some() || !is_changed
+            }
+            Command::Remaining { .. } | Command::Release { .. } => !is_changed,
+            _ => false,
+        };
+        access(&mut self.trackers, KEY, is_changed, reads_last);
+        pushes.extend(self.server.pubsub.take_pushes());
+        (reply, pushes)
+    }
 }
 
 pub(super) struct Herd {
@@ -59,22 +104,26 @@ pub(super) struct Herd {
     /// The last arrival time for each direction of each connection, which keeps messages in order.
     last: HashMap<(bool, usize, usize), Time>,
     random: Random,
+    /// The clients whose processes have ended.
+    dead: HashSet<usize>,
     pub(super) held: Vec<(usize, Grant)>,
 }
 
 impl Herd {
-    pub(super) fn new(clients: usize, nodes: usize, max_handoffs: u32) -> Self {
+    pub(super) fn new(clients: usize, nodes: usize, change: impl Fn(&mut Settings)) -> Self {
         let now = Time::from_nanos(0);
         let node = |i| Node {
             server: Server::new(format!("{i:040}")),
             free_at: now,
             commands: 0,
             trackers: Vec::new(),
+            queue_trackers: Vec::new(),
             tracking: vec![Tracking::default(); clients],
         };
         let engine = |client: usize| {
             let seed = std::array::from_fn(|i| client.to_le_bytes()[i % 8]);
-            let settings = Settings { max_handoffs, ..World::settings(nodes) };
+            let mut settings = World::settings(nodes);
+            change(&mut settings);
             Engine::new(settings, World::greetings(nodes), seed, now)
         };
         let mut herd = Self {
@@ -85,6 +134,7 @@ impl Herd {
             events: 0,
             last: HashMap::new(),
             random: Random(7),
+            dead: HashSet::new(),
             held: Vec::new(),
         };
         (0..clients).for_each(|client| herd.turn(client));
@@ -140,6 +190,8 @@ impl Herd {
             let Reverse((at, _, happens)) = self.queue.pop().unwrap();
             self.now = at;
             match happens {
+                Happens::Down(client, ..) | Happens::Timer(client)
+                    if self.dead.contains(&client) => {}
                 Happens::Up(client, node, bytes) => self.serve(client, node, &bytes),
                 Happens::Down(client, node, bytes) => {
                     let id = NodeId::all(15).nth(node).unwrap();
@@ -158,37 +210,25 @@ impl Herd {
     fn serve(&mut self, client: usize, n: usize, mut bytes: &[u8]) {
         let node = &mut self.nodes[n];
         node.free_at = node.free_at.max(self.now);
-        let (mut replies, mut told) = (Vec::new(), Vec::new());
+        let mut output = BTreeMap::<usize, Vec<u8>>::new();
         while let Some(words) = RawCommand::next(&mut bytes) {
-            let command = Command::parse(&words);
-            node.free_at = node.free_at.after(COMMAND);
-            node.commands += 1;
-            let is_remembered = node.tracking[client].tracks_next_command();
-            let before = node.server.keys.get(&b"lock:r"[..]).cloned();
-            replies.extend(node.server.execute(self.now, &command));
-            match command {
-                Command::Track(told) => {
-                    assert_eq!(node.tracking[client].apply(told), b"+OK\r\n", "{told:?}");
-                }
-                // A script that only reads the key also registers the client for notifications.
-                Command::Remaining { .. } | Command::Release { .. }
-                    if is_remembered && !node.trackers.contains(&client) =>
-                {
-                    node.trackers.push(client);
-                }
-                _ => {}
-            }
-            if node.server.keys.get(&b"lock:r"[..]) != before.as_ref() {
-                node.free_at =
-                    node.free_at.after(PUSH * u32::try_from(node.trackers.len()).unwrap());
-                told.extend(node.trackers.drain(..).filter(|tracker| *tracker != client));
+            let (reply, pushes) = node.execute(self.now, client, &Command::parse(&words));
+            node.free_at =
+                node.free_at.after(COMMAND + PUSH * u32::try_from(pushes.len()).unwrap());
+            for (receiver, bytes) in pushes.into_iter().chain([(client, reply)]) {
+                output.entry(receiver).or_default().extend(bytes);
             }
         }
         let at = node.free_at;
-        for tracker in told {
-            self.send(at, false, tracker, n, invalidation(b"lock:r"));
+        for (receiver, bytes) in output {
+            self.send(at, false, receiver, n, bytes);
         }
-        self.send(at, false, client, n, replies);
+    }
+
+    /// Ends a client's process. Its entries stay in the queues.
+    fn kill(&mut self, client: usize) {
+        self.dead.insert(client);
+        self.nodes.iter_mut().for_each(|node| node.server.pubsub.disconnect(client));
     }
 
     pub(super) fn ask(&mut self, client: usize, spec: Spec<'_>) {
@@ -205,57 +245,107 @@ impl Herd {
     }
 }
 
-/// Passes the lock among contending clients `times` times. Returns the sorted delays from release
-/// to next grant, the number of commands that node 0 ran, and the number of distinct holders.
-fn hand_overs(
-    clients: usize,
-    nodes: usize,
-    hold: Duration,
-    times: usize,
-) -> (Vec<Duration>, usize, usize) {
-    let mut herd = Herd::new(clients + 1, nodes, 0);
+/// Returns a herd on five nodes in which client 0 holds the lock. `waiters` other clients have
+/// arrived a millisecond apart, and have then waited until their offers were stale.
+fn waiting(waiters: usize, wait_queue: bool) -> Herd {
+    let mut herd = Herd::new(waiters + 1, 5, |settings| settings.wait_queue = wait_queue);
     herd.ask(0, watched("r"));
     herd.run_until(|herd| !herd.held.is_empty());
-    (1..=clients).for_each(|client| herd.ask(client, watched("r")));
+    for client in 1..=waiters {
+        herd.ask(client, watched("r"));
+        herd.settle(ms(1));
+    }
     herd.settle(secs(1));
+    herd
+}
+
+/// The measurements of a series of handoffs.
+struct Handoffs {
+    /// The sorted delays from a release to the next grant.
+    took: Vec<Duration>,
+    /// The number of commands that node 0 ran.
+    commands: usize,
+    /// The clients that got the lock, in order.
+    holders: Vec<usize>,
+}
+
+/// Passes the lock on `times` times. Each holder keeps it for `hold`, and then waits again.
+fn hand_off(herd: &mut Herd, hold: Duration, times: usize) -> Handoffs {
     let before = herd.nodes[0].commands;
-    let (mut took, mut holders) = (Vec::new(), HashSet::new());
+    let (mut took, mut holders) = (Vec::new(), Vec::new());
     for _ in 0..times {
         let (holder, grant) = herd.held.pop().unwrap();
         assert!(herd.held.is_empty(), "one holder at a time");
-        holders.insert(holder);
         let released = herd.now;
         herd.clients[holder].release(released, grant.lease, false);
         herd.turn(holder);
         herd.run_until(|herd| !herd.held.is_empty());
         took.push(herd.now.since(released));
+        holders.push(herd.held[0].0);
         herd.ask(holder, watched("r"));
         herd.settle(hold);
     }
     took.sort_unstable();
-    (took, herd.nodes[0].commands - before, holders.len())
+    Handoffs { took, commands: herd.nodes[0].commands - before, holders }
 }
 
 /// The minimum is four network hops: the release, the notification, the `SET` and its reply.
 #[test]
-fn hundred_notified_waiters_do_not_block_each_other() {
-    let (took, commands, holders) = hand_overs(100, 5, Duration::from_millis(20), 20);
+fn hundred_racing_waiters_do_not_block_each_other() {
+    let Handoffs { took, commands, holders } = hand_off(&mut waiting(100, false), ms(20), 20);
     assert!(took[10] <= LATENCY * 5, "{took:?}");
     assert!(commands <= 6 * 100 * 20, "{commands} to one node");
-    assert!(holders >= 5, "{holders} of them have had it");
+    assert!(holders.iter().collect::<HashSet<_>>().len() >= 5, "{holders:?}");
+}
+
+/// The hops are the release and the published grant. Each takes at most 1.25 times `LATENCY`.
+#[test]
+fn handoff_through_the_queue_takes_two_network_hops() {
+    let mut herd = waiting(10, true);
+    // The first holder did not come through the queue, so its release does not serve it.
+    hand_off(&mut herd, ms(20), 1);
+    let Handoffs { took, .. } = hand_off(&mut herd, ms(20), 50);
+    assert!(took[49] <= LATENCY * 5 / 2 + COMMAND * 3, "{took:?}");
+}
+
+#[test]
+fn queued_waiters_are_served_in_arrival_order() {
+    let Handoffs { holders, .. } = hand_off(&mut waiting(20, true), ms(2), 63);
+    assert_eq!(holders, (1..=63).map(|turn| turn % 21).collect::<Vec<_>>());
+}
+
+/// Every fifth waiter has died and left its entry behind, and the other entries have stale offers.
+#[test]
+fn commands_per_handoff_do_not_grow_with_the_queue() {
+    let [few, many] = [10, 200].map(|waiters| {
+        let mut herd = waiting(waiters, true);
+        // The first holder did not come through the queue, so all waiters track it. Each of them
+        // later switches its connection's tracking mode, once.
+        hand_off(&mut herd, ms(1), 2 * waiters);
+        let holder = herd.held[0].0;
+        (1..=waiters / 5).for_each(|nth| herd.kill((holder + 5 * nth) % (waiters + 1)));
+        herd.settle(secs(1));
+        let Handoffs { took, commands, .. } = hand_off(&mut herd, ms(20), 250);
+        assert!(took[249] <= LATENCY * 6, "a dead waiter has delayed the queue: {took:?}");
+        commands
+    });
+    println!("{many} with 200 waiters, {few} with 10");
+    assert!(2 * many <= 3 * few, "{many} with 200 waiters, {few} with 10");
 }
 
 #[test]
 #[ignore = "prints figures"]
 fn print_herd_latencies() {
-    for hold in [1, 20].map(Duration::from_millis) {
+    for (wait_queue, hold) in [(true, 1), (true, 20), (true, 600), (false, 1), (false, 20)] {
         for clients in [1, 3, 10, 100, 1000] {
             let times = if clients == 1000 { 10 } else { 200 };
-            let (took, commands, holders) = hand_overs(clients, 5, hold, times);
-            let each = commands / (times * clients);
+            let mut herd = waiting(clients, wait_queue);
+            hand_off(&mut herd, ms(hold), 1);
+            let Handoffs { took, commands, holders } = hand_off(&mut herd, ms(hold), times);
+            let (each, holders) = (commands / times, holders.iter().collect::<HashSet<_>>().len());
             let (median, p90, worst) = (took[times / 2], took[times * 9 / 10], took[times - 1]);
             println!(
-                "held for {hold:?}, {clients:>4} waiting: {median:>8.2?} {p90:>8.2?} {worst:>8.2?}, {each} commands each, {holders} holders"
+                "queue {wait_queue}, held for {hold} ms, {clients:>4} waiting: {median:>8.2?} {p90:>8.2?} {worst:>8.2?}, {each} commands per handoff, {holders} holders"
             );
         }
     }

@@ -6,9 +6,11 @@
 
 mod caller;
 mod node;
+mod others;
 
 pub use caller::{NODE_TIMEOUT, TTL, kept, spec, ttl, votes, watched};
 pub use node::{Command, command};
+pub use others::{KEY, Rival, queue_call};
 
 use std::{io, time::Duration};
 
@@ -219,6 +221,21 @@ impl World {
         }
         self.pass(end.since(self.now));
         self.settle();
+    }
+
+    /// Advances time while `nodes` reply without delay and the others stay silent.
+    pub fn live_on(&mut self, nodes: &[usize], time: Duration) {
+        let end = self.now.after(time);
+        for _ in 0..1000 {
+            nodes.iter().for_each(|node| self.answer(*node));
+            if nodes.iter().all(|node| self.nodes[*node].inbox.is_empty()) {
+                match self.engine.poll_timeout().filter(|due| *due <= end) {
+                    Some(due) => self.pass(due.since(self.now)),
+                    None => return self.pass(end.since(self.now)),
+                }
+            }
+        }
+        panic!("never quiet");
     }
 
     /// Breaks the connection to a node. Commands that the node has received may still be executed,

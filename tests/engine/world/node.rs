@@ -137,8 +137,7 @@ impl Node {
                 words[0],
                 b"HELLO" | b"CLIENT" | b"INFO" | b"SCRIPT" | b"AUTH" | b"PTTL" | b"SUBSCRIBE"
             );
-            let is_of_a_lock =
-                words[0] == b"GETRANGE" || words.get(2).is_none_or(|keys| *keys != b"0");
+            let is_of_a_lock = words.get(2).is_none_or(|keys| *keys != b"0");
             if !greets && is_of_a_lock {
                 self.log.push(command);
             }

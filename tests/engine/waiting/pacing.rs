@@ -1,0 +1,115 @@
+//! Unusual replies of the wait queue, after which a waiter must neither spin nor oversleep.
+
+use std::time::Duration;
+
+use quorlock::{
+    Fencing,
+    internal::{kind::LockKind, names, request::Spec},
+};
+
+use super::{in_both_modes, patient};
+use crate::{
+    model::{NO_SCRIPT, command::RawCommand, scripts::Counter},
+    world::{KEY, Rival, World, ms, queue_call, secs},
+};
+
+/// Runs `world` for `time`, and returns the number of commands that node 0 has run meanwhile.
+fn commands_in(world: &mut World, time: Duration) -> usize {
+    let before = world.nodes[0].commands;
+    world.live(time);
+    world.nodes[0].commands - before
+}
+
+/// The holder came through the queue on two nodes, and was repaired onto the third.
+#[test]
+fn waiter_keeps_tracking_a_holder_that_only_some_queues_know() {
+    let mut world = World::new(3);
+    for node in 1..3 {
+        world.join_as(Rival::older(), node);
+        // A queue without waiters forgets the holder.
+        world.join_as(Rival::younger(), node);
+    }
+    let lock = world.nodes[1].keys[KEY].clone();
+    world.nodes[0].keys.insert(KEY.into(), lock);
+    world.acquire(patient(&world));
+    world.live(ms(10));
+    // The extension reaches only a quorum.
+    for node in 0..2 {
+        world.nodes[node].keys.get_mut(KEY).unwrap().1 = world.now.after(secs(60));
+        world.tell(node, "r");
+    }
+    assert_eq!(commands_in(&mut world, secs(1)), 1, "one check for the extension");
+    (0..3).for_each(|node| world.delete(node, "r"));
+    world.live(Duration::ZERO);
+    world.granted();
+}
+
+#[test]
+fn waiter_does_not_spin_on_nodes_that_never_find_the_script() {
+    let unknown = b"-ERR unknown command 'EVALSHA'\r\n";
+    for (error, rejects_source) in [(&unknown[..], false), (NO_SCRIPT, false), (NO_SCRIPT, true)] {
+        let mut world = World::new(3);
+        for node in &mut world.nodes {
+            node.instead = Some(Box::new(move |command| {
+                queue_call(command).filter(|it| rejects_source || !it.by_source)?;
+                Some(error.into())
+            }));
+        }
+        world.taken_until(world.now.after(secs(600)));
+        world.acquire(patient(&world));
+        let commands = commands_in(&mut world, secs(10));
+        assert!(commands <= 30, "{commands} in ten seconds");
+        (0..3).for_each(|node| world.delete(node, "r"));
+        world.live(ms(20));
+        world.granted();
+    }
+}
+
+/// Node 0 grants each offer, node 1 calls the waiter instead, and node 2 is down.
+#[test]
+fn offer_that_a_node_cannot_use_falls_back_to_paced_attempts() {
+    let mut world = World::new(3);
+    world.taken_until(world.now.after(secs(600)));
+    world.nodes[1].counters.insert(b"lock:r:fencing-counter".into(), Counter::WrongType);
+    world.nodes[2].up = false;
+    world.cut(2);
+    world.acquire(Spec { fencing: Fencing::Confirmed, ..patient(&world) });
+    world.live(ms(100));
+    (0..2).for_each(|node| world.release_as_other(node));
+    let commands = commands_in(&mut world, secs(2));
+    // An attempt, its release and a check after each retry delay of at least 50 ms.
+    assert!(commands <= 3 * 40, "{commands} in two seconds");
+    assert!(world.engine.counts().attempts > 1, "no attempt has found the cause");
+}
+
+/// The first key is released after a node has answered the query for it, but before the node has
+/// answered the query for the second key.
+#[test]
+fn notification_between_the_replies_for_two_keys_is_not_lost() {
+    in_both_modes(3, |mut world| {
+        let mut resource = Vec::new();
+        [b"r", b"s"].iter().for_each(|name| names::push(&mut resource, &[*name]));
+        world.taken_until(world.now.after(secs(600)));
+        let kind = LockKind::MultiResource;
+        world.acquire(Spec { kind, resource: &resource, ..patient(&world) });
+        world.live(ms(1));
+        // Run until the next check, whose last command is the query for the second key.
+        while world.nodes[0].inbox.is_empty() {
+            world.pass(ms(1));
+        }
+        for node in 0..3 {
+            let inbox = &mut world.nodes[node].inbox;
+            let (mut rest, mut last) = (inbox.as_slice(), 0);
+            while !rest.is_empty() {
+                last = inbox.len() - rest.len();
+                RawCommand::next(&mut rest).unwrap();
+            }
+            let second = inbox.split_off(last);
+            world.serve(node);
+            world.delete(node, "r");
+            world.nodes[node].inbox = second;
+        }
+        world.live(ms(1));
+        world.granted();
+    });
+}
