@@ -10,7 +10,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 options=(--sanitizer none --no-trace-compares)
-targets=${TARGET:-decode round_trip session sentinel cluster engine url}
+targets=${TARGET:-decode round_trip session sentinel cluster engine url queue status}
 seconds=${SECONDS_EACH:-60}
 
 missing() {

@@ -62,3 +62,13 @@ fn engine() {
 fn url() {
     replay("url", checks::url::check);
 }
+
+#[test]
+fn queue() {
+    replay("queue", checks::queue::check);
+}
+
+#[test]
+fn status() {
+    replay("status", checks::status::check);
+}

@@ -3,11 +3,21 @@
 
 use std::{cell::RefCell, collections::HashMap, rc::Rc, time::Duration};
 
-use quorlock::{Attempt, Fencing, Vote, internal::time::Time};
+use quorlock::{
+    Attempt, Fencing, Vote,
+    internal::{
+        queue::{Answer, Notice, Ticket},
+        time::Time,
+        token::Token,
+    },
+};
 
 use super::{
     fencing::{FencingHistory, IssuedToken},
-    model::command::{Command, KeyAndToken},
+    model::{
+        command::{Command, KeyAndToken},
+        queue::{QueueCall, waiters::Offer},
+    },
     wire::{Meaning, Sent},
 };
 
@@ -26,8 +36,20 @@ pub struct Ledger {
     /// Whether the client may restore a lock on nodes that lack it.
     repair: bool,
     by_key: HashMap<KeyAndToken, TokenHistory>,
+    /// Each round of each offer to the wait queues, in the order in which they were first written.
+    pub offers: Vec<OfferRound>,
     /// The fencing tokens issued so far, shared by all clients.
     fencing_history: Rc<RefCell<FencingHistory>>,
+}
+
+/// One sending of a lock token to the wait queues.
+pub struct OfferRound {
+    pub claim: KeyAndToken,
+    pub ticket: Ticket,
+    pub round: u64,
+    ttl_ms: u64,
+    /// The earliest time at which a byte of this round was written to any node.
+    at: Time,
 }
 
 /// The history of one lock token on all nodes.
@@ -45,12 +67,18 @@ pub struct TokenHistory {
 /// The history of one lock token on one node.
 #[derive(Debug, Default)]
 struct NodeHistory {
-    /// The time at which the first byte of the acquire was written, once all of it has been.
+    /// The time at which the first byte of the acquire or offer was written, once all of it has been.
     set_at: Option<Time>,
-    /// The time at which the node's grant was received. `count` is the fencing counter in that
-    /// grant.
+    /// The latest round of the offer that was written to the node.
+    offered: Option<u64>,
+    /// Whether the node may have stored or granted the offer.
+    may_have_offer: bool,
+    /// Whether `held` comes from a grant of the offer.
+    is_held_by_offer: bool,
+    /// The time at which the node's grant was received. `counts` has the fencing counter in that
+    /// grant, and in any repeated one.
     granted_at: Option<Time>,
-    count: Option<u64>,
+    counts: Vec<u64>,
     /// The send time and the returned counter of each confirmation.
     confirmed: Vec<(Time, u64)>,
     /// Whether a repair restored the lock on this node.
@@ -87,7 +115,7 @@ impl Ledger {
         repair: bool,
         fencing_history: Rc<RefCell<FencingHistory>>,
     ) -> Self {
-        Self { nodes, drift, repair, by_key: HashMap::new(), fencing_history }
+        Self { nodes, drift, repair, by_key: HashMap::new(), offers: Vec::new(), fencing_history }
     }
 
     pub fn quorum(&self) -> usize {
@@ -102,6 +130,7 @@ impl Ledger {
                 assert_counter_key(counter, claim);
                 self.record_acquire(node, claim, sent.at);
             }
+            Command::Queue(call) => self.record_offer(node, call, sent.at),
             Command::Release { claim, .. } => {
                 self.by_key.entry(claim.clone()).or_default().on[node].releasing = true;
             }
@@ -112,7 +141,7 @@ impl Ledger {
                     on.granted_at.is_some(),
                     "it was asked to confirm a lock that it did not grant"
                 );
-                assert!(on.count <= Some(*count), "{count} is proposed to {on:?}");
+                assert!(on.counts.iter().min() <= Some(count), "{count} is proposed to {on:?}");
             }
             Command::Extend { claim, ttl_ms, .. } => {
                 let on = self.active_history(node, claim);
@@ -148,6 +177,66 @@ impl Ledger {
         on.setting = true;
     }
 
+    /// Records the offer in a call of the queue script, if there is one.
+    fn record_offer(&mut self, node: usize, call: &QueueCall, at: Time) {
+        let Some((claim, Offer { round, ttl_ms, .. })) = offer_of(call) else {
+            return;
+        };
+        let highest_before = self.fencing_history.borrow().highest(&claim.key);
+        let history = TokenHistory { highest_before, ..TokenHistory::default() };
+        let on = &mut self.by_key.entry(claim.clone()).or_insert(history).on[node];
+        let is_new = call.waiter().is_some_and(|waiter| waiter.is_new);
+        assert!(!is_new || !on.may_have_offer, "a node may grant a token twice");
+        assert!(!on.releasing, "an offer was sent after its release");
+        assert!(on.offered < Some(round), "a round is sent twice to one node");
+        (on.offered, on.may_have_offer) = (Some(round), true);
+        on.set_at.get_or_insert(at);
+        match self.offers.iter_mut().find(|offer| offer.round == round && offer.claim == claim) {
+            Some(offer) => offer.at = offer.at.min(at),
+            None => self.offers.push(OfferRound { claim, ticket: call.ticket, round, ttl_ms, at }),
+        }
+    }
+
+    /// Records that `node` has granted the offer of `token`, unless that `round` was never sent or
+    /// the node was not offered the token.
+    ///
+    /// If `has_unwritten` is set, the client may have queued an offer that is not yet recorded.
+    pub fn offer_granted(
+        &mut self,
+        now: Time,
+        (node, has_unwritten): (usize, bool),
+        token: Token,
+        (round, count): (u32, u64),
+    ) {
+        let is_named = |offer: &&OfferRound| {
+            offer.round == u64::from(round) && offer.claim.token == token.as_str().as_bytes()
+        };
+        let Some(offer) = self.offers.iter().find(is_named) else {
+            return;
+        };
+        let claim = self.by_key.get_mut(&offer.claim).expect("an offer has a history");
+        let on = &mut claim.on[node];
+        if on.offered.is_none() && !has_unwritten {
+            return;
+        }
+        if on.granted_at.is_none() && !on.repaired {
+            on.joined_at = claim.token.map(|_| now);
+        }
+        on.granted_at.get_or_insert(now);
+        on.counts.push(count);
+        if on.held.is_none() || on.is_held_by_offer {
+            (on.held, on.is_held_by_offer) = (on.held.max(Some((offer.at, offer.ttl_ms))), true);
+        }
+    }
+
+    /// Records that `node` has replied to `call` without storing its offer.
+    fn offer_declined(&mut self, node: usize, call: &QueueCall) {
+        if let Some((claim, offer)) = offer_of(call) {
+            let on = &mut self.by_key.get_mut(&claim).expect("an offer has a history").on[node];
+            on.may_have_offer &= on.offered != Some(offer.round) || on.granted_at.is_some();
+        }
+    }
+
     /// Returns the node's history for a command that is only allowed between acquire and release.
     fn active_history(&mut self, node: usize, key: &KeyAndToken) -> &mut NodeHistory {
         let claim = self.by_key.get_mut(key).expect("a lock that was never set");
@@ -158,6 +247,13 @@ impl Ledger {
 
     /// Records the reply of `node` to the command `sent`.
     pub fn answered(&mut self, now: Time, node: usize, sent: &Sent, meaning: Meaning) {
+        if let (Command::Queue(call), Meaning::Queued(Answer::Notice { notice, .. })) =
+            (&sent.asked, meaning)
+        {
+            if matches!(notice, Notice::Place(place) if !place.has_offer) {
+                self.offer_declined(node, call);
+            }
+        }
         let Some(key) = sent.as_exclusive().claim() else {
             return;
         };
@@ -186,14 +282,14 @@ impl Ledger {
             Command::Extend { ttl_ms, .. } => {
                 on.answered(*ttl_ms);
                 match meaning {
-                    Meaning::Granted if on.holds_lock() => on.held = Some((sent.at, *ttl_ms)),
+                    Meaning::Granted if on.holds_lock() => on.hold(sent.at, *ttl_ms),
                     Meaning::Granted | Meaning::Refused => on.denied = true,
                     _ => {}
                 }
             }
             Command::Repair { ttl_ms, .. } => {
                 if meaning == Meaning::Granted {
-                    on.held = Some((sent.at, *ttl_ms));
+                    on.hold(sent.at, *ttl_ms);
                     if !on.holds_lock() {
                         on.repaired = true;
                         on.joined_at = Some(now);
@@ -329,6 +425,10 @@ impl Ledger {
 }
 
 impl TokenHistory {
+    pub fn is_offer(&self) -> bool {
+        self.on.iter().any(|on| on.offered.is_some())
+    }
+
     /// Returns the TTL in milliseconds of the node's latest grant, if it granted the acquire.
     pub fn granted_ms(&self, node: usize) -> Option<u64> {
         let on = &self.on[node];
@@ -371,7 +471,7 @@ impl TokenHistory {
             };
             (Some(moment), nodes(&supports))
         });
-        let at_once = (None, nodes(&|on| on.count == Some(token)));
+        let at_once = (None, nodes(&|on| on.counts.contains(&token)));
         let at_once = Some(at_once).filter(|_| fencing == Fencing::OneRoundTrip);
         let ways: Vec<_> = rounds.chain(at_once).filter(|way| way.1.len() >= quorum).collect();
         assert!(!ways.is_empty(), "no quorum supports {token} of {self:#?}");
@@ -385,8 +485,13 @@ impl NodeHistory {
         self.granted_at = Some(now);
         self.held = Some(held);
         if let Meaning::Counted(count) = meaning {
-            self.count = Some(count);
+            self.counts.push(count);
         }
+    }
+
+    /// Records that the node has granted an extension or a repair that was sent at `at`.
+    fn hold(&mut self, at: Time, ttl_ms: u64) {
+        (self.held, self.is_held_by_offer) = (Some((at, ttl_ms)), false);
     }
 
     /// Records the reply to an extension with this TTL.
@@ -406,6 +511,11 @@ impl NodeHistory {
     fn holds_lock(&self) -> bool {
         (self.granted_at.is_some() || self.repaired) && !self.denied
     }
+}
+
+fn offer_of(call: &QueueCall) -> Option<(KeyAndToken, Offer)> {
+    let offer = call.waiter()?.offer?;
+    Some((KeyAndToken { key: call.key.clone(), token: offer.token.as_str().into() }, offer))
 }
 
 fn assert_counter_key(counter: &[u8], claim: &KeyAndToken) {

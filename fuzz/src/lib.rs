@@ -11,9 +11,12 @@ pub mod engine;
 pub mod fencing;
 pub mod ledger;
 pub mod lock_kinds;
+pub mod notices;
+pub mod queue;
 pub mod round_trip;
 pub mod sentinel;
 pub mod session;
+pub mod status;
 pub mod url;
 pub mod wire;
 

@@ -1,6 +1,6 @@
 //! Fuzzes a session with arbitrary bytes from its server. It must not panic, must behave the same
 //! however the bytes are chunked, must not report more replies than there were commands, and must
-//! interpret each reply as the oracle in `wire.rs` does.
+//! interpret each reply and notice as the oracle in `wire.rs` does.
 //!
 //! The start of the input selects the session's state: in the handshake, or ready with commands in
 //! flight that may be only partly written. The rest is the server's output.
@@ -13,9 +13,10 @@ use quorlock::internal::{
     command::{CommandArgs, Invocation, ScriptArgs, Verb, encode},
     handshake::HandshakeConfig,
     ids::{LeaseTag, RequestTag},
-    kind::LockKind,
+    kind::{LockKind, Sharing},
     names,
-    session::{Command, Output, Session, TtlQuery},
+    queue::{Answer, Call, Entry, Message, Operation, Ticket},
+    session::{Caller, Command, Output, Session, WaitQuery},
     slab::Slab,
     time::Time,
     token::Token,
@@ -25,7 +26,7 @@ use quorlock::internal::{
 use super::{
     bytes::{Bytes, pieces},
     model::{command::Command as Asked, server::Server},
-    wire::{Meaning, Wire, is_lock_command},
+    wire::{Input, Meaning, Wire, is_lock_command},
 };
 
 pub fn check(data: &[u8]) {
@@ -89,6 +90,11 @@ struct Model {
     answered: usize,
     /// The oracle's interpretation of lock replies that the session has not reported yet.
     meanings: VecDeque<Meaning>,
+    /// The replies to the queue script, and the published notices, that are not reported yet.
+    answers: VecDeque<Meaning>,
+    messages: VecDeque<Message>,
+    /// The caller of each unanswered call of the queue script.
+    callers: VecDeque<Caller>,
     transcript: String,
 }
 
@@ -114,8 +120,19 @@ impl Model {
         session.start_connecting(now);
         session.connected(now);
         let wire = Wire::default();
-        let (meanings, transcript) = (VecDeque::new(), String::new());
-        let mut model = Self { session, now, wire, asked: 0, answered: 0, meanings, transcript };
+        let (meanings, answers, messages, callers, transcript) = Default::default();
+        let mut model = Self {
+            session,
+            now,
+            wire,
+            asked: 0,
+            answered: 0,
+            meanings,
+            answers,
+            messages,
+            callers,
+            transcript,
+        };
         if setup.ready {
             model.become_ready(setup.plain);
             setup.commands.iter().for_each(|command| model.send(*command));
@@ -144,7 +161,7 @@ impl Model {
                 } else {
                     Server::new("0123").execute(self.now, &front.asked)
                 };
-                assert!(self.wire.receive(&reply, |_, _| {}));
+                assert!(self.wire.receive(&reply, |_| {}));
                 self.session.feed(&reply).expect("a legal reply");
                 let output = self.session.next(self.now).expect("a right reply");
                 assert!(matches!(output, None | Some(Output::Ready)), "{output:?}");
@@ -157,16 +174,20 @@ impl Model {
         let request = Slab::<(), RequestTag>::new().claim().0;
         let overdue = self.now.after(Duration::from_secs(1));
         let Some(verb) = VERBS[usize::from(choice % 8)] else {
-            match choice >> 3 & 3 {
-                1 => self.session.set_contention_marker(b"key", request, overdue),
-                2 => self.session.take_contention_marker(b"key", 7, overdue),
-                _ => {
-                    let question = TtlQuery { request, attempt: 1 };
-                    assert!(self.session.query_ttl(b"key", question, overdue));
-                    self.asked += 1;
-                }
-            }
-            return;
+            let (check, is_tracked) = (self.asked.try_into().expect("few"), choice & 32 != 0);
+            let query = WaitQuery { request, check, key_index: 0, is_last: true, is_tracked };
+            let (sharing, queue_ttl) = (Sharing::None, Duration::from_secs(5));
+            let entry = Entry { sharing, max_holders: 1, queue_ttl, label: "" };
+            self.asked += 1;
+            let (operation, caller) = match choice >> 3 & 3 {
+                1 => (Operation::Join(entry, None), Caller::Waiter(query)),
+                2 if choice & 64 == 0 => (Operation::Leave, Caller::Lease(lease)),
+                2 => (Operation::Claim(entry, Token::NONE), Caller::None),
+                _ => return assert!(self.session.query_ttl(b"key", query, overdue)),
+            };
+            let call = Call { key: b"key", ticket: Ticket::new(1, 2, 3), operation };
+            assert!(self.session.call_queue(self.now, call, caller, overdue));
+            return self.callers.push_back(caller);
         };
         let by = if choice & 8 == 0 { Invocation::Digest } else { Invocation::Source };
         let mut bytes = Vec::new();
@@ -206,9 +227,15 @@ impl Model {
     /// Feeds one chunk and checks the session's output. Returns `false` once the session has
     /// failed.
     fn feed(&mut self, piece: &[u8]) -> bool {
-        let Self { wire, meanings, .. } = self;
-        let legal = wire.receive(piece, |sent, meaning| {
-            meanings.extend(is_lock_command(&sent.asked).then_some(meaning));
+        let Self { wire, meanings, answers, messages, .. } = self;
+        let legal = wire.receive(piece, |input| match input {
+            Input::Reply(sent, meaning) if matches!(sent.asked, Asked::Queue(_)) => {
+                answers.push_back(meaning)
+            }
+            Input::Reply(sent, meaning) => {
+                meanings.extend(is_lock_command(&sent.asked).then_some(meaning))
+            }
+            Input::Message(message) => messages.push_back(message),
         });
         let mut result = self.session.feed(piece).map(|()| None);
         while result.is_ok() {
@@ -216,13 +243,17 @@ impl Model {
             match &result {
                 Ok(None) => break,
                 Ok(Some(output)) => {
-                    let credited = matches!(output, Output::Reply { .. } | Output::Ttl { .. });
+                    let credited = matches!(
+                        output,
+                        Output::Reply { .. } | Output::Ttl { .. } | Output::Queue { .. }
+                    );
                     self.answered += usize::from(credited);
                     if let Output::Reply { ballot, by, .. } = output {
                         let meaning = self.meanings.pop_front().expect("a reply that means it");
                         let right = ballot_matches(ballot, *by == Invocation::Source, meaning);
                         assert!(right, "{ballot:?} for {meaning:?}");
                     }
+                    self.check_notice(output);
                     self.transcript.push_str(&format!("{output:?}\n"));
                 }
                 Err(_) => {}
@@ -233,7 +264,10 @@ impl Model {
         assert!(self.answered <= replies, "more answers than replies to what was written");
         assert!(legal || result.is_err(), "an invalid reply was accepted: {}", self.transcript);
         match &result {
-            Ok(_) => assert_eq!(self.answered, replies, "a reply was not matched to a command"),
+            Ok(_) => {
+                assert_eq!(self.answered, replies, "a reply was not matched to a command");
+                assert_eq!(self.messages.front(), None, "a notice was not reported");
+            }
             Err(error) => {
                 let words = format!("{error} {error:?}");
                 assert!(self.session.is_ready() || !words.contains("hunter2"), "{words}");
@@ -241,6 +275,24 @@ impl Model {
             }
         }
         result.is_ok()
+    }
+
+    /// Compares an output that comes from a wait queue with the oracle's interpretation.
+    fn check_notice(&mut self, output: &Output) {
+        match output {
+            Output::Queue { caller, answer, .. } => {
+                assert_eq!(Some(*caller), self.callers.pop_front(), "another call's reply");
+                let meaning = match answer {
+                    Answer::Notice { .. } => Meaning::Queued(*answer),
+                    Answer::NoScript | Answer::Failed => Meaning::Other,
+                };
+                assert_eq!(Some(meaning), self.answers.pop_front());
+            }
+            Output::Message(message) => {
+                assert_eq!(Some(message), self.messages.pop_front().as_ref())
+            }
+            _ => {}
+        }
     }
 }
 
@@ -273,7 +325,7 @@ const KINDS: [LockKind; 8] = [
     LockKind::Permit,
 ];
 
-/// The commands to choose from. `None` stands for a `PTTL` check or a contention marker command.
+/// The commands to choose from. `None` stands for a `PTTL` check or a call of the queue script.
 const VERBS: [Option<Verb>; 8] = [
     Some(Verb::Acquire),
     Some(Verb::Extend),

@@ -5,6 +5,7 @@
 use std::collections::VecDeque;
 
 use quorlock::internal::{
+    queue::{Answer, Message},
     resp::decode::{Decoder, Limits, Reply, ReplyKind},
     time::Time,
 };
@@ -12,6 +13,7 @@ use quorlock::internal::{
 use super::{
     lock_kinds,
     model::command::{Command, ID_LEN, RawCommand},
+    notices,
 };
 
 pub struct Wire {
@@ -21,7 +23,7 @@ pub struct Wire {
     /// The commands that are completely written and await a reply.
     pub sent: VecDeque<Sent>,
     decoder: Decoder,
-    /// The number of valid replies to lock commands and `PTTL` checks.
+    /// The number of valid replies to lock commands, `PTTL` checks and calls of the queue script.
     pub answered: usize,
     /// Whether an error reply has shown the server to be unusable, so that the client may close the
     /// connection.
@@ -47,6 +49,13 @@ impl Sent {
     }
 }
 
+/// A valid input from the server.
+pub enum Input<'a> {
+    Reply(&'a Sent, Meaning),
+    /// A published notice from a wait queue.
+    Message(Message),
+}
+
 /// The interpretation of a reply that is valid for its command.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Meaning {
@@ -54,6 +63,8 @@ pub enum Meaning {
     Counted(u64),
     /// The client is on a semaphore's list. Holds the round and the number of other entries.
     Entered(u32, usize),
+    /// A notice in reply to the queue script.
+    Queued(Answer),
     /// An error reply.
     Failed,
     Granted,
@@ -117,9 +128,9 @@ impl Wire {
         self.sent.front()
     }
 
-    /// Decodes received bytes and calls `on_reply` for each valid reply. Returns `false` at the
-    /// first reply that is malformed or does not match its command.
-    pub fn receive(&mut self, bytes: &[u8], mut on_reply: impl FnMut(&Sent, Meaning)) -> bool {
+    /// Decodes received bytes and calls `on_input` for each valid reply or notice. Returns `false`
+    /// at the first reply that is malformed or does not match its command.
+    pub fn receive(&mut self, bytes: &[u8], mut on_input: impl FnMut(Input<'_>)) -> bool {
         if self.decoder.feed(bytes).is_err() {
             return false;
         }
@@ -130,6 +141,14 @@ impl Wire {
                 Err(_) => return false,
             };
             if matches!(reply.kind(), ReplyKind::Push(_)) {
+                let is_subscribe = |sent: &Sent| matches!(sent.asked, Command::Subscribe { .. });
+                if notices::confirms_subscription(reply)
+                    && self.sent.front().is_some_and(is_subscribe)
+                {
+                    self.sent.pop_front();
+                } else if let Some(message) = notices::message(reply) {
+                    on_input(Input::Message(message));
+                }
                 continue;
             }
             let Some(front) = self.sent.front() else {
@@ -139,10 +158,11 @@ impl Wire {
                 return false;
             };
             let is_lock = is_lock_command(&front.asked);
-            self.stale |= is_lock && is_stale(&front.asked, reply);
-            let counts = is_lock || matches!(front.asked, Command::Remaining { .. });
+            let is_queue = matches!(front.asked, Command::Queue(_));
+            self.stale |= (is_lock || is_queue) && is_stale(&front.asked, reply);
+            let counts = is_lock || is_queue || matches!(front.asked, Command::Remaining { .. });
             self.answered += usize::from(counts);
-            on_reply(front, meaning);
+            on_input(Input::Reply(front, meaning));
             self.sent.pop_front();
         }
     }
@@ -163,11 +183,15 @@ fn releases(asked: &Command) -> bool {
 /// Interprets `reply`, or returns `None` if it is not a valid reply to `asked`.
 fn meaning(asked: &Command, reply: Reply<'_>, checks_token_ids: bool) -> Option<Meaning> {
     let kind = reply.kind();
+    if let Command::Subscribe { .. } = asked {
+        return matches!(kind, ReplyKind::Error(_)).then_some(Meaning::Other);
+    }
     if let ReplyKind::Error(text) | ReplyKind::BulkError(text) = kind {
         return Some(if is_lock_command(asked) { failure(asked, text) } else { Meaning::Other });
     }
     match (asked, kind) {
         (Command::ScriptCall(call), kind) => lock_kinds::meaning(call, kind, checks_token_ids),
+        (Command::Queue(_), ReplyKind::Bulk(text)) => notices::answer(text).map(Meaning::Queued),
         (Command::SetFenced { claim, .. }, ReplyKind::Bulk(text)) => {
             counted(text, b"set", b"taken", checks_token_ids.then_some(&claim.token))
         }
@@ -182,12 +206,7 @@ fn meaning(asked: &Command, reply: Reply<'_>, checks_token_ids: bool) -> Option<
         | (Command::Extend { .. }, ReplyKind::Integer(-2 | -3))
         | (Command::Release { .. }, ReplyKind::Integer(0 | -1))
         | (Command::Repair { .. }, ReplyKind::Integer(-4)) => Some(Meaning::Refused),
-        (
-            Command::Auth | Command::Select | Command::SetContentionMarker { .. },
-            ReplyKind::Simple(b"OK"),
-        )
-        | (Command::SetContentionMarker { .. }, ReplyKind::Null)
-        | (Command::TakeContentionMarker { .. }, ReplyKind::Integer(0 | 1))
+        (Command::Auth | Command::Select, ReplyKind::Simple(b"OK"))
         | (Command::Read { .. }, ReplyKind::Bulk(_) | ReplyKind::Null)
         | (Command::Hello, ReplyKind::Map(_) | ReplyKind::Array(_))
         | (Command::SetClientInfo | Command::GetRedir | Command::Track(_), ReplyKind::Simple(_))

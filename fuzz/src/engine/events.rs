@@ -12,8 +12,8 @@ use quorlock::{
 };
 
 use super::{
-    super::model::command::KeyAndToken, CONNECT_TIMEOUT, Cause, Client, Link, Node, TrackedLock,
-    World,
+    super::model::command::{Command, KeyAndToken},
+    CONNECT_TIMEOUT, Cause, Client, Link, Node, TrackedLock, World,
 };
 
 impl World {
@@ -125,13 +125,17 @@ impl World {
 
 impl Client {
     fn write(&mut self, now: Time, node: usize) {
-        let Self { engine, nodes, ledger, .. } = self;
+        let Self { engine, nodes, ledger, locks, .. } = self;
         let Node { id, link, wire, window, awaits_reply, .. } = &mut nodes[node];
         let outgoing = engine.outgoing(*id);
         assert!(outgoing.is_empty() || *link == Link::Up, "bytes for no connection");
         let len = outgoing.len().min(*window);
         for sent in wire.wrote(now, &outgoing[..len]) {
             ledger.wrote(node, &sent);
+            if let Command::Release { claim, .. } = sent.as_exclusive() {
+                let lock = locks.iter().find(|lock| lock.key == *claim);
+                assert!(lock.is_none_or(|lock| lock.released), "a held lock is released");
+            }
         }
         *awaits_reply = !outgoing.is_empty() || !wire.sent.is_empty();
         engine.wrote(*id, len);
@@ -207,7 +211,9 @@ impl Client {
             let granted = matches!(vote, Vote::Granted).then_some(tracked.ttl_ms);
             // A fenced grant does not count as a vote if the node fails to confirm it.
             let revoked = fenced && granted.is_none() && !matches!(vote, Vote::Pending);
-            assert!(revoked || granted == claim.granted_ms(node), "node {node}: {vote}");
+            // The grant of an offer does not count if it names an old round.
+            let ignored = granted.is_none() && claim.is_offer();
+            assert!(revoked || ignored || granted == claim.granted_ms(node), "node {node}: {vote}");
             assert!(claim.has_voted(node, vote), "node {node}: {vote}");
         }
         assert!(attempt.granted() >= self.ledger.quorum(), "{attempt}");

@@ -12,6 +12,8 @@
 //!   (rule R in `redlock/rules/fence.rs`). Unless a node forged a reply, tokens are unique and
 //!   ordered like their holders, and no holder extends its lock after another has received a higher
 //!   token (`fencing.rs`).
+//! - A grant from a wait queue counts from when its round of the offer was sent. An offer is marked
+//!   as new only if the node cannot have stored it. No notice causes the release of a valid lock.
 //! - An attempt reports one vote per node, and every grant or refusal matches a reply.
 //! - An invalid reply closes its connection. Otherwise only a timeout or a rejection by the server
 //!   does.
@@ -25,6 +27,7 @@ mod callers;
 mod clock;
 mod events;
 mod nodes;
+mod notices;
 mod recovery;
 
 use std::{cell::RefCell, collections::VecDeque, rc::Rc, time::Duration};
@@ -93,7 +96,9 @@ struct Node {
     /// The maximum number of bytes that one write accepts.
     window: usize,
     wire: Wire,
-    /// The undelivered rest of a partly delivered reply.
+    /// Whether the server has run `SUBSCRIBE` for this connection.
+    is_subscribed: bool,
+    /// The undelivered rest of a partly delivered reply, and undelivered pushes.
     late: Vec<u8>,
     /// Whether the reply being delivered comes from the fuzz input instead of the server model.
     forged: bool,
@@ -186,6 +191,9 @@ impl World {
 
     fn step(&mut self, bytes: &mut Bytes<'_>) {
         let step = bytes.byte();
+        if step >= FORGED_NOTICE {
+            return self.forge_notice(bytes);
+        }
         if step / STEPS == EXTERNAL_CLIENT {
             return self.write_holder_list(bytes);
         }
@@ -323,9 +331,15 @@ impl Node {
             awaits_reply: false,
             window: usize::MAX,
             wire: Wire::checking_token_ids(),
+            is_subscribed: false,
             late: Vec::new(),
             forged: false,
         }
+    }
+
+    /// Returns `true` if the server has nothing to execute or deliver on this connection.
+    fn is_quiet(&self) -> bool {
+        self.wire.front().is_none() && self.late.is_empty()
     }
 
     fn hang_up(&mut self) {
@@ -334,6 +348,7 @@ impl Node {
         self.late.clear();
         self.forged = false;
         self.ready = false;
+        self.is_subscribed = false;
     }
 }
 
@@ -346,6 +361,8 @@ const STEPS: u8 = 21;
 /// The value of `step / STEPS` that selects an event from an unmodelled client. It is the highest
 /// possible value, reached by bytes from 252 up.
 const EXTERNAL_CLIENT: u8 = 12;
+/// The lowest step that forges a notice. It takes precedence over `EXTERNAL_CLIENT`.
+const FORGED_NOTICE: u8 = 254;
 const CLIENTS_MAX: usize = 3;
 const NODE_TIMEOUT_MAX: Duration = Duration::from_millis(50);
 const EXTENSION_TIMEOUT: Duration = Duration::from_millis(20);

@@ -2,13 +2,16 @@
 
 use std::{io, time::Duration};
 
-use quorlock::NodeError;
+use quorlock::{
+    NodeError,
+    internal::queue::{Answer, Notice},
+};
 
 use super::{
     super::{
         bytes::Bytes,
         model::{bulk, command::Command, invalidation},
-        wire::{Meaning, Sent},
+        wire::{Input, Meaning, Sent},
     },
     Cause, Client, Link, Node, World, ms,
 };
@@ -19,18 +22,17 @@ impl World {
         if !late.is_empty() {
             return self.feed(c, node, b"");
         }
-        let Some(sent) = wire.front() else {
+        let Some(sent) = wire.front().cloned() else {
             return;
         };
-        let reply = self.servers[node].execute(self.now, &sent.asked);
+        let reply = self.execute(c, node, &sent.asked);
         self.feed(c, node, &reply);
     }
 
     pub(super) fn reply_to_all(&mut self, c: usize) {
         for node in 0..self.servers.len() {
-            let is_quiet = |node: &Node| node.wire.front().is_none() && node.late.is_empty();
             let mut answers = 0;
-            while !is_quiet(&self.clients[c].nodes[node]) {
+            while !self.clients[c].nodes[node].is_quiet() {
                 answers += 1;
                 assert!(answers < 1_000, "never quiet");
                 self.reply_correctly(c, node);
@@ -130,12 +132,26 @@ impl World {
         if input.is_empty() {
             return;
         }
-        let legal = wire.receive(&input, |sent, meaning| {
-            let is_decisive =
-                !matches!(meaning, Meaning::Failed | Meaning::NoScript | Meaning::Deferred);
-            fencing_history.borrow_mut().saw_forged_reply |=
-                *forged && is_decisive && sent.as_exclusive().claim().is_some();
-            ledger.answered(*now, node, sent, meaning);
+        let has_unwritten = !engine.outgoing(*id).is_empty();
+        let legal = wire.receive(&input, |input| {
+            let notice = match input {
+                Input::Reply(sent, meaning) => {
+                    let is_decisive =
+                        !matches!(meaning, Meaning::Failed | Meaning::NoScript | Meaning::Deferred);
+                    fencing_history.borrow_mut().saw_forged_reply |=
+                        *forged && is_decisive && sent.as_exclusive().claim().is_some();
+                    ledger.answered(*now, node, sent, meaning);
+                    let Meaning::Queued(Answer::Notice { notice, .. }) = meaning else {
+                        return;
+                    };
+                    notice
+                }
+                Input::Message(message) => message.notice,
+            };
+            if let Notice::Grant { token, round, count } = notice {
+                fencing_history.borrow_mut().saw_forged_reply |= *forged;
+                ledger.offer_granted(*now, (node, has_unwritten), token, (round, count));
+            }
         });
         *forged &= wire.is_mid_reply();
         engine.handle_input(*now, *id, &input);

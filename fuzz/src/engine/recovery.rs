@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{Cause, Client, EXTENSION_TIMEOUT, World, ms};
+use super::{Cause, Client, EXTENSION_TIMEOUT, Node, World, ms};
 
 impl World {
     pub(super) fn heal(&mut self) {
@@ -51,6 +51,9 @@ impl World {
             for c in 0..self.clients.len() {
                 self.process_output(c, Cause::Caller);
                 self.reply_to_all(c);
+            }
+            if !self.clients.iter().flat_map(|client| &client.nodes).all(Node::is_quiet) {
+                continue;
             }
             match self.next_timeout() {
                 Some(due) if due <= end.max(self.now) => self.advance_to_next_timeout(),

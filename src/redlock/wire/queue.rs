@@ -376,3 +376,214 @@ fn parse_notice(text: &str) -> Option<Notice> {
 fn digits<T: str::FromStr>(digits: &str) -> Option<T> {
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redlock::wire::resp::decode::{Decoder, Limits};
+
+    const TICKET: &str = "1800000000000001000000000000000007000042";
+    const TOKEN: &str = "0123456789abcdef0123456789abcdef01234567";
+
+    fn decoded<T>(bytes: &[u8], parse: impl FnOnce(Reply<'_>) -> T) -> T {
+        let mut decoder = Decoder::new(Limits::default());
+        decoder.feed(bytes).unwrap();
+        parse(decoder.decode().unwrap().unwrap())
+    }
+
+    fn answer(text: &str) -> Result<Answer, ProtocolError> {
+        decoded(format!("${}\r\n{text}\r\n", text.len()).as_bytes(), parse_answer)
+    }
+
+    fn push(parts: &[&[u8]]) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        command(&mut bytes, parts);
+        bytes[0] = b'>';
+        bytes
+    }
+
+    /// Returns the arguments of an encoded command, separated by `|`.
+    fn arguments(bytes: &[u8]) -> String {
+        let show = |argument: Reply<'_>| match argument.kind() {
+            ReplyKind::Bulk(text) if text == Script::Queue.digest() => "DIGEST".into(),
+            ReplyKind::Bulk(text) if text == Script::Queue.source().as_bytes() => "SOURCE".into(),
+            ReplyKind::Bulk(text) => str::from_utf8(text).unwrap().to_owned(),
+            kind => panic!("{kind:?}"),
+        };
+        decoded(bytes, |command| command.children().map(show).collect::<Vec<_>>().join("|"))
+    }
+
+    fn encoded(key: &[u8], operation: Operation<'_>, peer: Peer<'_>) -> String {
+        let call = Call { key, ticket: Ticket::parse(TICKET).unwrap(), operation };
+        let mut bytes = Vec::new();
+        encode(&mut bytes, call, b"QUEUE", peer);
+        arguments(&bytes).replace(TICKET, "TICKET").replace(TOKEN, "TOKEN")
+    }
+
+    const PEER: Peer<'_> =
+        Peer { by: Invocation::Digest, is_cluster_mode: false, is_subscribed: true, run_id: "run" };
+
+    #[test]
+    fn tickets_round_trip_and_sort_like_their_digits() {
+        assert_eq!(Ticket::parse(TICKET), Some(Ticket::new(1_800_000_000_000_001, 7, 42)));
+        let tickets = [(0, 0, 0), (0, 0, 999_999), (0, 1, 0), (9, 10, 0), (10, 9, 0)]
+            .map(|(micros, locker, serial)| Ticket::new(micros, locker, serial));
+        assert!(tickets.is_sorted() && tickets.map(|ticket| ticket.to_string()).is_sorted());
+        for ticket in tickets.into_iter().chain([Ticket::new(u64::MAX, u64::MAX, u32::MAX)]) {
+            assert_eq!(Ticket::parse(&ticket.to_string()), Some(ticket));
+        }
+    }
+
+    #[test]
+    fn ticket_needs_exactly_forty_digits() {
+        for text in ["", &TICKET[1..], &format!("{TICKET}0")] {
+            assert_eq!(Ticket::parse(text), None, "{text}");
+        }
+        // The parts start at these offsets. A two-byte character also straddles their boundaries.
+        for (at, wrong) in [(0, "+"), (16, "+"), (34, "+"), (39, "a"), (15, "ä"), (33, "ä")] {
+            let mut text = TICKET.to_owned();
+            text.replace_range(at..at + wrong.len(), wrong);
+            assert_eq!(Ticket::parse(&text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn each_notice_is_parsed() {
+        let (token, ms) = (TOKEN.parse().unwrap(), |millis| Some(Duration::from_millis(millis)));
+        let place = |state, ttl| Place { state, ..Place::held(ttl) };
+        let places = [
+            ("turn 0 300 1", Place { is_managed: true, ..place(State::Turn, ms(300)) }),
+            ("listed 0 -2 2", Place { is_subscribed: true, ..place(State::Listed, ms(0)) }),
+            ("held 0 -1 4", Place { has_offer: true, ..place(State::Held, None) }),
+            ("reserved 999 7 8", Place { position: 999, ..place(State::Reserved, ms(7)) }),
+        ];
+        let count = FencingToken::COUNT_MAX;
+        let others = [
+            ("busy", Notice::Left { is_busy: true }),
+            ("idle", Notice::Left { is_busy: false }),
+            ("yield TOKEN", Notice::Yield { token }),
+            ("grant TOKEN 0 0", Notice::Grant { token, round: 0, count: 0 }),
+            ("grant TOKEN 3 9007199254740991", Notice::Grant { token, round: 3, count }),
+        ];
+        let places = places.map(|(text, place)| (text, Notice::Place(place)));
+        for (text, notice) in places.into_iter().chain(others) {
+            let parsed = answer(&format!("12 {}", text.replace("TOKEN", TOKEN)));
+            assert_eq!(parsed, Ok(Answer::Notice { micros: 12, notice }), "{text}");
+        }
+    }
+
+    #[test]
+    fn malformed_reply_is_a_protocol_error() {
+        for text in [
+            "",
+            "idle",
+            "+1 idle",
+            "18446744073709551616 idle",
+            "1 idle ",
+            "1 busy 1",
+            "1 yield 0a",
+            "1 yield TOKEN 1",
+            "1 grant TOKEN 1",
+            "1 grant TOKEN 1 1 1",
+            "1 grant TOKEN 4294967296 1",
+            "1 grant TOKEN 1 9007199254740992",
+            "1 free 0 1 0",
+            "1 held 0 1",
+            "1 held 0 1 0 0",
+            "1 held 65536 1 0",
+            "1 held 0 -3 0",
+            "1 held 0 1 256",
+        ] {
+            let parsed = answer(&text.replace("TOKEN", TOKEN));
+            assert_eq!(parsed, Err(ProtocolError::UnexpectedReply), "{text}");
+        }
+        for reply in ["+1 idle\r\n", ":1\r\n", "_\r\n"] {
+            let parsed = decoded(reply.as_bytes(), parse_answer);
+            assert_eq!(parsed, Err(ProtocolError::UnexpectedReply), "{reply}");
+        }
+    }
+
+    #[test]
+    fn error_reply_is_a_failure_or_a_missing_script() {
+        for (reply, expected) in [
+            ("-NOSCRIPT No matching script.\r\n", Answer::NoScript),
+            ("-QUEUE the wait queue is full\r\n", Answer::Failed),
+            ("!3\r\nOOM\r\n", Answer::Failed),
+        ] {
+            assert_eq!(decoded(reply.as_bytes(), parse_answer), Ok(expected), "{reply}");
+        }
+    }
+
+    #[test]
+    fn message_may_name_any_key() {
+        let key = b"a b\n\xff";
+        let payload = [format!("{TICKET} yield {TOKEN}\n").as_bytes(), key].concat();
+        let (ticket, token) = (Ticket::parse(TICKET).unwrap(), TOKEN.parse().unwrap());
+        let expected = Message { key: key[..].into(), ticket, notice: Notice::Yield { token } };
+        assert_eq!(decoded(&push(&[b"message", b"c", &payload]), parse_message), Some(expected));
+        assert_eq!(decoded(&push(&[b"smessage", b"c", &payload]), parse_message), None);
+        assert_eq!(decoded(&push(&[b"message", &payload]), parse_message), None);
+    }
+
+    #[test]
+    fn empty_or_malformed_message_is_ignored() {
+        for payload in ["", "TICKET idle", "TICKET\nkey", "TICKET free\nkey", "1 idle\nkey"] {
+            let push = push(&[b"message", b"c", payload.replace("TICKET", TICKET).as_bytes()]);
+            assert_eq!(decoded(&push, parse_message), None, "{payload}");
+        }
+    }
+
+    #[test]
+    fn subscription_names_the_locker_as_its_tickets_do() {
+        let mut bytes = Vec::new();
+        encode_subscribe(&mut bytes, 7);
+        assert_eq!(arguments(&bytes), format!("SUBSCRIBE|quorlock:wake:{}", &TICKET[16..34]));
+        assert!(decoded(&push(&[b"subscribe", b"c"]), is_subscribed));
+        assert!(!decoded(&push(&[b"unsubscribe", b"c"]), is_subscribed));
+        assert!(!decoded(&push(&[b"message", b"subscribe", b"subscribe"]), is_subscribed));
+    }
+
+    #[test]
+    fn each_operation_is_encoded() {
+        let (token, secs) = (TOKEN.parse().unwrap(), Duration::from_secs);
+        let entry = |sharing| Entry { sharing, max_holders: 3, queue_ttl: secs(5), label: "ann" };
+        let offer = |is_new| Offer {
+            token,
+            round: 2,
+            ttl: Ttl::parse(secs(8), crate::Drift::default()).unwrap(),
+            fresh_for: secs(1) / 2,
+            fencing_block_len: 4,
+            counter_ttl: secs(60),
+            is_new,
+        };
+        let join = |offer| Operation::Join(entry(Sharing::None), Some(offer));
+        for (operation, expected) in [
+            (Operation::Leave, "leave|TICKET|run"),
+            (Operation::Join(entry(Sharing::Readers), None), "join|TICKET|run|r3|push|5000|ann|-"),
+            (
+                Operation::Claim(entry(Sharing::Permits), token),
+                "claim|TICKET|run|p3|push|5000|ann|TOKEN",
+            ),
+            (join(offer(true)), "join|TICKET|run|x1|push|5000|ann|TOKEN|2,8000,500,4,60000|1"),
+            (join(offer(false)), "join|TICKET|run|x1|push|5000|ann|TOKEN|2,8000,500,4,60000|0"),
+        ] {
+            let head = "EVALSHA|DIGEST|4|k|QUEUE|k:somebody-waits|k:fencing-counter";
+            assert_eq!(encoded(b"k", operation, PEER), format!("{head}|{expected}"));
+        }
+        let peer = Peer { by: Invocation::Source, is_subscribed: false, ..PEER };
+        let call = encoded(b"k", join(offer(true)), peer);
+        assert!(call.starts_with("EVAL|SOURCE|4|") && call.contains("|pull|"), "{call}");
+    }
+
+    #[test]
+    fn cluster_call_has_only_keys_in_the_slot_of_the_lock() {
+        let call = |key| encoded(key, Operation::Leave, Peer { is_cluster_mode: true, ..PEER });
+        assert_eq!(call(b"k"), "EVALSHA|DIGEST|2|k|QUEUE|leave|TICKET|run");
+        assert_eq!(call(b"{k}"), "EVALSHA|DIGEST|3|{k}|QUEUE|{k}:somebody-waits|leave|TICKET|run");
+        for key in [&b"k"[..], b"{k}"] {
+            let queue = queue_key(key, true).unwrap();
+            assert!(queue.starts_with(key) && slot_of(&queue) == slot_of(key));
+            assert_eq!(*queue_key(key, false).unwrap(), [key, b":wait-queue"].concat());
+        }
+    }
+}
