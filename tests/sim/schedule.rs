@@ -150,7 +150,7 @@ pub struct Plan {
     /// The nodes that do not support `HELLO`, as a bit set.
     pub plain: u8,
     /// The clients that use the wait queue, as a bit set.
-    pub wait_queue: u8,
+    wait_queue: u8,
     /// The nodes whose ACL denies access to channels, as a bit set.
     pub no_channels: u8,
     /// Whether engines repair locks on nodes that lack them.
@@ -263,6 +263,11 @@ impl Plan {
             crowded: rng.permille(100),
             hand_overs: rng.pick(&[0, 1, 7, 7, 1_000_000]),
         }
+    }
+
+    /// Returns `true` if client `c` uses the wait queue.
+    pub fn queues(&self, c: usize) -> bool {
+        self.wait_queue & (1 << c) != 0
     }
 
     /// Returns an upper bound on the lifetime of any key, in nanoseconds of true time.

@@ -113,10 +113,11 @@ impl World {
             0 | 1 if self.plan.only_permits && self.plan.nodes == 5 => {
                 self.permits_on_moving_quorums()
             }
-            0 => self.writer_among_readers(),
-            1 => self.sets_that_overlap(),
-            2 => self.permit_that_comes_free(),
-            _ => self.permit_among_others(),
+            // Only the wait queue protects a waiter from a stream of newcomers.
+            0 if self.plan.queues(1) => self.writer_among_readers(),
+            3 if self.plan.queues(1) => self.permit_among_others(),
+            0 | 1 => self.sets_that_overlap(),
+            _ => self.permit_that_comes_free(),
         }
         for c in 0..self.plan.clients {
             self.let_go(c);

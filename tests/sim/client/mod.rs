@@ -219,12 +219,11 @@ fn engine(plan: &Plan, c: usize, rng: &mut Random, now: At) -> Engine {
         failover_window: Duration::from_nanos(plan.left_within),
         repair: plan.repair,
         longest_ttl: Ttl::parse(Duration::from_millis(plan.ttls_ms[2]), plan.drift).unwrap(),
-        wait_queue: plan.wait_queue & (1 << c) != 0,
+        wait_queue: plan.queues(c),
         send_window: match plan.crowded {
             true => SendWindow { bytes_per_ms: 0, bytes_min: 1, bytes_max: 200 },
             // Scripts are long, and many are sent in full when a node does not have them yet.
-            false if plan.company => SendWindow { bytes_min: 1 << 18, ..SendWindow::default() },
-            false => SendWindow::default(),
+            false => SendWindow { bytes_min: 1 << 18, ..SendWindow::default() },
         },
     };
     let greeting = || HandshakeConfig {

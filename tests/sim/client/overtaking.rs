@@ -55,9 +55,15 @@ impl World {
     /// Lets up to three callers per client contend for one lock, and checks who gets it when.
     pub(super) fn check_overtaking(&mut self) {
         let is_near = self.plan.latency <= self.plan.ttls_ms[0] * MS / 100;
-        let is_queued = (0..self.plan.clients).all(|c| self.plan.wait_queue & (1 << c) != 0);
+        let is_queued = (0..self.plan.clients).all(|c| self.plan.queues(c));
         let is_eligible = self.plan.clients > 1 && !self.plan.crowded && is_near && is_queued;
         if !is_eligible || !self.rng.permille(300) {
+            return;
+        }
+        // A reply that a fault has delayed can skew a client's estimate of the servers' clocks, and
+        // with it the client's next ticket.
+        (0..self.plan.clients).for_each(|c| self.client_crashes(c));
+        if !self.until_quiet() {
             return;
         }
         trace!(self, "callers contend");

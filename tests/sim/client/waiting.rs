@@ -37,9 +37,9 @@ impl World {
                         return;
                     }
                 }
-                // The waiter needs two extensions to learn their interval, and with high latency
-                // some still arrive early or late.
-                if attempts(self) > before + EXTENSIONS * 2 / 3 {
+                // Without the wait queue, the waiter cannot tell an extension from a release.
+                let allowed = if self.plan.queues(1) { 0 } else { EXTENSIONS };
+                if attempts(self) > before + allowed {
                     let what = "c1 takes extensions for releases".into();
                     return self.violated(Check::Progress, what);
                 }

@@ -51,7 +51,8 @@ impl Node {
                     own => own.min(ends_ms),
                 };
                 if ends_ms >= now.as_nanos() / MS {
-                    holders.push(Holder { key, token: token_of(fields.nth(1).unwrap()), ends_ms });
+                    let token = token_of(&fields.nth(1).unwrap()[..40]);
+                    holders.push(Holder { key, token, ends_ms });
                 }
             }
         }

@@ -126,7 +126,7 @@ impl World {
     }
 
     fn publish(&mut self, l: usize, push: &[u8]) {
-        trace!(self, "n{} pushes on link {l}: {}", self.links[l].node, push[63..].escape_ascii());
+        trace!(self, "n{} pushes on link {l}: {}", self.links[l].node, push[56..].escape_ascii());
         let said = self.grant_in(push).map_or(Said::Courtesy, Grant::said);
         self.tally.messages += 1;
         self.tally.messages_lost += u64::from(!self.links[l].client_open);
