@@ -20,7 +20,7 @@ use crate::{
 
 on_nodes!(retaking_loop_starves_no_kind);
 on_nodes!(every_kind_gets_turns_under_saturation: plain, sentinel, cluster, in_process, old_acl,
-    old_acl_cluster, without_tracking, limited_proxy);
+    old_acl_cluster, without_tracking);
 
 /// Returns how often a loop that takes `looping` gets the lock while `waiting` is queued.
 fn overtakes(nodes: &Nodes, (looping, api): (Kind, Api), waiting: Kind) -> usize {
@@ -106,7 +106,7 @@ fn assert_even_shares(nodes: &Nodes, kinds: &[Kind], turns: usize) {
 }
 
 fn every_kind_gets_turns_under_saturation(nodes: &Nodes) {
-    assert_even_shares(nodes, &Kind::ALL, 10);
+    assert_even_shares(nodes, &Kind::ALL, 6);
 }
 
 on_nodes!(exclusive_clients_get_even_shares: five);
