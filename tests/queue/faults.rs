@@ -33,10 +33,7 @@ fn script_flush_keeps_the_order(nodes: &Nodes) {
     holder.release();
     for index in 0..KINDS.len() {
         let _grant = waiters.expect(&[index]);
-        // A departure that finds no script is not repeated, so the last one could leave its entry.
-        if index + 1 < KINDS.len() {
-            on_all(nodes.servers(), &["SCRIPT", "FLUSH"]);
-        }
+        on_all(nodes.servers(), &["SCRIPT", "FLUSH"]);
     }
     nodes.assert_keys(&[]);
 }

@@ -54,7 +54,7 @@ impl Drop for Monitor {
             return;
         };
         let is_shown = |line: &&String| match is_from_locker(line) {
-            true => ["\"EVALSHA\"", "\"SET\"", "\"DEL"].iter().any(|name| line.contains(name)),
+            true => ["\"EVAL", "\"SET\"", "\"DEL"].iter().any(|name| line.contains(name)),
             false => ["\"SET\"", "\"DEL\"", "\"PUBLISH\""].iter().any(|name| line.contains(name)),
         };
         let shown: Vec<_> = lines.iter().filter(is_shown).collect();
