@@ -189,6 +189,14 @@ impl Request {
         self.lease = Some(lease);
     }
 
+    /// Counts a refused offer as the request's first attempt, unless it has made one. Returns
+    /// `true` if it was counted.
+    pub fn count_first_refusal(&mut self) -> bool {
+        let is_first = self.attempts == 0;
+        self.attempts = self.attempts.max(1);
+        is_first
+    }
+
     /// Ends the current attempt, which failed after `elapsed`.
     pub fn end_attempt(&mut self, elapsed: Duration) {
         (self.lease, self.elapsed) = (None, elapsed);

@@ -231,6 +231,8 @@ impl Stats {
         self.timed_out += other.timed_out;
         self.told += other.told;
         self.looks += other.looks;
+        self.queued += other.queued;
+        self.queue_grants += other.queue_grants;
         self.extended += other.extended;
         self.not_extended += other.not_extended;
         self.lost += other.lost;
@@ -240,6 +242,7 @@ impl Stats {
         self.protocol_errors += other.protocol_errors;
         self.permit_mismatches += other.permit_mismatches;
         self.waits.merge(&other.waits);
+        self.queue_waits.merge(&other.queue_waits);
         self.holds.merge(&other.holds);
         self.nodes.extend(other.nodes);
     }
@@ -340,6 +343,8 @@ mod tests {
                 timed_out: 12 * scale,
                 told: 13 * scale,
                 looks: 14 * scale,
+                queued: 18 * scale,
+                queue_grants: 19 * scale,
                 extended: 7 * scale,
                 not_extended: 8 * scale,
                 lost: 9 * scale,
@@ -349,6 +354,7 @@ mod tests {
                 protocol_errors: 12 * scale,
                 permit_mismatches: 17 * scale,
                 waits,
+                queue_waits: waits,
                 holds,
                 nodes,
             }
@@ -358,7 +364,7 @@ mod tests {
         sum.add(stats(1, "b"));
         let mut expected = stats(101, "a");
         expected.nodes.extend(stats(0, "b").nodes);
-        (expected.waits, expected.holds) = (sum.waits, sum.holds);
+        (expected.waits, expected.queue_waits, expected.holds) = (sum.waits, sum.waits, sum.holds);
         assert_eq!(format!("{sum:?}"), format!("{expected:?}"));
         assert_eq!((sum.waits.count(), sum.holds.count()), (2, 4));
         assert_eq!(sum.waits.quantile(0.5), Duration::from_micros(2));

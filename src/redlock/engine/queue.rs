@@ -167,6 +167,12 @@ impl Engine {
         match (answer, offer.filter(|_| is_current).and_then(|id| self.leases.get_mut(id))) {
             (Answer::Notice { notice: Notice::Place(place), .. }, Some(lease)) => {
                 lease.record_offer_reply(node, place.has_offer);
+                // A request that starts with an offer has made its first attempt.
+                let request = self.requests.get_mut(query.request).filter(|_| !place.is_turn());
+                if request.is_some_and(|request| request.count_first_refusal()) {
+                    self.stats.attempts += 1;
+                    self.stats.contended += 1;
+                }
             }
             // The node has not seen this round, which may have been the first.
             (Answer::NoScript, Some(_)) => return self.replace_offer(now, query.request),
@@ -186,7 +192,7 @@ impl Engine {
     /// Handles the reply of `node` to [`leave_queue`](Self::leave_queue) for the lease `id`.
     pub(super) fn offer_withdrawn(&mut self, now: Time, node: NodeId, id: LeaseId) {
         if let Some(lease) = self.leases.get_mut(id) {
-            lease.record_offer_reply(node, false);
+            lease.record_left(node);
             self.settle(now, id);
         }
     }
