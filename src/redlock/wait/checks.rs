@@ -16,7 +16,7 @@ use crate::{
         request::{Request, Spec},
         settings::Settings,
         util::{NodeId, NodeSet, RequestId},
-        wire::queue::{Call, Entry, Offer, Operation, State, Ticket},
+        wire::queue::{Call, Entry, Offer, Operation, Ticket},
     },
     types::{Time, Token},
 };
@@ -80,22 +80,8 @@ impl Waiting<'_> {
         pace.recheck_at = now.after(self.random.delay(pace.recheck * 7 / 8, pace.recheck));
         // The replies bring this forward if the waiter has to poll.
         pace.poll_at = now.after(if kind == CheckKind::Ttl { delay } else { delay.max(poll) });
-        let check = &mut waiter.check;
-        (check.number, check.at, check.kind) = (check.number + 1, now, kind);
-        (check.pending, check.replies, check.again_at) = (NodeSet::default(), 0, None);
-        let is_unchanged = |view: &mut View| match view.status {
-            Status::Taken { place, at } => {
-                view.is_tracked
-                    && place.state == State::Held
-                    && place.ttl.is_some_and(|ttl| now.after(poll) < at.after(ttl))
-            }
-            _ => false,
-        };
         let nodes = NodeId::all(u8::try_from(self.sessions.len()).unwrap_or(u8::MAX));
-        waiter.check.unchanged = nodes
-            .clone()
-            .filter(|node| waiter.views.on(*node).all(is_unchanged) && waiter.check.number > 1)
-            .collect();
+        waiter.next_check(now, kind, nodes.clone(), poll);
         waiter.views.reset(request.kind().split(request.key()).count(), self.sessions.len());
         let granted = if kind == CheckKind::Offer { granted } else { NodeSet::default() };
         if granted.is_empty() {

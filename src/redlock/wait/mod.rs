@@ -329,7 +329,7 @@ impl Waiting<'_> {
         let has_retaken_long = lease.retaken_since().filter(is_long).is_some();
         let held_since = match has_retaken_long {
             true => now,
-            false => lease.retaken_since().unwrap_or(lease.acquired_at()),
+            false => lease.retaken_since().unwrap_or_else(|| lease.acquired_at()),
         };
         let mut is_contended = lease.is_queued() || has_retaken_long;
         for key in lease.keys() {

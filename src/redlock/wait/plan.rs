@@ -88,7 +88,7 @@ impl Waiting<'_> {
 
 /// Returns when to make the last attempt, whose votes explain a timeout to the caller.
 fn last_attempt(now: Time, request: &Request) -> Option<Time> {
-    request.latest_retry(now).or(request.spec().deadline)
+    request.latest_retry(now).or_else(|| request.spec().deadline)
 }
 
 impl Waiter {

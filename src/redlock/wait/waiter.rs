@@ -12,7 +12,7 @@ use crate::{
     redlock::{
         quorum::Quorum,
         util::{NodeId, NodeSet},
-        wire::queue::Ticket,
+        wire::queue::{State, Ticket},
     },
     types::Time,
 };
@@ -137,6 +137,29 @@ impl Waiter {
     /// Resets the state for a new request.
     pub(super) fn begin(&mut self, is_queued: bool, retaken_since: Option<Time>) {
         *self = Self { is_queued, retaken_since, ..Self::default() };
+    }
+
+    /// Replaces the latest check with a new one of `kind`, which `nodes` may take `node_timeout` to
+    /// answer.
+    pub(super) fn next_check(
+        &mut self,
+        now: Time,
+        kind: CheckKind,
+        nodes: impl Iterator<Item = NodeId>,
+        node_timeout: Duration,
+    ) {
+        let is_unchanged = |view: &mut View| match view.status {
+            Status::Taken { place, at } => {
+                view.is_tracked
+                    && place.state == State::Held
+                    && place.ttl.is_some_and(|ttl| now.after(node_timeout) < at.after(ttl))
+            }
+            _ => false,
+        };
+        let number = self.check.number + 1;
+        let unchanged =
+            nodes.filter(|node| number > 1 && self.views.on(*node).all(is_unchanged)).collect();
+        self.check = Check { number, at: now, kind, unchanged, ..Check::default() };
     }
 
     /// Makes sure that the next check starts no later than `at`.

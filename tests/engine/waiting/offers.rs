@@ -23,7 +23,8 @@ use crate::{
 /// Makes a request wait for another client's lock. Returns its ID and the token that it offers.
 pub(super) fn offer(world: &mut World, spec: Spec<'_>) -> (RequestId, Token) {
     world.taken_until(world.now.after(secs(600)));
-    let id = world.acquire(Spec { deadline: spec.deadline.or(patient(world).deadline), ..spec });
+    let deadline = spec.deadline.or_else(|| patient(world).deadline);
+    let id = world.acquire(Spec { deadline, ..spec });
     world.live(Duration::ZERO);
     world.take_logs();
     (id, world.entries(0)[0].1.unwrap())
