@@ -82,6 +82,12 @@ impl Waiting<'_> {
         pace.poll_at = now.after(if kind == CheckKind::Ttl { delay } else { delay.max(poll) });
         let nodes = NodeId::all(u8::try_from(self.sessions.len()).unwrap_or(u8::MAX));
         waiter.next_check(now, kind, nodes.clone(), poll);
+        if kind == CheckKind::Ttl {
+            // No notification reports that the queue is usable again.
+            let membership = &waiter.membership;
+            let retry_at = (!membership.rejected_by.is_empty()).then_some(membership.retry_at);
+            waiter.check.again_at = aside_until(now, request, membership.joined_at).or(retry_at);
+        }
         waiter.views.reset(request.kind().split(request.key()).count(), self.sessions.len());
         let granted = if kind == CheckKind::Offer { granted } else { NodeSet::default() };
         if granted.is_empty() {
@@ -150,8 +156,7 @@ impl Waiting<'_> {
                 overdue,
             );
             if !is_sent {
-                waiter.membership.rejected_by.insert(node);
-                waiter.membership.retry_at = now.after(QUEUE_RETRY);
+                waiter.membership.reject(now, node);
                 waiter.check_by(now);
             }
         }
@@ -249,7 +254,7 @@ impl Waiting<'_> {
             && waiter.is_queued
             && request.spec().token.is_none()
             && self.quorum.is_met_by(usable.without(waiter.failing))
-            && !stands_aside(now, request, membership.joined_at);
+            && aside_until(now, request, membership.joined_at).is_none();
         if !may_queue {
             self.leave(now, id);
             return Some((None, None));
@@ -294,21 +299,21 @@ fn entry<'a>(request: &Request, settings: &'a Settings) -> Entry<'a> {
     }
 }
 
-/// Returns `true` if a request for several resources must stay out of the queues for now.
+/// Returns until when a request for several resources must stay out of the queues, if it must.
 ///
 /// Such a request keeps each resource reserved until it has them all. The holder of one may be
 /// waiting for another, so the request alternates between queueing and standing aside. The periods
 /// double until they reach the lock's TTL.
-fn stands_aside(now: Time, request: &Request, joined_at: Option<Time>) -> bool {
-    let Some(joined_at) = joined_at.filter(|_| request.needs_several_keys()) else {
-        return false;
-    };
+fn aside_until(now: Time, request: &Request, joined_at: Option<Time>) -> Option<Time> {
+    let joined_at = joined_at.filter(|_| request.needs_several_keys())?;
     let longest = request.spec().ttl.duration().max(TURN_PERIOD_MIN);
     let (mut waited, mut period) = (now.since(joined_at), TURN_PERIOD_MIN);
     while period < longest && waited >= period * 2 {
         (waited, period) = (waited - period * 2, (period * 2).min(longest));
     }
-    waited.as_nanos() / period.as_nanos() % 2 == 1
+    let into_cycle = u64::try_from(waited.as_nanos() % (period * 2).as_nanos()).ok()?;
+    let into_cycle = Duration::from_nanos(into_cycle);
+    (into_cycle >= period).then(|| now.after(period * 2 - into_cycle))
 }
 
 /// Returns for how long after receiving it a node may grant an offer for a request with `spec`. The
@@ -324,9 +329,6 @@ const FRESH_MAX: Duration = Duration::from_millis(500);
 
 /// How long the first waiter relies on being called before it also tracks the key.
 pub(super) const WATCH_DELAY: Duration = Duration::from_millis(250);
-
-/// How long a waiter avoids the queue of a node on which the queue script has failed.
-pub(super) const QUEUE_RETRY: Duration = Duration::from_secs(1);
 
 /// The shortest lifetime of a queue that no waiter refreshes.
 const QUEUE_TTL_MIN: Duration = Duration::from_secs(5);

@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 use super::{
     Waiting,
-    checks::{QUEUE_RETRY, WATCH_DELAY, fresh_for},
+    checks::{WATCH_DELAY, fresh_for},
     outlook::{Status, View, needs_tracking, will_be_called},
     waiter::CheckKind,
 };
@@ -82,8 +82,7 @@ impl Waiting<'_> {
                 Status::Unknown
             }
             Answer::Failed => {
-                waiter.membership.rejected_by.insert(node);
-                waiter.membership.retry_at = now.after(QUEUE_RETRY);
+                waiter.membership.reject(now, node);
                 self.review(now, query.request);
                 Status::Unknown
             }

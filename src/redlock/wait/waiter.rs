@@ -52,6 +52,8 @@ pub(super) struct Membership {
     /// The nodes on which the queue script has failed. They are tried again at `retry_at`.
     pub(super) rejected_by: NodeSet,
     pub(super) retry_at: Time,
+    /// The latest interval before such a retry.
+    retry_after: Duration,
     /// The time from which checks must track the key.
     pub(super) track_from: Option<Time>,
     /// When the request was first known to be at the front.
@@ -173,6 +175,17 @@ impl Waiter {
     }
 }
 
+impl Membership {
+    /// Avoids the queue of `node` for a while, because the queue script has failed there.
+    pub(super) fn reject(&mut self, now: Time, node: NodeId) {
+        if self.rejected_by.is_empty() {
+            self.retry_after = (self.retry_after * 2).clamp(QUEUE_RETRY_MIN, QUEUE_RETRY_MAX);
+        }
+        self.rejected_by.insert(node);
+        self.retry_at = now.after(self.retry_after);
+    }
+}
+
 impl Views {
     /// Forgets all knowledge of the `keys` keys on the `nodes` nodes.
     pub(super) fn reset(&mut self, keys: usize, nodes: usize) {
@@ -212,3 +225,8 @@ impl Views {
 /// The shortest wait for the remaining nodes. A busy machine may need this long even if all nodes
 /// are healthy.
 const PATIENCE_MIN: Duration = Duration::from_millis(10);
+
+/// The bounds of the time for which a waiter avoids a queue whose script has failed. The time
+/// doubles with each failure, because the cause may be permanent.
+const QUEUE_RETRY_MIN: Duration = Duration::from_secs(1);
+const QUEUE_RETRY_MAX: Duration = Duration::from_secs(60);

@@ -113,3 +113,44 @@ fn notification_between_the_replies_for_two_keys_is_not_lost() {
         world.granted();
     });
 }
+
+#[test]
+fn waiter_retries_a_failing_queue_at_doubling_intervals() {
+    let mut world = World::new(3);
+    let fail = |world: &mut World, fails: bool| {
+        for node in &mut world.nodes {
+            node.instead = Some(Box::new(move |command| {
+                queue_call(command).filter(|_| fails)?.waiter()?;
+                Some(b"-QUEUE the wait queue is full\r\n".into())
+            }));
+        }
+    };
+    fail(&mut world, true);
+    world.taken_until(world.now.after(secs(600)));
+    world.acquire(patient(&world));
+    world.live(ms(1100));
+    let calls: Vec<_> = world.take_logs()[0].iter().filter_map(queue_call).collect();
+    assert_eq!(calls.iter().filter_map(|call| call.waiter()).count(), 2);
+    fail(&mut world, false);
+    world.live(ms(1800));
+    assert_eq!(world.entries(0), []);
+    world.live(ms(200));
+    assert_eq!(world.entries(0).len(), 1);
+}
+
+/// The request keeps "s" reserved while it waits for "r", so it must let others have "s" at times.
+#[test]
+fn multi_resource_waiter_returns_to_the_queues_after_standing_aside() {
+    let mut world = World::new(3);
+    let mut resource = Vec::new();
+    [b"r", b"s"].iter().for_each(|name| names::push(&mut resource, &[*name]));
+    world.taken_until(world.now.after(secs(600)));
+    world.acquire(Spec { kind: LockKind::MultiResource, resource: &resource, ..patient(&world) });
+    world.live(ms(200));
+    let is_queued = [(); 7].map(|()| {
+        let is_queued = !world.entries(0).is_empty();
+        world.live(secs(1));
+        is_queued
+    });
+    assert_eq!(is_queued, [true, false, true, true, false, false, true]);
+}
