@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use super::{
     Step, Waiting,
     outlook::{Status, View, will_be_called},
-    waiter::CheckKind,
+    waiter::{CheckKind, Membership},
 };
 use crate::{
     redlock::{
@@ -84,9 +84,7 @@ impl Waiting<'_> {
         waiter.next_check(now, kind, nodes.clone(), poll);
         if kind == CheckKind::Ttl {
             // No notification reports that the queue is usable again.
-            let membership = &waiter.membership;
-            let retry_at = (!membership.rejected_by.is_empty()).then_some(membership.retry_at);
-            waiter.check.again_at = aside_until(now, request, membership.joined_at).or(retry_at);
+            waiter.check.again_at = returns_at(now, request, &waiter.membership);
         }
         waiter.views.reset(request.kind().split(request.key()).count(), self.sessions.len());
         let granted = if kind == CheckKind::Offer { granted } else { NodeSet::default() };
@@ -297,6 +295,12 @@ fn entry<'a>(request: &Request, settings: &'a Settings) -> Entry<'a> {
         queue_ttl: (settings.recheck * RECHECK_GROWTH * 5 / 2).max(QUEUE_TTL_MIN),
         label: &settings.label,
     }
+}
+
+/// Returns when a request that cannot use the queues should try them again, if waiting can help.
+fn returns_at(now: Time, request: &Request, membership: &Membership) -> Option<Time> {
+    let retry_at = (!membership.rejected_by.is_empty()).then_some(membership.retry_at);
+    aside_until(now, request, membership.joined_at).or(retry_at)
 }
 
 /// Returns until when a request for several resources must stay out of the queues, if it must.
