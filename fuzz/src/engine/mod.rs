@@ -74,6 +74,8 @@ struct World {
     fencing_history: Rc<RefCell<FencingHistory>>,
     /// Whether a node has lost its keys, in which case a lock may have two holders.
     keys_lost: bool,
+    /// Whether flow control may postpone an operation, so that its `Deadline` does not apply.
+    may_congest: bool,
 }
 
 struct Client {
@@ -180,9 +182,17 @@ impl World {
         };
         let clients = (0..clients).map(client).collect();
         let servers = (1..=count).map(Server::new).collect();
-        let (unobserved, keys_lost) = (Duration::ZERO, false);
-        let mut world =
-            Self { now, unobserved, drift, servers, clients, fencing_history, keys_lost };
+        let (unobserved, keys_lost, may_congest) = (Duration::ZERO, false, may_congest(flags));
+        let mut world = Self {
+            now,
+            unobserved,
+            drift,
+            servers,
+            clients,
+            fencing_history,
+            keys_lost,
+            may_congest,
+        };
         if flags & 64 == 0 {
             world.run_healthy(ms(1));
         }
@@ -282,7 +292,7 @@ impl World {
     }
 
     fn has_passed(&self, by: Deadline) -> bool {
-        by.at.after((self.unobserved - by.unobserved) * 2) <= self.now
+        !self.may_congest && by.at.after((self.unobserved - by.unobserved) * 2) <= self.now
     }
 }
 
@@ -301,9 +311,15 @@ fn settings(count: usize, flags: u8, drift: Drift) -> Settings {
         failover_window: STALE_MASTER_WINDOW,
         longest_ttl: Ttl::NONE,
         wait_queue: true,
-        send_window: SendWindow::default(),
+        send_window: if may_congest(flags) { SendWindow::default() } else { WIDE_WINDOW },
         repair: flags & 128 != 0,
     }
+}
+
+/// Returns `true` if the engines use the default send window, which calls that carry the source of
+/// the queue script can fill. An operation's timeout starts only when there is room to send it.
+fn may_congest(flags: u8) -> bool {
+    flags & 4 != 0
 }
 
 fn handshakes(count: usize, flags: u8) -> impl Iterator<Item = HandshakeConfig> {
@@ -367,6 +383,10 @@ const CLIENTS_MAX: usize = 3;
 const NODE_TIMEOUT_MAX: Duration = Duration::from_millis(50);
 const EXTENSION_TIMEOUT: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// A send window that no input can fill.
+const WIDE_WINDOW: SendWindow =
+    SendWindow { bytes_per_ms: 0, bytes_min: 1 << 30, bytes_max: 1 << 30 };
 
 const RESOURCES: &[&[u8]] = &[b"a", b"b", b"\r\n\0\xff"];
 
