@@ -92,6 +92,12 @@ impl Waiters {
         self.contention.of_hash(key_hash).contended();
     }
 
+    /// Returns `true` if request `id` has joined a wait queue on the nodes. Does so only once.
+    pub(super) fn take_first_join(&mut self, id: RequestId) -> bool {
+        let membership = &mut self.by_request.at(id.slot()).membership;
+        membership.joined_at.is_some() && !std::mem::replace(&mut membership.is_reported, true)
+    }
+
     /// Returns how long a quorum of nodes took to answer the latest check of request `id`.
     pub(super) fn round_trip(&mut self, id: RequestId) -> Duration {
         self.by_request.at(id.slot()).pace.round_trip
@@ -235,8 +241,11 @@ impl Waiting<'_> {
             nodes.zip(&attempt.votes).filter(is_failing).map(|(node, _)| node).collect();
         waiter.retaken_since = None;
         let pace = &mut waiter.pace;
-        let is_recent = now.since(pace.missed_at) < MISSES_FORGOTTEN;
-        pace.misses = if is_recent { pace.misses } else { 0 } + u32::from(pace.is_prompted);
+        pace.misses = match now.since(pace.missed_at) < MISSES_FORGOTTEN {
+            true => pace.misses + u32::from(pace.is_prompted),
+            // An isolated refusal by all nodes may follow an extension instead of a lost race.
+            false => u32::from(pace.is_prompted && attempt.granted() > 0),
+        };
         (pace.missed_at, pace.round_trip) = (now, attempt.elapsed);
         if !waiter.is_queued && (queues.get(request.key()).is_none() || !kind.is_exclusive()) {
             let is_head = queues.join(kind, request.key(), id);
@@ -345,18 +354,21 @@ impl Waiting<'_> {
         };
         self.timers.clear(successor.slot());
         self.waiter(successor).retaken_since = Some(held_since);
-        match self.rejoin(now, successor) {
+        let latest = self.requests.get(successor).and_then(|request| request.latest_retry(now));
+        match (self.rejoin(now, successor), latest) {
             // Joining serves the queue, and the successor competes there with its own ticket.
-            Some(step) => Succession { serves_queue: false, successor: Some((successor, step)) },
+            (Some(step), _) => {
+                Succession { serves_queue: false, successor: Some((successor, step)) }
+            }
             // Without the queue, only a pause gives other processes a chance.
-            None if has_retaken_long => {
+            (None, Some(latest)) if has_retaken_long => {
                 let round_trip = lease.round_trip();
                 let (min, max) = (PAUSE_MIN.max(round_trip * 4), PAUSE_MAX.max(round_trip * 16));
                 let pause = self.random.delay(min, max);
-                self.schedule(successor, now.after(pause), Step::Attempt);
+                self.schedule(successor, now.after(pause).min(latest), Step::Attempt);
                 Succession { serves_queue, successor: Some((successor, Step::Wait)) }
             }
-            None => Succession {
+            (None, _) => Succession {
                 serves_queue: self.settings.wait_queue,
                 successor: Some((successor, Step::Attempt)),
             },
@@ -396,7 +408,7 @@ impl Waiting<'_> {
 
     /// Returns a random delay from the request's retry policy, for use if the request must poll.
     fn backoff(&mut self, id: RequestId) -> Duration {
-        let checks = self.waiter(id).check.number;
+        let checks = self.waiter(id).pace.checks;
         self.requests.get(id).map_or(Duration::ZERO, |request| {
             let retry = &request.spec().retry;
             self.random.delay(retry.min, retry.max_delay(request.attempts().max(checks)))

@@ -47,6 +47,8 @@ pub(super) struct Membership {
     pub(super) has_joined: bool,
     /// When the request first joined.
     pub(super) joined_at: Option<Time>,
+    /// `true` if the engine has reported the first join to its driver.
+    pub(super) is_reported: bool,
     /// The nodes on which the queue script has failed. They are tried again at `retry_at`.
     pub(super) rejected_by: NodeSet,
     pub(super) retry_at: Time,
@@ -104,6 +106,8 @@ pub(super) struct OfferState {
 pub(super) struct Pace {
     /// How long a quorum of nodes takes to reply.
     pub(super) round_trip: Duration,
+    /// The number of checks that have asked about the lock, by which retry delays grow.
+    pub(super) checks: u32,
     /// When to ask again if the waiter cannot rely on notifications.
     pub(super) poll_at: Time,
     /// The current polling interval in a queue that is moving, and the position last seen there.
