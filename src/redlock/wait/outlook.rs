@@ -117,10 +117,16 @@ impl Outlook {
             Status::Taken { place, .. } => place.position == 0 && place.state == State::Held,
             _ => false,
         };
+        let open = count(&|view| view.status == Status::Open);
+        let changed = count(&|view| matches!(view.status, Status::Changed { .. }));
+        let silent = count(&|view| view.place().is_some() && !view.is_notified());
+        // The nodes that send no notifications may have seen the same change.
+        let may_be_free_unseen =
+            changed > 0 && (open + changed + 1..=open + changed + silent).contains(&needed);
         Self {
-            is_open: count(&|view| view.status == Status::Open) >= needed,
+            is_open: open >= needed,
             due: dues.get(needed - 1).copied(),
-            is_notified: count(&View::is_notified) > quorum.spare(),
+            is_notified: count(&View::is_notified) > quorum.spare() && !may_be_free_unseen,
             is_next: count(&is_next) >= needed,
         }
     }
@@ -194,6 +200,17 @@ mod tests {
         assert!(!outlook(&[tracked, untracked, untracked]).is_notified);
         assert!(!outlook(&[tracked, untracked, view(Status::Unknown)]).is_notified);
         assert!(outlook(&[tracked, untracked, view(Status::Disconnected)]).is_notified);
+    }
+
+    #[test]
+    fn waiter_polls_if_changed_and_untracked_nodes_form_a_quorum() {
+        let (tracked, untracked) = (held(9, 0, true), held(9, 0, false));
+        let changed = view(Status::Changed { place: Place::held(None), at: at(1) });
+        assert!(outlook(&[tracked, untracked]).is_notified);
+        assert!(!outlook(&[changed, untracked]).is_notified);
+        assert!(!outlook(&[changed, tracked, untracked]).is_notified);
+        assert!(outlook(&[changed, tracked, tracked]).is_notified);
+        assert!(outlook(&[changed, changed, untracked]).is_notified, "the key is due already");
     }
 
     #[test]
