@@ -58,6 +58,7 @@ impl Waiting<'_> {
             }
             _ => CheckKind::Join,
         };
+        waiter.membership.has_asked_time |= kind == CheckKind::Clock;
         // Tracking costs the servers work, so a waiter that expects to be called does without it.
         let is_tracked = match kind {
             CheckKind::Ttl => true,
@@ -274,7 +275,7 @@ impl Waiting<'_> {
             let mut times: SmallVec<[u64; 7]> = usable.filter_map(clock).collect();
             times.sort_unstable();
             // The median of all clocks outvotes a wrong one, but a slow node is not waited for twice.
-            let has_asked = std::mem::replace(&mut membership.has_asked_time, true);
+            let has_asked = membership.has_asked_time;
             let needed = if has_asked { usize::from(self.quorum.needed()) } else { usable.count() };
             if times.len() >= needed {
                 self.waiters.serial = self.waiters.serial.wrapping_add(1);
