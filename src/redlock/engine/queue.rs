@@ -119,9 +119,12 @@ impl Engine {
         }
     }
 
-    /// Removes the token of the held lock `id` from the queues that have not granted it yet.
+    /// Removes the entry of the held lock `id` from the queues that have not granted its token,
+    /// whether or not they store the offer.
     pub(super) fn leave_queue(&mut self, now: Time, id: LeaseId) {
-        if let Some((ticket, nodes)) = self.leases.get(id).and_then(|it| it.outstanding_offer()) {
+        let offer = |it: &Lease| Some((it.outstanding_offer()?.0, it.offering()?.granted()));
+        if let Some((ticket, granted)) = self.leases.get(id).and_then(offer) {
+            let nodes = self.nodes().collect::<NodeSet>().without(granted);
             self.send_leave(now, id, (ticket, Caller::Lease(id)), nodes);
         }
     }
