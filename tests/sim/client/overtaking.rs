@@ -6,7 +6,7 @@
 //! - A local handoff. `World::check_grant` bounds their number and duration.
 //! - A plain acquire in the gap after a release that does not serve the queue. Such a release is
 //!   allowed only if the lock was not taken through the queue, and its client has been retaking it
-//!   for less than 50 ms.
+//!   for less than 50 ms. A waiter that has to poll may also miss any number of short breaks.
 
 use std::time::Duration;
 
@@ -68,12 +68,13 @@ impl World {
         }
         trace!(self, "callers contend");
         let mut contest = self.draw_contest();
+        self.act(&mut contest);
         while !contest.waits.is_empty() || contest.holder.is_some() || !contest.idle.is_empty() {
-            self.act(&mut contest);
             if self.oracle.violation.is_some() || self.hopeless || !self.step() {
                 return;
             }
             self.observe(&mut contest);
+            self.act(&mut contest);
         }
         (0..self.plan.clients).for_each(|c| self.let_go(c));
         self.until_quiet();
@@ -156,6 +157,7 @@ impl World {
         let previous = contest.token.replace(t);
         let is_queued = |t: usize| self.oracle.tokens[t].text.is_some();
         let is_gap = !is_queued(t) && !previous.is_some_and(is_queued);
+        let is_tracked = self.plan.tracking && self.plan.plain == 0;
         // A ticket is off by up to a round trip, and by the drift since the clock was last read.
         let margin = 6 * self.plan.latency + (self.now - winner.started_at) / 100;
         for wait in contest.waits.iter_mut().filter(|wait| wait.client != c) {
@@ -166,7 +168,8 @@ impl World {
             }
             self.tally.overtaken += 1;
             let first = *wait.overtaken_at[c].get_or_insert(self.now);
-            if !is_gap || contest.released_at[c] > first + RETAKING_MAX {
+            let is_break_missed = contest.habits[c].1 > 0 && !is_tracked;
+            if !is_gap || !is_break_missed && contest.released_at[c] > first + RETAKING_MAX {
                 let what = format!("t{t} of c{c} overtakes c{}, gap: {is_gap}", wait.client);
                 self.violated(Check::Order, what);
             }

@@ -23,7 +23,7 @@ use crate::{
         server::RUN,
     },
     oracle::Check,
-    wire::{key_of, token_of},
+    wire::{Command, Step, key_of, token_of},
     world::{World, trace},
 };
 
@@ -78,6 +78,12 @@ impl World {
         self.copy_to_model(n, call);
         let node = &self.nodes[n];
         let (value, holders) = (node.server.keys.get(&call.key).cloned(), node.holders(self.now));
+        if let Command::Queue { step: Step::Offer { token, .. }, .. } = sent.command {
+            // If a fault has taken the granted key, a refresh that crossed the grant joins anew.
+            let is_granted = self.oracle.tokens[sent.token].admitted & (1 << n) != 0;
+            let is_lost = is_granted && holders.iter().all(|holder| holder.token != token);
+            self.links[l].has_queue_failed |= is_lost;
+        }
         let (now, queues) = (node.time(self.now), node.server.queues.clone());
         self.nodes[n].server.clock = self.wall_clock(n);
         let reply = call.run(now, &mut self.nodes[n].server);

@@ -122,9 +122,7 @@ pub struct Token {
     release_written: u8,
     /// The nodes to which an offer was written, and those whose wait queue has granted it.
     offered: u8,
-    admitted: u8,
-    /// The nodes to which a repair was written.
-    repair_written: u8,
+    pub admitted: u8,
     /// The nodes on which the acquire took the key. `late` are those on which it did so after the
     /// client had closed the link or, for a wait queue, after the release, and `failed` are those that replied with an error.
     pub granted: u8,

@@ -46,10 +46,9 @@ impl World {
             }
             Command::Run { script: Script::Repair, .. } => {
                 let is_released = token.release_written & bit != 0;
-                // A wait queue's grant that crosses a repair does not count.
-                let crossed = token.admitted & token.repair_written;
-                let is_there = token.heard_granted & !token.heard_denied & !crossed & bit != 0;
-                token.repair_written |= bit;
+                // A client may discount a wait queue's grant, for example if it names an old round.
+                let is_there =
+                    token.heard_granted & !token.heard_denied & !token.admitted & bit != 0;
                 let may_come = |link: &Link| {
                     link.node == n
                         && link.client_open
