@@ -193,7 +193,9 @@ impl Engine {
         let failed_extensions = lease.lose(now);
         self.backlog.remove_lease(id);
         self.stats.holds.add(now.since(lease.held_since()));
-        if lease.is_supervised() {
+        let is_supervised = lease.is_supervised();
+        self.leave_queue(now, id);
+        if is_supervised {
             self.stats.record_loss(reason);
             self.emit(Event::Lost { lease: id, reason });
             self.wake_successor(now, id);
