@@ -4,10 +4,7 @@ use std::ops::Deref;
 
 use super::{call::Call, queue::QueueCall, tracking::Track};
 use crate::{
-    redlock::{
-        kind::{script::Script, semaphore::split_limit},
-        wire::queue::CONTENTION_SUFFIX,
-    },
+    redlock::kind::{script::Script, semaphore::split_limit},
     types::Token,
 };
 
@@ -66,11 +63,9 @@ pub enum Command {
     PermissionProbe,
     /// The script `queue.lua`, which updates and serves a lock's wait queue.
     Queue(Box<QueueCall>),
-    /// `GET` or `GETRANGE`.
+    /// `GET`.
     Read {
         key: Vec<u8>,
-        /// Maximum number of bytes to return.
-        len: usize,
     },
     Select,
     Set {
@@ -94,16 +89,6 @@ pub enum Command {
         channel: String,
     },
     Track(Track),
-    /// Sets the contention marker of the lock `key`. The marker is a separate key by which a waiter
-    /// signals to other processes that it keeps losing the race for the lock.
-    SetContentionMarker {
-        key: Vec<u8>,
-    },
-    /// Deletes the contention marker of the lock `key`, and replies whether it existed. The marker
-    /// is a separate key that a waiter sets if it keeps losing the race for the lock.
-    TakeContentionMarker {
-        key: Vec<u8>,
-    },
 }
 
 /// A lock's key, and the lock token that a command stores in that key or expects to find there.
@@ -136,23 +121,15 @@ impl Command {
             [b"SUBSCRIBE", channel] => {
                 Self::Subscribe { channel: String::from_utf8_lossy(channel).into() }
             }
-            [b"SET", marker, b"1", b"NX", b"PX", _] => {
-                Self::SetContentionMarker { key: marker_lock_key(marker) }
-            }
-            [b"DEL", marker] if marker.ends_with(CONTENTION_SUFFIX) => {
-                Self::TakeContentionMarker { key: marker_lock_key(marker) }
-            }
             [b"DELEX", key, b"IFEQ", value] | [b"DELIFEQ", key, value] => {
                 Self::DeleteIf(KeyAndToken::new(key, value))
             }
-            [b"GET", key] => Self::Read { key: key.into(), len: usize::MAX },
-            [b"GETRANGE", key, b"0", last] => Self::Read {
-                key: key.into(),
-                len: usize::try_from(number(last) + 1).expect("the number should be small"),
-            },
+            [b"GET", key] => Self::Read { key: key.into() },
             [b"PEXPIRE", _, b"1"] | [b"DEL", _] => Self::PermissionProbe,
             // Permission probes, whose values the client ignores.
-            [b"EXISTS" | b"HGET" | b"HMGET" | b"HSET" | b"TIME", ..] => Self::PermissionProbe,
+            [b"EXISTS" | b"GETRANGE" | b"HGET" | b"HMGET" | b"HSET" | b"TIME", ..] => {
+                Self::PermissionProbe
+            }
             [b"PTTL", key] => Self::Remaining { key: key.into() },
             [b"SET", key, token, b"NX", b"PX", millis] => {
                 Self::Set { claim: KeyAndToken::new(key, token), ttl_ms: number(millis) }
@@ -337,12 +314,6 @@ fn length(bytes: &mut &[u8], sign: u8) -> Option<usize> {
     let value = number(&bytes[1..end]);
     *bytes = &bytes[end + 2..];
     Some(usize::try_from(value).expect("a length should fit in usize"))
-}
-
-/// Returns a lock's key, given the key of its contention marker. The marker is the extra key that a
-/// waiter sets if it keeps losing the race for that lock.
-pub fn marker_lock_key(marker: &[u8]) -> Vec<u8> {
-    marker.strip_suffix(CONTENTION_SUFFIX).expect("the key should be a contention marker").into()
 }
 
 /// Identifies a script by its source or SHA-1 digest, and panics if it is unknown.

@@ -28,8 +28,8 @@ pub struct Server {
     pub keys: BTreeMap<Vec<u8>, (Vec<u8>, Time)>,
     /// The fencing counters by key.
     pub counters: HashMap<Vec<u8>, Counter>,
-    /// The keys of the locks that have a contention marker, which a waiter sets if it keeps losing
-    /// the race for a lock.
+    /// The keys of the locks whose contention marker was set by a client that does not know the wait
+    /// queue. Only tests add to it.
     pub contention_markers: HashSet<Vec<u8>>,
     /// The expiry time of each contention marker that a wait queue has set, by the lock's key.
     pub queue_markers: HashMap<Vec<u8>, Time>,
@@ -109,10 +109,9 @@ impl Server {
             Command::Load => bulk("ab"),
             Command::Probe => number(1),
             Command::PermissionProbe => number(0),
-            Command::Read { key, len } => match self.live(now, key) {
+            Command::Read { key } => match self.live(now, key) {
                 Some((value, _)) => {
-                    let start = &value[..value.len().min(*len)];
-                    [format!("${}\r\n", start.len()).as_bytes(), start, b"\r\n"].concat()
+                    [format!("${}\r\n", value.len()).as_bytes(), value, b"\r\n"].concat()
                 }
                 None => b"_\r\n".into(),
             },
@@ -127,16 +126,6 @@ impl Server {
                 }
                 self.hold(now, &claim.key, &claim.token, *ttl_ms);
                 b"+OK\r\n".into()
-            }
-            Command::SetContentionMarker { key } => {
-                if self.contention_markers.insert(key.clone()) {
-                    b"+OK\r\n".into()
-                } else {
-                    b"_\r\n".into()
-                }
-            }
-            Command::TakeContentionMarker { key } => {
-                number(self.contention_markers.remove(key).into())
             }
             Command::Queue(call) => call.run(now, self),
             Command::ScriptCall(call) => call.run(now, self),
