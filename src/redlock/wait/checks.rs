@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use super::{
     Step, Waiting,
     outlook::{Status, View, will_be_called},
-    waiter::CheckKind,
+    waiter::{CheckKind, Membership},
 };
 use crate::{
     redlock::{
@@ -16,7 +16,7 @@ use crate::{
         request::{Request, Spec},
         settings::Settings,
         util::{NodeId, NodeSet, RequestId},
-        wire::queue::{Call, Entry, Offer, Operation, State, Ticket},
+        wire::queue::{Call, Entry, Offer, Operation, Ticket},
     },
     types::{Time, Token},
 };
@@ -58,6 +58,7 @@ impl Waiting<'_> {
             }
             _ => CheckKind::Join,
         };
+        waiter.membership.has_asked_time |= kind == CheckKind::Clock;
         // Tracking costs the servers work, so a waiter that expects to be called does without it.
         let is_tracked = match kind {
             CheckKind::Ttl => true,
@@ -80,22 +81,12 @@ impl Waiting<'_> {
         pace.recheck_at = now.after(self.random.delay(pace.recheck * 7 / 8, pace.recheck));
         // The replies bring this forward if the waiter has to poll.
         pace.poll_at = now.after(if kind == CheckKind::Ttl { delay } else { delay.max(poll) });
-        let check = &mut waiter.check;
-        (check.number, check.at, check.kind) = (check.number + 1, now, kind);
-        (check.pending, check.replies, check.again_at) = (NodeSet::default(), 0, None);
-        let is_unchanged = |view: &mut View| match view.status {
-            Status::Taken { place, at } => {
-                view.is_tracked
-                    && place.state == State::Held
-                    && place.ttl.is_some_and(|ttl| now.after(poll) < at.after(ttl))
-            }
-            _ => false,
-        };
         let nodes = NodeId::all(u8::try_from(self.sessions.len()).unwrap_or(u8::MAX));
-        waiter.check.unchanged = nodes
-            .clone()
-            .filter(|node| waiter.views.on(*node).all(is_unchanged) && waiter.check.number > 1)
-            .collect();
+        waiter.next_check(now, kind, nodes.clone(), poll);
+        if kind == CheckKind::Ttl {
+            // No notification reports that the queue is usable again.
+            waiter.check.again_at = returns_at(now, request, &waiter.membership);
+        }
         waiter.views.reset(request.kind().split(request.key()).count(), self.sessions.len());
         let granted = if kind == CheckKind::Offer { granted } else { NodeSet::default() };
         if granted.is_empty() {
@@ -164,8 +155,7 @@ impl Waiting<'_> {
                 overdue,
             );
             if !is_sent {
-                waiter.membership.rejected_by.insert(node);
-                waiter.membership.retry_at = now.after(QUEUE_RETRY);
+                waiter.membership.reject(now, node);
                 waiter.check_by(now);
             }
         }
@@ -263,7 +253,7 @@ impl Waiting<'_> {
             && waiter.is_queued
             && request.spec().token.is_none()
             && self.quorum.is_met_by(usable.without(waiter.failing))
-            && !stands_aside(now, request, membership.joined_at);
+            && aside_until(now, request, membership.joined_at).is_none();
         if !may_queue {
             self.leave(now, id);
             return Some((None, None));
@@ -274,7 +264,7 @@ impl Waiting<'_> {
             let mut times: SmallVec<[u64; 7]> = usable.filter_map(clock).collect();
             times.sort_unstable();
             // The median of all clocks outvotes a wrong one, but a slow node is not waited for twice.
-            let has_asked = std::mem::replace(&mut membership.has_asked_time, true);
+            let has_asked = membership.has_asked_time;
             let needed = if has_asked { usize::from(self.quorum.needed()) } else { usable.count() };
             if times.len() >= needed {
                 self.waiters.serial = self.waiters.serial.wrapping_add(1);
@@ -308,21 +298,27 @@ fn entry<'a>(request: &Request, settings: &'a Settings) -> Entry<'a> {
     }
 }
 
-/// Returns `true` if a request for several resources must stay out of the queues for now.
+/// Returns when a request that cannot use the queues should try them again, if waiting can help.
+fn returns_at(now: Time, request: &Request, membership: &Membership) -> Option<Time> {
+    let retry_at = (!membership.rejected_by.is_empty()).then_some(membership.retry_at);
+    aside_until(now, request, membership.joined_at).or(retry_at)
+}
+
+/// Returns until when a request for several resources must stay out of the queues, if it must.
 ///
 /// Such a request keeps each resource reserved until it has them all. The holder of one may be
 /// waiting for another, so the request alternates between queueing and standing aside. The periods
 /// double until they reach the lock's TTL.
-fn stands_aside(now: Time, request: &Request, joined_at: Option<Time>) -> bool {
-    let Some(joined_at) = joined_at.filter(|_| request.needs_several_keys()) else {
-        return false;
-    };
+fn aside_until(now: Time, request: &Request, joined_at: Option<Time>) -> Option<Time> {
+    let joined_at = joined_at.filter(|_| request.needs_several_keys())?;
     let longest = request.spec().ttl.duration().max(TURN_PERIOD_MIN);
     let (mut waited, mut period) = (now.since(joined_at), TURN_PERIOD_MIN);
     while period < longest && waited >= period * 2 {
         (waited, period) = (waited - period * 2, (period * 2).min(longest));
     }
-    waited.as_nanos() / period.as_nanos() % 2 == 1
+    let into_cycle = u64::try_from(waited.as_nanos() % (period * 2).as_nanos()).ok()?;
+    let into_cycle = Duration::from_nanos(into_cycle);
+    (into_cycle >= period).then(|| now.after(period * 2 - into_cycle))
 }
 
 /// Returns for how long after receiving it a node may grant an offer for a request with `spec`. The
@@ -338,9 +334,6 @@ const FRESH_MAX: Duration = Duration::from_millis(500);
 
 /// How long the first waiter relies on being called before it also tracks the key.
 pub(super) const WATCH_DELAY: Duration = Duration::from_millis(250);
-
-/// How long a waiter avoids the queue of a node on which the queue script has failed.
-pub(super) const QUEUE_RETRY: Duration = Duration::from_secs(1);
 
 /// The shortest lifetime of a queue that no waiter refreshes.
 const QUEUE_TTL_MIN: Duration = Duration::from_secs(5);

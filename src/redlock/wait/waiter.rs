@@ -12,7 +12,7 @@ use crate::{
     redlock::{
         quorum::Quorum,
         util::{NodeId, NodeSet},
-        wire::queue::Ticket,
+        wire::queue::{State, Ticket},
     },
     types::Time,
 };
@@ -52,6 +52,8 @@ pub(super) struct Membership {
     /// The nodes on which the queue script has failed. They are tried again at `retry_at`.
     pub(super) rejected_by: NodeSet,
     pub(super) retry_at: Time,
+    /// The latest interval before such a retry.
+    retry_after: Duration,
     /// The time from which checks must track the key.
     pub(super) track_from: Option<Time>,
     /// When the request was first known to be at the front.
@@ -139,6 +141,29 @@ impl Waiter {
         *self = Self { is_queued, retaken_since, ..Self::default() };
     }
 
+    /// Replaces the latest check with a new one of `kind`, which `nodes` may take `node_timeout` to
+    /// answer.
+    pub(super) fn next_check(
+        &mut self,
+        now: Time,
+        kind: CheckKind,
+        nodes: impl Iterator<Item = NodeId>,
+        node_timeout: Duration,
+    ) {
+        let is_unchanged = |view: &mut View| match view.status {
+            Status::Taken { place, at } => {
+                view.is_tracked
+                    && place.state == State::Held
+                    && place.ttl.is_some_and(|ttl| now.after(node_timeout) < at.after(ttl))
+            }
+            _ => false,
+        };
+        let number = self.check.number + 1;
+        let unchanged =
+            nodes.filter(|node| number > 1 && self.views.on(*node).all(is_unchanged)).collect();
+        self.check = Check { number, at: now, kind, unchanged, ..Check::default() };
+    }
+
     /// Makes sure that the next check starts no later than `at`.
     pub(super) fn check_by(&mut self, at: Time) {
         self.check.again_at = Some(self.check.again_at.map_or(at, |other| other.min(at)));
@@ -147,6 +172,17 @@ impl Waiter {
     /// Returns how long to wait for the remaining nodes after some have reported a turn or a grant.
     pub(super) fn patience(&self) -> Duration {
         PATIENCE_MIN.max(self.pace.round_trip * 4)
+    }
+}
+
+impl Membership {
+    /// Avoids the queue of `node` for a while, because the queue script has failed there.
+    pub(super) fn reject(&mut self, now: Time, node: NodeId) {
+        if self.rejected_by.is_empty() {
+            self.retry_after = (self.retry_after * 2).clamp(QUEUE_RETRY_MIN, QUEUE_RETRY_MAX);
+        }
+        self.rejected_by.insert(node);
+        self.retry_at = now.after(self.retry_after);
     }
 }
 
@@ -189,3 +225,8 @@ impl Views {
 /// The shortest wait for the remaining nodes. A busy machine may need this long even if all nodes
 /// are healthy.
 const PATIENCE_MIN: Duration = Duration::from_millis(10);
+
+/// The bounds of the time for which a waiter avoids a queue whose script has failed. The time
+/// doubles with each failure, because the cause may be permanent.
+const QUEUE_RETRY_MIN: Duration = Duration::from_secs(1);
+const QUEUE_RETRY_MAX: Duration = Duration::from_secs(60);
