@@ -86,7 +86,8 @@ fn text(pipe: Option<impl Read>) -> String {
     io::read_to_string(pipe.unwrap()).unwrap()
 }
 
-on_nodes!(ten_processes_run_in_order: plain, sentinel, cluster, old_acl, old_acl_cluster);
+on_nodes!(ten_processes_run_in_order: plain;
+    long: sentinel, cluster, old_acl, old_acl_cluster);
 
 fn ten_processes_run_in_order(nodes: &Nodes) {
     let holder = Holder::uncontended(nodes);
@@ -140,8 +141,8 @@ fn check_names_what_would_make_waiting_faster(nodes: &Nodes) {
     }
 }
 
-on_nodes!(waiters_killed_before_the_live_one_joins_are_skipped: plain, old_acl);
-on_nodes!(waiters_killed_after_the_live_one_joins_are_skipped: plain, old_acl);
+on_nodes!(waiters_killed_before_the_live_one_joins_are_skipped: old_acl; long: plain);
+on_nodes!(waiters_killed_after_the_live_one_joins_are_skipped: plain; long: old_acl);
 
 fn waiters_killed_before_the_live_one_joins_are_skipped(nodes: &Nodes) {
     let holder = Holder::uncontended(nodes);
@@ -150,9 +151,9 @@ fn waiters_killed_before_the_live_one_joins_are_skipped(nodes: &Nodes) {
 }
 
 fn waiters_killed_after_the_live_one_joins_are_skipped(nodes: &Nodes) {
-    let holder = Holder::from_queue(nodes);
-    let processes = hundred_waiters(nodes);
-    let live = Waiters::queued(nodes, &[Kind::Exclusive]);
+    let (holder, (processes, live)) = Holder::ahead_of(nodes, nodes.builder(), None, || {
+        (hundred_waiters(nodes), Waiters::queued(nodes, &[Kind::Exclusive]))
+    });
     kill(nodes, processes);
     assert_served_promptly(nodes, holder, &live);
 }
@@ -161,7 +162,11 @@ fn hundred_waiters(nodes: &Nodes) -> Vec<Process> {
     let options = |index: usize| if index % 10 == 5 { &["--shared"][..] } else { &[] };
     let start = |index| Process::start(&mut run(nodes, "doomed", options(index)));
     let processes = (0..100).map(start).collect();
-    nodes.wait_for_queue_len(100);
+    wait_until("all are queued", || {
+        thread::sleep(ms(100));
+        let count = |queue: &Vec<String>| queue.iter().filter(|label| *label == "doomed").count();
+        nodes.queues(RESOURCE).iter().filter(|queue| count(queue) == 100).count() >= 2
+    });
     processes
 }
 
@@ -195,9 +200,11 @@ on_nodes!(live_waiter_notices_the_expiry_of_a_dead_holder_behind_killed_waiters:
 
 fn live_waiter_notices_the_expiry_of_a_dead_holder_behind_killed_waiters(nodes: &Nodes) {
     let builder = nodes.builder().ttl(secs(3)).node_timeout(secs(1));
-    let holder = Holder::queued(nodes, builder, Some(KeepAlive::default()));
-    let processes = ["first", "second"].map(|label| Process::queued(nodes, label, &[]));
-    let live = Waiters::queued(nodes, &[Kind::Exclusive]);
+    let keep_alive = Some(KeepAlive::default());
+    let (holder, (processes, live)) = Holder::ahead_of(nodes, builder, keep_alive, || {
+        let processes = ["first", "second"].map(|label| Process::queued(nodes, label, &[]));
+        (processes, Waiters::queued(nodes, &[Kind::Exclusive]))
+    });
     holder.guard.into_token();
     kill(nodes, processes.into());
     live.assert_served_in_order();
@@ -207,11 +214,19 @@ fn live_waiter_notices_the_expiry_of_a_dead_holder_behind_killed_waiters(nodes: 
 /// The time after which a node no longer grants the lock to a waiter that has not responded.
 const OFFER_LIFETIME: Duration = ms(500);
 
-/// Checks that a live waiter passes `count` paused ones, and that those run after they resume.
-fn assert_passes_paused(nodes: &Nodes, holder: Holder, count: usize) {
+/// Queues `count` processes, and a waiter behind them.
+fn queue_processes(nodes: &Nodes, count: usize) -> (Vec<Process>, Waiters) {
     let start = |index| Process::queued(nodes, &format!("paused-{index}"), &[]);
-    let mut paused: Vec<_> = (0..count).map(start).collect();
-    let live = Waiters::queued(nodes, &[Kind::Exclusive]);
+    ((0..count).map(start).collect(), Waiters::queued(nodes, &[Kind::Exclusive]))
+}
+
+/// Checks that the `live` waiter passes the `paused` ones, and that those run after they resume.
+fn assert_passes_paused(
+    nodes: &Nodes,
+    holder: Holder,
+    (mut paused, live): (Vec<Process>, Waiters),
+) {
+    let count = paused.len();
     paused.iter().for_each(|process| process.signal(Signal::STOP));
     thread::sleep(OFFER_LIFETIME * 2);
     let released_at = Instant::now();
@@ -227,20 +242,24 @@ fn assert_passes_paused(nodes: &Nodes, holder: Holder, count: usize) {
     nodes.assert_keys(&[]);
 }
 
-on_nodes!(paused_waiter_costs_only_a_reservation: plain, cluster, old_acl);
+on_nodes!(paused_waiter_costs_only_a_reservation: plain, old_acl; long: cluster);
 on_nodes!(paused_waiters_behind_an_uncontended_holder_are_passed: plain, old_acl);
 on_nodes!(paused_waiters_behind_a_holder_from_the_queue_are_passed: plain, old_acl);
 
 fn paused_waiter_costs_only_a_reservation(nodes: &Nodes) {
-    assert_passes_paused(nodes, Holder::from_queue(nodes), 1);
+    let (holder, waiters) =
+        Holder::ahead_of(nodes, nodes.builder(), None, || queue_processes(nodes, 1));
+    assert_passes_paused(nodes, holder, waiters);
 }
 
 fn paused_waiters_behind_an_uncontended_holder_are_passed(nodes: &Nodes) {
-    assert_passes_paused(nodes, Holder::uncontended(nodes), 3);
+    assert_passes_paused(nodes, Holder::uncontended(nodes), queue_processes(nodes, 3));
 }
 
 fn paused_waiters_behind_a_holder_from_the_queue_are_passed(nodes: &Nodes) {
-    assert_passes_paused(nodes, Holder::from_queue(nodes), 3);
+    let (holder, waiters) =
+        Holder::ahead_of(nodes, nodes.builder(), None, || queue_processes(nodes, 3));
+    assert_passes_paused(nodes, holder, waiters);
 }
 
 on_nodes!(waiter_that_is_paused_just_after_joining_costs_at_most_its_ttl: plain);

@@ -9,9 +9,9 @@ use crate::{
     waiters::{Holder, Waiters},
 };
 
-on_nodes!(timeout_leaves_no_key: plain, cluster, old_acl);
-on_nodes!(cancellation_leaves_no_key: plain, sentinel, cluster, old_acl);
-on_nodes!(closing_leaves_no_key: plain, sentinel, cluster, old_acl);
+on_nodes!(timeout_leaves_no_key: plain; long: cluster, old_acl);
+on_nodes!(cancellation_leaves_no_key: plain, cluster, old_acl; long: sentinel);
+on_nodes!(closing_leaves_no_key: plain; long: sentinel, cluster, old_acl);
 
 fn assert_only_the_holder_remains(nodes: &Nodes, holder: &Holder) {
     nodes.wait_for_queue_len(0);

@@ -19,8 +19,8 @@ use crate::{
 };
 
 on_nodes!(retaking_loop_starves_no_kind);
-on_nodes!(every_kind_gets_turns_under_saturation: plain, sentinel, cluster, in_process, old_acl,
-    old_acl_cluster, without_tracking);
+on_nodes!(every_kind_gets_turns_under_saturation: plain, in_process, old_acl;
+    long: sentinel, cluster, old_acl_cluster, without_tracking);
 
 /// Returns how often a loop that takes `looping` gets the lock while `waiting` is queued.
 fn overtakes(nodes: &Nodes, (looping, api): (Kind, Api), waiting: Kind) -> usize {

@@ -5,24 +5,26 @@
 #![allow(clippy::as_conversions, clippy::unwrap_used)] // test code, outside of test functions
 
 /// Defines a module that runs `$check` on each of the listed constructors of [`nodes::Nodes`], or
-/// on each type of real node.
+/// on each type of real node. Those after `long:` run only in `make test-all`.
 macro_rules! on_nodes {
     ($check:ident) => {
-        on_nodes!($check: plain, sentinel, cluster, old_acl, old_acl_cluster, without_tracking,
-            limited_proxy);
+        on_nodes!($check: plain, old_acl;
+            long: sentinel, cluster, old_acl_cluster, without_tracking, limited_proxy);
     };
-    ($check:ident: $($nodes:ident),+) => {
+    ($check:ident: $($nodes:ident),* $(; long: $($long:ident),+)?) => {
         mod $check {
-            use crate::nodes::Nodes;
-
             $(#[test]
             fn $nodes() {
-                crate::stalls::repeat_if_stalled(|| {
-                    if let Some(nodes) = &mut Option::<Nodes>::from(Nodes::$nodes()) {
-                        super::$check(nodes);
-                    }
-                });
-            })+
+                crate::run(crate::nodes::Nodes::$nodes, |nodes| super::$check(nodes));
+            })*
+
+            $($(mod $long {
+                #[test]
+                #[ignore = "long: `make test-all`"]
+                fn long_run() {
+                    crate::run(crate::nodes::Nodes::$long, |nodes| super::super::$check(nodes));
+                }
+            })+)?
         }
     };
 }
@@ -46,3 +48,8 @@ mod support;
 mod traffic;
 mod validity;
 mod waiters;
+
+/// Runs `check` on new nodes, unless the server lacks a feature that they need.
+fn run<T: Into<Option<nodes::Nodes>>>(start: fn() -> T, check: fn(&mut nodes::Nodes)) {
+    stalls::repeat_if_stalled(|| start().into().iter_mut().for_each(check));
+}

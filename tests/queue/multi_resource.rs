@@ -13,7 +13,7 @@ use crate::{
     waiters::{Holder, Waiters},
 };
 
-on_nodes!(request_is_served_among_busy_single_locks: plain, cluster, in_process, old_acl);
+on_nodes!(request_is_served_among_busy_single_locks: plain, in_process; long: cluster, old_acl);
 on_nodes!(holder_of_one_resource_can_take_the_other: plain, cluster, old_acl);
 
 /// Each resource always has a holder and a waiter, so they are never free together by chance.

@@ -71,6 +71,10 @@ impl Nodes {
         Self::independent(3)
     }
 
+    pub(crate) fn single() -> Self {
+        Self::independent(1)
+    }
+
     pub(crate) fn five() -> Self {
         Self::independent(5)
     }

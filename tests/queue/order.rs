@@ -11,8 +11,9 @@ use crate::{
 };
 
 on_nodes!(ten_exclusive_waiters);
-on_nodes!(ten_waiters_of_mixed_kinds);
-on_nodes!(multi_resource_waiters: plain, cluster);
+on_nodes!(ten_waiters_of_mixed_kinds: plain, sentinel, cluster, old_acl, old_acl_cluster,
+    without_tracking, limited_proxy);
+on_nodes!(multi_resource_waiters: plain; long: cluster);
 on_nodes!(each_free_permit_or_slot_admits_the_next_waiter);
 
 fn assert_served_in_order(nodes: &Nodes, holder: Holder, kinds: &[Kind]) {
@@ -36,7 +37,7 @@ fn ten_waiters_of_mixed_kinds(nodes: &Nodes) {
     assert_served_in_order(nodes, Holder::from_queue(nodes), &kinds);
 }
 
-on_nodes!(ten_waiters_of_each_kind: plain);
+on_nodes!(ten_waiters_of_each_kind:; long: plain);
 
 fn ten_waiters_of_each_kind(nodes: &Nodes) {
     for kind in [Kind::Confirmed, Kind::OneRoundTrip, Kind::Permit(1), Kind::Slot(1), Kind::Leader]

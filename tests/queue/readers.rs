@@ -12,7 +12,8 @@ use crate::{
     waiters::{Holder, Waiters},
 };
 
-on_nodes!(consecutive_readers_are_admitted_together);
+on_nodes!(consecutive_readers_are_admitted_together: plain, cluster, old_acl, without_tracking;
+    long: sentinel, old_acl_cluster, limited_proxy);
 on_nodes!(reader_does_not_overtake_a_waiting_writer);
 on_nodes!(downgrade_admits_the_readers_at_the_front);
 

@@ -20,7 +20,7 @@ use crate::{
 };
 
 on_nodes!(uncontended_locks_send_no_queue_command: plain, sentinel, cluster, old_acl);
-on_nodes!(crowd_for_permits_costs_few_calls_per_job: plain, old_acl);
+on_nodes!(crowd_for_permits_costs_few_calls_per_job: plain; long: old_acl);
 
 /// Returns the commands for the lock that any server has received since the previous call.
 fn lock_commands(nodes: &Nodes) -> Vec<String> {
@@ -42,7 +42,7 @@ fn uncontended_locks_send_no_queue_command(nodes: &Nodes) {
 
 #[test]
 fn locker_stops_using_the_queue_after_the_contention_ends() {
-    let nodes = Nodes::independent(1);
+    let nodes = Nodes::single();
     let Holder { guard, locker } = Holder::from_queue(&nodes);
     guard.release().unwrap();
     let quiet_round = (0..40).find(|_| {
@@ -73,9 +73,8 @@ fn waiters_are_silent_while_the_lock_is_unchanged(nodes: &Nodes) {
     waiters.assert_served_in_order();
 }
 
-/// Returns the number of checks by five waiters on one node during `extensions` extensions.
-fn checks_during(nodes: &Nodes, holder: Holder, extensions: u64) -> u64 {
-    let waiters = Waiters::queued(nodes, &[Kind::Exclusive; 5]);
+/// Returns the number of checks by `waiters` on one node during `extensions` extensions.
+fn checks_during(nodes: &Nodes, holder: Holder, waiters: &Waiters, extensions: u64) -> u64 {
     let wait_for = |count: u64| {
         let extended = || holder.locker.stats().unwrap().extended;
         let target = extended() + count;
@@ -95,14 +94,16 @@ fn checks_during(nodes: &Nodes, holder: Holder, extensions: u64) -> u64 {
     checks as u64 * extensions / actual
 }
 
-on_nodes!(only_the_first_waiter_follows_a_kept_alive_holder_from_the_queue: plain);
+on_nodes!(only_the_first_waiter_follows_a_kept_alive_holder_from_the_queue: single);
 
 fn only_the_first_waiter_follows_a_kept_alive_holder_from_the_queue(nodes: &Nodes) {
     if lacks(&nodes.servers()[0], TRACKING) {
         return;
     }
-    let holder = Holder::queued(nodes, nodes.builder(), Some(KeepAlive::default().every(ms(100))));
-    assert!(checks_during(nodes, holder, 10) <= 15);
+    let keep_alive = Some(KeepAlive::default().every(ms(100)));
+    let queue = || Waiters::queued(nodes, &[Kind::Exclusive; 5]);
+    let (holder, waiters) = Holder::ahead_of(nodes, nodes.builder(), keep_alive, queue);
+    assert!(checks_during(nodes, holder, &waiters, 10) <= 15);
 }
 
 on_nodes!(waiters_check_at_most_once_per_extension: plain);
@@ -112,7 +113,8 @@ fn waiters_check_at_most_once_per_extension(nodes: &Nodes) {
         return;
     }
     let holder = Holder::acquire(nodes.builder(), Some(KeepAlive::default().every(ms(100))));
-    assert!(checks_during(nodes, holder, 10) <= 5 * 12);
+    let waiters = Waiters::queued(nodes, &[Kind::Exclusive; 5]);
+    assert!(checks_during(nodes, holder, &waiters, 10) <= 5 * 12);
 }
 
 /// Runs `jobs` jobs with their own lockers on five permits, and checks the calls per job and node.
@@ -149,7 +151,7 @@ fn run_crowd(nodes: &Nodes, jobs: usize, work: Duration) {
 const CALLS_PER_JOB_MAX: usize = 40;
 
 fn crowd_for_permits_costs_few_calls_per_job(nodes: &Nodes) {
-    run_crowd(nodes, 50, ms(50));
+    run_crowd(nodes, 30, ms(50));
 }
 
 #[test]

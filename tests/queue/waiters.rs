@@ -35,15 +35,24 @@ impl Holder {
 
     /// Acquires the lock through the queue, so that the release serves the next waiter.
     pub(crate) fn from_queue(nodes: &Nodes) -> Self {
-        Self::queued(nodes, nodes.builder(), None)
+        Self::ahead_of(nodes, nodes.builder(), None, || ()).0
     }
 
-    pub(crate) fn queued(nodes: &Nodes, builder: Builder, keep_alive: Option<KeepAlive>) -> Self {
+    /// Acquires the lock through the queue, ahead of the waiters that `queue_others` starts.
+    ///
+    /// Those waiters know that the release will call them, so only the first watches the lock.
+    pub(crate) fn ahead_of<T>(
+        nodes: &Nodes,
+        builder: Builder,
+        keep_alive: Option<KeepAlive>,
+        queue_others: impl FnOnce() -> T,
+    ) -> (Self, T) {
         let (first, builder) = (Self::uncontended(nodes), builder.label("holder"));
         let second = thread::spawn(move || Self::acquire(builder, keep_alive));
         nodes.wait_until_queued(RESOURCE, "holder");
+        let others = queue_others();
         first.release();
-        second.join().unwrap()
+        (second.join().unwrap(), others)
     }
 
     pub(crate) fn release(self) {
