@@ -122,7 +122,7 @@ impl Engine {
     /// Removes the entry of the held lock `id` from the queues that have not granted its token,
     /// whether or not they store the offer.
     pub(super) fn leave_queue(&mut self, now: Time, id: LeaseId) {
-        let offer = |it: &Lease| Some((it.outstanding_offer()?.0, it.offering()?.granted()));
+        let offer = |it: &Lease| Some((it.ticket()?, it.offering()?.granted()));
         if let Some((ticket, granted)) = self.leases.get(id).and_then(offer) {
             let nodes = self.nodes().collect::<NodeSet>().without(granted);
             self.send_leave(now, id, (ticket, Caller::Lease(id)), nodes);
@@ -195,7 +195,7 @@ impl Engine {
     /// Handles the reply of `node` to [`leave_queue`](Self::leave_queue) for the lease `id`.
     pub(super) fn offer_withdrawn(&mut self, now: Time, node: NodeId, id: LeaseId) {
         if let Some(lease) = self.leases.get_mut(id) {
-            lease.record_left(node);
+            lease.record_offer_reply(node, false);
             self.settle(now, id);
         }
     }

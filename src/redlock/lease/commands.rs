@@ -270,7 +270,7 @@ impl Lease {
             }
             Phase::Detached => {
                 self.claim.expire(reached);
-                self.nodes.ids().for_each(|node| self.record_left(node));
+                self.nodes.ids().for_each(|node| self.record_offer_reply(node, false));
                 for state in self.nodes.iter_mut() {
                     state.command_settled(Verb::Acquire, true);
                     state.command_settled(Verb::Extend, true);

@@ -9,7 +9,7 @@ use crate::{
         kind::LockKind,
         quorum::Verdict,
         request::Spec,
-        rules::{HandoffStreak, Supervision},
+        rules::{HandoffStreak, Offering, Supervision},
         settings::Settings,
         util::{NodeId, NodeSet},
     },
@@ -258,7 +258,7 @@ impl Lease {
     pub fn pending_nodes(&self) -> NodeSet {
         match (self.phase, self.deferred) {
             (Phase::Detached, _) => {
-                let offered = self.outstanding_offer().map(|(_, nodes)| nodes).unwrap_or_default();
+                let offered = self.offering().map(Offering::outstanding).unwrap_or_default();
                 let busy = self.nodes.select(|state| state.is_changing() || state.is_repairing());
                 self.nodes
                     .ids()

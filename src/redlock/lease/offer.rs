@@ -39,17 +39,14 @@ pub(super) struct Offered {
     /// The nodes that have replied that they store the offer. Only they can publish a grant. A node
     /// that has become a replica would otherwise relay the grant of its master as a second vote.
     acknowledged: NodeSet,
-    /// The nodes on which the waiter may have an entry, with or without the offer.
-    entered: NodeSet,
 }
 
 impl Lease {
     /// Turns a lease that has just [begun](Self::begin) into an offer by the waiter with `ticket`.
     pub fn begin_offer(&mut self, now: Time, request: RequestId, ticket: Ticket) {
         self.phase = Phase::Offered { request };
-        let (acknowledged, entered) = Default::default();
-        let offer = Offered { ticket, offering: Offering::new(now), acknowledged, entered };
-        self.queueing = Queueing::Offered(Box::new(offer));
+        let (offering, acknowledged) = (Offering::new(now), NodeSet::default());
+        self.queueing = Queueing::Offered(Box::new(Offered { ticket, offering, acknowledged }));
     }
 
     /// Records that the acquire claims a turn in the wait queue.
@@ -69,12 +66,10 @@ impl Lease {
         self.offering().is_some()
     }
 
-    /// Returns the waiter's ticket and the nodes whose queues may still list the waiter.
-    pub fn outstanding_offer(&self) -> Option<(Ticket, NodeSet)> {
+    /// Returns the ticket of the waiter that offered the token.
+    pub fn ticket(&self) -> Option<Ticket> {
         match &self.queueing {
-            Queueing::Offered(offer) => {
-                Some((offer.ticket, offer.entered.without(offer.offering.granted())))
-            }
+            Queueing::Offered(offer) => Some(offer.ticket),
             _ => None,
         }
     }
@@ -101,11 +96,8 @@ impl Lease {
         fresh_for: Duration,
         settings: &Settings,
     ) -> Option<Offer> {
-        let Queueing::Offered(offer) = &mut self.queueing else {
-            return None;
-        };
-        let (round, is_new) = (offer.offering.round(), offer.offering.send(node));
-        offer.entered.insert(node);
+        let offering = self.offering_mut()?;
+        let (round, is_new) = (offering.round(), offering.send(node));
         self.nodes[node].set_reached(true);
         Some(Offer {
             token: *self.token(),
@@ -118,19 +110,12 @@ impl Lease {
         })
     }
 
-    /// Records the reply of `node` to the latest round of the offer.
+    /// Records the reply of `node` to the latest command that sent or withdrew the offer.
     pub fn record_offer_reply(&mut self, node: NodeId, is_stored: bool) {
         match &mut self.queueing {
             Queueing::Offered(offer) if is_stored => offer.acknowledged.insert(node),
             Queueing::Offered(offer) => offer.offering.not_stored(node),
             _ => {}
-        }
-    }
-
-    /// Records that `node` no longer lists the waiter.
-    pub fn record_left(&mut self, node: NodeId) {
-        if let Queueing::Offered(offer) = &mut self.queueing {
-            offer.entered.remove(node);
         }
     }
 

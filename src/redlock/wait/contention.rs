@@ -71,10 +71,10 @@ impl Record {
     }
 
     /// Records the release of a lock that this locker has had without a break since `held_since`.
-    /// Returns `true` if other clients have recently held or wanted it.
-    pub(super) fn released(&mut self, now: Time, held_since: Time, round_trip: Duration) -> bool {
-        (self.held_since, self.retaken_until) =
-            (held_since, now.after(BREAK_MIN.max(round_trip * 4)));
+    /// A request before `retaken_until` continues that. Returns `true` if other clients have
+    /// recently held or wanted the lock.
+    pub(super) fn released(&mut self, held_since: Time, retaken_until: Time) -> bool {
+        (self.held_since, self.retaken_until) = (held_since, retaken_until);
         let is_contended = self.is_contended();
         self.credits = self.credits.saturating_sub(1);
         is_contended
@@ -83,10 +83,6 @@ impl Record {
 
 /// How long a locker may keep retaking a lock before it checks for waiters.
 pub(super) const RETAKING_MAX: Duration = Duration::from_millis(50);
-
-/// The shortest break between a release and an acquire in which a waiter elsewhere can get the
-/// lock, on a fast network.
-const BREAK_MIN: Duration = Duration::from_millis(1);
 
 /// The number of releases that serve the queue after the last sign of another client. At half load,
 /// a run of this many releases without a waiter is rare.
@@ -103,7 +99,7 @@ mod tests {
     fn contention_is_forgotten_after_releases_without_waiters() {
         let (mut contention, now) = (Contention::default(), Time::from_nanos(1));
         contention.of(b"a").contended();
-        let mut release = |key| contention.of(key).released(now, now, Duration::ZERO);
+        let mut release = |key| contention.of(key).released(now, now);
         assert!(!release(b"b"));
         assert_eq!((0..100).filter(|_| release(b"a")).count(), usize::from(CREDITS));
     }

@@ -282,9 +282,7 @@ impl Waiting<'_> {
             self.stats.queue_waits.add(now.since(joined_at));
         }
         // A grant has removed the entry. The other nodes should still grant the token.
-        let own_offer =
-            |lease: &&Lease| lease.outstanding_offer().map(|it| it.0) == membership.ticket;
-        if lease.filter(own_offer).is_none_or(|lease| !lease.is_offer()) {
+        if lease.and_then(Lease::ticket).is_none_or(|ticket| Some(ticket) != membership.ticket) {
             self.leave(now, id);
         }
         let (Some(request), Waiters { queues, by_request, .. }) =
@@ -331,10 +329,15 @@ impl Waiting<'_> {
             true => now,
             false => lease.retaken_since().unwrap_or_else(|| lease.acquired_at()),
         };
+        // A waiter that polls needs a longer break than one that is notified.
+        let shortest_break = match self.sessions.iter().any(Session::sends_notifications) {
+            true => BREAK_MIN.max(lease.round_trip() * 4),
+            false => RETAKING_MAX.max(lease.round_trip() * 4),
+        };
         let mut is_contended = lease.is_queued() || has_retaken_long;
         for key in lease.keys() {
             is_contended |=
-                self.waiters.contention.of(key).released(now, held_since, lease.round_trip());
+                self.waiters.contention.of(key).released(held_since, now.after(shortest_break));
         }
         let serves_queue = is_contended && self.settings.wait_queue;
         if self.waiters.is_empty() {
@@ -415,6 +418,10 @@ impl Waiting<'_> {
         })
     }
 }
+
+/// The shortest break between a release and an acquire in which a notified waiter elsewhere can get
+/// the lock, on a fast network.
+const BREAK_MIN: Duration = Duration::from_millis(1);
 
 /// The time after which a failed attempt no longer delays the next one.
 const MISSES_FORGOTTEN: Duration = Duration::from_secs(1);
