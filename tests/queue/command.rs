@@ -253,12 +253,12 @@ fn paused_waiter_costs_only_a_reservation(nodes: &Nodes) {
 }
 
 fn paused_waiters_behind_an_uncontended_holder_are_passed(nodes: &Nodes) {
-    assert_passes_paused(nodes, Holder::uncontended(nodes), queue_processes(nodes, 3));
+    assert_passes_paused(nodes, Holder::uncontended(nodes), queue_processes(nodes, 4));
 }
 
 fn paused_waiters_behind_a_holder_from_the_queue_are_passed(nodes: &Nodes) {
     let (holder, waiters) =
-        Holder::ahead_of(nodes, nodes.builder(), None, || queue_processes(nodes, 3));
+        Holder::ahead_of(nodes, nodes.builder(), None, || queue_processes(nodes, 4));
     assert_passes_paused(nodes, holder, waiters);
 }
 
