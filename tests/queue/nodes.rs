@@ -26,7 +26,7 @@ pub(crate) const LIMIT: Duration = secs(30);
 pub(crate) const TTL: Duration = secs(600);
 
 pub(crate) const PREFIX: &str = "locks/";
-/// The name of the slots whose first is [`RESOURCE`], so that all kinds of lock compete for one key.
+/// The slots whose first is [`RESOURCE`], so that all kinds of lock compete for one key.
 pub(crate) const SLOTS: &str = "{q}job";
 pub(crate) const RESOURCE: &str = "{q}job:0";
 /// The second resource of a multi-resource lock.
