@@ -247,12 +247,12 @@ impl Ledger {
 
     /// Records the reply of `node` to the command `sent`.
     pub fn answered(&mut self, now: Time, node: usize, sent: &Sent, meaning: Meaning) {
-        if let (Command::Queue(call), Meaning::Queued(Answer::Notice { notice, .. })) =
-            (&sent.asked, meaning)
-        {
-            if matches!(notice, Notice::Place(place) if !place.has_offer) {
-                self.offer_declined(node, call);
-            }
+        let is_declined = matches!(
+            meaning,
+            Meaning::Queued(Answer::Notice { notice: Notice::Place(place), .. }) if !place.has_offer
+        );
+        if let (Command::Queue(call), true) = (&sent.asked, is_declined) {
+            self.offer_declined(node, call);
         }
         let Some(key) = sent.as_exclusive().claim() else {
             return;
