@@ -65,7 +65,8 @@ pub struct Link {
     pub queued_before_denial: Vec<(usize, u64)>,
     /// The tickets with which the client has joined wait queues.
     pub tickets: Vec<Ticket>,
-    /// Whether a call of the queue script was rejected, or found the script or its granted key gone.
+    /// Whether a call of the queue script was rejected, or found the script or its granted key
+    /// gone.
     pub has_queue_failed: bool,
 }
 

@@ -48,12 +48,14 @@ fn every_statistic_is_updated() {
         }
     }
     // Simulated nodes never evict keys, hold non-lock values, present certificates or leave a login
-    // error at the end. The driver, not the engine, fills in the quarantine and the master.
+    // error at the end. The driver, not the engine, fills in the quarantine and the master. These
+    // schedules have no semaphores.
     let unknown = [
         "evicts",
         "login_error",
         "master",
         "not_locks",
+        "permit_mismatches",
         "sentinel_warning",
         "stale_certificates",
         "stays_away",

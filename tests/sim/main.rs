@@ -4,6 +4,8 @@
 //! operations and the faults. An oracle observes all keys and traffic and checks the guarantees.
 //! Each schedule ends by healing all faults and checking that locks work and no keys remain.
 //!
+//! Most schedules use the nodes' wait queues. In the others, some or all clients race for locks.
+//!
 //! Throughout, `c` is the index of a client, `n` of a node, `l` of a connection (link) and `t` of a
 //! lock token.
 //!
@@ -130,12 +132,14 @@ fn replay() {
 fn exclusive_locks() {
     let tally = hold_all(0..160);
     assert!(tally.acquired > tally.schedules && tally.extended > 0 && tally.fenced > 0, "{tally}");
+    assert!(tally.queue_grants > 0 && tally.kept_waiting > 0, "{tally}");
 }
 
 #[test]
 fn all_lock_kinds() {
     let tally = hold_all((COMPANY..).take(48));
     assert!(tally.permits > 0 && tally.several > 0 && tally.shared > 0, "{tally}");
+    assert!(tally.claims > 0, "{tally}");
 }
 
 #[test]

@@ -28,8 +28,8 @@ pub struct Server {
     pub keys: BTreeMap<Vec<u8>, (Vec<u8>, Time)>,
     /// The fencing counters by key.
     pub counters: HashMap<Vec<u8>, Counter>,
-    /// The keys of the locks whose contention marker was set by a client that does not know the wait
-    /// queue. Only tests add to it.
+    /// The keys of the locks whose contention marker was set by a client that does not know the
+    /// wait queue. Only tests add to it.
     pub contention_markers: HashSet<Vec<u8>>,
     /// The expiry time of each contention marker that a wait queue has set, by the lock's key.
     pub queue_markers: HashMap<Vec<u8>, Time>,

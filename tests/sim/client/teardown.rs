@@ -179,8 +179,8 @@ impl World {
         CALL * (calls + u32::from(is_marked)) + if is_reserved { BLOCK } else { Duration::ZERO }
     }
 
-    /// Deletes what faults have left in the wait queues, as its expiry would. The checks that follow
-    /// can then demand prompt grants.
+    /// Deletes what faults have left in the wait queues, as its expiry would. The checks that
+    /// follow can then demand prompt grants.
     fn expire_queues(&mut self) {
         for n in 0..self.plan.nodes {
             let server = &mut self.nodes[n].server;

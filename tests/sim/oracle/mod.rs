@@ -124,7 +124,8 @@ pub struct Token {
     offered: u8,
     pub admitted: u8,
     /// The nodes on which the acquire took the key. `late` are those on which it did so after the
-    /// client had closed the link or, for a wait queue, after the release, and `failed` are those that replied with an error.
+    /// client had closed the link or, for a wait queue, after the release, and `failed` are those
+    /// that replied with an error.
     pub granted: u8,
     pub late: u8,
     pub failed: u8,

@@ -72,7 +72,8 @@ impl World {
         }
     }
 
-    /// Returns `true` if a link that carried `ticket` to node `n` has closed or failed a queue call.
+    /// Returns `true` if a link that carried `ticket` to node `n` has closed or failed a queue
+    /// call.
     fn may_be_left(&self, n: usize, ticket: Ticket) -> bool {
         self.links[..self.links_used].iter().any(|link| {
             link.node == n
