@@ -122,7 +122,7 @@ impl Engine {
     /// Removes the entry of the held lock `id` from the queues that have not granted its token,
     /// whether or not they store the offer.
     pub(super) fn leave_queue(&mut self, now: Time, id: LeaseId) {
-        let offer = |it: &Lease| Some((it.outstanding_offer()?.0, it.offering()?.granted()));
+        let offer = |it: &Lease| Some((it.ticket()?, it.offering()?.granted()));
         if let Some((ticket, granted)) = self.leases.get(id).and_then(offer) {
             let nodes = self.nodes().collect::<NodeSet>().without(granted);
             self.send_leave(now, id, (ticket, Caller::Lease(id)), nodes);
@@ -170,6 +170,12 @@ impl Engine {
         match (answer, offer.filter(|_| is_current).and_then(|id| self.leases.get_mut(id))) {
             (Answer::Notice { notice: Notice::Place(place), .. }, Some(lease)) => {
                 lease.record_offer_reply(node, place.has_offer);
+                // A request that starts with an offer has made its first attempt.
+                let request = self.requests.get_mut(query.request).filter(|_| !place.is_turn());
+                if request.is_some_and(|request| request.count_first_refusal()) {
+                    self.stats.attempts += 1;
+                    self.stats.contended += 1;
+                }
             }
             // The node has not seen this round, which may have been the first.
             (Answer::NoScript, Some(_)) => return self.replace_offer(now, query.request),

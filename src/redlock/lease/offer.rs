@@ -66,10 +66,10 @@ impl Lease {
         self.offering().is_some()
     }
 
-    /// Returns the waiter's ticket and the nodes whose queues may still grant the token.
-    pub fn outstanding_offer(&self) -> Option<(Ticket, NodeSet)> {
+    /// Returns the ticket of the waiter that offered the token.
+    pub fn ticket(&self) -> Option<Ticket> {
         match &self.queueing {
-            Queueing::Offered(offer) => Some((offer.ticket, offer.offering.outstanding())),
+            Queueing::Offered(offer) => Some(offer.ticket),
             _ => None,
         }
     }
