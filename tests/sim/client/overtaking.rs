@@ -6,7 +6,7 @@
 //! - A local handoff. `World::check_grant` bounds their number and duration.
 //! - A plain acquire in the gap after a release that does not serve the queue. Such a release is
 //!   allowed only if the lock was not taken through the queue, and its client has been retaking it
-//!   for less than 50 ms. A waiter that has to poll may also miss any number of short breaks.
+//!   for less than 50 ms. A waiter that has to poll may miss the breaks that restart this time.
 
 use std::time::Duration;
 
@@ -157,7 +157,7 @@ impl World {
         let previous = contest.token.replace(t);
         let is_queued = |t: usize| self.oracle.tokens[t].text.is_some();
         let is_gap = !is_queued(t) && !previous.is_some_and(is_queued);
-        let is_tracked = self.plan.tracking && self.plan.plain == 0;
+        let is_break_missed = self.may_miss_break(contest.habits[c].1);
         // A ticket is off by up to a round trip, and by the drift since the clock was last read.
         let margin = 6 * self.plan.latency + (self.now - winner.started_at) / 100;
         for wait in contest.waits.iter_mut().filter(|wait| wait.client != c) {
@@ -168,11 +168,20 @@ impl World {
             }
             self.tally.overtaken += 1;
             let first = *wait.overtaken_at[c].get_or_insert(self.now);
-            let is_break_missed = contest.habits[c].1 > 0 && !is_tracked;
             if !is_gap || !is_break_missed && contest.released_at[c] > first + RETAKING_MAX {
                 let what = format!("t{t} of c{c} overtakes c{}, gap: {is_gap}", wait.client);
                 self.violated(Check::Order, what);
             }
+        }
+    }
+
+    /// Returns `true` if a client takes a `pause` between two holds for a break, although a waiter
+    /// may not be notified of it. If no node sends notifications, a break takes 50 ms.
+    fn may_miss_break(&self, pause: u64) -> bool {
+        let tracks = |n: &usize| self.plan.tracking && !self.nodes[*n].plain;
+        match (0..self.plan.nodes).filter(tracks).count() {
+            0 => pause > 49 * MS,
+            count => pause > 0 && count < self.plan.nodes,
         }
     }
 

@@ -92,8 +92,8 @@ impl World {
         let is_changed = self.nodes[n].server.keys.get(&call.key) != value.as_ref();
 
         let (is_modern, pushes) = (self.is_modern(n), self.nodes[n].server.pubsub.take_pushes());
-        let notices = pushes.iter().map(|(_, push)| push).chain([&reply]);
-        let grant = notices.filter_map(|notice| self.grant_in(notice)).last();
+        let mut notices = pushes.iter().map(|(_, push)| push).chain([&reply]);
+        let grant = notices.find_map(|notice| self.grant_in(notice));
         self.check_queue_call(n, &holders, grant.map(|grant| grant.token));
         self.copy_from_model(n, call, grant);
         if let Some(grant) = grant {
