@@ -193,20 +193,26 @@ while at <= #entries and not first do
   end
 end
 
--- The called waiters may be paused, and so may the ones behind them. Waiters at doubling distances therefore check later.
+-- The called waiters may be paused, and so may the ones behind them. The last waiter and those at doubling distances
+-- therefore check later.
 local own_at, position = operation ~= 'leave' and not own_notice and locate(entries, ticket) or 0, 0
 local line, distance, own_position = at, 1, 0
 while line <= #entries and position < 999 and (line <= own_at or has_called and position < 128) do
   position = position + 1
   own_position = line <= own_at and position or own_position
-  if has_called and position == distance then
+  local following = next_line(entries, line)
+  if has_called and (position == distance or following > #entries) then
     local entry = parse_entry(entries, line)
     distance = distance * 2
     if entry and entry.is_subscribed and entry.ticket ~= ticket then
       notify(entry.ticket, place(position))
     end
   end
-  line = next_line(entries, line)
+  line = following
+end
+-- A caller that had to drop a paused waiter is the first that responds, so it also watches the next call.
+if silent_before > 0 and called[1] then
+  own_position = 0
 end
 
 -- A reservation in the lock's key keeps newcomers out while waiters are called or blocked by a holder list.

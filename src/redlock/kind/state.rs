@@ -29,7 +29,9 @@ pub struct KindState {
     /// Another client's number of permits, if a node reported one that differs from `max_holders`.
     permit_mismatch: Option<u16>,
     requested_at: Time,
-    conflicts: Conflicts,
+    /// For a multi-resource lock, the 1-based index of the first resource that is taken on each node
+    /// that refused it. A node omits the index if it is 1.
+    conflicts: SmallVec<[(NodeId, u16); 0]>,
     admission: Admission,
 }
 
@@ -51,27 +53,13 @@ pub struct ScriptArgs {
     pub fencing_block_len: u32,
 }
 
-/// The resources that made nodes refuse a multi-resource lock.
-///
-/// A node sends the 1-based index of the first resource that is taken, and omits it if it is 1.
-#[derive(Clone, Debug, Default)]
-pub struct Conflicts(SmallVec<[(NodeId, u16); 0]>);
-
-impl Conflicts {
-    /// Returns the index of the key that made `node` refuse, or 0 if it did not name one.
-    pub fn key_index(&self, node: NodeId) -> usize {
-        let conflict = self.0.iter().find(|(other, _)| *other == node);
-        conflict.map_or(0, |(_, code)| usize::from(*code) - 1)
-    }
-}
-
 impl KindState {
     /// Resets the state for a new attempt, reusing its buffers.
     pub fn begin(&mut self, kind: LockKind, max_holders: u32, since: Time) {
         (self.kind, self.max_holders) = (kind, max_holders);
         self.requested_at = since;
         (self.is_max_inferred, self.permit_mismatch) = (false, None);
-        self.conflicts.0.clear();
+        self.conflicts.clear();
         self.admission.begin();
     }
 
@@ -98,12 +86,12 @@ impl KindState {
     /// Records the code in the reply of `node` to an attempt. Code 0 means that the reply had none.
     ///
     /// For a semaphore, the code is another client's different number of permits. For a
-    /// multi-resource lock, see [`Conflicts`].
+    /// multi-resource lock, it identifies the resource that is taken.
     pub fn record_conflict(&mut self, node: NodeId, code: u16) {
         match code {
             0 => {}
             _ if self.kind.has_admission_rule() => self.permit_mismatch = Some(code),
-            _ => self.conflicts.0.push((node, code)),
+            _ => self.conflicts.push((node, code)),
         }
     }
 
@@ -112,8 +100,10 @@ impl KindState {
         self.permit_mismatch
     }
 
-    pub fn conflicts(&self) -> &Conflicts {
-        &self.conflicts
+    /// Returns the index of the key that made `node` refuse, or 0 if it did not name one.
+    pub fn conflict_index(&self, node: NodeId) -> usize {
+        let conflict = self.conflicts.iter().find(|(other, _)| *other == node);
+        conflict.map_or(0, |(_, code)| usize::from(*code) - 1)
     }
 
     /// Returns those of `nodes` whose grants may count towards the lock's quorum. For a semaphore,

@@ -298,7 +298,7 @@ impl Lease {
         let refused =
             self.nodes.ids().filter(|node| matches!(self.claim.vote(*node), Vote::Refused));
         let name = |node: NodeId| {
-            let key = self.keys().nth(self.kind.conflicts().key_index(node))?;
+            let key = self.keys().nth(self.kind.conflict_index(node))?;
             Some((node.index(), key.get(settings.key_prefix.len()..)?.into()))
         };
         attempt.taken = self.kind().has_many_keys().then(|| refused.filter_map(name).collect());

@@ -3,6 +3,8 @@
 
 use std::{collections::VecDeque, time::Duration};
 
+use smallvec::SmallVec;
+
 use super::{Caller, Output, Purpose, Session};
 use crate::{
     redlock::{
@@ -11,7 +13,7 @@ use crate::{
         wire::{
             acl::Permission,
             command::Invocation,
-            queue::{self, Answer, Call, Operation, Peer},
+            queue::{self, Answer, Call, Operation, Peer, Ticket},
         },
     },
     types::Time,
@@ -27,7 +29,7 @@ pub(super) struct QueueCalls {
     pub(super) subscription: Subscription,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct PendingCall {
     caller: Caller,
     key_hash: u64,
@@ -35,6 +37,8 @@ struct PendingCall {
     /// `true` if the script's source was sent with the call or just before it.
     has_source: bool,
     has_offer: bool,
+    /// The key and ticket of a `leave` that no waiter would repeat if the server lacks the script.
+    leave: Option<(SmallVec<[u8; 64]>, Ticket)>,
 }
 
 impl QueueCalls {
@@ -100,7 +104,10 @@ impl Session {
         self.expect(Purpose::Queue, by, deadline, |out| queue::encode(out, call, &key, peer));
         let (key_hash, has_offer) =
             (names::hash(call.key), matches!(call.operation, Operation::Join(_, Some(_))));
-        let call = PendingCall { caller, key_hash, sent_at: now, has_source, has_offer };
+        let is_final =
+            matches!(call.operation, Operation::Leave) && !matches!(caller, Caller::Waiter(_));
+        let leave = is_final.then(|| (call.key.into(), call.ticket));
+        let call = PendingCall { caller, key_hash, sent_at: now, has_source, has_offer, leave };
         self.current.queue.pending.push_back(call);
         true
     }
@@ -139,7 +146,7 @@ impl Session {
 
     /// Handles the reply to the oldest unanswered call of the queue script.
     pub(super) fn queue_answered(&mut self, now: Time, answer: Answer) -> Option<Output> {
-        let PendingCall { caller, key_hash, sent_at, has_source, .. } =
+        let PendingCall { caller, key_hash, sent_at, has_source, leave, .. } =
             self.current.queue.pending.pop_front()?;
         let answer = if answer == Answer::NoScript && has_source { Answer::Failed } else { answer };
         match answer {
@@ -150,7 +157,14 @@ impl Session {
                 let (low, high) = (offset(now), offset(sent_at));
                 self.clock_offset = Some(self.clock_offset.unwrap_or(high).max(low).min(high));
             }
-            Answer::NoScript => self.current.queue.is_cached_from = Some(now.after(SOURCE_PERIOD)),
+            Answer::NoScript => {
+                self.current.queue.is_cached_from = Some(now.after(SOURCE_PERIOD));
+                if let Some((key, ticket)) = leave {
+                    let call = Call { key: &key, ticket, operation: Operation::Leave };
+                    self.call_queue(now, call, caller, now.after(self.connect_timeout));
+                    return None;
+                }
+            }
             Answer::Failed => {}
         }
         Some(Output::Queue { caller, key_hash, answer })

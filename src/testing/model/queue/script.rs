@@ -44,6 +44,7 @@ impl QueueCall {
         if run.has_called {
             run.notify_backups(position.max(128));
         }
+        let position = if run.has_lapsed && !run.called.is_empty() { 0 } else { position };
         run.reserve();
         run.mark();
         let is_busy = run.front().is_some() || run.has_granted || run.marker == Marker::Waiter;
@@ -90,6 +91,8 @@ struct Run<'a> {
     first: Option<Entry>,
     has_granted: bool,
     has_called: bool,
+    /// `true` if a waiter was dropped because it did not respond in time.
+    has_lapsed: bool,
     is_changed: bool,
 }
 
@@ -142,6 +145,7 @@ impl<'a> Run<'a> {
             first: None,
             has_granted: false,
             has_called: false,
+            has_lapsed: false,
             is_changed: call.operation == Operation::Leave,
         };
         run.is_managed =
@@ -212,7 +216,7 @@ impl<'a> Run<'a> {
             if !entry.is_subscribed && entry.seen < silent_before {
                 self.is_changed = true;
             } else if entry.due > 0 && entry.due < self.now && !self.is_held {
-                self.is_changed = true;
+                (self.is_changed, self.has_lapsed) = (true, true);
                 silent_before = entry.due - if entry.is_called { CALL } else { BLOCK };
                 if entry.is_subscribed {
                     self.notify(entry.ticket, "reserved 0 0 0");
@@ -324,9 +328,10 @@ impl<'a> Run<'a> {
         (index + 1).min(self.queue.entries.len()).min(POSITION_MAX)
     }
 
-    /// Notifies the waiters at doubling distances from the front, up to the position `last`.
+    /// Notifies the last waiter and those at doubling distances, up to the position `last`.
     fn notify_backups(&mut self, last: usize) {
-        for distance in (0..).map(|power| 1 << power).take_while(|distance| *distance <= last) {
+        let len = self.queue.entries.len();
+        for distance in (1..=last).filter(|it| it.is_power_of_two() || *it == len) {
             let entry = self.queue.entries.get(distance - 1).filter(|entry| entry.is_subscribed);
             if let Some(ticket) = entry.map(|it| it.ticket).filter(|it| *it != self.call.ticket) {
                 self.notify(ticket, &self.place(distance, false, false));
