@@ -67,9 +67,13 @@ impl World {
             return;
         }
         trace!(self, "callers contend");
-        let mut contest = self.draw_contest();
+        let (mut contest, last_step) = (self.draw_contest(), self.steps + STEPS_MAX);
         self.act(&mut contest);
         while !contest.waits.is_empty() || contest.holder.is_some() || !contest.idle.is_empty() {
+            if self.steps > last_step {
+                self.violated(Check::Progress, "the callers never finish".into());
+                self.hopeless = true;
+            }
             if self.oracle.violation.is_some() || self.hopeless || !self.step() {
                 return;
             }
@@ -196,6 +200,9 @@ impl World {
         }
     }
 }
+
+/// The number of events within which all requests must have got the lock.
+const STEPS_MAX: u32 = 100_000;
 
 /// The engine's 50 ms limit on retaking a lock unchecked, plus a margin for clock drift.
 const RETAKING_MAX: u64 = 51 * MS;

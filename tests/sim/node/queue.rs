@@ -92,8 +92,8 @@ impl World {
         let is_changed = self.nodes[n].server.keys.get(&call.key) != value.as_ref();
 
         let (is_modern, pushes) = (self.is_modern(n), self.nodes[n].server.pubsub.take_pushes());
-        let mut notices = pushes.iter().map(|(_, push)| push).chain([&reply]);
-        let grant = notices.find_map(|notice| self.grant_in(notice));
+        let pushed = pushes.iter().find_map(|(_, push)| self.grant_in(push));
+        let grant = pushed.or_else(|| self.grant_in(&reply));
         self.check_queue_call(n, &holders, grant.map(|grant| grant.token));
         self.copy_from_model(n, call, grant);
         if let Some(grant) = grant {
