@@ -161,6 +161,7 @@ impl Waiting<'_> {
         }
         if is_sent {
             waiter.check.pending.insert(node);
+            waiter.views.set_all(node, Status::Asked);
         }
     }
 

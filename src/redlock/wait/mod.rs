@@ -231,11 +231,17 @@ impl Waiting<'_> {
         };
         let (kind, Waiters { queues, by_request, .. }) = (request.kind(), &mut *self.waiters);
         let waiter = by_request.at(id.slot());
+        // Overloaded nodes would never recover if each waiter that timed out began to poll. A waiter
+        // whose attempts keep timing out leaves the queue, because it would waste its turns.
+        let is_timeout = |vote: &Vote| matches!(vote, Vote::Unknown(NodeError::Timeout));
+        let has_timeout = attempt.votes.iter().any(is_timeout);
+        let had_timeout = std::mem::replace(&mut waiter.had_timeout, has_timeout);
+        let is_excused = self.settings.wait_queue && !had_timeout;
         let is_failing = |(node, vote): &(NodeId, &Vote)| match vote {
             Vote::NotSent(NodeError::Restarted { .. }) => false,
             Vote::NotSent(_) | Vote::Unknown(_) if !self.sessions[node.index()].is_ready() => false,
-            Vote::NotSent(_) | Vote::Failed(_) | Vote::Unknown(NodeError::Timeout) => true,
-            _ => false,
+            Vote::NotSent(_) | Vote::Failed(_) => true,
+            vote => is_timeout(vote) && !is_excused,
         };
         waiter.failing =
             nodes.zip(&attempt.votes).filter(is_failing).map(|(node, _)| node).collect();

@@ -212,10 +212,9 @@ impl Waiting<'_> {
         let (can_offer, fresh_for) =
             (self.can_offer(request), fresh_for(request.spec(), self.settings));
         let waiter = self.waiters.by_request.at(id.slot());
-        let (is_listening, is_pending) = (waiter.is_listening, waiter.check.pending.contains(node));
+        let is_listening = waiter.is_listening;
         // The reply that is on its way is newer than the notice.
-        let is_news =
-            |view: &&mut View| is_listening && !(is_pending && view.status == Status::Unknown);
+        let is_news = |view: &&mut View| is_listening && view.status != Status::Asked;
         let Some(view) = waiter.views.get_mut(index, node).filter(is_news) else {
             return true;
         };

@@ -25,6 +25,8 @@ pub(super) enum Status {
     /// The waiter has no current information, and the node will send none unless it is asked.
     #[default]
     Unknown,
+    /// A reply is on its way. Asking again would only add to the load of a slow node.
+    Asked,
     /// The node would grant the lock to this waiter, or has done so.
     Open,
     /// The lock is not available, according to a report that arrived at `at`.
@@ -63,7 +65,7 @@ impl View {
                 at.after(ttl.saturating_add(EXPIRY_SLACK + delay))
             }),
             Status::Quarantined { until } => Some(until),
-            Status::Unknown | Status::Disconnected => None,
+            Status::Unknown | Status::Asked | Status::Disconnected => None,
         }
     }
 
@@ -71,7 +73,10 @@ impl View {
     fn is_notified(&self) -> bool {
         match self.status {
             Status::Taken { place, .. } => self.is_tracked || will_be_called(place),
-            Status::Changed { .. } | Status::Quarantined { .. } | Status::Disconnected => true,
+            Status::Asked
+            | Status::Changed { .. }
+            | Status::Quarantined { .. }
+            | Status::Disconnected => true,
             Status::Unknown | Status::Open => false,
         }
     }

@@ -35,6 +35,8 @@ pub(super) struct Waiter {
     pub(super) offer: OfferState,
     /// The nodes that failed the latest attempt for a reason other than contention.
     pub(super) failing: NodeSet,
+    /// `true` if a node did not answer the latest attempt in time.
+    pub(super) had_timeout: bool,
 }
 
 /// A request's presence in the wait queues on the nodes.

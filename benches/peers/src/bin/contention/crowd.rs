@@ -17,7 +17,8 @@ use std::{
 use quorlock::{Locker, testing::Servers};
 
 use crate::{
-    Result, cell::HOLD, exclusion::Exclusion, locks::RESOURCE, monitor::Monitor, network::NODES,
+    Result, cell::HOLD, command_log::CommandLog, exclusion::Exclusion, locks::RESOURCE,
+    network::NODES,
 };
 
 pub const FEW: usize = 10;
@@ -45,7 +46,6 @@ struct Shared {
 
 pub fn measure(count: usize, time: Duration) -> Result<Crowd> {
     let servers = Servers::start(NODES)?;
-    let monitors = servers.iter().map(Monitor::start).collect::<Result<Vec<_>>>()?;
     let lockers = (0..count).map(|_| Ok(Locker::connect(servers.tcp_urls())?));
     let lockers = lockers.collect::<Result<Vec<_>>>()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_time().build()?;
@@ -57,11 +57,11 @@ pub fn measure(count: usize, time: Duration) -> Result<Crowd> {
     }
     thread::sleep(SETTLING_TIME);
 
-    let commands = || monitors.iter().map(Monitor::commands).sum::<u64>() as f64 / NODES as f64;
-    let totals = || (commands(), shared.locks.load(Relaxed) as f64);
-    let before = totals();
+    let mut logs = servers.iter().map(CommandLog::start).collect::<Result<Vec<_>>>()?;
+    let before = shared.locks.load(Relaxed);
     thread::sleep(time);
-    let after = totals();
+    let locks = (shared.locks.load(Relaxed) - before) as f64;
+    logs.iter_mut().try_for_each(CommandLog::stop)?;
     shared.exclusion.check()?;
     if let Some(failed) = tasks.into_iter().find(|task| task.is_finished()) {
         runtime.block_on(failed)??;
@@ -74,11 +74,11 @@ pub fn measure(count: usize, time: Duration) -> Result<Crowd> {
             scope.spawn(|| drop(locker));
         }
     });
-    let (commands, locks) = (after.0 - before.0, after.1 - before.1);
+    let commands = logs.iter_mut().map(CommandLog::commands).sum::<Result<usize>>()?;
     Ok(Crowd {
         lockers: count,
         locks_per_second: locks / time.as_secs_f64(),
-        commands: commands / locks,
+        commands: commands as f64 / NODES as f64 / locks,
     })
 }
 

@@ -17,11 +17,11 @@
 
 mod calibration;
 mod cell;
+mod command_log;
 mod contender;
 mod crowd;
 mod exclusion;
 mod locks;
-mod monitor;
 mod network;
 mod options;
 mod relay;

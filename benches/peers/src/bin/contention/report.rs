@@ -93,7 +93,7 @@ impl Report {
         let rows: Vec<_> = crowds.iter().map(row).collect();
         self.section.paragraph(
             "Saturated `Locker`s that connect to the nodes without the relay, measured after all have begun to wait. \
-             Commands are per node and handoff, counted with `MONITOR` and without calls within scripts.",
+             Commands are per node and handoff, counted with `SLOWLOG` and without calls within scripts.",
         );
         self.section.table(&["waiting lockers", "locks/s", "commands"], &rows);
     }
