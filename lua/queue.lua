@@ -197,7 +197,7 @@ end
 -- therefore check later.
 local own_at, position = operation ~= 'leave' and not own_notice and locate(entries, ticket) or 0, 0
 local line, distance, own_position = at, 1, 0
-while line <= #entries and position < 999 and (line <= own_at or has_called and position < 128) do
+while line <= #entries and position < 128 and (line <= own_at or has_called) do
   position = position + 1
   own_position = line <= own_at and position or own_position
   local following = next_line(entries, line)
@@ -246,12 +246,12 @@ end
 for i = 1, #called do
   called[i] = format_entry(called[i])
 end
-queue.entries = table.concat(called) .. (first and format_entry(first) or '') .. string.sub(entries, at)
 if front then
-  store_queue(queue, math.max(redis.call('PTTL', KEYS[2]), tonumber(ARGV[6] or BLOCK)))
+  local lines = table.concat(called) .. (first and format_entry(first) or '')
+  store_queue(queue, lines, at, math.max(redis.call('PTTL', KEYS[2]), tonumber(ARGV[6] or BLOCK)))
 elseif has_granted then
   -- The heading lets an older waiter that arrives late ask this one to yield.
-  store_queue(queue, CALL)
+  store_queue(queue, '', at, CALL)
 else
   redis.call('DEL', KEYS[2])
 end

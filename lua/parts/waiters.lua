@@ -53,12 +53,18 @@ local function update_entry(queue, ticket, replace)
   local at = locate(entries, ticket)
   local exists = string.sub(entries, at + 1, at + 40) == ticket
   local line = replace(exists and parse_entry(entries, at), at)
-  queue.entries = string.sub(entries, 1, at - 1) .. line .. string.sub(entries, exists and next_line(entries, at) or at)
+  -- Lua copies and hashes every new string, which dominates the cost of a long queue.
+  if at > #entries then
+    queue.entries = entries .. line
+  elseif exists or line ~= '' then
+    queue.entries = string.sub(entries, 1, at - 1) .. line .. string.sub(entries, exists and next_line(entries, at) or at)
+  end
 end
 
-local function store_queue(queue, ttl)
+-- Stores the queue with the text FRONT in place of the entries before offset AT.
+local function store_queue(queue, front, at, ttl)
   local heading = string.format('queue:1 %.0f %s %s', queue.gap, queue.ticket, queue.token)
-  redis.call('SET', KEYS[2], heading .. queue.entries, 'PX', ttl)
+  redis.call('SET', KEYS[2], heading .. front .. string.sub(queue.entries, at), 'PX', ttl)
 end
 
 -- Publishes NOTICE to the locker that owns TICKET. Returns false if that locker is gone, and nothing if PUBLISH is not allowed.

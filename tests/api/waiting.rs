@@ -191,7 +191,9 @@ fn waiter_checks_the_ttl_once_per_extension() {
         let waiter = wait_for(scope, &theirs, LONG);
         eventually("it is extended often", || ours.stats().unwrap().extended >= 20);
         let extended = ours.stats().unwrap().extended;
-        let looked = servers.iter().map(|server| calls(server, "pttl")).max().unwrap();
+        // Each extension is one script call too.
+        let scripts = |server| calls(server, "eval") + calls(server, "evalsha");
+        let looked = servers.iter().map(scripts).max().unwrap().saturating_sub(extended);
         assert!(looked <= extended + 3, "{looked} times for {extended} extensions");
         guard.release().unwrap();
         is_told(waiter).release().unwrap();
@@ -227,8 +229,9 @@ fn recheck_recovers_from_missing_notifications() {
         all_have(&servers, "r");
         thread::scope(|scope| {
             let waiter = wait_for(scope, &theirs, LONG);
-            eventually("it has looked", || {
-                theirs.stats().unwrap().looks > looks || told_by(&theirs) < 2
+            // The first checks join the queue and start to track the key.
+            eventually("it has rechecked", || {
+                theirs.stats().unwrap().looks > looks + 2 || told_by(&theirs) < 2
             });
             guard.release().unwrap();
             is_told(waiter).release().unwrap();

@@ -233,10 +233,11 @@ fn a_waiter_is_suspended_and_continued() {
     terminal.see("Stopped");
     holder.signal(Signal::TERM);
     holder.output();
-    assert_eq!(keys(&servers), 0);
+    assert_eq!(servers[0].get("r").unwrap(), None);
     terminal.enter("fg");
     terminal.see("got it");
     terminal.see_status(0);
+    assert_eq!(keys(&servers), 0);
 }
 
 #[test]

@@ -149,11 +149,10 @@ fn reconnection_to_replicas_backs_off_and_finds_a_new_master() {
     // After a few quick retries, reconnections are 0.5 to 1 s apart.
     assert!((60..=130).contains(&first) && (60..=120).contains(&second), "{first}, {second}");
     assert!(world.events.is_empty());
-    // Some attempts may be under way.
-    let is_done = (0..100).any(|_| {
-        world.live(ms(10));
-        world.engine.releasing() == 0
-    });
+    // New attempts start all the time, but each is done after the next reconnect.
+    let pending: Vec<_> = world.engine.releases().collect();
+    world.live(secs(1));
+    let is_done = world.engine.releases().all(|id| !pending.contains(&id));
     assert!(is_done, "what was never set needs no release");
     demoted.set(false);
     world.live(secs(2));

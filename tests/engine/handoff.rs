@@ -155,6 +155,7 @@ fn older_waiter_in_another_process_gets_the_lock_after_each_streak() {
             grant = world.granted();
         }
         assert!(!is_silent(&mut world, grant.lease));
+        world.live(Duration::ZERO);
         assert_eq!(world.held_by(Rival::older().token), [0, 1, 2]);
         (0..3).for_each(|node| world.release_as_other(node));
         world.settle();

@@ -231,6 +231,17 @@ fn disconnect_at_hello_falls_back_to_resp2() {
 }
 
 #[test]
+fn slow_server_that_has_spoken_resp3_is_not_downgraded() {
+    for timeouts in 1..4 {
+        let mut world = World::new(1);
+        world.cut(0);
+        world.pass(secs(timeouts) + ms(500));
+        world.live(secs(3));
+        assert!(world.engine.stats().nodes[0].tells, "after {timeouts} s of silence");
+    }
+}
+
+#[test]
 fn disconnect_at_hello_suggests_tls_only_for_plaintext_connections() {
     for uses_tls in [false, true] {
         let greeting = HandshakeConfig { uses_tls, ..greeting(None, None, 0) };

@@ -257,7 +257,8 @@ fn r9_a_quorum_after_the_callers_deadline_is_released() {
 /// the release of the first, whose key would otherwise block it.
 #[test]
 fn r10_set_is_never_resent_and_does_not_block_the_next_attempt() {
-    let (servers, proxies, locker) = behind_proxies(1, unhurried());
+    // With the queue, the next attempt would be an offer instead of a `SET`.
+    let (servers, proxies, locker) = behind_proxies(1, unhurried().wait_queue(false));
     let before = locker.reply_counts();
     reset_calls(&servers);
     for cut in [Cut::Fin, Cut::Rst] {

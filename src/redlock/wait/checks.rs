@@ -146,7 +146,7 @@ impl Waiting<'_> {
                     continue;
                 }
                 CheckKind::Clock => Operation::Leave,
-                _ => Operation::Join(entry(request, self.settings), offer),
+                _ => Operation::Join(entry(now, request, self.settings), offer),
             };
             is_sent = session.call_queue(
                 now,
@@ -187,7 +187,7 @@ impl Waiting<'_> {
             return false;
         };
         let (overdue, (kind, keys)) = (self.overdue(now, request), request.target());
-        let operation = Operation::Claim(entry(request, self.settings), token);
+        let operation = Operation::Claim(entry(now, request, self.settings), token);
         for node in nodes.within(usable) {
             for key in kind.split(keys) {
                 let call = Call { key, ticket, operation };
@@ -289,12 +289,13 @@ impl Waiting<'_> {
     }
 }
 
-fn entry<'a>(request: &Request, settings: &'a Settings) -> Entry<'a> {
+fn entry<'a>(now: Time, request: &Request, settings: &'a Settings) -> Entry<'a> {
+    let longest = request.spec().deadline.unwrap_or(now).since(now);
     Entry {
         sharing: request.kind().sharing(),
         max_holders: request.spec().max_holders,
-        // The queue outlives two missed rechecks of its last waiter.
-        queue_ttl: (settings.recheck * RECHECK_GROWTH * 5 / 2).max(QUEUE_TTL_MIN),
+        // The queue outlives two missed rechecks of its last waiter, or that waiter's deadline.
+        queue_ttl: (settings.recheck * RECHECK_GROWTH * 5 / 2).min(longest).max(QUEUE_TTL_MIN),
         label: &settings.label,
     }
 }
@@ -344,4 +345,4 @@ const TURN_PERIOD_MIN: Duration = Duration::from_secs(1);
 
 /// The longest interval between a waiter's checks, as a multiple of the initial interval. The
 /// interval doubles up to this limit while the lock stays taken.
-const RECHECK_GROWTH: u32 = 6;
+pub(super) const RECHECK_GROWTH: u32 = 6;

@@ -6,8 +6,8 @@ use smallvec::SmallVec;
 
 use super::{
     Waiting,
-    checks::{WATCH_DELAY, fresh_for},
-    outlook::{Status, View, needs_tracking, will_be_called},
+    checks::{RECHECK_GROWTH, WATCH_DELAY, fresh_for},
+    outlook::{Status, View, is_far, needs_tracking, will_be_called},
     waiter::CheckKind,
 };
 use crate::{
@@ -157,7 +157,8 @@ impl Waiting<'_> {
 
     /// Adapts a waiter's timers after a quorum of nodes has replied to its check.
     fn adjust_pace(&mut self, now: Time, id: RequestId) {
-        let delay = self.backoff(id);
+        let (delay, longest) = (self.backoff(id), self.settings.recheck * RECHECK_GROWTH);
+        let longest = self.random.delay(longest * 7 / 8, longest);
         let waiter = self.waiter(id);
         let places = waiter.views.iter().filter_map(View::place);
         let Some(place) = places.min_by_key(|place| (place.state == State::Held, place.position))
@@ -165,6 +166,9 @@ impl Waiting<'_> {
             return;
         };
         let pace = &mut waiter.pace;
+        if is_far(place) {
+            pace.recheck_at = now.after(longest);
+        }
         // A server whose tracking table is full sends spurious notifications without end.
         let expiry = place.ttl.map(|ttl| now.after(ttl));
         let is_same = pace.expiry.zip(expiry).map_or(pace.expiry == expiry, |(old, new)| {

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use crate::{
     redlock::{
         quorum::Quorum,
-        wire::queue::{CALL, Place, State},
+        wire::queue::{CALL, POSITION_MAX, Place, State},
     },
     types::Time,
 };
@@ -56,6 +56,7 @@ impl View {
         match self.status {
             Status::Open => Some(Time::from_nanos(0)),
             Status::Changed { place, at } => Some(at.after(stagger(place))),
+            Status::Taken { place, .. } if is_far(place) => None,
             Status::Taken { place, at } => place.ttl.map(|ttl| {
                 // Each waiter ahead that is paused costs one call.
                 let delay = match place.state {
@@ -85,6 +86,11 @@ impl View {
 /// Returns `true` if the holder is expected to serve the queue, and the node can notify the waiter.
 pub(super) fn will_be_called(place: Place) -> bool {
     place.is_subscribed && place.is_managed
+}
+
+/// Returns `true` if so many waiters are ahead that this one can leave it to them to move the queue.
+pub(super) fn is_far(place: Place) -> bool {
+    place.position >= POSITION_MAX && will_be_called(place)
 }
 
 /// Returns `true` if the waiter should track the key. The first waiter always does, because a lock

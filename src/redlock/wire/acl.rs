@@ -569,7 +569,10 @@ mod tests {
         let counter = include_str!("../../../lua/parts/count.lua");
         let run = include_str!("../../../lua/parts/run.lua");
         assert!(source.contains("pcall(count, ") && source.matches("count(").count() == 1);
-        let required = source.replace(counter, "").replace(run, "");
+        let optional: Vec<_> = counter.lines().chain(run.lines()).map(str::trim).collect();
+        // The script is stored without indentation, and `queue.lua` shares a line with the counter.
+        let required: Vec<_> = source.lines().filter(|line| !optional.contains(line)).collect();
+        let required = required.join("\n") + include_str!("../../../lua/queue.lua");
         assert_eq!(&calls(&required, "redis.call") - &rules_of([&LOCKS]), rules_of([&WAIT_QUEUE]));
         let all = rules_of([&LOCKS, &WAIT_QUEUE, &FAST_HANDOFF, &FENCED_HANDOFF]);
         let unlisted = &(&calls(source, "redis.call") | &calls(source, "redis.pcall")) - &all;

@@ -46,6 +46,9 @@ pub const CHANNEL_PREFIX: &str = "quorlock:wake:";
 /// How long a node reserves the lock for a waiter that it has called. `CALL` in the script.
 pub const CALL: Duration = Duration::from_millis(300);
 
+/// The highest position that a node reports. It does not count further.
+pub const POSITION_MAX: u16 = 128;
+
 /// Returns the key of the wait queue for the lock `key`.
 ///
 /// In cluster mode the key gets a hash tag that puts it into the lock's slot. It still starts with
@@ -244,7 +247,7 @@ pub enum Notice {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Place {
     pub state: State,
-    /// The number of waiters ahead that have not been called yet, up to 999.
+    /// The number of waiters ahead that have not been called yet, up to [`POSITION_MAX`].
     pub position: u16,
     /// How long the state lasts unless a client changes it, or `None` if it has no end.
     pub ttl: Option<Duration>,

@@ -71,6 +71,29 @@ fn holder_that_keeps_retaking_lets_a_waiter_in_after_fifty_milliseconds() {
     assert_eq!(world.held_by(Rival::older().token), [0, 1, 2]);
 }
 
+/// A waiter that polls would rarely hit such a break.
+#[test]
+fn short_breaks_do_not_hide_a_retaking_holder_if_waiters_poll() {
+    let mut handshakes = World::greetings(3);
+    handshakes.iter_mut().for_each(|handshake| handshake.tracking = false);
+    let mut world = World::with_greetings(handshakes).connected();
+    let mut lease = world.acquired("r").lease;
+    (0..3).for_each(|node| world.join_as(Rival::older(), node));
+    let is_refused = |_: &u32| {
+        world.live(ms(10));
+        world.engine.release(world.now, lease, false);
+        world.carry();
+        world.live(ms(2));
+        world.acquire(Spec { deadline: patient(&world).deadline, ..spec("r") });
+        world.settle();
+        world.events.is_empty() || {
+            lease = world.granted().lease;
+            false
+        }
+    };
+    assert_eq!((1..100).find(is_refused), Some(5));
+}
+
 /// The request must make an attempt even if its deadline falls within the pause.
 #[test]
 fn fairness_pause_does_not_fail_a_request_with_a_short_deadline() {

@@ -253,6 +253,7 @@ fn waiter_notices_a_deferred_local_release_without_a_notification() {
                 node.instead = Some(Box::new(|_| Some(b"-BUSY Redis is busy\r\n".into())));
             }
             world.engine.release(world.now, held.lease, false);
+            world.carry();
             world.live(ms(recovers_after));
             world.nodes.iter_mut().for_each(|node| node.instead = None);
             world.live(ms(600));

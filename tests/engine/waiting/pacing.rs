@@ -154,3 +154,17 @@ fn multi_resource_waiter_returns_to_the_queues_after_standing_aside() {
     });
     assert_eq!(is_queued, [true, false, true, true, false, false, true]);
 }
+
+/// Waiters that began to poll would keep overloaded nodes overloaded.
+#[test]
+fn waiter_sends_nothing_more_while_slow_nodes_owe_replies() {
+    let mut world = World::new(3);
+    world.taken_until(world.now.after(secs(600)));
+    world.acquire(patient(&world));
+    world.pass(ms(900));
+    let before = world.nodes[0].commands;
+    world.serve(0);
+    assert_eq!(world.nodes[0].commands - before, 3, "SET, its release and the clock query");
+    world.live(ms(1));
+    assert_eq!(world.engine.counts().queued, 1);
+}

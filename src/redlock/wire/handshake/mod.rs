@@ -63,6 +63,9 @@ pub struct Handshake {
     /// disconnect. If so, the same commands have worked before. The next handshake that is cut
     /// short then adds no command to `skipped`.
     has_completed: bool,
+    /// Whether a RESP3 handshake with this server has ever completed. A timeout then means that the
+    /// server is slow, and not that it lacks a command.
+    has_used_resp3: bool,
     /// The optional commands to omit from later handshakes. A command is added if the peer
     /// disconnected at it or did not reply to it. Related commands are added with it.
     skipped: Vec<Step>,
@@ -128,6 +131,7 @@ impl Handshake {
     pub fn forget_server(&mut self) {
         (self.use_resp2, self.has_completed, self.has_identified, self.was_cut_at_info) =
             (false, false, false, false);
+        self.has_used_resp3 = false;
         self.skipped.clear();
     }
 
@@ -261,6 +265,7 @@ impl Handshake {
             }
             None => {
                 self.has_completed = true;
+                self.has_used_resp3 |= !self.use_resp2;
                 self.has_identified |= self.capabilities.identity.can_detect_restart();
                 Ok(Progress::Done)
             }
@@ -436,6 +441,9 @@ impl Handshake {
         match self.refusal.take() {
             Some(Refusal::Node(error)) => return error,
             Some(Refusal::NoHello) => self.use_resp2 = true,
+            None if self.has_used_resp3 && matches!(observed, NodeError::Timeout) => {
+                return observed;
+            }
             // The peer may be a proxy without `HELLO` (twemproxy), so try the other protocol next.
             None if self.replies == 0 && !observed.is_permanent() => {
                 self.use_resp2 = !self.use_resp2

@@ -42,7 +42,7 @@ impl QueueCall {
         run.serve_front();
         let position = run.own_position();
         if run.has_called {
-            run.notify_backups(position.max(128));
+            run.notify_backups(POSITION_MAX);
         }
         let position = if run.has_lapsed && !run.called.is_empty() { 0 } else { position };
         run.reserve();
@@ -441,4 +441,4 @@ const GAP: u64 = 50;
 const MARKER_TTL: Duration = Duration::from_secs(10);
 const OFFER_BYTES_MAX: usize = 12_288;
 const QUEUE_BYTES_MAX: usize = 262_144;
-const POSITION_MAX: usize = 999;
+const POSITION_MAX: usize = 128;

@@ -11,7 +11,7 @@ use std::{
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use quorlock::{Locker, testing::Servers};
@@ -24,10 +24,12 @@ use crate::{
 pub const FEW: usize = 10;
 pub const MANY: usize = 1000;
 
-/// The interval between the first acquires of two lockers, which avoids a burst of requests.
-const ARRIVAL_INTERVAL: Duration = Duration::from_millis(1);
-/// The time between the last locker's first acquire and the measurement.
-const SETTLING_TIME: Duration = Duration::from_secs(2);
+/// The interval between the first acquires of two lockers, so that two cores keep up with the
+/// lockers and all five servers.
+const ARRIVAL_INTERVAL: Duration = Duration::from_millis(10);
+/// The longest wait for every locker to hold the lock once. A locker's first turn costs two more
+/// commands, which change its connection's tracking mode, so the measurement starts afterwards.
+const SETTLING_TIME: Duration = Duration::from_secs(60);
 /// An acquire timeout that no run reaches.
 const TIMEOUT: Duration = Duration::from_secs(3600);
 
@@ -42,6 +44,8 @@ pub struct Crowd {
 struct Shared {
     exclusion: Exclusion,
     locks: AtomicUsize,
+    /// The number of lockers that have held the lock.
+    served: AtomicUsize,
 }
 
 pub fn measure(count: usize, time: Duration) -> Result<Crowd> {
@@ -55,7 +59,10 @@ pub fn measure(count: usize, time: Duration) -> Result<Crowd> {
         tasks.push(runtime.spawn(contend(locker.clone(), shared.clone())));
         thread::sleep(ARRIVAL_INTERVAL);
     }
-    thread::sleep(SETTLING_TIME);
+    let settled_by = Instant::now() + SETTLING_TIME;
+    while shared.served.load(Relaxed) < count && Instant::now() < settled_by {
+        thread::sleep(ARRIVAL_INTERVAL);
+    }
 
     let mut logs = servers.iter().map(CommandLog::start).collect::<Result<Vec<_>>>()?;
     let before = shared.locks.load(Relaxed);
@@ -83,10 +90,12 @@ pub fn measure(count: usize, time: Duration) -> Result<Crowd> {
 }
 
 async fn contend(locker: Locker, shared: Arc<Shared>) -> Result<Infallible> {
+    let mut is_first = true;
     loop {
         let guard = locker.lock(RESOURCE).timeout(TIMEOUT).acquire_async().await?;
         shared.exclusion.enter();
         shared.locks.fetch_add(1, Relaxed);
+        shared.served.fetch_add(std::mem::take(&mut is_first).into(), Relaxed);
         tokio::time::sleep(HOLD).await;
         shared.exclusion.leave();
         // On an overloaded machine, the replies to a release can exceed the node timeout.
