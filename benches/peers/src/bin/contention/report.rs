@@ -40,7 +40,8 @@ impl Report {
             "{links}, with ±10 % jitter. The ideal queue passes a baton through one Redis server with `BLPOP` and `RPUSH`. \
              It, PostgreSQL and etcd are single servers, {FAR:?} from every client. Each client has its own connections \
              and holds the lock for {HOLD:?}. At half load it then thinks for an exponentially distributed time with a \
-             mean of {:?}. Each row is measured for {:?}.",
+             mean of {:?}. Each row is measured for {:?}. etcd is one member without fsync, reached through its JSON \
+             gateway, so its rows do not show what a tuned deployment can do.",
             Cell::HalfLoad.think_time(),
             options.time
         ));
@@ -92,8 +93,8 @@ impl Report {
         };
         let rows: Vec<_> = crowds.iter().map(row).collect();
         self.section.paragraph(
-            "Saturated `Locker`s that connect to the nodes without the relay, measured after all have begun to wait. \
-             Commands are per node and handoff, counted with `SLOWLOG` and without calls within scripts.",
+            "Saturated `Locker`s that connect to the nodes without the relay, measured after each has held the lock once. \
+             They arrive 10 ms apart, because two cores cannot keep up with a faster arrival. Commands are per node and handoff, counted with `SLOWLOG` and without calls within scripts.",
         );
         self.section.table(&["waiting lockers", "locks/s", "commands"], &rows);
     }
