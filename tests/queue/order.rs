@@ -94,6 +94,8 @@ fn each_free_permit_or_slot_admits_the_next_waiter(nodes: &Nodes) {
     let locker = connect(nodes.builder());
     for kind in [Kind::Permit(3), Kind::Slot(3)] {
         println!("{kind:?}");
+        // Nodes that lack a holder's permit see one more free permit, and call two waiters.
+        crate::stalls::set_order_may_vary(matches!(kind, Kind::Permit(_)));
         let holders = [(); 3].map(|()| request(&locker, kind).acquire().unwrap());
         let waiters = Waiters::queued(nodes, &[kind; 6]);
         let mut grants = Vec::new();

@@ -156,7 +156,7 @@ fn crowd_for_permits_costs_few_calls_per_job(nodes: &Nodes) {
 
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_crowd_of_250_for_permits_costs_few_calls_per_job() {
+fn long_alone_crowd_of_250_for_permits_costs_few_calls_per_job() {
     run_crowd(&Nodes::plain(), 250, ms(200));
 }
 

@@ -67,13 +67,13 @@ fn long_checker_finds_two_holders_on_wiped_servers_without_quarantine() {
 
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_set_without_fencing_loses_elements() {
+fn long_alone_set_without_fencing_loses_elements() {
     add_to_sets(SHORT, Protection::Lock).assert_right();
 }
 
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_a_set_with_fencing_tokens_loses_nothing() {
+fn long_alone_set_with_fencing_tokens_loses_nothing() {
     add_to_sets(SHORT, Protection::FencingTokens).assert_right();
 }
 

@@ -18,6 +18,7 @@ impl Engine {
     /// [`Event::NotAcquired`].
     pub fn acquire(&mut self, now: Time, spec: Spec<'_>) -> RequestId {
         self.quarantines.record_acquire(spec.ttl);
+        self.offers.record_node_timeout(spec.node_timeout);
         let (id, request) = self.requests.claim();
         request.begin(&self.settings.key_prefix, spec, now);
         let step = self.waiting().request_started(now, id);

@@ -1,7 +1,10 @@
 //! Connects leases to the nodes' wait queues: offers their tokens, counts the grants, and serves the
 //! queue after a release.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
 
 use super::{Engine, Event};
 use crate::{
@@ -24,9 +27,16 @@ pub(super) struct Offers {
     /// The latest offered tokens that were released. A node can still grant one, if the command
     /// that removes it from the queue was lost.
     released: VecDeque<Token>,
+    /// The longest node timeout of any request. It applies to commands that clean up after a
+    /// request that has ended.
+    node_timeout: Duration,
 }
 
 impl Offers {
+    pub(super) fn record_node_timeout(&mut self, node_timeout: Duration) {
+        self.node_timeout = self.node_timeout.max(node_timeout);
+    }
+
     /// Forgets the lease of `token`, which is about to be freed.
     pub(super) fn remove(&mut self, token: &Token) {
         self.leases.remove(token.as_str());
@@ -225,7 +235,8 @@ impl Engine {
                 if !self.waiting().place_received(now, node, (key, ticket), place)
                     && place.is_turn()
                 {
-                    let overdue = now.after(self.settings.connect_timeout);
+                    let overdue =
+                        now.after(self.settings.connect_timeout.max(self.offers.node_timeout));
                     let call = Call { key, ticket, operation: Operation::Leave };
                     self.session(node).call_queue(now, call, Caller::None, overdue);
                 }
@@ -279,7 +290,7 @@ impl Engine {
         let Some(resource) = key.strip_prefix(&*self.settings.key_prefix) else {
             return;
         };
-        let (kind, node_timeout) = (exclusive::KIND, self.settings.connect_timeout);
+        let (kind, node_timeout) = (exclusive::KIND, self.offers.node_timeout);
         let id = self
             .recover(now, Ownership { kind, resource, token, node_timeout, min_hold: Ttl::NONE });
         if let Some(lease) = self.leases.get_mut(id) {

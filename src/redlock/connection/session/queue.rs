@@ -34,6 +34,7 @@ struct PendingCall {
     caller: Caller,
     key_hash: u64,
     sent_at: Time,
+    deadline: Time,
     /// `true` if the script's source was sent with the call or just before it.
     has_source: bool,
     has_offer: bool,
@@ -99,15 +100,17 @@ impl Session {
             false => self.before_script(deadline),
         }
         let is_subscribed = self.current.queue.subscription == Subscription::Requested;
-        let run_id = self.run().to_owned();
-        let peer = Peer { by, is_cluster_mode, is_subscribed, run_id: &run_id };
+        let run_id = SmallVec::<[u8; 64]>::from_slice(self.run().as_bytes());
+        let run_id = std::str::from_utf8(&run_id).unwrap_or_default();
+        let peer = Peer { by, is_cluster_mode, is_subscribed, run_id };
         self.expect(Purpose::Queue, by, deadline, |out| queue::encode(out, call, &key, peer));
         let (key_hash, has_offer) =
             (names::hash(call.key), matches!(call.operation, Operation::Join(_, Some(_))));
         let is_final =
             matches!(call.operation, Operation::Leave) && !matches!(caller, Caller::Waiter(_));
         let leave = is_final.then(|| (call.key.into(), call.ticket));
-        let call = PendingCall { caller, key_hash, sent_at: now, has_source, has_offer, leave };
+        let call =
+            PendingCall { caller, key_hash, sent_at: now, deadline, has_source, has_offer, leave };
         self.current.queue.pending.push_back(call);
         true
     }
@@ -146,7 +149,7 @@ impl Session {
 
     /// Handles the reply to the oldest unanswered call of the queue script.
     pub(super) fn queue_answered(&mut self, now: Time, answer: Answer) -> Option<Output> {
-        let PendingCall { caller, key_hash, sent_at, has_source, leave, .. } =
+        let PendingCall { caller, key_hash, sent_at, deadline, has_source, leave, .. } =
             self.current.queue.pending.pop_front()?;
         let answer = if answer == Answer::NoScript && has_source { Answer::Failed } else { answer };
         match answer {
@@ -161,7 +164,7 @@ impl Session {
                 self.current.queue.is_cached_from = Some(now.after(SOURCE_PERIOD));
                 if let Some((key, ticket)) = leave {
                     let call = Call { key: &key, ticket, operation: Operation::Leave };
-                    self.call_queue(now, call, caller, now.after(self.connect_timeout));
+                    self.call_queue(now, call, caller, now.after(deadline.since(sent_at)));
                     return None;
                 }
             }
