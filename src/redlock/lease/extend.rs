@@ -169,8 +169,8 @@ impl Lease {
         quarantine: Option<NodeError>,
     ) {
         if matches!(vote, Vote::Granted) {
-            let is_adopted = self.is_adopted();
-            vote = self.nodes[node].count_grant(quarantine, is_adopted);
+            let may_be_unknown = self.is_adopted() || self.is_offer();
+            vote = self.nodes[node].count_grant(quarantine, may_be_unknown);
         }
         let is_shorter = self.strays.assured_ttl(node, round) < self.ttl;
         match vote {

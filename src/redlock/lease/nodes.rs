@@ -218,9 +218,14 @@ impl NodeState {
     /// The grant counts towards the quorum only if the node is [`Membership::Voting`]. If a repair
     /// wrote the lock to the node during a quarantine, that quarantine must also have ended.
     ///
-    /// `quarantine` is set while the node is quarantined after a restart. `is_adopted` is `true` if
-    /// another process acquired the lock.
-    pub(super) fn count_grant(&mut self, quarantine: Option<NodeError>, is_adopted: bool) -> Vote {
+    /// `quarantine` is set while the node is quarantined after a restart. `may_be_unknown` is
+    /// `true` if the node can have the lock without this lease having counted a grant: another
+    /// process acquired it, or the node's wait queue granted it.
+    pub(super) fn count_grant(
+        &mut self,
+        quarantine: Option<NodeError>,
+        may_be_unknown: bool,
+    ) -> Vote {
         if self.repair == Repair::InQuarantine {
             match quarantine {
                 Some(error) => return Vote::Failed(error),
@@ -230,8 +235,8 @@ impl NodeState {
         match self.membership {
             Membership::Voting => Vote::Granted,
             Membership::Late | Membership::Joining => Vote::Failed(NodeError::Joining),
-            // The extension overtook the adoption on this node, or the adoption failed there.
-            Membership::Absent | Membership::Denied if is_adopted => {
+            // The adoption or the queue's grant did not count, or the extension overtook it.
+            Membership::Absent | Membership::Denied if may_be_unknown => {
                 Vote::Failed(NodeError::LeftOut)
             }
             // The node has denied an earlier extension whose reply came late.

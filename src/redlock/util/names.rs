@@ -3,6 +3,8 @@
 //! A multi-resource lock uses this encoding to store its keys in the field in which other locks
 //! store their single key.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
 /// Appends one name, the concatenation of `parts`, to the list `names`.
 pub fn push(names: &mut Vec<u8>, parts: &[&[u8]]) {
     let len = parts.iter().map(|part| part.len()).sum::<usize>();
@@ -21,6 +23,11 @@ pub fn each(mut names: &[u8]) -> impl Iterator<Item = &[u8]> + Clone {
     })
 }
 
+/// Hashes a name, so that it can be remembered without an allocation.
+pub fn hash(name: &[u8]) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(name)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -34,10 +41,4 @@ mod tests {
         assert!(each(&names).eq([&b"p/a"[..], b"p/", b"p/\0\0\0\x01b"]));
         assert_eq!(each(b"").next(), None);
     }
-}
-
-/// Hashes a name, so that it can be remembered without an allocation.
-pub fn hash(name: &[u8]) -> u64 {
-    use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-    BuildHasherDefault::<DefaultHasher>::default().hash_one(name)
 }

@@ -26,6 +26,8 @@ impl Waiting<'_> {
         let Some(outlook) = outlooks.clone().reduce(combine).filter(|_| waiter.is_listening) else {
             return;
         };
+        // Frequent extensions of a short lock look like lost races.
+        let longest = request.spec().ttl.duration() / 8;
         let is_racing = waiter.check.kind == CheckKind::Ttl;
         let prompted = outlook.due.map(|due| {
             let step = match waiter.check.kind {
@@ -36,7 +38,11 @@ impl Waiting<'_> {
             };
             // All racing waiters know the lock's expiry to the millisecond, and would collide.
             let least = if is_racing && due > now { EXPIRY_JITTER } else { Duration::ZERO };
-            let jitter = if step == Step::Check { least } else { waiter.max_jitter().max(least) };
+            let jitter = if step == Step::Check {
+                least
+            } else {
+                waiter.max_jitter().min(longest).max(least)
+            };
             (due.max(now).after(self.random.delay(Duration::ZERO, jitter)), step)
         });
         let idle = match outlook.is_notified {
