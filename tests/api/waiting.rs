@@ -205,7 +205,9 @@ fn waiter_checks_the_ttl_once_per_extension() {
 fn recheck_recovers_from_missing_notifications() {
     let servers = Servers::start(3).unwrap();
     let promise = |command: &Command| match &command[..] {
-        [client, tracking, ..] if client == b"CLIENT" && tracking == b"TRACKING" => {
+        [client, name, ..]
+            if client == b"CLIENT" && (name == b"TRACKING" || name == b"CACHING") =>
+        {
             Act::Reply(b"+OK\r\n".into())
         }
         _ => Act::Forward,

@@ -59,6 +59,15 @@ impl Process {
 
     fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.0), signal).unwrap();
+        // The threads of a process go on until one of them has taken the signal.
+        let is_stopped = || {
+            let threads = std::fs::read_dir(format!("/proc/{}/task", self.0.id()));
+            threads.into_iter().flatten().flatten().all(|thread| {
+                let stat = std::fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
+                stat.contains(") T ") || stat.is_empty()
+            })
+        };
+        crate::support::eventually("it has stopped", || signal != Signal::STOP || is_stopped());
     }
 
     #[track_caller]

@@ -119,13 +119,14 @@ impl Engine {
     /// Withdraws every open offer that was sent to `node`, whose connection has closed. A command
     /// that was lost with the connection may still store the offer, and a grant may have been lost.
     pub(super) fn withdraw_offers_on(&mut self, now: Time, node: NodeId) {
-        let leases = self.offers.leases.values().filter_map(|id| self.leases.get(*id));
-        let requests = leases.filter_map(|lease| match lease.phase() {
-            Phase::Offered { request } if lease.has_reached(node) => Some(request),
-            _ => None,
-        });
-        for request in requests.collect::<Vec<_>>() {
-            self.replace_offer(now, request);
+        let ids = self.offers.leases.values().filter_map(|id| self.leases.latest(*id));
+        for id in ids.collect::<Vec<_>>() {
+            match self.leases.get(id).filter(|lease| lease.has_reached(node)).map(Lease::phase) {
+                Some(Phase::Offered { request }) => self.replace_offer(now, request),
+                // No further grant from the node counts, and no reply to a `leave` will come.
+                Some(_) => self.offer_withdrawn(now, node, id),
+                None => {}
+            }
         }
     }
 

@@ -430,9 +430,7 @@ impl Session {
     /// After an error the caller must call [`fail`](Self::fail) before using the session again.
     pub fn next(&mut self, now: Time) -> Result<Option<Output>, NodeError> {
         (self.input_at, self.current.replace_at) = (now, None);
-        if !self.has_pending_replies() {
-            self.current.stale.take().map_or(Ok(()), Err)?;
-        }
+        self.close_if_stale()?;
         while let Some(input) = self.connection.next(now)? {
             let output = match input {
                 Input::Push(push) if is_subscribed(push) => {
@@ -495,8 +493,15 @@ impl Session {
             if output.is_some() {
                 return Ok(output);
             }
+            self.close_if_stale()?;
         }
         Ok(None)
+    }
+
+    /// Fails if an earlier error calls for a reconnect and all replies have arrived since.
+    fn close_if_stale(&mut self) -> Result<(), NodeError> {
+        let is_drained = !self.has_pending_replies();
+        self.current.stale.take_if(|_| is_drained).map_or(Ok(()), Err)
     }
 
     /// Removes the oldest command from the queue after its reply, and updates the timers.
