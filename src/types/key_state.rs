@@ -40,8 +40,8 @@ pub enum KeyState {
     Shared {
         /// The readers, oldest first.
         holders: Vec<Holder>,
-        /// The reservations that waiting writers of older versions have stored in the key. They
-        /// block new readers. There is not necessarily exactly one for each such writer.
+        /// The waiters whose reservations block new readers: the first one in the queue, with its
+        /// ticket as the token, and any writers of older versions.
         waiting: Vec<Holder>,
     },
     /// The resource is a [semaphore](crate::Locker::semaphore) on this node.
@@ -49,8 +49,8 @@ pub enum KeyState {
         /// The permit holders, oldest first. A client that is still trying to acquire a permit
         /// appears here briefly.
         holders: Vec<Holder>,
-        /// The clients of older versions that the key lists as waiting for a permit. Usually only
-        /// the longest-waiting one is listed. The next permit is reserved for that client.
+        /// The waiters for which a permit is reserved: the first one in the queue, with its ticket
+        /// as the token, and any clients of older versions.
         waiting: Vec<Holder>,
     },
     /// The key contains a value that is not a string, such as a hash, which prevents locking the
@@ -97,8 +97,8 @@ impl KeyState {
 
     /// Returns the clients that the key records as waiting for the lock.
     ///
-    /// Only older versions of quorlock, which have no wait queue, record waiters in the key. See
-    /// [`NodeStatus::waiters`](crate::NodeStatus::waiters) for the queue.
+    /// Only waiters with a reservation in the key are listed. For the whole queue, see
+    /// [`NodeStatus::queue`](crate::NodeStatus::queue).
     pub fn waiting(&self) -> &[Holder] {
         match self {
             Self::Shared { waiting, .. } | Self::Permits { waiting, .. } => waiting,

@@ -82,7 +82,8 @@ pub(crate) fn inspect(config: &Config, keys: Vec<Box<[u8]>>) -> Vec<Vec<KeyStatu
 impl KeyStatus {
     /// Creates the status for a key and its queue that were read from `node` over `connection`.
     fn new(key: Reading, queue: Queue, node: &NodeConfig, connection: &BlockingConnection) -> Self {
-        let Reading { state, is_reserved } = key;
+        let is_reserved = key.reservation.is_some();
+        let state = key.into_state(queue.as_ref().ok().and_then(|queue| queue.first()));
         let unfit = connection.handshake().unusable_reason();
         Self { state, is_reserved, queue, unfit, master: node.master() }
     }

@@ -182,8 +182,8 @@ What there is not, or is not known, is null:
 `outcome` is held, shared (for reading), permits (some are taken), free, split (no
 quorum says the same) or unknown (too few nodes answer); `votes` is how many nodes say
 so. `holder` has the lock alone. `holders` are all who are on any node, each with on how
-many; who has a quorum there holds the lock. `waiting` lists the reservations of older
-clients, which have no wait queue. `token` is its start, if --full-token is not given.
+many; who has a quorum there holds the lock. `waiting` lists the waiters whose
+reservations block new holders. `token` is its start, if --full-token is not given.
 `state` is held, shared, permits, free, no-lock or unknown. `error` is why a node does
 not answer, or has no vote. `master` is where the server is that has answered, if
 sentinels know that. `tells` is whether it tells `watch` of changes. `permits` is the

@@ -122,7 +122,7 @@ pub(crate) fn reserved(nodes: &[NodeStatus]) -> usize {
     nodes.iter().filter(|node| node.is_reserved()).count()
 }
 
-/// Returns the older clients that have a reservation on any node, without duplicates. Each acquire
+/// Returns the waiting clients that have a reservation on any node, without duplicates. Each acquire
 /// attempt uses a new lock token, so such a waiter is identified by its label if it has one.
 pub(crate) fn waiting(nodes: &[NodeStatus]) -> Vec<&Holder> {
     let mut seen = BTreeSet::new();

@@ -14,7 +14,7 @@ use crate::{
         },
         server_error::{ServerError, sanitize},
     },
-    types::{KeyState, Token},
+    types::{Holder, KeyState, Token, Waiter},
 };
 
 /// Appends `GET` and `PTTL` for `key`. Parse their replies with [`parse_value`] and [`parse_pttl`],
@@ -67,19 +67,39 @@ pub(crate) fn parse_pttl(reply: Reply<'_>) -> Result<i64, NodeError> {
 #[derive(Debug)]
 pub(crate) struct Reading {
     pub(crate) state: KeyState,
-    /// Whether the wait queue has reserved the key for its waiters.
-    pub(crate) is_reserved: bool,
+    /// The wait queue's reservation of the key, if it has one.
+    pub(crate) reservation: Option<Holder>,
+}
+
+impl Reading {
+    /// Returns the key's state. If the reservation keeps newcomers out of a list of holders, the
+    /// state lists the `first` waiter in the queue as its owner.
+    pub(crate) fn into_state(self, first: Option<&Waiter>) -> KeyState {
+        let mut state = self.state;
+        if let KeyState::Shared { holders, waiting } | KeyState::Permits { holders, waiting } =
+            &mut state
+        {
+            let owned = self.reservation.zip(first).filter(|_| !holders.is_empty());
+            waiting.extend(owned.map(|(reservation, waiter)| Holder {
+                token: waiter.ticket.clone(),
+                label: waiter.label.clone(),
+                ..reservation
+            }));
+        }
+        state
+    }
 }
 
 /// Combines the replies to `GET` and `PTTL`, and separates the wait queue's reservation from the
 /// clients that the key lists.
 pub(crate) fn reading(value: Value, pttl: i64) -> Reading {
     let mut state = state(value, pttl);
-    let listed = state.waiting().len();
+    let is_reservation = |entry: &Holder| entry.token.as_bytes() == RESERVATION;
+    let reservation = state.waiting().iter().find(|entry| is_reservation(entry)).cloned();
     if let KeyState::Shared { waiting, .. } | KeyState::Permits { waiting, .. } = &mut state {
-        waiting.retain(|entry| entry.token.as_bytes() != RESERVATION);
+        waiting.retain(|entry| !is_reservation(entry));
     }
-    Reading { is_reserved: state.waiting().len() < listed, state }
+    Reading { state, reservation }
 }
 
 /// The token of the wait queue's reservation in a holder list. `RESERVATION` in `lua/queue.lua`.
