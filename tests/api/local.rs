@@ -275,8 +275,8 @@ fn drift_is_subtracted_from_the_validity() {
 fn retries_use_the_configured_delay() {
     let servers = Servers::start(1).unwrap();
     let holder = connected(&servers).lock("r").ttl(secs(60)).try_acquire().unwrap();
-    // With tracking, the waiter would not poll.
-    let builder = unhurried().nodes(servers.tcp_urls()).tracking(false);
+    // With tracking, the waiter would not poll. In the queue, its polls would not be attempts.
+    let builder = unhurried().nodes(servers.tcp_urls()).tracking(false).wait_queue(false);
     let locker = builder.retry(RetryPolicy::jittered(ms(20), ms(20))).connect_local().unwrap();
     let error = locker.lock("r").timeout(secs(2)).acquire().unwrap_err();
     let attempts = error.attempt().unwrap().number();
