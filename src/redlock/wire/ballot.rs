@@ -160,7 +160,7 @@ impl<'a> Words<'a> {
         let id = self.id()?;
         let detail = match kind {
             Lock::Exclusive => 0,
-            _ => self.next().map_or(Some(0), |word| digits(word)?.try_into().ok())?,
+            _ => self.next().map_or(Some(0), digits)?,
         };
         Some(Ballot::RefusedByScript { id, detail })
     }
@@ -174,7 +174,7 @@ impl<'a> Words<'a> {
         let (round, id) = (self.number()?.try_into().ok()?, self.id()?);
         let mut words = self.0.by_ref().peekable();
         let limit = words.next_if(|word| !word.contains(':'));
-        let detail = limit.map_or(Some(0), |word| digits(word)?.try_into().ok())?;
+        let detail = limit.map_or(Some(0), digits)?;
         let others = words.map(rival).collect::<Option<_>>()?;
         Some(Ballot::Listed { id, entry: Box::new(Listing { round, others }), detail })
     }
@@ -188,7 +188,7 @@ fn rival(word: &str) -> Option<Rival> {
 }
 
 /// Parses a decimal number that has no sign.
-fn digits(digits: &str) -> Option<u64> {
+pub(super) fn digits<T: std::str::FromStr>(digits: &str) -> Option<T> {
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
 }
 

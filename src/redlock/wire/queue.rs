@@ -17,6 +17,7 @@ use bytes::BufMut;
 use smallvec::SmallVec;
 
 use super::{
+    ballot::digits,
     command::Invocation,
     resp::{
         decode::{Reply, ReplyKind},
@@ -373,11 +374,6 @@ fn parse_notice(text: &str) -> Option<Notice> {
     let [is_managed, is_subscribed, has_offer] = [1, 2, 4].map(|bit| flags & bit != 0);
     let place = Place { state, position, ttl, is_managed, is_subscribed, has_offer };
     next().is_none().then_some(Notice::Place(place))
-}
-
-/// Parses a decimal number that has no sign.
-fn digits<T: str::FromStr>(digits: &str) -> Option<T> {
-    digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
 }
 
 #[cfg(test)]
