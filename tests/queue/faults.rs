@@ -163,7 +163,10 @@ fn waiters_do_not_block_the_repair_of_a_holder_on_a_bare_quorum(nodes: &Nodes) {
         wait_until("the lock is repaired", || values(nodes.servers(), KEY) == held);
         waiters.assert_waiting();
         holder.release();
-        waiters.serve_all();
+        match kind {
+            Kind::Shared => drop(waiters.expect(&[0, 1])),
+            _ => drop(waiters.serve_all()),
+        }
         nodes.assert_keys(&[]);
     }
 }
