@@ -174,6 +174,20 @@ fn grant_does_not_count_while_a_repair_is_in_flight() {
     assert!(world.lost(grant.lease).is_some(), "an extension has counted node 2");
 }
 
+/// Node 2 has the lock, but its grant never arrived. Only node 1 really denies the extension.
+#[test]
+fn node_whose_grant_was_missed_does_not_deny_the_lock() {
+    let (mut world, token) = offered();
+    grant_on(&mut world, &[0, 1]);
+    let lease = world.granted().lease;
+    world.release_as_other(2);
+    world.nodes[2].outbox.clear();
+    world.delete(1, "r");
+    assert_eq!(world.held_by(token), [0, 2]);
+    assert!(world.extended_by_all(lease).is_err());
+    assert_eq!(world.lost(lease), None);
+}
+
 /// A replica relays the messages that its master publishes.
 #[test]
 fn relayed_grant_is_not_a_second_vote() {

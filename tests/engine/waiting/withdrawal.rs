@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use quorlock::internal::request::Spec;
+
 use super::{
     in_both_modes,
     offers::{grant_on, offer, offered},
@@ -68,6 +70,24 @@ fn grant_for_a_cancelled_request_is_released() {
     assert_eq!((world.engine.releasing(), world.events.len()), (0, 0));
 }
 
+/// Node 2 keeps the entry, and then grants its offer or, if that is stale, calls the waiter.
+#[test]
+fn cleanup_after_a_cancelled_request_has_its_node_timeout() {
+    for age in [ms(0), ms(600)] {
+        let mut world = World::new(3);
+        let (id, _) = offer(&mut world, Spec { node_timeout: secs(5), ..watched("r") });
+        world.nodes[2].instead =
+            Some(Box::new(|command| queue_call(command).map(|_| b"-ERR no\r\n".into())));
+        world.engine.cancel(world.now, id);
+        world.carry();
+        world.live(age);
+        grant_on(&mut world, &[2]);
+        assert!(!world.nodes[2].inbox.is_empty(), "no cleanup was sent");
+        world.pass(secs(4));
+        assert_eq!(world.ready(), 3, "offer from {age:?} ago");
+    }
+}
+
 /// A release on a new connection could overtake the offer, which would then take the lock.
 #[test]
 fn idle_connection_with_an_unanswered_offer_is_not_replaced() {
@@ -100,6 +120,18 @@ fn detached_lock_waits_until_its_offer_is_withdrawn() {
     assert!(!world.engine.has_pending_release());
     grant_on(&mut world, &[2]);
     assert_eq!(world.held_by(token), [0, 1]);
+}
+
+#[test]
+fn detached_lock_does_not_wait_for_a_withdrawal_that_was_lost() {
+    let (mut world, _) = offered();
+    grant_on(&mut world, &[0, 1]);
+    let lease = world.granted().lease;
+    world.engine.detach(world.now, lease);
+    world.carry();
+    world.cut(2);
+    world.live(ms(100));
+    assert_eq!(world.engine.releasing(), 0);
 }
 
 /// Only the silent nodes could complete a quorum. Keeping two nodes until they time out would block
