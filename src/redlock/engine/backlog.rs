@@ -166,9 +166,6 @@ impl Engine {
         if let Some(id) = slot.and_then(|slot| self.leases.id_at(slot)) {
             if let Some(Phase::Releasing { .. }) = self.leases.get(id).map(|lease| lease.phase()) {
                 self.send_release(now, id);
-                if self.leases.get(id).is_some_and(|lease| lease.is_queued()) {
-                    self.serve_queue(now, id);
-                }
                 self.settle(now, id);
             } else {
                 self.lease_timeout(now, id);

@@ -86,6 +86,7 @@ impl Engine {
         let is_wanted = lease.is_some_and(|lease| lease.wants(now, node, command));
         if is_wanted {
             self.send(now, command, NodeSet::from_iter([node]));
+            self.command_resent(now, node, command);
             self.settle(now, command.lease);
         }
         is_wanted
@@ -106,8 +107,17 @@ impl Engine {
         lease.encode(&mut self.scratch, now, command, Invocation::Source, session, &self.settings);
         let overdue = lease.overdue(now, self.settings.connect_timeout);
         match session.send(&self.scratch, command, Invocation::Source, overdue) {
-            Ok(()) => lease.command_sent(node, command.verb),
+            Ok(()) => {
+                lease.command_sent(node, command.verb);
+                self.command_resent(now, node, command);
+            }
             Err(error) => self.record_vote(now, node, command, Vote::NotSent(error)),
+        }
+    }
+
+    fn command_resent(&mut self, now: Time, node: NodeId, command: Command) {
+        if command.verb == Verb::Release {
+            self.serve_if_queued(now, command.lease, NodeSet::from_iter([node]));
         }
     }
 

@@ -14,7 +14,7 @@ use crate::{
         lease::{Lease, Ownership, Phase},
         util::{LeaseId, NodeId, NodeSet, RequestId},
         wait::{Step, fresh_for},
-        wire::queue::{Answer, Call, Message, Notice, Operation, Ticket},
+        wire::queue::{Answer, Message, Notice, Ticket},
     },
     types::{Time, Token, Ttl},
 };
@@ -140,10 +140,21 @@ impl Engine {
         }
     }
 
-    /// Makes the nodes serve the waiters for the keys of lease `id`, after its release.
-    pub(super) fn serve_queue(&mut self, now: Time, id: LeaseId) {
+    /// Makes `nodes` serve the waiters for the keys of lease `id`, after its release.
+    pub(super) fn serve_queue(&mut self, now: Time, id: LeaseId, nodes: NodeSet) {
         let ticket = self.waiting().idle_ticket();
-        self.send_leave(now, id, (ticket, Caller::None), self.nodes().collect());
+        self.send_leave(now, id, (ticket, Caller::None), nodes);
+    }
+
+    /// Makes `nodes` serve the waiters if lease `id` came through the queue, because those waiters
+    /// do not watch the key.
+    ///
+    /// This must also follow each release that is sent late or again. Any earlier call found the
+    /// lock still held.
+    pub(super) fn serve_if_queued(&mut self, now: Time, id: LeaseId, nodes: NodeSet) {
+        if self.leases.get(id).is_some_and(Lease::is_queued) {
+            self.serve_queue(now, id, nodes);
+        }
     }
 
     fn send_leave(
@@ -157,11 +168,8 @@ impl Engine {
             return;
         };
         let overdue = lease.overdue(now, self.settings.connect_timeout);
-        for key in lease.keys() {
-            let call = Call { key, ticket, operation: Operation::Leave };
-            for node in nodes {
-                self.sessions[node.index()].call_queue(now, call, caller, overdue);
-            }
+        for node in nodes {
+            self.sessions[node.index()].leave_queues(now, lease.keys(), ticket, caller, overdue);
         }
     }
 }
@@ -238,8 +246,7 @@ impl Engine {
                 {
                     let overdue =
                         now.after(self.settings.connect_timeout.max(self.offers.node_timeout));
-                    let call = Call { key, ticket, operation: Operation::Leave };
-                    self.session(node).call_queue(now, call, Caller::None, overdue);
+                    self.session(node).leave_queues(now, [key], ticket, Caller::None, overdue);
                 }
             }
             Notice::Left { .. } => {}
@@ -300,8 +307,7 @@ impl Engine {
         }
         self.releasing += 1;
         self.send_release(now, id);
-        let ticket = self.waiting().idle_ticket();
-        self.send_leave(now, id, (ticket, Caller::None), NodeSet::from_iter([node]));
+        self.serve_queue(now, id, NodeSet::from_iter([node]));
         self.settle(now, id);
     }
 

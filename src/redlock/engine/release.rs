@@ -181,9 +181,7 @@ impl Engine {
     pub(super) fn abandon_attempt(&mut self, now: Time, id: LeaseId) {
         self.begin_release(now, id, false);
         // Nodes may have granted the lock in the waiter's turn.
-        if self.leases.get(id).is_some_and(Lease::is_queued) {
-            self.serve_queue(now, id);
-        }
+        self.serve_if_queued(now, id, self.nodes().collect());
         self.settle(now, id);
     }
 
@@ -204,8 +202,13 @@ impl Engine {
     }
 
     pub(super) fn send_release(&mut self, now: Time, id: LeaseId) {
-        if let Some(targets) = self.leases.get_mut(id).map(|lease| lease.begin_release(now)) {
-            self.broadcast(now, id, Verb::Release, targets);
+        let Some(lease) = self.leases.get_mut(id) else {
+            return;
+        };
+        let (was_deferred, targets) = (lease.deferred().is_some(), lease.begin_release(now));
+        self.broadcast(now, id, Verb::Release, targets);
+        if was_deferred {
+            self.serve_if_queued(now, id, targets);
         }
     }
 
@@ -213,6 +216,7 @@ impl Engine {
     pub(super) fn retry_release(&mut self, now: Time, id: LeaseId) {
         if let Some(targets) = self.leases.get_mut(id).map(Lease::take_release_retries) {
             self.broadcast(now, id, Verb::Release, targets);
+            self.serve_if_queued(now, id, targets);
         }
     }
 
@@ -233,7 +237,7 @@ impl Engine {
             self.settle(now, too_early);
         }
         if serves_queue {
-            self.serve_queue(now, id);
+            self.serve_queue(now, id, self.nodes().collect());
         }
         if let Some((request, step)) = successor {
             self.take_step(now, request, step);

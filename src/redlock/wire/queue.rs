@@ -64,6 +64,12 @@ fn suffixed(key: &[u8], suffix: &[u8]) -> SmallVec<[u8; 128]> {
     name
 }
 
+/// Returns `true` if the queue script cannot reach the contention marker of the lock `key` in
+/// cluster mode, because the two keys are in different slots.
+pub fn has_remote_marker(key: &[u8]) -> bool {
+    slot_of(&suffixed(key, CONTENTION_SUFFIX)) != slot_of(key)
+}
+
 /// A request's rank in the wait queues of all nodes. Lower tickets are served first.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Ticket {
@@ -165,8 +171,8 @@ pub fn encode(out: &mut impl BufMut, call: Call<'_>, queue: &[u8], peer: Peer<'_
         (suffixed(call.key, CONTENTION_SUFFIX), suffixed(call.key, COUNTER_SUFFIX));
     // Cluster nodes take no offers, so they need no counter.
     let key_count: u8 = match peer.is_cluster_mode {
-        true if slot_of(&marker) == slot_of(call.key) => 3,
-        true => 2,
+        true if has_remote_marker(call.key) => 2,
+        true => 3,
         false => 4,
     };
     let count = Decimal::new(key_count.into());
@@ -212,6 +218,28 @@ pub fn encode(out: &mut impl BufMut, call: Call<'_>, queue: &[u8], peer: Peer<'_
 /// Appends the command that subscribes to the channel of the locker with the ID `locker`.
 pub fn encode_subscribe(out: &mut impl BufMut, locker: u64) {
     command(out, &[b"SUBSCRIBE", &text(format_args!("{CHANNEL_PREFIX}{locker:018}"))]);
+}
+
+/// Appends the command that sets or deletes the contention marker of the lock `key`, as the script
+/// would.
+pub fn encode_marker(out: &mut impl BufMut, key: &[u8], is_set: bool) {
+    let marker = suffixed(key, CONTENTION_SUFFIX);
+    match is_set {
+        true => command(out, &[b"SET", &marker, b"queue", b"NX", b"PX", b"10000"]),
+        false => command(out, &[b"DEL", &marker]),
+    }
+}
+
+/// Returns `true` if `reply` can be the reply to [`encode_marker`].
+pub fn is_marker_reply(reply: Reply<'_>) -> bool {
+    matches!(
+        reply.kind(),
+        ReplyKind::Simple(b"OK")
+            | ReplyKind::Null
+            | ReplyKind::Integer(0 | 1)
+            | ReplyKind::Error(_)
+            | ReplyKind::BulkError(_)
+    )
 }
 
 /// Formats a short argument on the stack.

@@ -8,6 +8,7 @@
 //! | `try KIND RESOURCE...` | `held`, followed by the fencing token if there is one, or `taken` |
 //! | `wait KIND RESOURCE...` | as for `try`, but waits for up to a minute |
 //! | `brief KIND RESOURCE...` | as for `try`, but waits for a second |
+//! | `loop RESOURCE` | `ok`; a thread then keeps retaking the exclusive lock without a break |
 //! | `extend`, `release` | `ok`; applies to all locks that the probe holds |
 //! | `group RESOURCE` | the name of the resource's group |
 //! | `metrics`, `stats` | JSON |
@@ -19,7 +20,7 @@ mod recorder;
 #[cfg(feature = "format-2")]
 mod signatures;
 
-use std::{env, error::Error, io, time::Duration};
+use std::{env, error::Error, io, thread, time::Duration};
 
 use quorlock::{AcquireError, Builder, Fencing, LockGuard, Locker, ShardedLocker};
 
@@ -95,6 +96,18 @@ impl Probe {
             }
             (["wait", kind, resources @ ..], _) => {
                 return self.acquire(kind, resources, Some(Duration::from_secs(60)));
+            }
+            (["loop", resource], Client::Plain(locker)) => {
+                let (locker, resource) = (locker.clone(), resource.to_string());
+                let acquire = move || locker.lock(&resource).timeout(TTL).acquire();
+                let mut guard = acquire()?;
+                thread::spawn(move || {
+                    loop {
+                        thread::sleep(Duration::from_millis(20));
+                        drop(guard);
+                        guard = acquire().expect("the lock should become free");
+                    }
+                });
             }
             (["extend"], _) => self.guards.iter().try_for_each(|it| it.extend(TTL).map(drop))?,
             (["release"], _) => {

@@ -11,32 +11,32 @@ use std::{
 
 use crate::support::{Build, Deployment, Probe, execute, unique};
 
-/// The number of turns that each version must get.
-const TURNS: usize = 15;
+/// The number of times that the lock must pass from one version to the other. Counting each
+/// version's turns would not do, because one lucky client can keep retaking the lock.
+const CHANGES: usize = 20;
 
-/// The number of turns in all after which a version that lacks its own counts as starved.
-const TOTAL_MAX: usize = 60 * TURNS;
+/// The number of turns in all within which those changes must happen.
+const TURNS_MAX: usize = 900;
 
-/// Runs clients of both versions in a loop, until each version has had [`TURNS`] turns.
+/// Runs clients of both versions in a loop, until the lock has changed sides [`CHANGES`] times.
 fn assert_both_get_turns(
     release: &Build,
     deployment: &Deployment,
     clients: [usize; 2],
-    kind: &str,
+    (kind, resource): (&str, &str),
 ) {
-    let lock = format!("{kind} {{{}}}job", unique());
+    let lock = format!("{kind} {resource}");
     let (holders, ready) = (AtomicUsize::new(0), Barrier::new(clients.iter().sum()));
-    let (turns, tokens) = (Mutex::new([0; 2]), Mutex::new(Vec::new()));
-    let is_over = |turns: [usize; 2]| {
-        turns.iter().all(|count| *count >= TURNS) || turns.iter().sum::<usize>() >= TOTAL_MAX
-    };
+    let (turns, tokens) = (Mutex::new(Vec::new()), Mutex::new(Vec::new()));
+    let changes = |turns: &[usize]| turns.windows(2).filter(|pair| pair[0] != pair[1]).count();
+    let is_over = |turns: &[usize]| changes(turns) >= CHANGES || turns.len() >= TURNS_MAX;
     let run = |version: usize, mut probe: Probe| {
         ready.wait();
-        while !is_over(*turns.lock().unwrap()) {
+        while !is_over(&turns.lock().unwrap()) {
             let token = probe.acquire(&lock);
             let others = holders.fetch_add(1, SeqCst);
             tokens.lock().unwrap().extend(token);
-            turns.lock().unwrap()[version] += 1;
+            turns.lock().unwrap().push(version);
             thread::sleep(Duration::from_millis(5));
             holders.fetch_sub(1, SeqCst);
             probe.release();
@@ -52,10 +52,13 @@ fn assert_both_get_turns(
             scope.spawn(move || run(version, probe));
         }
     });
-    let ([old, new], tokens) = (turns.into_inner().unwrap(), tokens.into_inner().unwrap());
-    let summary = format!("{kind}, {clients:?} clients: {release} had {old} turns, current {new}");
+    let (turns, tokens) = (turns.into_inner().unwrap(), tokens.into_inner().unwrap());
+    let (changes, turns) = (changes(&turns), turns.len());
+    let summary = format!(
+        "{kind}, {clients:?} clients of {release} and current: {changes} changes in {turns} turns"
+    );
     println!("{summary}");
-    assert!(old >= TURNS && new >= TURNS, "{summary}");
+    assert!(changes >= CHANGES, "{summary}");
     assert!(tokens.is_sorted_by(|a, b| a < b), "{release}: tokens do not rise: {tokens:?}");
 }
 
@@ -63,9 +66,11 @@ fn assert_both_get_turns(
 fn assert_turns_throughout_an_upgrade(deploy: impl Fn(&Build) -> Deployment) {
     for release in Build::releases(2) {
         let deployment = deploy(release);
-        for clients in [[4, 1], [1, 4]] {
-            for kind in ["exclusive", "fenced-exclusive"] {
-                assert_both_get_turns(release, &deployment, clients, kind);
+        for clients in [[4, 1], [1, 1], [1, 4]] {
+            // In a cluster, only a fenced lock needs a hash tag.
+            let (plain, tagged) = (format!("{}job", unique()), format!("{{{}}}job", unique()));
+            for lock in [("exclusive", &*plain), ("fenced-exclusive", &*tagged)] {
+                assert_both_get_turns(release, &deployment, clients, lock);
             }
         }
     }
@@ -96,4 +101,21 @@ fn both_versions_get_turns_with_sentinel() {
 #[test]
 fn both_versions_get_turns_in_a_cluster() {
     assert_turns_throughout_an_upgrade(Deployment::cluster);
+}
+
+#[test]
+fn release_that_keeps_retaking_a_lock_lets_a_waiter_in() {
+    for release in Build::releases(2) {
+        for deployment in [Deployment::independent(release, 3), Deployment::cluster(release)] {
+            let [mut old, mut new] =
+                [release, Build::current()].map(|build| Probe::start(build, &deployment.urls));
+            let resource = unique();
+            old.expect(&format!("loop {resource}"), "ok");
+            for _ in 0..5 {
+                new.acquire(&format!("exclusive {resource}"));
+                new.release();
+                thread::sleep(Duration::from_millis(100));
+            }
+        }
+    }
 }

@@ -7,6 +7,7 @@ mod offers;
 mod pacing;
 mod queue;
 mod retry;
+mod succession;
 mod withdrawal;
 
 use quorlock::internal::request::Spec;

@@ -50,6 +50,8 @@ pub enum Purpose {
     Ttl(WaitQuery),
     /// A call of the wait queue script.
     Queue,
+    /// `SET` or `DEL` of a lock's contention marker.
+    Marker,
     /// `SUBSCRIBE` to the locker's channel.
     Subscribe,
     /// `SCRIPT LOAD` for the script that the next lock command calls.
@@ -133,13 +135,16 @@ impl Expected {
                 key_hash: 0,
                 answer: queue::parse_answer(reply)?,
             },
+            Purpose::Marker if queue::is_marker_reply(reply) => Output::Nothing,
             // A failed load is harmless, because the command falls back to `EVAL`.
             Purpose::ScriptLoad if is_error || matches!(reply.kind(), ReplyKind::Bulk(_)) => {
                 Output::Nothing
             }
             // A push, not a reply, confirms the subscription.
             Purpose::Subscribe if is_error => Output::SubscriptionRefused,
-            Purpose::ScriptLoad | Purpose::Subscribe => return Err(ProtocolError::UnexpectedReply),
+            Purpose::Marker | Purpose::ScriptLoad | Purpose::Subscribe => {
+                return Err(ProtocolError::UnexpectedReply);
+            }
             Purpose::Tracking => {
                 Output::Tracking { is_refused: !notification::parse_tracking(reply)? }
             }

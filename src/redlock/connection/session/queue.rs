@@ -13,7 +13,7 @@ use crate::{
         wire::{
             acl::Permission,
             command::Invocation,
-            queue::{self, Answer, Call, Operation, Peer, Ticket},
+            queue::{self, Answer, Call, Notice, Operation, Peer, Place, State, Ticket},
         },
     },
     types::Time,
@@ -27,6 +27,8 @@ pub(super) struct QueueCalls {
     /// The time from which calls use `EVALSHA`, or `None` if the script has not been sent yet.
     is_cached_from: Option<Time>,
     pub(super) subscription: Subscription,
+    /// The hash of the key whose contention marker was last set, and when that was.
+    marked: Option<(u64, Time)>,
 }
 
 #[derive(Debug)]
@@ -38,8 +40,16 @@ struct PendingCall {
     /// `true` if the script's source was sent with the call or just before it.
     has_source: bool,
     has_offer: bool,
-    /// The key and ticket of a `leave` that no waiter would repeat if the server lacks the script.
-    leave: Option<(SmallVec<[u8; 64]>, Ticket)>,
+    /// The lock's key and what the session must do after the reply, if anything.
+    follow_up: Option<(SmallVec<[u8; 64]>, FollowUp)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum FollowUp {
+    /// Repeat this `leave` if the server lacks the script, because no waiter would.
+    Leave(Ticket),
+    /// Update the contention marker after this claim, because the script cannot.
+    Marker,
 }
 
 impl QueueCalls {
@@ -71,6 +81,11 @@ impl Session {
     /// script has reported that clock.
     pub fn server_micros(&self, at: Time) -> Option<u64> {
         self.clock_offset.map(|offset| micros(at).saturating_add_signed(offset))
+    }
+
+    /// Returns `true` if a call of the queue script that was sent before `time` is unanswered.
+    pub fn has_queue_call_before(&self, time: Time) -> bool {
+        self.current.queue.pending.front().is_some_and(|call| call.sent_at < time)
     }
 
     /// Sends `call`, unless the node cannot have a queue for its key. Returns `true` if it was sent.
@@ -106,13 +121,46 @@ impl Session {
         self.expect(Purpose::Queue, by, deadline, |out| queue::encode(out, call, &key, peer));
         let (key_hash, has_offer) =
             (names::hash(call.key), matches!(call.operation, Operation::Join(_, Some(_))));
-        let is_final =
-            matches!(call.operation, Operation::Leave) && !matches!(caller, Caller::Waiter(_));
-        let leave = is_final.then(|| (call.key.into(), call.ticket));
-        let call =
-            PendingCall { caller, key_hash, sent_at: now, deadline, has_source, has_offer, leave };
+        let follow_up = match (call.operation, caller) {
+            (Operation::Leave, Caller::None | Caller::Lease(_)) => {
+                Some(FollowUp::Leave(call.ticket))
+            }
+            (Operation::Claim(..), _) if is_cluster_mode && queue::has_remote_marker(call.key) => {
+                Some(FollowUp::Marker)
+            }
+            _ => None,
+        };
+        let follow_up = follow_up.map(|follow_up| (call.key.into(), follow_up));
+        let call = PendingCall {
+            caller,
+            key_hash,
+            sent_at: now,
+            deadline,
+            has_source,
+            has_offer,
+            follow_up,
+        };
         self.current.queue.pending.push_back(call);
         true
+    }
+
+    /// Removes the entry with `ticket` from the queue of each of `keys`, and serves those queues.
+    pub fn leave_queues<'a>(
+        &mut self,
+        now: Time,
+        keys: impl IntoIterator<Item = &'a [u8]>,
+        ticket: Ticket,
+        caller: Caller,
+        deadline: Time,
+    ) {
+        for key in keys {
+            self.call_queue(
+                now,
+                Call { key, ticket, operation: Operation::Leave },
+                caller,
+                deadline,
+            );
+        }
     }
 
     /// Subscribes to the locker's channel, once per connection.
@@ -149,22 +197,25 @@ impl Session {
 
     /// Handles the reply to the oldest unanswered call of the queue script.
     pub(super) fn queue_answered(&mut self, now: Time, answer: Answer) -> Option<Output> {
-        let PendingCall { caller, key_hash, sent_at, deadline, has_source, leave, .. } =
+        let PendingCall { caller, key_hash, sent_at, deadline, has_source, follow_up, .. } =
             self.current.queue.pending.pop_front()?;
         let answer = if answer == Answer::NoScript && has_source { Answer::Failed } else { answer };
+        let deadline = now.after(deadline.since(sent_at));
         match answer {
-            Answer::Notice { micros: server, .. } => {
+            Answer::Notice { micros: server, notice } => {
                 // The script ran between `sent_at` and `now`. A reply that is read late leaves a
                 // wide range, so the estimate moves only as far as it must.
                 let offset = |at| signed(server) - signed(micros(at));
                 let (low, high) = (offset(now), offset(sent_at));
                 self.clock_offset = Some(self.clock_offset.unwrap_or(high).max(low).min(high));
+                if let (Some((key, FollowUp::Marker)), Notice::Place(place)) = (follow_up, notice) {
+                    self.update_marker(now, (&key, key_hash), place, deadline);
+                }
             }
             Answer::NoScript => {
                 self.current.queue.is_cached_from = Some(now.after(SOURCE_PERIOD));
-                if let Some((key, ticket)) = leave {
-                    let call = Call { key: &key, ticket, operation: Operation::Leave };
-                    self.call_queue(now, call, caller, now.after(deadline.since(sent_at)));
+                if let Some((key, FollowUp::Leave(ticket))) = follow_up {
+                    self.leave_queues(now, [&*key], ticket, caller, deadline);
                     return None;
                 }
             }
@@ -172,7 +223,35 @@ impl Session {
         }
         Some(Output::Queue { caller, key_hash, answer })
     }
+
+    /// Sets the contention marker if a claim finds that a client outside the queue has taken the
+    /// lock, and deletes it when the waiter's turn comes. An older client that keeps retaking the
+    /// lock pauses if it finds the marker.
+    fn update_marker(
+        &mut self,
+        now: Time,
+        (key, key_hash): (&[u8], u64),
+        place: Place,
+        deadline: Time,
+    ) {
+        let is_overtaken = place.state == State::Held && place.position == 0 && !place.is_managed;
+        let marked = self.current.queue.marked.filter(|(hash, _)| *hash == key_hash);
+        let is_needed = match is_overtaken {
+            true => marked.is_none_or(|(_, at)| now.since(at) >= MARKER_PERIOD),
+            false => marked.is_some() && place.is_turn(),
+        };
+        if is_needed && self.accepts_optional_commands() {
+            self.current.queue.marked = is_overtaken.then_some((key_hash, now));
+            self.expect(Purpose::Marker, Invocation::Digest, deadline, |out| {
+                queue::encode_marker(out, key, is_overtaken);
+            });
+        }
+    }
 }
+
+/// The shortest interval at which a connection sets one contention marker. The marker is usually on
+/// another master, whose failure would delay the replies to later commands each time.
+const MARKER_PERIOD: Duration = Duration::from_millis(250);
 
 /// How long calls use `EVAL` after `EVALSHA` has failed. A peer that always fails it then costs
 /// only a few extra round trips per second.
