@@ -42,8 +42,7 @@ impl Waiting<'_> {
         granted: NodeSet,
     ) -> Option<CheckPlan> {
         let (nodes, ticket) = self.prepare_queue(now, id)?;
-        let request = self.requests.get(id)?;
-        let (can_offer, poll) = (self.can_offer(request), request.spec().node_timeout);
+        let (can_offer, poll) = (self.can_offer(id), self.requests.get(id)?.spec().node_timeout);
         let (delay, recheck) = (self.backoff(id), self.settings.recheck);
         let (request, waiter) = (self.requests.get(id)?, self.waiters.by_request.at(id.slot()));
         waiter.offer.is_withheld = match step {
@@ -53,9 +52,7 @@ impl Waiting<'_> {
         let kind = match (nodes, ticket) {
             (None, _) => CheckKind::Ttl,
             (_, None) => CheckKind::Clock,
-            _ if can_offer && !waiter.offer.is_withheld && !waiter.offer.has_failed => {
-                CheckKind::Offer
-            }
+            _ if can_offer && !waiter.offer.is_withheld => CheckKind::Offer,
             _ => CheckKind::Join,
         };
         waiter.membership.has_asked_time |= kind == CheckKind::Clock;
@@ -160,7 +157,6 @@ impl Waiting<'_> {
             }
         }
         if is_sent {
-            waiter.check.pending.insert(node);
             waiter.views.set_all(node, Status::Asked);
         }
     }
@@ -201,16 +197,13 @@ impl Waiting<'_> {
     /// Removes the entries of request `id` from the nodes' queues, if it has any.
     pub(super) fn leave(&mut self, now: Time, id: RequestId) {
         let membership = &mut self.waiters.by_request.at(id.slot()).membership;
-        let has_joined = std::mem::take(&mut membership.has_joined);
-        let (Some(ticket), Some(request)) = (membership.ticket, self.requests.get(id)) else {
+        let ticket = membership.ticket.filter(|_| std::mem::take(&mut membership.has_joined));
+        let (Some(ticket), Some(request)) = (ticket, self.requests.get(id)) else {
             return;
         };
-        let overdue = self.overdue(now, request);
-        for key in request.kind().split(request.key()).filter(|_| has_joined) {
-            for session in &mut *self.sessions {
-                let call = Call { key, ticket, operation: Operation::Leave };
-                session.call_queue(now, call, Caller::None, overdue);
-            }
+        let (overdue, keys) = (self.overdue(now, request), request.kind().split(request.key()));
+        for session in &mut *self.sessions {
+            session.leave_queues(now, keys.clone(), ticket, Caller::None, overdue);
         }
     }
 
@@ -219,13 +212,15 @@ impl Waiting<'_> {
         Ticket::new(0, self.waiters.locker, 0)
     }
 
-    /// Returns `true` if the nodes can grant the lock of `request` on its behalf.
+    /// Returns `true` if the nodes can grant the lock of request `id` on its behalf, and no such
+    /// grant has failed.
     ///
     /// A grant from a cluster server needs evidence that the server still owns the slot, which the
     /// router collects only for the replies to lock commands.
-    pub(super) fn can_offer(&self, request: &Request) -> bool {
-        request.kind().is_plain()
-            && request.spec().token.is_none()
+    pub(super) fn can_offer(&mut self, id: RequestId) -> bool {
+        let is_plain = |it: &Request| it.kind().is_plain() && it.spec().token.is_none();
+        self.requests.get(id).is_some_and(is_plain)
+            && !self.waiter(id).offer.has_failed
             && !self.sessions.iter().any(|session| session.identity().is_cluster_mode)
     }
 
@@ -265,9 +260,12 @@ impl Waiting<'_> {
             let mut times: SmallVec<[u64; 7]> = usable.filter_map(clock).collect();
             times.sort_unstable();
             // The median of all clocks outvotes a wrong one, but a slow node is not waited for twice.
-            let has_asked = membership.has_asked_time;
-            let needed = if has_asked { usize::from(self.quorum.needed()) } else { usable.count() };
-            if times.len() >= needed {
+            let overdue = now.before(request.spec().node_timeout);
+            let is_awaited = |node: NodeId| {
+                clock(node).is_none() && !self.sessions[node.index()].has_queue_call_before(overdue)
+            };
+            let is_complete = membership.has_asked_time || !usable.into_iter().any(is_awaited);
+            if is_complete && times.len() >= self.quorum.needed().into() {
                 self.waiters.serial = self.waiters.serial.wrapping_add(1);
                 let (micros, serial) = (times[(times.len() - 1) / 2], self.waiters.serial);
                 membership.ticket = Some(Ticket::new(micros, self.waiters.locker, serial));

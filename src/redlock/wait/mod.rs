@@ -389,8 +389,7 @@ impl Waiting<'_> {
     /// Returns the step by which request `id` competes in the nodes' queues without asking first.
     /// Returns `None` if it cannot use them yet.
     fn rejoin(&mut self, now: Time, id: RequestId) -> Option<Step> {
-        let request = self.requests.get(id)?;
-        let can_offer = self.can_offer(request) && request.latest_retry(now).is_some();
+        let can_offer = self.can_offer(id) && self.requests.get(id)?.latest_retry(now).is_some();
         self.prepare_queue(now, id)?.1?;
         Some(if can_offer { Step::Offer } else { Step::Attempt })
     }

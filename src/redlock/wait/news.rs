@@ -106,16 +106,14 @@ impl Waiting<'_> {
         {
             *view = View { status, is_tracked: query.is_tracked && is_reliable };
         }
-        if query.is_last {
-            waiter.check.pending.remove(node);
-            waiter.check.replies += 1;
-        }
+        waiter.check.replies += u8::from(query.is_last);
         let has_quorum = query.is_last && waiter.check.replies == needed;
         if has_quorum {
             waiter.pace.round_trip = now.since(waiter.check.at);
         }
         if waiter.check.kind == CheckKind::Clock {
-            match waiter.check.pending.is_empty() {
+            let is_complete = waiter.views.iter().all(|view| view.status != Status::Asked);
+            match is_complete {
                 true if waiter.check.replies >= needed => waiter.check_by(now),
                 _ if has_quorum => waiter.check_by(now.after(waiter.patience())),
                 _ => {}
@@ -213,8 +211,7 @@ impl Waiting<'_> {
         else {
             return false;
         };
-        let (can_offer, fresh_for) =
-            (self.can_offer(request), fresh_for(request.spec(), self.settings));
+        let (fresh_for, can_offer) = (fresh_for(request.spec(), self.settings), self.can_offer(id));
         let waiter = self.waiters.by_request.at(id.slot());
         let is_listening = waiter.is_listening;
         // The reply that is on its way is newer than the notice.
@@ -226,11 +223,7 @@ impl Waiting<'_> {
             view.status = Status::Open;
             // An offer needs no quorum of calls, because each node answers it separately.
             waiter.offer.is_withheld = false;
-            waiter.check_by(if can_offer && !waiter.offer.has_failed {
-                now
-            } else {
-                now.after(waiter.patience())
-            });
+            waiter.check_by(if can_offer { now } else { now.after(waiter.patience()) });
         } else {
             let had_offer = view.place().is_none_or(|place| place.has_offer);
             let place = Place { is_subscribed: true, has_offer: had_offer, ..place };
@@ -348,10 +341,8 @@ impl Waiting<'_> {
     /// they treat the node as one that replies with errors.
     pub(crate) fn node_disconnected(&mut self, now: Time, node: NodeId, may_return: bool) {
         for (id, _) in self.all_heads() {
-            let waiter = self.waiter(id);
-            waiter.check.pending.remove(node);
             if may_return {
-                waiter.views.set_all(node, Status::Disconnected);
+                self.waiter(id).views.set_all(node, Status::Disconnected);
                 self.review(now, id);
             } else {
                 self.node_failed(now, id, node);

@@ -15,12 +15,11 @@ use crate::{
 impl Waiting<'_> {
     /// Sets the timer of a request that is between attempts to the earliest of its pending steps.
     pub(super) fn plan(&mut self, now: Time, id: RequestId) {
+        let can_offer = self.can_offer(id);
         let Some(request) = self.requests.get(id).filter(|request| request.is_idle()) else {
             return;
         };
-        let can_offer = self.can_offer(request);
         let waiter = self.waiters.by_request.at(id.slot());
-        let can_offer = can_offer && !waiter.offer.has_failed;
         let outlooks = waiter.views.outlooks(self.quorum, waiter.pace.round_trip);
         let combine = if request.needs_any_key() { Outlook::or } else { Outlook::and };
         let Some(outlook) = outlooks.clone().reduce(combine).filter(|_| waiter.is_listening) else {
@@ -38,10 +37,10 @@ impl Waiting<'_> {
             };
             // All racing waiters know the lock's expiry to the millisecond, and would collide.
             let least = if is_racing && due > now { EXPIRY_JITTER } else { Duration::ZERO };
-            let jitter = if step == Step::Check {
-                least
-            } else {
-                waiter.max_jitter().min(longest).max(least)
+            // A queued waiter that has not been called must catch the lock before an outsider does.
+            let jitter = match is_racing || outlook.is_open {
+                true => waiter.max_jitter().min(longest).max(least),
+                false => least,
             };
             (due.max(now).after(self.random.delay(Duration::ZERO, jitter)), step)
         });

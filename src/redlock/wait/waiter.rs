@@ -69,8 +69,6 @@ pub(super) struct Check {
     pub(super) number: u32,
     pub(super) at: Time,
     pub(super) kind: CheckKind,
-    /// The nodes whose replies are outstanding. Their notifications are older than those replies.
-    pub(super) pending: NodeSet,
     /// The nodes on which the key was tracked, unchanged and unexpired when the check began. If the
     /// key turns out to be gone there, the node has failed to send a notification.
     pub(super) unchanged: NodeSet,

@@ -7,10 +7,10 @@ use quorlock::{
     internal::{kind::LockKind, names, request::Spec},
 };
 
-use super::{in_both_modes, patient};
+use super::{in_both_modes, patient, world_with};
 use crate::{
     model::{NO_SCRIPT, command::RawCommand, scripts::Counter},
-    world::{KEY, Rival, World, ms, queue_call, secs},
+    world::{Command, KEY, NODE_TIMEOUT, Rival, World, ms, queue_call, secs, ttl},
 };
 
 /// Runs `world` for `time`, and returns the number of commands that node 0 has run meanwhile.
@@ -167,4 +167,66 @@ fn waiter_sends_nothing_more_while_slow_nodes_owe_replies() {
     assert_eq!(world.nodes[0].commands - before, 3, "SET, its release and the clock query");
     world.live(ms(1));
     assert_eq!(world.engine.counts().queued, 1);
+}
+
+/// Each extension looks like a lost race, which lengthens the waiter's random delay.
+#[test]
+fn racing_waiter_delays_its_attempt_by_at_most_an_eighth_of_the_ttl() {
+    let (lock_ttl, round_trip) = (ms(400), ms(10));
+    let run = |world: &mut World, round_trips: u32| {
+        for _ in 0..round_trips {
+            world.pass(round_trip);
+            (0..3).for_each(|node| world.answer(node));
+        }
+    };
+    for extensions in 1..8 {
+        let mut world = world_with(3, false);
+        world.taken_until(world.now.after(secs(600)));
+        world.acquire(Spec { ttl: ttl(lock_ttl), ..patient(&world) });
+        for _ in 0..extensions {
+            run(&mut world, 20);
+            world.extended_until(world.now.after(secs(600)));
+        }
+        run(&mut world, 20);
+        (0..3).for_each(|node| world.delete(node, "r"));
+        // The notification and the attempt each take a round trip.
+        run(&mut world, 5 + 2);
+        assert!(!world.events.is_empty(), "still waiting, after {extensions} extensions");
+        world.granted();
+    }
+}
+
+/// A ticket is the median of the nodes' clocks, so a locker first asks all nodes for the time.
+#[test]
+fn silent_nodes_delay_only_the_first_ticket_of_a_locker() {
+    let (mut world, healthy) = (World::new(5), [0, 1, 2]);
+    world.taken_until(world.now.after(secs(600)));
+    for (queued, delay) in [(1, ms(10)), (2, Duration::ZERO), (3, Duration::ZERO)] {
+        let id = world.acquire(patient(&world));
+        world.live_on(&healthy, delay);
+        assert_eq!(world.engine.counts().queued, queued);
+        world.engine.cancel(world.now, id);
+        world.carry();
+        world.live_on(&healthy, NODE_TIMEOUT);
+    }
+}
+
+/// A random delay would let the other client retake the lock first, every time.
+#[test]
+fn queued_waiter_that_keeps_losing_to_an_outsider_claims_without_delay() {
+    let mut world = World::new(3);
+    world.taken_until(world.now.after(secs(600)));
+    for node in &mut world.nodes {
+        let deny =
+            |command: &Command| (command[0] == b"SUBSCRIBE").then(|| b"-NOPERM no\r\n".into());
+        node.instead = Some(Box::new(deny));
+    }
+    world.acquire(Spec { kind: LockKind::Shared, max_holders: 100, ..patient(&world) });
+    for _ in 0..10 {
+        world.live(ms(5));
+        let before = world.engine.counts().attempts;
+        world.extended_until(world.now.after(secs(600)));
+        world.live(Duration::ZERO);
+        assert_eq!(world.engine.counts().attempts, before + 1);
+    }
 }
