@@ -31,7 +31,8 @@ for target in $(targets); do chosen+=(--test "$target"); done
 run_all() {
     local status=0
     nextest "$logs/tests.xml" default --all-features "${chosen[@]}" || status=1
-    nextest "$logs/long.xml" long --all-features --run-ignored only "${chosen[@]}" || status=1
+    # The long fencing tests either need no server or try several versions themselves.
+    nextest "$logs/long.xml" long --all-features --run-ignored only "${chosen[@]}" -E 'not binary(fencing_model)' || status=1
     logged "$logs/doctests.log" cargo test --all-features --doc || status=1
     return $status
 }

@@ -381,7 +381,9 @@ fn compare(program: Option<PathBuf>, seed: u64, steps: usize) -> BTreeSet<String
 
 #[test]
 fn model_matches_the_queue_script() {
-    assert_eq!(compare(None, 1, 3_000), COVERED.map(String::from).into());
+    let can_push = Pair::start(None).has_resp3;
+    let expected = COVERED.into_iter().filter(|kind| can_push || !kind.starts_with("push"));
+    assert_eq!(compare(None, 1, 3_000), expected.map(String::from).collect());
 }
 
 /// Runs on the default server and on the other versions that `make setup` fetched.

@@ -157,10 +157,13 @@ fn crowd_for_permits_costs_few_calls_per_job(nodes: &Nodes) {
 #[test]
 #[ignore = "long: `make test-all`"]
 fn long_alone_crowd_of_250_for_permits_costs_few_calls_per_job() {
-    run_crowd(&Nodes::plain(), 250, ms(200));
+    let nodes = Nodes::plain();
+    if !lacks(&nodes.servers()[0], TRACKING) {
+        run_crowd(&nodes, 250, ms(200));
+    }
 }
 
-on_nodes!(waiters_do_not_spin_beside_a_holder_on_a_bare_quorum: plain);
+on_nodes!(waiters_do_not_spin_beside_a_holder_on_a_bare_quorum: plain, without_tracking);
 
 /// The free node calls the first waiter whenever it asks, although that waiter cannot get a quorum.
 fn waiters_do_not_spin_beside_a_holder_on_a_bare_quorum(nodes: &Nodes) {

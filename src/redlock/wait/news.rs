@@ -157,10 +157,8 @@ impl Waiting<'_> {
     fn adjust_pace(&mut self, now: Time, id: RequestId) {
         let (delay, longest) = (self.backoff(id), self.settings.recheck * RECHECK_GROWTH);
         let longest = self.random.delay(longest * 7 / 8, longest);
-        let waiter = self.waiter(id);
-        let places = waiter.views.iter().filter_map(View::place);
-        let Some(place) = places.min_by_key(|place| (place.state == State::Held, place.position))
-        else {
+        let (quorum, waiter) = (self.quorum, self.waiter(id));
+        let Some(place) = waiter.views.best_place(quorum) else {
             return;
         };
         let pace = &mut waiter.pace;
@@ -182,10 +180,16 @@ impl Waiting<'_> {
         // The lock is idle while the queue waits for a polling waiter, so it polls faster while the
         // queue moves.
         let previous = pace.position.replace(place.position).unwrap_or(0);
-        pace.poll = match previous == place.position && place.state != State::Reserved {
-            true if pace.poll.is_zero() => delay,
-            true => pace.poll * 2,
-            false => pace.round_trip.max(POLL_MIN) * (u32::from(place.position) + 1),
+        let (position, moved) =
+            (u32::from(place.position), previous.saturating_sub(place.position));
+        let last = if pace.poll.is_zero() { delay } else { pace.poll };
+        let shortest = pace.round_trip.max(POLL_MIN) * (position + 1);
+        let is_moving = previous != place.position || place.state == State::Reserved;
+        pace.poll = match moved {
+            _ if is_moving && position < NEAR_FRONT => shortest,
+            0 => last * 2,
+            // At the observed speed, this is half of the remaining wait.
+            moved => shortest.max(last * position / u32::from(moved) / 2),
         }
         .min(delay);
         pace.poll_at = now.after(pace.poll);
@@ -377,6 +381,9 @@ const IDLE_CHECKS_MAX: u32 = 16;
 
 /// The tolerance for comparing expiry times, which servers report in whole milliseconds.
 const EXPIRY_PRECISION: Duration = Duration::from_millis(2);
+
+/// The number of waiters that poll as fast as a moving queue could reach them.
+const NEAR_FRONT: u32 = 8;
 
 /// The shortest interval at which the first waiter polls a queue that is moving.
 const POLL_MIN: Duration = Duration::from_millis(1);

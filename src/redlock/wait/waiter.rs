@@ -12,7 +12,7 @@ use crate::{
     redlock::{
         quorum::Quorum,
         util::{NodeId, NodeSet},
-        wire::queue::{State, Ticket},
+        wire::queue::{Place, State, Ticket},
     },
     types::Time,
 };
@@ -209,6 +209,20 @@ impl Views {
 
     pub(super) fn set_all(&mut self, node: NodeId, status: Status) {
         self.on(node).for_each(|view| *view = View { status, is_tracked: false });
+    }
+
+    /// Returns the waiter's most promising place for any key. While a key may be held on so many nodes
+    /// that no quorum is left, movement on its other nodes is ignored.
+    pub(super) fn best_place(&self, quorum: Quorum) -> Option<Place> {
+        let is_held = |place: &Place| place.state == State::Held;
+        let places = self.views.chunks(self.nodes.max(1)).flat_map(|views| {
+            let places = views.iter().filter_map(View::place);
+            let held = places.clone().filter(is_held).count();
+            let asked = views.iter().filter(|view| view.status == Status::Asked).count();
+            let is_blocked = held > 0 && held + asked > quorum.spare();
+            places.filter(move |place| !is_blocked || is_held(place))
+        });
+        places.min_by_key(|place| (is_held(place), place.position))
     }
 
     /// Iterates over the outlook of each key.

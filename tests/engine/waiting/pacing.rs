@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorlock::{
     Fencing,
-    internal::{kind::LockKind, names, request::Spec},
+    internal::{kind::LockKind, names, queue::Ticket, request::Spec},
 };
 
 use super::{in_both_modes, patient, world_with};
@@ -229,4 +229,32 @@ fn queued_waiter_that_keeps_losing_to_an_outsider_claims_without_delay() {
         world.live(Duration::ZERO);
         assert_eq!(world.engine.counts().attempts, before + 1);
     }
+}
+
+/// Returns a world whose only waiter has to poll, and is queued behind `ahead` others.
+fn polling_behind(ahead: u32) -> World {
+    let mut greetings = World::greetings(3);
+    greetings.iter_mut().for_each(|greeting| greeting.tracking = false);
+    let mut world = World::with_greetings(greetings).connected();
+    world.taken_until(world.now.after(secs(600)));
+    for serial in 0..ahead {
+        let rival = Rival { ticket: Ticket { serial, ..Rival::older().ticket }, ..Rival::older() };
+        (0..3).for_each(|node| world.join_as(rival, node));
+    }
+    world.acquire(patient(&world));
+    world.live(ms(300));
+    world
+}
+
+/// The retry policy allows one poll per 50 ms.
+#[test]
+fn polling_waiter_far_back_in_a_moving_queue_keeps_to_its_retry_policy() {
+    let (mut world, mut commands) = (polling_behind(30), 0);
+    for _ in 0..20 {
+        for (queue, _) in world.nodes.iter_mut().flat_map(|node| node.queues.values_mut()) {
+            queue.entries.remove(0);
+        }
+        commands += commands_in(&mut world, ms(50));
+    }
+    assert!(commands <= 20, "{commands} in a second");
 }
