@@ -7,7 +7,7 @@ end
 -- ten times as long as all the rest.
 local ends, before = string.match(value, '^\n%l (%d+) %d+ ()', at - 31)
 local stop = string.find(value, '\n', at, true)
-local after = stop and string.match(value, '^[pr] (%d+)', stop + 1)
+local after = stop and string.match(value, '^[pr] (%d+) %d+ %x', stop + 1)
 if before == at and after and tonumber(after) >= tonumber(ends) and tonumber(ends) >= now and not ARGV[2]
   and not string.find(value, ARGV[1], at + 40, true) then
   local left = redis.call('PTTL', KEYS[1])

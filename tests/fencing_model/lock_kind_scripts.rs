@@ -391,6 +391,15 @@ fn scripts_leave_foreign_values_unchanged() {
     }
 }
 
+#[test]
+fn truncated_entry_does_not_keep_a_list_after_its_last_release() {
+    let (server, token) = (Server::builder().start().unwrap(), TOKENS[0]);
+    let entries = format!("r 9000000000000 1750000000000 {token}\nr 9000000000001 1750000000000 ");
+    server.command(&["SET", "k", &format!("shared:1\n{entries}"), "PX", "60000"]).unwrap();
+    let reply = server.command(&["EVAL", Script::ReleaseListed.source(), "1", "k", token]).unwrap();
+    assert_eq!((said(reply), server.get("k").unwrap()), ("1".into(), None));
+}
+
 /// The replies that each script must produce at least once. The empty name matches any script.
 const REPLIES: [(&str, &[&str]); 13] = [
     ("Acquire ", &["set", "taken"]),
