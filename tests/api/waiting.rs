@@ -189,11 +189,16 @@ fn waiter_checks_the_ttl_once_per_extension() {
     all_have(&servers, "r");
     thread::scope(|scope| {
         let waiter = wait_for(scope, &theirs, LONG);
-        eventually("it is extended often", || ours.stats().unwrap().extended >= 20);
-        let extended = ours.stats().unwrap().extended;
+        // The window excludes the calls with which the waiter joins the queue.
+        let count_after = |extensions| {
+            eventually("it is extended", || ours.stats().unwrap().extended >= extensions);
+            let scripts = |server| calls(server, "eval") + calls(server, "evalsha");
+            (servers.iter().map(scripts).max().unwrap(), ours.stats().unwrap().extended)
+        };
+        let (first, last) = (count_after(3), count_after(23));
+        let extended = last.1 - first.1;
         // Each extension is one script call too.
-        let scripts = |server| calls(server, "eval") + calls(server, "evalsha");
-        let looked = servers.iter().map(scripts).max().unwrap().saturating_sub(extended);
+        let looked = (last.0 - first.0).saturating_sub(extended);
         assert!(looked <= extended + 3, "{looked} times for {extended} extensions");
         guard.release().unwrap();
         is_told(waiter).release().unwrap();
