@@ -261,13 +261,14 @@ impl<'a> Caller<'a> {
         let (claim, _) = guard.votes().unwrap();
         let votes = claim.votes().zip(attempt.votes());
         for (server, ((_, claim), (_, vote))) in self.servers().zip(votes) {
-            if matches!(vote, Vote::Failed(NodeError::Joining)) {
-                // No connection is lost here, so only a node that refused the lock needs a repair.
+            if matches!(vote, Vote::Failed(NodeError::Joining | NodeError::LeftOut)) {
+                // No connection is lost here, so only a node that refused the lock can have got it
+                // later, from a repair or from its wait queue.
                 let was_contended = request.shared.is_some() && !matches!(claim, Vote::Granted);
                 assert!(was_contended, "needless repair after {claim:?}: {attempt:?}");
             }
             match vote {
-                Vote::Granted | Vote::Failed(NodeError::Joining) => {
+                Vote::Granted | Vote::Failed(NodeError::Joining | NodeError::LeftOut) => {
                     let left = pttl(server, &request.resource);
                     let longer = Duration::from_millis(left.max(0) as u64) > before;
                     assert!(longer, "not extended: {left} ms are left, {attempt:?}");
