@@ -45,7 +45,9 @@ fn exclusive_outcome_excludes_and_wakes_waiters() {
     let first = ann.lock("r").ttl(secs(600)).fencing(Fencing::Confirmed).try_acquire().unwrap();
     assert!(matches!(bob.lock("r").try_acquire(), Err(AcquireError::Contended(_))));
     let wait = |bob: Locker| {
-        thread::spawn(move || bob.lock("r").fencing(Fencing::Confirmed).timeout(secs(60)).acquire())
+        thread::spawn(move || {
+            bob.lock("r").ttl(secs(600)).fencing(Fencing::Confirmed).timeout(secs(60)).acquire()
+        })
     };
     let second = wait(bob.clone());
     eventually("bob has asked", || bob.stats().unwrap().attempts >= 2);
@@ -57,7 +59,10 @@ fn exclusive_outcome_excludes_and_wakes_waiters() {
     let third = wait(ann);
     cluster.take_away("r");
     assert!(third.join().unwrap().unwrap().fencing_token() > second.fencing_token());
-    assert!(matches!(second.extend(secs(9)), Err(ExtendError::Lost(_))));
+    // The extension can fail before a quorum of denials has been counted.
+    let extended = second.extend(secs(600));
+    assert!(matches!(extended, Err(ExtendError::Lost(_) | ExtendError::NoQuorum { .. })));
+    eventually("the loss is reported", || second.validity().is_zero());
     assert!(matches!(second.release(), Err(ReleaseError::NotHeld(_))));
 }
 
