@@ -14,7 +14,7 @@ use std::{
 use quorlock::{KeepAlive, Locker, testing::Servers};
 use support::{
     report::Section,
-    usage::{process_cpu, resident},
+    usage::{process_cpu, resident, server_cpu},
 };
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -33,9 +33,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     let taken = started.elapsed();
     let memory = (resident()? - before) / locks;
-    let (held, cpu) = (Instant::now(), process_cpu());
+    let (held, cpu, servers_cpu) = (Instant::now(), process_cpu(), server_cpu(&servers)?);
     std::thread::sleep(Duration::from_secs(seconds));
     let (held, cpu) = (held.elapsed(), process_cpu() - cpu);
+    let servers_cpu = server_cpu(&servers)? - servers_cpu;
     let lost = guards.iter().filter(|guard| guard.lost_signal().is_lost()).count();
     let least = guards.iter().map(|guard| guard.validity()).min().unwrap_or_default();
     drop(guards);
@@ -56,6 +57,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         ("memory a lock", format!("{memory} bytes")),
         ("client CPU", format!("{share:.1} % of a core")),
         ("client CPU an extension", format!("{:.1?}", cpu.div_f64(extensions))),
+        (
+            "CPU of one server per extension",
+            format!("{:.1?}", servers_cpu.div_f64(5.0 * extensions)),
+        ),
     ];
     let rows = figures.map(|(what, numeric_arg)| vec![what.to_string(), numeric_arg]);
     section.table(&["", "figure"], &rows);

@@ -30,7 +30,13 @@ run faults 300 2000
 run tls 300 2000 --features=tls-ring
 run cluster 300 20000
 run together 300 2000
-run throughput 1 4
+if [ -x .tools/bin/valkey-server ]; then
+    QUORLOCK_SERVER=$PWD/.tools/bin/valkey-server run throughput '1 256' '3 256' --features=tokio
+    sed -e '1s/?$/ on Valkey 9?/' -e '3s/^`/`QUORLOCK_SERVER=.tools\/bin\/valkey-server /' \
+        target/bench/throughput.md >target/bench/throughput-valkey.md
+fi
+run throughput 1 3 --features=tokio
+run instructions 250 1000
 run hand_over 100 600
 run waiters 100 400
 run lost 50 200
@@ -45,6 +51,8 @@ scale=40
 quick "$mode" && scale=8
 printf '\n== peers\n' >&2
 cargo run "${peers[@]}" -- "scale=$scale"
+printf '\n== open loop\n' >&2
+cargo run "${peers[@]}" --bin open_loop -- $((scale * 250))
 printf '\n== contention\n' >&2
 seconds=12
 quick "$mode" && seconds=1
@@ -83,5 +91,5 @@ network's share of both is larger.
 TAIL
 }
 
-page latency runtime telemetry faults together tls cluster peers-latency throughput peers-callers peers-hand-over contention hand_over waiters lost keep_alive scale engine resp >BENCHMARKS.md
+page latency runtime telemetry faults together tls cluster peers-latency throughput throughput-valkey peers-callers open-loop peers-hand-over contention hand_over waiters lost keep_alive scale engine instructions resp >BENCHMARKS.md
 echo "wrote BENCHMARKS.md" >&2

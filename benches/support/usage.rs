@@ -1,7 +1,8 @@
-//! The CPU time and memory of this process, and throughput totals.
+//! The CPU time and memory of this process, the CPU time of servers, and throughput totals.
 
 use std::{error::Error, time::Duration};
 
+use quorlock::testing::{Answer, Server};
 use rustix::time::{ClockId, clock_gettime};
 
 /// A number of acquire/release pairs, with the wall time and client CPU time that they took.
@@ -34,6 +35,21 @@ impl Pairs {
 pub fn process_cpu() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+}
+
+/// Returns the total CPU time that `servers` have used.
+pub fn server_cpu(servers: &[Server]) -> Result<Duration, Box<dyn Error>> {
+    let mut total = Duration::ZERO;
+    for server in servers {
+        let Answer::Text(info) = server.command(&["INFO", "cpu"])? else {
+            return Err("INFO did not return text".into());
+        };
+        for field in ["used_cpu_sys:", "used_cpu_user:"] {
+            let seconds = info.lines().find_map(|line| line.strip_prefix(field));
+            total += Duration::from_secs_f64(seconds.ok_or(field)?.parse()?);
+        }
+    }
+    Ok(total)
 }
 
 /// Returns the resident memory of this process, in bytes.
