@@ -120,8 +120,8 @@ pub mod internal {
             rules::{fence, handoff_streak, keep_alive, master, offer, quarantine, restart},
             util::{hash_slot, ids, names, nodes, random, sha1, slab, timers},
             wire::{
-                acl, ballot, command, compare_commands, failover, handshake, notification, queue,
-                resp, server_error,
+                acl, ballot, batch, command, compare_commands, failover, handshake, notification,
+                queue, resp, server_error,
             },
         },
         telemetry::Nodes,

@@ -134,6 +134,7 @@ fn turn(world: &mut World, paused: Option<NodeId>, reply: &[u8]) {
         engine.handle_connected(*now, node);
     }
     for node in engine.nodes().filter(|node| Some(*node) != paused) {
+        engine.form_batches(*now, node);
         let len = engine.outgoing(node).len();
         assert!(len > 0, "nothing was sent");
         engine.wrote(node, len);
@@ -188,7 +189,8 @@ fn handoff_sends_nothing_and_allocates_nothing() {
 /// times, but there is no allocation per lock.
 ///
 /// A lock keeps its state until every node has replied, and that state is reused. The first pause
-/// therefore costs two boxes for each lock that waits for the node at the same time.
+/// therefore costs up to seven allocations for each lock that waits for the node at the same time:
+/// its node states, two for its extensions, and two for the errors of each of its rounds.
 #[test]
 #[ignore = "long: `make test-all`"]
 fn long_paused_node_causes_no_allocation_per_lock() {
@@ -207,7 +209,7 @@ fn long_paused_node_causes_no_allocation_per_lock() {
         let change = region.change();
         let allocations = change.allocations + change.reallocations;
         // Each connection has a queue that doubles until it covers the connect timeout.
-        let most = 2 * waiting + 10 * SECONDS;
+        let most = 7 * waiting + 10 * SECONDS;
         assert!(allocations <= most, "{allocations}, which is more than {most}");
         world.live(Duration::from_secs(3));
         world.events.clear();
@@ -233,6 +235,56 @@ fn send_buffer_of_a_paused_node_is_freed() {
     }
     let freed = region.change().bytes_deallocated;
     assert!(freed >= waited, "{freed} of {waited}");
+}
+
+/// The failed vote of the node is part of every grant.
+#[test]
+fn node_that_is_down_causes_no_allocation_per_lock() {
+    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut world = World::new(5);
+    world.nodes[4].up = false;
+    world.cut(4);
+    world.pass(Duration::ZERO);
+    let down = world.id(4);
+    assert!(world.engine.disconnected_nodes().contains(down));
+    assert_allocations(0, "one node down", || use_a_lock(&mut world, Some(down), Duration::ZERO));
+}
+
+#[test]
+fn batch_allocates_nothing() {
+    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut world = World::new(5);
+    // The first batch on a connection is preceded by `SCRIPT LOAD`.
+    let mut reply: &[u8] = b"$2\r\nab\r\n:6\r\n";
+    assert_allocations(0, "three releases in a batch", || {
+        for resource in ["a", "b", "c"] {
+            world.engine.acquire(world.now, spec(resource));
+        }
+        turn(&mut world, None, b"+OK\r\n+OK\r\n+OK\r\n");
+        while let Some(Event::Acquired { grant, .. }) = world.engine.poll_event() {
+            world.engine.release(world.now, grant.lease, false);
+        }
+        assert_eq!(world.engine.releasing(), 3);
+        turn(&mut world, None, mem::replace(&mut reply, b":6\r\n"));
+        assert_eq!(world.engine.releasing(), 0);
+    });
+}
+
+/// The count is a power of two, so that the tables that grow by doubling are full. Telemetry adds
+/// its own state to each lock.
+#[cfg(not(any(feature = "metrics", feature = "tracing")))]
+#[test]
+fn held_lock_takes_less_than_800_bytes() {
+    const LOCKS: usize = 4096;
+    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let servers = Servers::start(1).unwrap();
+    let locker = patient_shared(servers.tcp_urls());
+    let region = Region::new(ALLOCATOR);
+    let acquire = |number| locker.lock(format!("orders/{number}")).ttl(Duration::from_secs(3600));
+    let guards: Vec<_> = (0..LOCKS).map(|number| acquire(number).try_acquire().unwrap()).collect();
+    let change = region.change();
+    let each = change.bytes_allocated.saturating_sub(change.bytes_deallocated) / guards.len();
+    assert!(each < 800, "{each} bytes per lock");
 }
 
 /// The error for a contended lock holds all node votes in one box.

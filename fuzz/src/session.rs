@@ -1,6 +1,7 @@
 //! Fuzzes a session with arbitrary bytes from its server. It must not panic, must behave the same
 //! however the bytes are chunked, must not report more replies than there were commands, and must
-//! interpret each reply and notice as the oracle in `wire.rs` does.
+//! interpret each reply and notice as the oracle in `wire.rs` does. Its short path for grants must
+//! agree with its decoder, also for batches.
 //!
 //! The start of the input selects the session's state: in the handshake, or ready with commands in
 //! flight that may be only partly written. The rest is the server's output.
@@ -35,8 +36,11 @@ pub fn check(data: &[u8]) {
     let seed = bytes.byte();
     let whole = setup.clone().run([bytes.0]);
     assert_eq!(setup.clone().run(bytes.0.chunks(1)), whole, "byte by byte");
-    let pieces = pieces(bytes.0, 2 + usize::from(seed >> 3), seed.into());
-    assert_eq!(setup.run(pieces), whole, "in pieces");
+    let pieces = || pieces(bytes.0, 2 + usize::from(seed >> 3), seed.into());
+    assert_eq!(setup.clone().run(pieces()), whole, "in pieces");
+    let decoded = setup.run_batched([bytes.0], false);
+    assert_eq!(setup.run_batched([bytes.0], true), decoded, "by the short path");
+    assert_eq!(setup.run_batched(pieces(), true), decoded, "by the short path, in pieces");
 }
 
 /// The state of the session before the server's bytes arrive.
@@ -70,12 +74,48 @@ impl Setup {
     /// Feeds `pieces` to a new session in this state, and returns a transcript of its output.
     fn run<'a>(self, pieces: impl IntoIterator<Item = &'a [u8]>) -> String {
         let mut model = Model::new(&self);
+        model.write(model.session.outgoing().len().saturating_sub(self.unwritten));
         for piece in pieces {
             if !model.feed(piece) {
                 break;
             }
         }
         model.transcript
+    }
+
+    /// Feeds `pieces` to a new session that has merged its commands into batches, and returns a
+    /// transcript of its output. If `takes_grants`, it recognizes grants without decoding them, as
+    /// it does in the engine.
+    fn run_batched<'a>(
+        &self,
+        pieces: impl IntoIterator<Item = &'a [u8]>,
+        takes_grants: bool,
+    ) -> String {
+        let Model { mut session, now, .. } = Model::new(self);
+        session.form_batches(now);
+        session.wrote(session.outgoing().len().saturating_sub(self.unwritten));
+        let mut transcript = String::new();
+        for mut piece in pieces {
+            if session.begin_input(now) && takes_grants {
+                while let Some(command) = session.take_grant(now, &mut piece) {
+                    transcript += &format!("{command:?} is granted\n");
+                }
+            }
+            let mut result = session.feed(piece).and_then(|()| session.next(now));
+            while let Ok(Some(output)) = result {
+                transcript += &match output {
+                    Output::Reply { command, ballot: Ballot::Granted, .. } => {
+                        format!("{command:?} is granted\n")
+                    }
+                    output => format!("{output:?}\n"),
+                };
+                result = session.next(now);
+            }
+            if let Err(error) = result {
+                return format!("{transcript}{error:?}");
+            }
+        }
+        transcript
     }
 }
 
@@ -137,8 +177,6 @@ impl Model {
             model.become_ready(setup.plain);
             setup.commands.iter().for_each(|command| model.send(*command));
         }
-        let rest = model.session.outgoing().len();
-        model.write(rest.saturating_sub(setup.unwritten));
         model
     }
 
@@ -219,8 +257,12 @@ impl Model {
             script_args: ScriptArgs::default(),
         };
         encode(&mut bytes, verb, by, subject);
-        let command = Command { lease, kind, verb, round: choice.into() };
+        let command = Command { lease, kind, verb, round: choice.into(), key_hash: choice.into() };
         self.session.send(&bytes, command, by, overdue).expect("there is room");
+        let is_change = matches!(verb, Verb::Extend | Verb::Release);
+        if is_change && kind == LockKind::Exclusive && by == Invocation::Digest {
+            self.session.allow_batching();
+        }
         self.asked += 1;
     }
 

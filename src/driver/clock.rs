@@ -12,9 +12,9 @@ use crate::types::Time;
 /// the machine is suspended, as the servers' clocks do.
 pub fn now() -> Time {
     let now = clock_gettime(CLOCK);
-    let secs = u64::try_from(now.tv_sec).unwrap_or(0);
+    // The clock starts near zero, so this cannot overflow for centuries.
     let nanos = u64::try_from(now.tv_nsec).unwrap_or(0);
-    let now = Time::from_nanos(secs.saturating_mul(1_000_000_000).saturating_add(nanos));
+    let now = Time::from_nanos(now.tv_sec.unsigned_abs() * 1_000_000_000 + nanos);
     #[cfg(test)]
     let now = now.after(Duration::from_secs(SUSPENDED_SECS.load(Ordering::SeqCst)));
     now

@@ -43,6 +43,10 @@ impl Clusters {
         self.0.push(ClusterNode { node, router, link_config, links: Vec::new() });
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn get(&self, node: NodeId) -> Option<&ClusterNode> {
         self.0.iter().find(|cluster| cluster.node == node)
     }
@@ -54,7 +58,7 @@ impl Clusters {
 
     /// Returns the earliest time at which any of the Redis Cluster nodes has a timeout to handle.
     pub(super) fn timeout(&self) -> Option<Time> {
-        self.0.iter().filter_map(|cluster| cluster.router.poll_timeout()).min()
+        self.0.iter().map(|cluster| cluster.router.poll_timeout()).fold(None, Time::earliest)
     }
 
     /// Handles the timeouts of each Redis Cluster node. Then closes connections, opens connections

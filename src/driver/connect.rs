@@ -2,8 +2,6 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use smallvec::SmallVec;
-
 use super::{
     Driver, clock,
     clusters::{Clusters, endpoint},
@@ -191,7 +189,7 @@ pub(crate) fn no_quorum(
     let elapsed = clock::now().since(started);
     // The wait can fail early, in which case the pending nodes have not timed out.
     let pending = if elapsed < timeout { NodeError::Connecting } else { NodeError::Timeout };
-    let votes: SmallVec<_> = votes
+    let votes = votes
         .into_iter()
         .map(|vote| match vote {
             Vote::Pending => Vote::Failed(pending.clone()),

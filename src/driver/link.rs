@@ -162,6 +162,7 @@ impl Link {
 
     /// Returns an error if the sentinels have replaced this link's master, or have not confirmed it
     /// recently. The caller should then disconnect with that error.
+    #[inline]
     pub(super) fn untrusted_master_error(&self) -> Option<NodeError> {
         let is_trusted = self.master.as_ref()?.is_trusted();
         (!is_trusted && !matches!(self.state, State::Closed)).then(|| self.no_master_error())

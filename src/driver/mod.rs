@@ -205,9 +205,27 @@ impl Driver {
                 }
             }
             self.flush();
-            if !self.advance() {
-                self.wait(None);
+            self.spin(None, || false);
+            if self.network.has_pending() {
+                self.advance();
+            } else {
+                self.wait_or_handle_timeouts();
             }
+            while !self.engine.has_events() {
+                let Some((node, event)) = self.network.next() else {
+                    break;
+                };
+                self.handle_io_event(node, event);
+            }
+        }
+    }
+
+    /// Handles the timeouts if one is due. Otherwise blocks until a socket event or the next one.
+    fn wait_or_handle_timeouts(&mut self) {
+        self.checked_at = clock::now();
+        let left = self.due().map(|due| due.since(self.checked_at));
+        if !(left == Some(Duration::ZERO) && self.handle_timeouts()) {
+            self.network.wait(left.map(clock::nap));
         }
     }
 
@@ -240,8 +258,8 @@ impl Driver {
         if self.network.has_pending() {
             return Some(Time::from_nanos(0));
         }
-        let others = self.network.timeout().into_iter().chain(self.clusters.timeout());
-        self.engine.poll_timeout().into_iter().chain(others).min()
+        let others = Time::earliest(self.network.timeout(), self.clusters.timeout());
+        Time::earliest(self.engine.poll_timeout(), others)
     }
 
     /// Runs one iteration of the event loop, sleeping until `until` at the latest. The caller must
@@ -268,31 +286,38 @@ impl Driver {
                 None => self.network.open(node),
             }
         }
-        for node in self.engine.nodes() {
+        for node in self.engine.nodes_with_output() {
+            self.engine.form_batches(self.checked_at, node);
             let outgoing = self.engine.outgoing(node);
-            if !outgoing.is_empty() {
-                let written = match self.clusters.get_mut(node) {
-                    Some(cluster) => {
-                        cluster.router.write(clock::now(), outgoing, self.engine.quarantine_rule())
-                    }
-                    None => self.network.write(node, outgoing),
-                };
-                self.engine.wrote(node, written);
-            }
+            let written = match self.clusters.get_mut(node) {
+                Some(cluster) => {
+                    cluster.router.write(clock::now(), outgoing, self.engine.quarantine_rule())
+                }
+                None => self.network.write(node, outgoing),
+            };
+            self.engine.wrote(node, written);
         }
-        self.clusters.flush(self.checked_at, &mut self.network);
+        if !self.clusters.is_empty() {
+            self.clusters.flush(self.checked_at, &mut self.network);
+        }
     }
 
     /// Closes the connections that the engine has abandoned.
+    #[inline]
     fn close_abandoned(&mut self) {
         while let Some(node) = self.engine.poll_close() {
-            let why = match self.clusters.get_mut(node) {
-                Some(cluster) => cluster.close(clock::now(), &mut self.network),
-                None => self.network.close(node),
-            };
-            if let Some(why) = why {
-                self.engine.explain_silence(node, why);
-            }
+            self.close(node);
+        }
+    }
+
+    #[cold]
+    fn close(&mut self, node: NodeId) {
+        let why = match self.clusters.get_mut(node) {
+            Some(cluster) => cluster.close(clock::now(), &mut self.network),
+            None => self.network.close(node),
+        };
+        if let Some(why) = why {
+            self.engine.explain_silence(node, why);
         }
     }
 
@@ -304,13 +329,28 @@ impl Driver {
 
     /// Passes one I/O event to the engine, which may produce engine events. All input from the
     /// nodes takes this path.
+    #[inline]
     fn handle_io_event(&mut self, node: NodeId, event: IoEvent) {
         let now = clock::now();
+        match event {
+            IoEvent::Input(len) if self.clusters.is_empty() => self.handle_input(now, node, len),
+            event => self.handle_any_io_event(now, node, event),
+        }
+        // Close now, so that nothing more is read from a connection that the engine has abandoned.
+        self.close_abandoned();
+    }
+
+    fn handle_input(&mut self, now: Time, node: NodeId, len: usize) {
+        self.engine.handle_input(now, node, self.network.input(len));
+        self.record_round_trip(node);
+    }
+
+    #[inline(never)] // Keeps the path for input small.
+    fn handle_any_io_event(&mut self, now: Time, node: NodeId, event: IoEvent) {
         if let Some(cluster) = self.clusters.owner_of(node) {
             cluster.handle_io_event(now, node, event, &mut self.network, &mut self.engine);
             let node = cluster.node;
-            self.record_round_trip(node);
-            return self.close_abandoned();
+            return self.record_round_trip(node);
         }
         match event {
             IoEvent::FilesRead(credentials) => {
@@ -327,19 +367,14 @@ impl Driver {
                 self.engine.set_tenure(node, self.network.tenure(node));
                 self.engine.handle_connected(now, node);
             }
-            IoEvent::Input(len) => {
-                self.engine.handle_input(now, node, self.network.input(len));
-                self.record_round_trip(node);
-            }
+            IoEvent::Input(len) => self.handle_input(now, node, len),
             IoEvent::Disconnected(error) => self.engine.handle_disconnected(now, node, error),
             IoEvent::RouterOutput => {}
         }
-        // Close now, so that nothing more is read from a connection that the engine has abandoned.
-        self.close_abandoned();
     }
 
     fn record_round_trip(&mut self, node: NodeId) {
-        if let Some(time) = self.engine.round_trip(node) {
+        if let Some(time) = telemetry::IS_ENABLED.then(|| self.engine.round_trip(node)).flatten() {
             self.nodes.record_round_trip(node.index(), time);
         }
     }

@@ -141,7 +141,7 @@ impl Network {
     /// Returns the time at which [`connect_due`](Self::connect_due) should next be called, to try
     /// another address of a host.
     pub(super) fn timeout(&self) -> Option<Time> {
-        self.links.iter().filter_map(Link::next_at).min()
+        self.links.iter().map(Link::next_at).fold(None, Time::earliest)
     }
 
     /// Polls the sockets, blocking for at most `timeout`. [`next`](Self::next) returns the
@@ -155,7 +155,9 @@ impl Network {
         self.is_drained = self.poll.poll(&mut self.events, timeout).is_ok();
         if self.is_drained {
             let before = self.ready.len();
-            self.ready.extend(self.events.iter().map(Readiness::from_event));
+            for event in &self.events {
+                self.ready.push_back(Readiness::from_event(event));
+            }
             self.is_drained = self.ready.len() - before < EVENTS_PER_POLL;
         }
     }
@@ -168,6 +170,7 @@ impl Network {
 
     /// Returns the next I/O event and the ID of its connection, reading from ready sockets as
     /// needed. Never blocks.
+    #[inline]
     pub(super) fn next(&mut self) -> Option<(NodeId, IoEvent)> {
         while self.queue.is_empty() {
             match self.ready.pop_front() {
@@ -176,8 +179,13 @@ impl Network {
                     self.handle_lookups();
                     self.handle_master_changes();
                 }
-                Some(readiness) => self.handle_readiness(readiness),
+                Some(readiness) => {
+                    if let Some((node, len)) = self.handle_readiness(readiness) {
+                        return Some((node, IoEvent::Input(len)));
+                    }
+                }
                 // TLS handshakes come last, so that they do not delay replies.
+                None if self.handshakes.is_empty() => return None,
                 None => self.advance_tls_handshake()?,
             }
         }
@@ -291,6 +299,7 @@ impl Network {
     /// Writes as much as the connection to `node` accepts, and returns the number of bytes written.
     /// Disconnects instead if the server is a Sentinel master that the sentinels have replaced or
     /// have not confirmed recently.
+    #[inline]
     pub(super) fn write(&mut self, node: NodeId, bytes: &[u8]) -> usize {
         if let Some(why) = self.links[node.index()].untrusted_master_error() {
             self.disconnected(node, why);
@@ -308,9 +317,9 @@ impl Network {
             self.ready.push_back(Readiness::closed(transport.socket.token()));
         }
         #[cfg(feature = "testing")]
-        self.ready.extend(
-            transport.socket.has_replies().then(|| Readiness::readable(transport.socket.token())),
-        );
+        if transport.socket.has_replies() {
+            self.ready.push_back(Readiness::readable(transport.socket.token()));
+        }
         written
     }
 }
@@ -361,6 +370,7 @@ impl Network {
 
     /// Handles finished reads of password and certificate files. Contents that arrive too late for
     /// their connection attempt are kept for the next attempt.
+    #[cold]
     fn handle_file_reads(&mut self) {
         while let Some(FileContents { node, credentials, tls }) = self.reader.poll() {
             let link = &mut self.links[node.index()];
@@ -379,6 +389,7 @@ impl Network {
 
     /// Handles finished host name lookups, by continuing or failing the connection attempts that
     /// are still waiting for them.
+    #[cold]
     fn handle_lookups(&mut self) {
         while let Some((host, addresses)) = self.resolver.poll() {
             for index in 0..self.links.len() {
@@ -402,6 +413,7 @@ impl Network {
     /// Applies the sentinels' latest reports on which server is the master. Resumes the connection
     /// attempts that were waiting for such a report. Disconnects from a master if the sentinels
     /// have replaced it or have not confirmed it recently.
+    #[cold]
     fn handle_master_changes(&mut self) {
         for index in 0..self.links.len() {
             let link = &self.links[index];
@@ -428,19 +440,27 @@ impl Network {
 
 // Handling socket readiness.
 impl Network {
-    fn handle_readiness(&mut self, readiness: Readiness) {
-        let Some(link) = self.links.get_mut(readiness.node()) else {
-            return;
-        };
+    /// Handles an event for a socket. If that reads input, returns the connection's ID and the
+    /// number of bytes.
+    #[inline]
+    fn handle_readiness(&mut self, readiness: Readiness) -> Option<(NodeId, usize)> {
+        let link = self.links.get_mut(readiness.node())?;
         let node = link.node;
-        if let Some(transport) = link.transport(readiness.token) {
-            if readiness.writable && transport.on_writable(self.poll.registry()) {
-                self.ready.push_back(Readiness::closed(readiness.token));
-            }
-            if readiness.readable {
-                self.read(node, readiness);
-            }
-        } else if link.is_in_tls_handshake(readiness.token) {
+        let Some(transport) = link.transport(readiness.token) else {
+            self.handle_connecting(node, readiness);
+            return None;
+        };
+        if readiness.writable && transport.on_writable(self.poll.registry()) {
+            self.ready.push_back(Readiness::closed(readiness.token));
+        }
+        Some((node, readiness.readable.then(|| self.read(node, readiness))??))
+    }
+
+    /// Handles an event for a socket that is not an open transport.
+    #[cold]
+    fn handle_connecting(&mut self, node: NodeId, readiness: Readiness) {
+        let link = &mut self.links[node.index()];
+        if link.is_in_tls_handshake(readiness.token) {
             self.handshakes.push_back(readiness);
         } else if !link.finish_connect(readiness.token, self.poll.registry()) {
             self.connect(node);
@@ -453,6 +473,7 @@ impl Network {
 
     /// Advances one queued TLS handshake. Returns `None` if none is queued, or if no more handshake
     /// steps are allowed until the sockets have been polled again.
+    #[inline(never)] // Keeps `next` small.
     fn advance_tls_handshake(&mut self) -> Option<()> {
         self.handshake_budget = self.handshake_budget.checked_sub(1)?;
         let readiness = self.handshakes.pop_front()?;
@@ -473,16 +494,19 @@ impl Network {
         Some(())
     }
 
-    /// Reads once from the connection to `node`. Queues another read if this one filled the buffer,
-    /// or if the peer has closed the connection. A read that does not fill the buffer has emptied
-    /// the socket.
-    fn read(&mut self, node: NodeId, readiness: Readiness) {
+    /// Reads once from the connection to `node`, and returns the number of bytes if there were any.
+    ///
+    /// Queues another read if this one filled the buffer, or if the peer has closed the connection.
+    /// A read that does not fill the buffer has emptied the socket.
+    #[inline]
+    fn read(&mut self, node: NodeId, readiness: Readiness) -> Option<usize> {
         let State::Open(transport) = &mut self.links[node.index()].state else {
-            return;
+            return None;
         };
         if readiness.reads >= READS_PER_EVENT {
             // No command of this client has a reply of several megabytes.
-            return self.disconnected(node, ProtocolError::ReplyTooLarge.into());
+            self.disconnected(node, ProtocolError::ReplyTooLarge.into());
+            return None;
         }
         let again = Readiness { reads: readiness.reads + 1, ..readiness };
         self.counts.reads += 1;
@@ -493,7 +517,7 @@ impl Network {
                 if may_be_more || readiness.closed {
                     self.ready.push_front(again);
                 }
-                self.queue.push_back((node, IoEvent::Input(len)));
+                return Some(len);
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {
                 self.ready.push_front(again)
@@ -505,6 +529,7 @@ impl Network {
             }
             Err(error) => self.disconnected(node, explained(error)),
         }
+        None
     }
 
     /// Opens sockets to those addresses of `node` that are due to be tried, if a connection attempt
@@ -517,6 +542,7 @@ impl Network {
     }
 
     /// Closes the connection to `node` and queues a `Disconnected` event with `error`.
+    #[cold]
     pub(super) fn disconnected(&mut self, node: NodeId, error: NodeError) {
         self.links[node.index()].close(self.poll.registry());
         self.queue.push_back((node, IoEvent::Disconnected(error)));

@@ -28,6 +28,7 @@ impl Transport {
     }
 
     /// Reads once. Returns the number of bytes read and whether more may be available.
+    #[inline]
     pub(super) fn read(&mut self, buf: &mut [u8]) -> io::Result<(usize, bool)> {
         match &mut self.tls {
             None => self.socket.read(buf).map(|len| (len, len == buf.len())),
@@ -37,6 +38,7 @@ impl Transport {
 
     /// Writes as much as the socket accepts. Returns how many of `bytes` were consumed and whether
     /// the write failed. With TLS, some consumed bytes may still be buffered.
+    #[inline]
     pub(super) fn write(&mut self, bytes: &[u8], registry: &Registry) -> (usize, bool) {
         let (written, result) = match &mut self.tls {
             None => self.socket.write(bytes, registry),
@@ -57,6 +59,7 @@ impl Transport {
     }
 
     /// Stores the error of a failed write. Returns `true` if there was one.
+    #[inline]
     fn record_error(&mut self, result: io::Result<()>) -> bool {
         if let Err(error) = result {
             self.write_error = Some(explained(error));

@@ -2,12 +2,10 @@
 
 use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
 
-use smallvec::SmallVec;
-
-use super::node::NodeError;
+use super::{Votes, node::NodeError};
 
 /// The resource that was already locked on each refusing node, as `(node index, resource name)`.
-type ContendedResources = Arc<[(usize, Box<[u8]>)]>;
+type ContendedResources = Arc<Vec<(usize, Box<[u8]>)>>;
 
 /// The record of one attempt to acquire, extend or release a lock, with each node's [`Vote`].
 ///
@@ -22,7 +20,7 @@ pub struct Attempt {
     pub(crate) permit_mismatch: Option<u16>,
     /// For a multi-resource lock, the resource that caused each node's refusal.
     pub(crate) taken: Option<ContendedResources>,
-    pub(crate) votes: SmallVec<[Vote; 7]>,
+    pub(crate) votes: Votes,
 }
 
 impl Attempt {
@@ -45,7 +43,7 @@ impl Attempt {
     ///
     /// The name is the node's configured address without credentials.
     pub fn votes(&self) -> impl ExactSizeIterator<Item = (&str, &Vote)> {
-        self.names.iter().map(|name| without_master(name)).zip(&self.votes)
+        self.names.iter().map(|name| without_master(name)).zip(self.votes.iter())
     }
 
     /// Returns each node that refused a [multi-resource lock](crate::Locker::lock_all), with the
@@ -53,7 +51,7 @@ impl Attempt {
     ///
     /// The iterator is empty for other kinds of lock.
     pub fn taken(&self) -> impl Iterator<Item = (&str, &[u8])> {
-        let taken = self.taken.iter().flat_map(|taken| &**taken);
+        let taken = self.taken.iter().flat_map(|taken| taken.iter());
         taken.map(|(node, resource)| (without_master(&self.names[*node]), &**resource))
     }
 
@@ -122,7 +120,7 @@ impl fmt::Display for Attempt {
             write!(f, ", {} failed", self.failed())?;
         }
         write!(f, " (need {}) in {:.1?}", self.quorum(), self.elapsed)?;
-        for (name, vote) in self.names.iter().zip(&self.votes) {
+        for (name, vote) in self.names.iter().zip(self.votes.iter()) {
             if vote.error().is_some() {
                 write!(f, "; {name}: {vote}")?;
             }

@@ -11,7 +11,9 @@ mod operation;
 mod request;
 #[cfg(test)]
 mod tests;
+mod votes;
 
+pub(crate) use self::votes::Votes;
 pub use self::{
     attempt::{Attempt, Vote},
     config::ConfigError,

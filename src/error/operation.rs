@@ -260,7 +260,7 @@ impl fmt::Display for ConnectError {
                     attempt.quorum(),
                     attempt.elapsed
                 )?;
-                for (name, vote) in attempt.names.iter().zip(&attempt.votes) {
+                for (name, vote) in attempt.names.iter().zip(attempt.votes.iter()) {
                     if let Some(error) = vote.error() {
                         write!(f, "; {name}: {error}")?;
                     }

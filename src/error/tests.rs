@@ -13,7 +13,7 @@ fn attempt(votes: Vec<Vote>) -> Box<Attempt> {
         taken: None,
         names,
         number: 2,
-        votes: votes.into(),
+        votes: votes.into_iter().collect(),
     })
 }
 
@@ -79,7 +79,7 @@ fn display_is_one_line_with_vote_counts() {
 fn multi_resource_refusal_names_the_locked_resources() {
     use Vote::*;
     let taken = [(0, "b"), (1, "a\n"), (2, "b")].map(|(node, name)| (node, name.as_bytes().into()));
-    let taken = Some(taken.into());
+    let taken = Some(Vec::from(taken).into());
     let attempt = Attempt { taken, ..*attempt(vec![Refused, Refused, Refused]) };
     let expected = r#"0 of 3 nodes granted, 3 refused for "a\n", "b" (need 2) in 4.1ms"#;
     assert_eq!(attempt.to_string(), expected);
@@ -88,7 +88,7 @@ fn multi_resource_refusal_names_the_locked_resources() {
 #[test]
 fn votes_and_conflicts_name_a_node_without_its_master() {
     let names = ["cluster a:1", "m (master b:2)", "/run/my redis.sock"].map(Into::into).into();
-    let taken = Some([0, 1, 2].map(|node| (node, b"r"[..].into())).into());
+    let taken = Some([0, 1, 2].map(|node| (node, b"r"[..].into())).to_vec().into());
     let attempt = Attempt { names, taken, ..*attempt(vec![Vote::Refused; 3]) };
     let expected = ["cluster a:1", "m", "/run/my redis.sock"];
     assert_eq!(attempt.votes().map(|(name, _)| name).collect::<Vec<_>>(), expected);

@@ -312,7 +312,7 @@ impl LocalGuard {
     /// [`LocalLocker::slots`](crate::LocalLocker::slots) request. Returns `None` for any other kind
     /// of request.
     pub fn slot(&self) -> Option<usize> {
-        self.state.slot
+        self.state.slot.map(usize::from)
     }
 
     /// Returns the lock's fencing token, if the request enabled

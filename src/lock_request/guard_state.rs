@@ -13,7 +13,7 @@ use crate::{
 pub(crate) struct GuardState {
     pub(crate) lease: LeaseId,
     pub(crate) kind: LockKind,
-    pub(crate) slot: Option<usize>,
+    pub(crate) slot: Option<u8>,
     pub(crate) token: Token,
     pub(crate) fencing_token: Option<FencingToken>,
     pub(crate) attempt: Attempt,
@@ -28,6 +28,7 @@ pub(crate) struct GuardState {
 impl GuardState {
     pub(crate) fn new(grant: Grant) -> Self {
         let Grant { lease, kind, slot, token, fencing_token, attempt, .. } = grant;
+        let slot = slot.and_then(|slot| u8::try_from(slot).ok());
         let (min_hold, released) = (Ttl::NONE, false);
         Self { lease, kind, slot, token, fencing_token, attempt, min_hold, released }
     }

@@ -51,6 +51,9 @@ impl KeepAlive {
     ///
     /// The interval must be greater than zero and shorter than the lock's validity. The default
     /// leaves time to retry a failed extension several times.
+    ///
+    /// An extension can run early by 1/64 of the interval, or 8 ms if that is less, to share a
+    /// command with the extensions of other locks.
     #[doc(alias = "interval")]
     pub const fn every(mut self, interval: Duration) -> Self {
         self.every = Some(interval);

@@ -290,7 +290,7 @@ impl LockGuard {
     /// Returns the zero-based number of the lock that a [`Locker::slots`](crate::Locker::slots)
     /// request acquired, or `None` for any other kind of request.
     pub fn slot(&self) -> Option<usize> {
-        self.state.slot
+        self.state.slot.map(usize::from)
     }
 
     /// Returns the lock's fencing token, if the request enabled

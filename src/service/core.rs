@@ -74,6 +74,9 @@ pub(super) struct Core {
     awaited_results: usize,
     /// The record of each held lock, indexed by the slab slot of its [`LeaseId`].
     holders: BySlot<Option<Holder>>,
+    /// The callers waiting for each held lock's extensions, in the order in which the engine
+    /// completes them. Indexed like `holders`.
+    extending: BySlot<VecDeque<Promise<Extended>>>,
     /// Reusable allocations for `Held`, which stores a lock's validity and the reason why it ended.
     /// The event loop shares each `Held` with the lock's guard and its `LostSignal`s.
     held_pool: ArcPool<Held>,
@@ -102,6 +105,7 @@ impl Core {
             pending: BySlot::default(),
             awaited_results: 0,
             holders: BySlot::default(),
+            extending: BySlot::default(),
             held_pool: ArcPool::new(),
             releasing: BySlot::default(),
             released: BySlot::default(),
@@ -188,7 +192,7 @@ impl Core {
     }
 
     fn due(&self) -> Option<Time> {
-        self.driver.due().into_iter().chain(self.flushes.deadline()).min()
+        Time::earliest(self.driver.due(), self.flushes.deadline())
     }
 
     /// Returns `true` if the nodes' replies must be read as they arrive.
@@ -207,6 +211,8 @@ impl Core {
     /// drops the senders of all pending results, which wakes the waiting callers without a result.
     pub(super) fn close(self) {
         self.holders.into_iter().flatten().for_each(|holder| holder.end(LostReason::Closed));
+        let extensions = self.extending.into_iter().flatten();
+        extensions.for_each(|answer| answer.complete(Err(ExtendError::Closed)));
     }
 
     /// Handles up to [`MESSAGES_PER_ITERATION`] messages, in order.
@@ -272,8 +278,8 @@ impl Core {
                 let allowed = if downgrade { engine.downgrade(now, lease) } else { Ok(()) };
                 let begun = allowed.and_then(|()| engine.extend(now, lease, ttl, node_timeout));
                 match (begun, self.holder(lease)) {
-                    (Ok(()), Some(holder)) => {
-                        holder.extensions.push_back(answer);
+                    (Ok(()), Some(_)) => {
+                        self.extending.at(lease.slot()).push_back(answer);
                         self.awaited_results += 1;
                     }
                     (Ok(()), None) => {}
@@ -425,7 +431,7 @@ impl Core {
             // dropped the lease as lost while nodes can still grant it.
             return self.handle_message(Message::decline(granted));
         }
-        let holder = Holder { lease, held, telemetry, extensions: VecDeque::new() };
+        let holder = Holder { lease, held, telemetry };
         *self.holders.at(lease.slot()) = Some(holder);
     }
 
@@ -436,7 +442,7 @@ impl Core {
         // Update the shared state first, because the woken caller reads it next.
         holder.held.extended(&result);
         if is_requested {
-            if let Some(answer) = holder.extensions.pop_front() {
+            if let Some(answer) = self.extending.at(lease.slot()).pop_front() {
                 self.awaited_results -= 1;
                 answer.complete(result);
             }
@@ -451,9 +457,17 @@ impl Core {
     /// released later, because its guard keeps everything that a release needs.
     fn end(&mut self, lease: LeaseId, reason: LostReason) {
         let slot = self.holders.at(lease.slot());
-        if let Some(holder) = slot.take_if(|holder| holder.lease == lease) {
-            self.awaited_results -= holder.extensions.len();
-            holder.end(reason);
+        let Some(holder) = slot.take_if(|holder| holder.lease == lease) else {
+            return;
+        };
+        holder.end(reason);
+        while let Some(answer) = self.extending.get_mut(lease.slot()).and_then(VecDeque::pop_front)
+        {
+            self.awaited_results -= 1;
+            answer.complete(Err(match reason {
+                LostReason::Closed => ExtendError::Closed,
+                _ => ExtendError::Expired,
+            }));
         }
     }
 }
@@ -464,23 +478,15 @@ struct Holder {
     lease: LeaseId,
     held: Arc<Held>,
     telemetry: LockTelemetry,
-    /// Callers waiting for extensions, in the order in which the engine completes them.
-    extensions: VecDeque<Promise<Extended>>,
 }
 
 impl Holder {
-    /// Marks the lock as ended and fails its pending extensions.
+    /// Marks the lock as ended.
     fn end(self, reason: LostReason) {
         self.held.end(reason);
         // Prefer the stored reason: the guard may have noticed the expiry before the event loop
         // did.
         self.telemetry.ended(|| self.held.reason().unwrap_or(reason));
-        for extension in self.extensions {
-            extension.complete(Err(match reason {
-                LostReason::Closed => ExtendError::Closed,
-                _ => ExtendError::Expired,
-            }));
-        }
     }
 }
 

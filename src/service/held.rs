@@ -13,6 +13,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use smallvec::SmallVec;
+
 use super::completion::{Completion, Promise};
 use crate::{
     callbacks::wake,
@@ -27,14 +29,13 @@ use crate::{
 /// The default value is an expired lock.
 #[derive(Default)]
 pub(crate) struct Held {
-    resource: Vec<u8>,
+    resource: SmallVec<[u8; 24]>,
     /// End of the lock's validity, in nanoseconds on the monotonic clock, or zero once the lock is
     /// marked as ended. To avoid overstating the validity, it is lowered before a shorter TTL is
     /// sent to the nodes, and raised only after a quorum has confirmed an extension.
     valid_until: AtomicU64,
-    end: Mutex<End>,
+    state: Mutex<State>,
     ended: Condvar,
-    extensions: Mutex<Extensions>,
     released: Completion<Released>,
 }
 
@@ -54,15 +55,18 @@ pub(crate) struct Extensions {
     pub(crate) failed: Option<Box<Attempt>>,
 }
 
-/// The reason why a lock ended, if it has, and the threads and tasks waiting for that.
+/// The part of [`Held`] that changes while the lock is held.
 #[derive(Default)]
-struct End {
+struct State {
+    /// The reason why the lock ended, if it has.
     reason: Option<LostReason>,
     /// Number of threads blocked until the lock ends.
-    sleepers: usize,
+    sleepers: u32,
     /// The wakers of the futures that wait for the lock to end. A future has an entry from its
     /// first poll until it is dropped.
-    wakers: Slab<Option<Waker>>,
+    wakers: Option<Box<Slab<Option<Waker>>>>,
+    /// Allocated by the first extension, and kept when the value is recycled.
+    extensions: Option<Box<Extensions>>,
 }
 
 /// The key under which a future's waker is registered with a [`Held`].
@@ -77,11 +81,13 @@ impl Held {
 
     /// Reinitializes a recycled `Held` for a new lock. The buffer for the resource name is reused.
     pub(super) fn reset(&mut self, resource: &[u8], valid_until: Time) {
-        let mut name = mem::take(&mut self.resource);
-        name.clear();
-        name.extend_from_slice(resource);
-        *self =
-            Self { resource: name, valid_until: valid_until.as_nanos().into(), ..Self::default() };
+        self.resource.clear();
+        self.resource.extend_from_slice(resource);
+        *self.valid_until.get_mut() = valid_until.as_nanos();
+        let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
+        state.extensions.as_deref_mut().map(mem::take);
+        *state = State { extensions: state.extensions.take(), ..State::default() };
+        self.released.reset();
     }
 
     pub(crate) fn resource(&self) -> &[u8] {
@@ -104,8 +110,8 @@ impl Held {
 
     /// Records that the lock is valid until `until`. Does nothing if the lock has already ended.
     pub(crate) fn set_valid_until(&self, until: Time) {
-        let end = self.lock();
-        if end.reason.is_none() {
+        let state = self.lock();
+        if state.reason.is_none() {
             self.valid_until.store(until.as_nanos(), Ordering::SeqCst);
         }
     }
@@ -116,7 +122,8 @@ impl Held {
             Ok(until) => self.set_valid_until(*until),
             Err(error) => error.lost_reason().into_iter().for_each(|reason| self.end(reason)),
         }
-        let mut extensions = self.extensions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.lock();
+        let extensions = &mut **state.extensions.get_or_insert_default();
         match result.as_ref().map_err(ExtendError::attempt) {
             Ok(_) => *extensions = Extensions { granted_at: Some(clock::now()), failed: None },
             Err(Some(attempt)) => extensions.failed = Some(Box::new(attempt.clone())),
@@ -126,41 +133,42 @@ impl Held {
     }
 
     pub(crate) fn extensions(&self) -> Extensions {
-        self.extensions.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.lock().extensions.as_deref().cloned().unwrap_or_default()
     }
 
     /// Marks the lock as ended, and wakes all threads and tasks that wait for that. If the lock has
     /// already ended, the first reason is kept.
     pub(crate) fn end(&self, reason: LostReason) {
-        let mut end = self.lock();
-        if end.reason.is_none() {
-            end.reason = Some(reason);
+        let mut state = self.lock();
+        if state.reason.is_none() {
+            state.reason = Some(reason);
             self.valid_until.store(0, Ordering::SeqCst);
         }
-        let wakers: Vec<_> = end.wakers.iter_mut().filter_map(Option::take).collect();
-        let has_sleepers = end.sleepers > 0;
-        drop(end);
+        let wakers =
+            state.wakers.as_mut().map(|it| it.iter_mut().filter_map(Option::take).collect());
+        let has_sleepers = state.sleepers > 0;
+        drop(state);
         if has_sleepers {
             self.ended.notify_all();
         }
-        wakers.into_iter().for_each(wake);
+        wakers.into_iter().for_each(|wakers: Vec<_>| wakers.into_iter().for_each(wake));
     }
 
     /// Blocks until the lock ends, for at most one second and not past `deadline`. Returns `None`
     /// if the lock is still valid, so callers must loop.
     pub(crate) fn wait(&self, deadline: Option<Instant>) -> Option<LostReason> {
-        let mut end = self.lock();
-        if let Some(reason) = self.check_ended(&mut end) {
+        let mut state = self.lock();
+        if let Some(reason) = self.check_ended(&mut state) {
             return Some(reason);
         }
         let remaining = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
         // Wake at the end of the validity even if the event loop is stalled.
         let timeout = clock::nap(self.validity().min(remaining.unwrap_or(Duration::MAX)));
-        end.sleepers += 1;
-        let result = self.ended.wait_timeout(end, timeout);
-        let (mut end, _) = result.unwrap_or_else(PoisonError::into_inner);
-        end.sleepers -= 1;
-        self.check_ended(&mut end)
+        state.sleepers += 1;
+        let result = self.ended.wait_timeout(state, timeout);
+        let (mut state, _) = result.unwrap_or_else(PoisonError::into_inner);
+        state.sleepers -= 1;
+        self.check_ended(&mut state)
     }
 
     /// Polls for the end of the lock, and registers the polling task's waker under `waker_id`. No
@@ -171,12 +179,13 @@ impl Held {
         waker_id: &mut Option<WakerId>,
         context: &mut Context<'_>,
     ) -> Poll<LostReason> {
-        let mut end = self.lock();
-        if let Some(reason) = self.check_ended(&mut end) {
+        let mut state = self.lock();
+        if let Some(reason) = self.check_ended(&mut state) {
             return Poll::Ready(reason);
         }
-        let waker_id = *waker_id.get_or_insert_with(|| end.wakers.claim().0);
-        let Some(waker) = end.wakers.get_mut(waker_id) else {
+        let wakers = state.wakers.get_or_insert_default();
+        let waker_id = *waker_id.get_or_insert_with(|| wakers.claim().0);
+        let Some(waker) = wakers.get_mut(waker_id) else {
             return Poll::Pending;
         };
         if waker.as_ref().is_some_and(|waker| waker.will_wake(context.waker())) {
@@ -185,35 +194,36 @@ impl Held {
         let earlier = waker.replace(context.waker().clone());
         // Drop the old waker after unlocking. That may drop a task that holds another future for
         // this lock.
-        drop(end);
+        drop(state);
         drop(earlier);
         Poll::Pending
     }
 
     /// Unregisters the waker of a dropped future.
     pub(crate) fn remove_waker(&self, waker_id: WakerId) {
-        let mut end = self.lock();
-        let waker = end.wakers.get_mut(waker_id).and_then(Option::take);
-        end.wakers.free(waker_id);
-        drop(end);
+        let mut state = self.lock();
+        let wakers = state.wakers.get_or_insert_default();
+        let waker = wakers.get_mut(waker_id).and_then(Option::take);
+        wakers.free(waker_id);
+        drop(state);
         drop(waker);
     }
 
     /// Returns why the lock ended, first marking it as expired if its validity has run out.
-    fn check_ended(&self, end: &mut End) -> Option<LostReason> {
-        if end.reason.is_none() && self.validity().is_zero() {
-            end.reason = Some(LostReason::Expired);
+    fn check_ended(&self, state: &mut State) -> Option<LostReason> {
+        if state.reason.is_none() && self.validity().is_zero() {
+            state.reason = Some(LostReason::Expired);
             self.valid_until.store(0, Ordering::SeqCst);
         }
-        end.reason
+        state.reason
     }
 
     fn valid_until(&self) -> Time {
         Time::from_nanos(self.valid_until.load(Ordering::SeqCst))
     }
 
-    fn lock(&self) -> MutexGuard<'_, End> {
-        self.end.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -28,7 +28,10 @@ impl<T: Default> ArcPool<T> {
     /// the CPU cache, and then a few others. Returns `None` if all of those are in use.
     fn take(&mut self) -> Option<Arc<T>> {
         for attempt in 0..MAX_PROBES.min(self.0.len()) {
-            self.0.rotate_left(attempt.min(1));
+            if attempt > 0 {
+                let oldest = self.0.pop_front()?;
+                self.0.push_back(oldest);
+            }
             if self.0.back().is_some_and(|last| Arc::strong_count(last) == 1) {
                 return self.0.pop_back();
             }
@@ -44,9 +47,9 @@ impl<T: Default> ArcPool<T> {
 /// allocated. If a random half of the entries is in use, about one search in 256 fails.
 const MAX_PROBES: usize = 8;
 
-/// Maximum number of pooled values. Enough for that many concurrent callers. A full pool takes
-/// roughly 120 kB, plus the heap buffers that its values own.
-const MAX_POOLED: usize = 256;
+/// Maximum number of pooled values. Enough for about half as many concurrent callers. A full pool
+/// takes at most about 150 kB, plus the heap buffers that its values own.
+const MAX_POOLED: usize = 512;
 
 #[cfg(test)]
 mod tests {

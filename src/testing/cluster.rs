@@ -315,6 +315,11 @@ impl State {
 
     /// Executes a command from the connection `sender` and returns the reply.
     fn execute(&mut self, now: Time, command: &Command, sender: &Arc<ReplyBuffer>) -> Vec<u8> {
+        if let Command::Batch(members) = command {
+            return super::model::batch::reply(
+                members.iter().map(|it| self.execute(now, it, sender)),
+            );
+        }
         let Some(key) = command.key() else {
             return self.server.execute(now, command);
         };

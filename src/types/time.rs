@@ -42,6 +42,14 @@ impl Time {
         Duration::from_nanos(self.nanos.saturating_sub(earlier.nanos))
     }
 
+    /// Returns the earlier of two optional deadlines.
+    pub fn earliest(first: Option<Self>, second: Option<Self>) -> Option<Self> {
+        match (first, second) {
+            (Some(first), Some(second)) => Some(first.min(second)),
+            _ => first.or(second),
+        }
+    }
+
     /// Extends a reply deadline, `self`, that the event loop noticed late. Returns the new deadline
     /// if `now` is more than `LATENESS_TOLERANCE` past `self`, and `None` otherwise.
     ///

@@ -36,11 +36,11 @@ impl Token {
     }
 
     pub(crate) fn from_random(random: [u8; Self::BYTES]) -> Self {
-        const HEX: &[u8; 16] = b"0123456789abcdef";
         let mut digits = [0; Self::LEN];
         for (pair, byte) in digits.chunks_exact_mut(2).zip(random) {
-            pair[0] = HEX[usize::from(byte >> 4)];
-            pair[1] = HEX[usize::from(byte & 15)];
+            // Arithmetic in place of a table lets the compiler convert many bytes at once.
+            let hex = |nibble: u8| nibble + if nibble < 10 { b'0' } else { b'a' - 10 };
+            pair.copy_from_slice(&[hex(byte >> 4), hex(byte & 15)]);
         }
         Self { digits }
     }

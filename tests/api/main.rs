@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)] // helpers are test code too
 
 mod adopting;
+mod batches;
 mod closing;
 mod costs;
 mod event_loop;

@@ -6,9 +6,11 @@
 
 use std::{fs, path::Path};
 
+#[cfg(feature = "tokio")]
+use quorlock::KeepAlive;
 #[cfg(feature = "tls")]
 use quorlock::Tls;
-use quorlock::{Fencing, KeepAlive, Locker};
+use quorlock::{Fencing, Locker};
 
 #[test]
 fn every_snippet_is_compiled() {
@@ -45,8 +47,10 @@ mod quick_start {
     }
 }
 
+#[cfg(feature = "tokio")]
 #[rustfmt::skip]
-async fn keep_alive(locker: &Locker) -> Outcome {
+async fn keep_alive(urls: &[&str]) -> Outcome {
+    let locker = Locker::builder().nodes(urls).runtime(tokio::runtime::Handle::current()).connect_async().await?;
     let guard = locker.lock("leader").keep_alive(KeepAlive::default()).acquire_async().await?;
     match guard.run(work()).await {                                       // and releases the lock
         Ok(result) => result?,

@@ -169,7 +169,7 @@ fn missing_permissions_are_reported_by_severity() {
 }
 
 #[test]
-fn acl_line_of_the_previous_release_causes_only_a_remark() {
+fn acl_line_of_the_previous_release_causes_only_remarks() {
     let server = start(Server::builder());
     if lacks(&server, ACL) {
         return;
@@ -185,13 +185,15 @@ fn acl_line_of_the_previous_release_causes_only_a_remark() {
     );
     let urls = [server.tcp_url().replace("//", "//ann:pw@")];
     let command = || check(&urls, &["--key-prefix", "locks/"]);
-    assert_eq!(found(&mut command()), (0, vec![format!("remark rights {}", name(&urls[0]))]));
-    assert_eq!(found(command().env("QUORLOCK_WAIT_QUEUE", "false")), (0, vec![]));
+    // One remark is for the wait queue, and one for `+hincrby`.
+    let remark = format!("remark rights {}", name(&urls[0]));
+    assert_eq!(found(&mut command()), (0, vec![remark.clone(); 2]));
+    assert_eq!(found(command().env("QUORLOCK_WAIT_QUEUE", "false")), (0, vec![remark]));
 
     // The suggested rules are sufficient.
     let shown = output(&mut command());
-    let rules = stdout(&shown).lines().find_map(|line| line.split_once("ACL SETUSER USER "));
-    grant(rules.expect("a remedy").1);
+    let remedies = stdout(&shown).lines().filter_map(|line| line.split_once("ACL SETUSER USER "));
+    remedies.for_each(|(_, rules)| grant(rules));
     assert_eq!(found(&mut command()), (0, vec![]));
 }
 

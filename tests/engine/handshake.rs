@@ -74,13 +74,17 @@ const ACL: [&str; 6] = [
     "PTTL nobody",
     "TIME",
 ];
+const INCREMENT: [&str; 1] = ["HINCRBY nobody count x"];
 const IDENTITY: [&str; 3] = ["INFO server", "INFO memory", "INFO replication"];
 
 #[test]
 fn handshake_is_one_write() {
     let (said, _, world) = handshake(greeting(Some("ann"), Some("pw"), 3), |_| None);
     let hello = ["HELLO 3 AUTH ann pw SETNAME me", "SELECT 3"];
-    assert_eq!(said, [&hello[..], &PROBE, &INTRODUCTION, &REDIRECTION, &ACL, &IDENTITY].concat());
+    assert_eq!(
+        said,
+        [&hello[..], &PROBE, &INTRODUCTION, &REDIRECTION, &ACL, &INCREMENT, &IDENTITY].concat()
+    );
     assert_eq!(world.ready(), 1);
     assert_eq!(world.nodes[0].writes, 1);
 
@@ -112,7 +116,8 @@ fn handshake_falls_back_to_resp2_without_hello() {
             }
         });
         let first = ["HELLO 3 AUTH default pw SETNAME me", "SELECT 2"];
-        let first = [&first[..], &PROBE, &INTRODUCTION, &REDIRECTION, &ACL, &IDENTITY].concat();
+        let first =
+            [&first[..], &PROBE, &INTRODUCTION, &REDIRECTION, &ACL, &INCREMENT, &IDENTITY].concat();
         let second = [&["AUTH pw", "SELECT 2"][..], &PROBE, &["CLIENT SETNAME me"]].concat();
         let expected = [&first[..], &second, &INTRODUCTION, &ACL, &IDENTITY].concat();
         assert_eq!(said, expected, "{refusal}");

@@ -5,6 +5,7 @@
 
 mod acquire;
 mod adopt;
+mod batching;
 mod connections;
 mod credentials;
 mod extend;

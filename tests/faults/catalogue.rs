@@ -7,7 +7,7 @@ use crate::support::files::sources;
 /// The title, row prefix and row count of each section.
 const SECTIONS: [(&str, char, usize); 7] = [
     ("Connect and transport", 'T', 20),
-    ("Replies and protocol", 'R', 10),
+    ("Replies and protocol", 'R', 11),
     ("Server state", 'S', 28),
     ("Crash, restart, time on the server", 'C', 9),
     ("The client process", 'P', 16),

@@ -62,6 +62,17 @@ pub fn read(server: &Server, name: &str, run_id: &str) -> Counter {
     Counter::Hash { count, run }
 }
 
+/// Replaces the count `OLD+STEP` in a script's reply with its value.
+pub fn sum_up(reply: &str) -> String {
+    let sum = |word: &str| match word.split_once('+') {
+        Some((old, step)) => {
+            (old.parse::<u64>().unwrap() + step.parse::<u64>().unwrap()).to_string()
+        }
+        None => word.into(),
+    };
+    reply.split(' ').map(sum).collect::<Vec<_>>().join(" ")
+}
+
 pub fn run_id(server: &Server) -> String {
     let Reply::Text(info) = server.command(&["INFO", "server"]).unwrap() else { panic!() };
     info.lines().find_map(|line| line.strip_prefix("run_id:")).unwrap().to_owned()

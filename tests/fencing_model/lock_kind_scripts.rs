@@ -278,6 +278,7 @@ fn command(lock: &Lock, run_id: &str, rng: &mut Random) -> Vec<u8> {
         count: rng.pick(&[1, 2, 8, 1 << 40]),
         run_id: rng.pick(&["", run_id]),
         script_args: ScriptArgs {
+            lacks_hincrby: false,
             fencing_block_len: rng.pick(&[1, 1, 8]),
             max_holders: rng.pick(&[1, 2, 3, 100]),
             stores_limit: kind == LockKind::Permit && rng.permille(800),
@@ -316,7 +317,7 @@ fn said(reply: Reply) -> String {
         Reply::Error(text) => error(&text),
         Reply::Integer(number) => number.to_string(),
         Reply::Null => "null".into(),
-        Reply::Text(text) => text,
+        Reply::Text(text) => counters::sum_up(&text),
         Reply::Array(_) => panic!("no script gives an array"),
     }
 }

@@ -19,6 +19,7 @@ mod reduction;
 mod repair;
 mod scripts;
 mod search;
+mod short_paths;
 mod state;
 #[path = "../support/mod.rs"]
 mod support;

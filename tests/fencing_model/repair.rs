@@ -160,7 +160,7 @@ impl Model {
     }
 
     fn command(&self, verb: Verb) -> Command {
-        Command { lease: self.lease, kind: LockKind::Exclusive, verb, round: 0 }
+        Command { lease: self.lease, kind: LockKind::Exclusive, verb, round: 0, key_hash: 0 }
     }
 
     /// Rebuilds the attempt's `Lease`, runs `act` on it, and stores the result back in the attempt.

@@ -13,7 +13,7 @@ use quorlock::{
 };
 
 use crate::{
-    counters::{self, MAX, run_id},
+    counters::{self, MAX, run_id, sum_up},
     support::{
         model::{
             scripts::{Answer, Count, Counter, Slot},
@@ -155,7 +155,7 @@ fn read(reply: Reply, token: &str) -> Answer {
         // Servers before version 7 add the script location to the error.
         Reply::Error(text) if text.contains("WRONGTYPE") => return Answer::WrongType,
         Reply::Error(text) if text.starts_with("FENCING ") => return Answer::CounterError,
-        Reply::Text(text) => text,
+        Reply::Text(text) => sum_up(&text),
         reply => panic!("{reply:?}"),
     };
     let words: Vec<_> = text.split(' ').collect();

@@ -260,7 +260,7 @@ fn fencing_fails_if_info_is_disabled() {
     locker.lock("r").try_acquire().unwrap().release().unwrap();
     let fenced = locker.lock("r").fencing(Fencing::Confirmed).timeout(secs(600)).acquire();
     let attempt = no_quorum(fenced.unwrap_err());
-    let named = said(&attempt).iter().filter(|said| said.contains("it takes +exists")).count();
+    let named = said(&attempt).iter().filter(|said| said.contains("it takes +del +exists")).count();
     assert!(named >= 2, "{attempt}");
 }
 

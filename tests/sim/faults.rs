@@ -92,7 +92,7 @@ impl World {
             Fault::ScriptFlush => {
                 self.tally.flushes += 1;
                 // Flush all scripts or a random subset.
-                let kept = if self.rng.coin() { 0 } else { self.rng.next() as u16 };
+                let kept = if self.rng.coin() { 0 } else { self.rng.next() as u32 };
                 self.nodes[n].scripts &= kept;
             }
             Fault::Delete => self.delete(n),

@@ -81,6 +81,8 @@ pub struct Sent {
     pub known: u8,
     /// The index in [`World::calls`](crate::world::World::calls), if the command is stored there.
     pub call: Option<usize>,
+    /// The number of commands in the same batch, which is 1 without a batch.
+    pub batch_len: usize,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -25,7 +25,13 @@ fn fixed_seeds() {
 fn fixed_seeds_with_all_lock_kinds() {
     let tally = hold_all((COMPANY..).take(COMPANIES));
     println!("{tally}");
-    tally.assert_enough_was_done(&["deletions", "handed_over", "keys_lost", "lost_refused"]);
+    tally.assert_enough_was_done(&[
+        "deletions",
+        "handed_over",
+        "keys_lost",
+        "lost_refused",
+        "rejected_batches",
+    ]);
 }
 
 /// Every field of the engine's statistics must change from its initial value in some schedule.

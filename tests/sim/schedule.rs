@@ -7,6 +7,7 @@ use quorlock::Drift;
 
 use crate::{
     clock::{Clock, MS},
+    node::KEYS_MAX,
     random::Random,
 };
 
@@ -116,6 +117,8 @@ pub struct Plan {
     pub permits: u32,
     /// Whether every request is for a permit of the same semaphore.
     pub only_permits: bool,
+    /// Whether a client holds several locks and changes them in one write, which forms batches.
+    pub bursts: bool,
     pub nodes: usize,
     pub clients: usize,
     pub resources: u8,
@@ -189,6 +192,12 @@ pub const CLIENTS_MAX: usize = 4;
 impl Plan {
     pub fn draw(mode: Mode, company: bool, rng: &mut Random) -> Self {
         let plan = Self::of_plain_locks(mode, rng);
+        let may_burst = !matches!(mode, Mode::Cancel { .. } | Mode::Deleted);
+        let plan = Self { bursts: may_burst && rng.permille(120), ..plan };
+        if plan.bursts {
+            let (resources, permits) = (KEYS_MAX as u8, if company { 2 } else { 0 });
+            return Self { company, permits, resources, clients: 2, to_the_end: false, ..plan };
+        }
         if !company {
             return plan;
         }
@@ -218,6 +227,7 @@ impl Plan {
             company: false,
             permits: 0,
             only_permits: false,
+            bursts: false,
             nodes: rng.pick(&[1, 2, 3, 3, 3, 3, 4, 5, 5]),
             clients,
             resources: if contended { rng.pick(&[1, 1, 1, 2]) } else { clients as u8 },

@@ -70,6 +70,8 @@ tally! {
     /// Acquires that took the key after the client had closed their connection.
     late_sets,
     by_source,
+    batches,
+    rejected_batches,
     repairs,
     invalidations,
     /// Keys that a wait queue granted. `queue_grants_late` counts those after their release.

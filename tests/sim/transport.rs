@@ -1,11 +1,13 @@
 //! The simulated network: establishing connections, carrying bytes and breaking connections.
 
+use quorlock::internal::time::Time;
+
 use crate::{
     clock::{At, MS},
     link::{Link, Sent},
     model::scripts::Counter,
     schedule::Mode,
-    wire::{Command, parse},
+    wire::{Command, parse, split},
     world::{Event, World, trace},
 };
 
@@ -46,11 +48,15 @@ impl World {
     /// Writes all or part of the engine's pending output to the link.
     pub fn write(&mut self, l: usize) {
         let Link { client: c, node: n, .. } = self.links[l];
-        let bytes = self.clients[c].engine.outgoing(self.ids[n]);
-        let mut len = bytes.len();
-        if len == 0 || self.links[l].full || self.clients[c].sleeps(self.now) {
+        let is_empty = self.clients[c].engine.outgoing(self.ids[n]).is_empty();
+        let is_busy = self.clients[c].holds_writes || self.clients[c].sleeps(self.now);
+        if is_empty || self.links[l].full || is_busy {
             return;
         }
+        let local = Time::from_nanos(self.clients[c].clock.local(self.now));
+        self.clients[c].engine.form_batches(local, self.ids[n]);
+        let bytes = self.clients[c].engine.outgoing(self.ids[n]);
+        let mut len = bytes.len();
         let partial = !self.calm && len > 1 && self.rng.permille(self.plan.partial_permille);
         if partial {
             len = 1 + self.rng.below(len as u64 - 1) as usize;
@@ -80,31 +86,36 @@ impl World {
         let Link { client: c, written, .. } = self.links[l];
         let start = written - frame.len() as u64;
         let mut done = 0;
-        while let Some((command, len)) =
-            Some(&frame[done..]).filter(|rest| !rest.is_empty()).and_then(parse)
-        {
+        while let Some((len, members)) = split(&frame[done..]) {
+            let bytes = &frame[done..done + len];
             done += len;
             let end = start + done as u64;
-            let token = self.asked(l, command, end);
+            if members.is_empty() {
+                self.queue_command(l, bytes, end, 1);
+            }
+            members.iter().for_each(|member| self.queue_command(l, member, end, members.len()));
             let local = self.clients[c].clock.local(self.now);
             // `AUTH` has the same timeout as a handshake.
             let (connecting, answering) = (self.plan.connect_timeout, self.plan.node_timeout);
-            let is_login = matches!(command, Command::Auth);
+            let is_login = self.links[l].queue.back().is_some_and(|it| it.command == Command::Auth);
             let patience = if is_login { connecting } else { connecting.max(answering) };
-            let patience = patience.as_nanos() as u64;
-            self.links[l].asked.push_back(local + patience);
-            let known = self.oracle.known(token);
-            let is_queue_call = matches!(command, Command::Queue { .. });
-            let call =
-                (is_queue_call || self.plan.company && command.is_about_a_key()).then(|| {
-                    self.calls.push(frame[done - len..done].to_vec());
-                    self.calls.len() - 1
-                });
-            self.links[l].queue.push_back(Sent { end, command, token, known, call });
+            self.links[l].asked.push_back(local + patience.as_nanos() as u64);
         }
         let link = &mut self.links[l];
         link.frame = frame;
         link.frame.drain(..done);
+    }
+
+    fn queue_command(&mut self, l: usize, bytes: &[u8], end: u64, batch_len: usize) {
+        let command = parse(bytes);
+        let token = self.asked(l, command, end);
+        let known = self.oracle.known(token);
+        let is_queue_call = matches!(command, Command::Queue { .. });
+        let call = (is_queue_call || self.plan.company && command.is_about_a_key()).then(|| {
+            self.calls.push(bytes.to_vec());
+            self.calls.len() - 1
+        });
+        self.links[l].queue.push_back(Sent { end, command, token, known, call, batch_len });
     }
 
     fn send_up(&mut self, l: usize, to: u64) {

@@ -7,6 +7,7 @@ use quorlock::internal::{
     failover::marker::MARKER_SCRIPT,
     lease::COUNTER_SUFFIX,
     queue::{CHANNEL_PREFIX, Ticket},
+    resp::encode,
     script::Script,
 };
 
@@ -109,11 +110,28 @@ impl Command {
     }
 }
 
-/// Parses the first command, and returns it with its length. Returns `None` if it is incomplete.
-pub fn parse(bytes: &[u8]) -> Option<(Command, usize)> {
+/// Returns the length of the first command, or `None` if it is incomplete. If it is a batch, also
+/// returns the encoded commands that it replaces.
+pub fn split(bytes: &[u8]) -> Option<(usize, Vec<Vec<u8>>)> {
     let mut rest = bytes;
-    let words = RawCommand::next(&mut rest)?;
-    Some((read(&words), bytes.len() - rest.len()))
+    let mut members = Vec::new();
+    if let [b"EVALSHA", digest, count, ref args @ ..] = *RawCommand::next(&mut rest)? {
+        let count = if digest == Script::Batch.digest() { number(count) as usize } else { 0 };
+        for index in 0..count {
+            let ttl = args.get(2 * count + index).copied();
+            let script = if ttl.is_some() { Script::Extend } else { Script::Release };
+            let words = [b"EVALSHA", &script.digest()[..], b"1", args[index], args[count + index]];
+            let mut member = Vec::new();
+            encode::command_from_parts(&mut member, &words, ttl.as_slice());
+            members.push(member);
+        }
+    }
+    Some((bytes.len() - rest.len(), members))
+}
+
+/// Parses one complete command that is not a batch.
+pub fn parse(mut bytes: &[u8]) -> Command {
+    read(&RawCommand::next(&mut bytes).unwrap())
 }
 
 fn read(words: &[&[u8]]) -> Command {
@@ -196,7 +214,7 @@ fn together(call: &Call, words: &[&[u8]]) -> Command {
             Script::Release
         }
         Script::Repair | Script::RepairListed => Script::Repair,
-        Script::Queue => unreachable!("the queue script is not parsed as a `Call`"),
+        Script::Batch | Script::Queue => unreachable!("this script is not parsed as a `Call`"),
     };
     let names_the_run =
         matches!(script, Script::Acquire | Script::Confirm) && !call.counters.is_empty();

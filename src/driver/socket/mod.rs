@@ -103,6 +103,7 @@ impl Socket {
         }
     }
 
+    #[inline]
     pub(crate) fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         match &mut self.stream {
             Stream::Tcp(stream) => stream.read(buf),
@@ -115,6 +116,7 @@ impl Socket {
     ///
     /// Returns the number of bytes written even if there is also an error, because the peer will
     /// still receive those bytes.
+    #[inline]
     pub(crate) fn write(&mut self, bytes: &[u8], registry: &Registry) -> (usize, io::Result<()>) {
         let written = match &mut self.stream {
             Stream::Tcp(stream) => stream.write(bytes),

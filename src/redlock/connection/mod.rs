@@ -180,14 +180,42 @@ impl<E: Pending> Connection<E> {
     ///
     /// `entry` builds the value that later identifies the command's reply. It receives the byte
     /// range that the command occupies in the outgoing stream.
+    #[inline]
     pub(crate) fn send(
         &mut self,
         encode: impl FnOnce(&mut BytesMut),
         entry: impl FnOnce(Range<u64>) -> E,
     ) {
+        let range = self.append(encode);
+        self.expect(entry(range));
+    }
+
+    /// Queues the bytes that `encode` writes, and returns their range in the outgoing stream. The
+    /// caller must then [`expect`](Self::expect) the reply.
+    #[inline]
+    pub(crate) fn append(&mut self, encode: impl FnOnce(&mut BytesMut)) -> Range<u64> {
         let start = self.outbox.position();
         encode(self.outbox.end());
-        self.pending.push_back(entry(start..self.outbox.position()));
+        start..self.outbox.position()
+    }
+
+    /// Appends `entry` to the queue of unanswered commands.
+    #[inline]
+    pub(crate) fn expect(&mut self, entry: E) {
+        self.pending.push_back(entry);
+    }
+
+    /// Removes the newest commands, from index `first` of the queue on, and appends them to
+    /// `entries` and `bytes`. They must be unwritten, and begin at the stream offset `start`.
+    pub(crate) fn take_back(
+        &mut self,
+        first: usize,
+        start: u64,
+        entries: &mut Vec<E>,
+        bytes: &mut Vec<u8>,
+    ) {
+        entries.extend(self.pending.drain(first..));
+        self.outbox.take_back(start, bytes);
     }
 
     /// Returns the bytes that the driver has yet to write to the transport.
@@ -249,9 +277,9 @@ impl<E: Pending> Connection<E> {
         Ok(Some(Input::Handshake(progress)))
     }
 
-    /// Consumes the next reply without decoding it if its bytes are exactly `reply`.
-    pub(crate) fn take_exact(&mut self, reply: &[u8]) -> bool {
-        self.decoder.take(reply)
+    /// Returns `true` if some input has not been returned as a message yet.
+    pub(crate) fn has_input(&self) -> bool {
+        self.decoder.is_mid_reply()
     }
 
     /// Returns the entry of the oldest unanswered command if that command is fully written.
@@ -272,6 +300,11 @@ impl<E: Pending> Connection<E> {
     /// Returns the entry of the oldest unanswered command.
     pub(crate) fn oldest_mut(&mut self) -> Option<&mut E> {
         self.pending.front_mut()
+    }
+
+    /// Returns the entry of the command that was queued last.
+    pub(crate) fn newest_mut(&mut self) -> Option<&mut E> {
+        self.pending.back_mut()
     }
 
     /// Returns the entry of the oldest unanswered command that satisfies `predicate`.

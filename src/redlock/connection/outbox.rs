@@ -33,7 +33,15 @@ impl Outbox {
         self.written
     }
 
+    /// Moves the unwritten bytes from the stream offset `start` on to the end of `into`.
+    pub(super) fn take_back(&mut self, start: u64, into: &mut Vec<u8>) {
+        let kept = usize::try_from(start - self.written).unwrap_or(usize::MAX);
+        into.extend_from_slice(&self.unwritten[kept..]);
+        self.unwritten.truncate(kept);
+    }
+
     /// Removes the first `bytes` from the buffer after the driver has written them.
+    #[inline]
     pub(super) fn wrote(&mut self, bytes: usize) {
         self.written += len(bytes);
         if bytes == self.unwritten.len() {

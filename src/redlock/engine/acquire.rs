@@ -145,7 +145,7 @@ impl Engine {
         };
         let mut attempt = lease.end_claim(now, verdict, request.attempts(), &self.settings);
         self.stats.permit_mismatches += u64::from(attempt.permit_mismatch.is_some());
-        for (node, vote) in self.stats.nodes.iter_mut().zip(&attempt.votes) {
+        for (node, vote) in self.stats.nodes.iter_mut().zip(attempt.votes.iter()) {
             node.record_vote(vote);
         }
         let validity = lease.valid_until().since(now);

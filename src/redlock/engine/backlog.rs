@@ -53,6 +53,9 @@ impl Engine {
     /// delaying the command.
     pub(super) fn is_congested(&self, now: Time, node_timeout: Duration, is_awaited: bool) -> bool {
         let SendWindow { bytes_per_ms, bytes_min, bytes_max } = self.settings.send_window;
+        if !self.sessions.iter().any(|session| session.is_full(bytes_min)) {
+            return false;
+        }
         let millis = u64::try_from(node_timeout.as_millis()).unwrap_or(u64::MAX);
         let window = millis.saturating_mul(bytes_per_ms).clamp(bytes_min, bytes_max);
         let (mut free, mut full) = (0, 0);
@@ -130,7 +133,12 @@ impl Engine {
     ///
     /// Extensions and releases alternate with new acquires, so that neither group can starve the
     /// other.
+    #[inline]
     pub(super) fn drain_backlog(&mut self, now: Time) -> bool {
+        !self.backlog.is_empty() && self.drain(now)
+    }
+
+    fn drain(&mut self, now: Time) -> bool {
         let mut has_started = false;
         while !self.backlog.is_empty() && self.drain_lease(now) | self.drain_request(now) {
             has_started = true;

@@ -93,6 +93,7 @@ impl Engine {
     }
 
     /// Reports that the connection to `node` has closed or could not be opened.
+    #[cold]
     pub fn handle_disconnected(&mut self, now: Time, node: NodeId, error: NodeError) {
         self.output.connects.remove(node);
         self.output.changes.insert(node);
@@ -230,15 +231,26 @@ impl Engine {
         self.handle_disconnected(now, node, error);
     }
 
-    fn read_replies(&mut self, now: Time, node: NodeId, bytes: &[u8]) -> Result<(), NodeError> {
+    #[inline]
+    fn read_replies(&mut self, now: Time, node: NodeId, mut bytes: &[u8]) -> Result<(), NodeError> {
+        if self.session(node).begin_input(now) {
+            while let Some(command) = self.session(node).take_grant(now, &mut bytes) {
+                self.handle_grant(now, node, command);
+            }
+            if bytes.is_empty() {
+                return Ok(());
+            }
+        }
+        self.decode_replies(now, node, bytes)
+    }
+
+    #[inline(never)] // Keeps the loop over plain grants small.
+    fn decode_replies(&mut self, now: Time, node: NodeId, bytes: &[u8]) -> Result<(), NodeError> {
         self.session(node).feed(bytes)?;
         loop {
-            if let Some(command) = self.session(node).next_granted(now) {
-                self.handle_grant(now, node, command);
-                continue;
-            }
             match self.session(node).next(now)? {
                 None => return Ok(()),
+                Some(Output::Resend { command, by }) => self.send_again(now, node, command, by),
                 Some(Output::Reply { command, by, ballot }) => {
                     self.handle_reply(now, node, command, by, ballot)?;
                 }

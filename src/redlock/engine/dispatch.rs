@@ -34,7 +34,8 @@ impl Engine {
         // The run ID and the name of the counter can differ between nodes.
         let is_per_node =
             verb.includes_run_id() || verb == Verb::Repair && !lease.counter_key().is_empty();
-        let (knows_value, mut encoded) = (lease.knows_value(now), None);
+        let (knows_value, mut encoded) = (verb == Verb::Release && lease.knows_value(now), None);
+        let batchable = lease.batchable_on(now, verb, targets, self.quorum);
         for node in targets {
             let session = &mut self.sessions[node.index()];
             let by = if knows_value {
@@ -46,7 +47,14 @@ impl Engine {
                 lease.encode(&mut self.scratch, now, command, by, session, &self.settings);
             }
             let delivery = session.deliver(now, &self.scratch, command, by, overdue);
-            record_delivery(lease, node, command, delivery);
+            if !matches!(delivery, Delivery::Sent) {
+                record_delivery(lease, node, command, delivery);
+                continue;
+            }
+            if batchable.contains(node) && !by.is_native() {
+                session.allow_batching();
+            }
+            lease.command_sent(node, verb);
         }
     }
 
@@ -92,9 +100,10 @@ impl Engine {
         is_wanted
     }
 
-    /// Resends a script call with `EVAL` after the node replied `NOSCRIPT`, if the call is still
-    /// needed. The deadline for the node's vote stays that of the original call.
-    fn send_source(&mut self, now: Time, node: NodeId, command: Command) {
+    /// Resends a script call after the node replied `NOSCRIPT` or its batch failed, if the call is
+    /// still needed. The deadline for the node's vote stays that of the original call.
+    pub(super) fn send_again(&mut self, now: Time, node: NodeId, command: Command, by: Invocation) {
+        let command = self.current(command);
         let mut lease = self.leases.get_mut(command.lease);
         if let Some(lease) = &mut lease {
             lease.command_settled(node, command);
@@ -104,9 +113,9 @@ impl Engine {
             return self.settle(now, command.lease);
         };
         let session = &mut self.sessions[node.index()];
-        lease.encode(&mut self.scratch, now, command, Invocation::Source, session, &self.settings);
+        lease.encode(&mut self.scratch, now, command, by, session, &self.settings);
         let overdue = lease.overdue(now, self.settings.connect_timeout);
-        match session.send(&self.scratch, command, Invocation::Source, overdue) {
+        match session.send(&self.scratch, command, by, overdue) {
             Ok(()) => {
                 lease.command_sent(node, command.verb);
                 self.command_resent(now, node, command);
@@ -146,7 +155,29 @@ impl Engine {
 impl Engine {
     /// Handles the plain success reply of `node` to `command`, which was recognized by its bytes
     /// without being decoded.
+    ///
+    /// The grant of an acquire or release takes a short path, because most replies are of that kind
+    /// and most of them decide nothing.
+    #[inline]
     pub(super) fn handle_grant(&mut self, now: Time, node: NodeId, command: Command) {
+        let is_simple = match command.verb {
+            Verb::Acquire => true,
+            Verb::Release => self.waiters.is_empty(),
+            _ => false,
+        };
+        let is_simple = is_simple && !self.sessions[node.index()].can_send_parked();
+        let Some(lease) = self.leases.get_mut(command.lease).filter(|_| is_simple) else {
+            return self.handle_any_grant(now, node, command);
+        };
+        self.stats.abandoned_replies += u64::from(!lease.awaits(command));
+        lease.record_vote(node, command, Vote::Granted, None);
+        if lease.needs_settling_after_grant(self.quorum) {
+            self.settle(now, command.lease);
+        }
+    }
+
+    #[inline(never)] // Keeps the short path small.
+    fn handle_any_grant(&mut self, now: Time, node: NodeId, command: Command) {
         let command = self.current(command);
         let vote = self.doubt(now, node, command).map_or(Vote::Granted, Vote::Failed);
         self.handle_vote(now, node, command, vote);
@@ -203,7 +234,7 @@ impl Engine {
                 Vote::Failed(NodeError::Server("NOSCRIPT, though the script was sent".into()))
             }
             Ballot::NoScript => {
-                self.send_source(now, node, command);
+                self.send_again(now, node, command, Invocation::Source);
                 return Ok(());
             }
             Ballot::RefusedByScript { detail, .. } => {

@@ -133,6 +133,17 @@ impl Engine {
         }
     }
 
+    /// Starts the keep-alive extensions that are next in line and nearly due, so that they share a
+    /// write and a batch with the one that has just started.
+    pub(super) fn start_nearly_due_extensions(&mut self, now: Time) {
+        while let Some(id) = self.lease_timers.first().and_then(|slot| self.leases.id_at(slot)) {
+            if !self.leases.get_mut(id).is_some_and(|lease| lease.join_other_extensions(now)) {
+                return;
+            }
+            self.lease_timeout(now, id);
+        }
+    }
+
     /// Reports the outcome of an extension. If the outcome means that the lock is lost, marks it as
     /// lost. Otherwise starts the next extension if one is due.
     pub(super) fn settle_extension(

@@ -37,7 +37,7 @@ use crate::{
     error::{AcquireError, LostReason},
     redlock::{
         connection::session::Session,
-        lease::Lease,
+        lease::{Lease, Phase},
         quarantines::Quarantines,
         quorum::Quorum,
         request::Request,
@@ -168,6 +168,18 @@ impl Engine {
         self.output.changes.pop()
     }
 
+    /// Returns the nodes that have [`outgoing`](Self::outgoing) bytes.
+    pub fn nodes_with_output(&self) -> NodeSet {
+        let bits = self.sessions.iter().rev().map(|it| u16::from(!it.outgoing().is_empty()));
+        NodeSet::from_bits(bits.fold(0, |bits, bit| bits << 1 | bit))
+    }
+
+    /// Merges the releases and extensions that are queued for `node` into batches. Call this just
+    /// before writing its [`outgoing`](Self::outgoing) bytes.
+    pub fn form_batches(&mut self, now: Time, node: NodeId) {
+        self.session(node).form_batches(now);
+    }
+
     /// Returns the bytes to write to `node`. Report the number written with [`wrote`](Self::wrote).
     pub fn outgoing(&self, node: NodeId) -> &[u8] {
         self.sessions[node.index()].outgoing()
@@ -179,8 +191,8 @@ impl Engine {
 
     /// Returns when to call [`handle_timeout`](Self::handle_timeout) if no input arrives.
     pub fn poll_timeout(&self) -> Option<Time> {
-        let sessions = self.sessions.iter().filter_map(Session::timeout);
-        sessions.chain(self.lease_timers.next()).chain(self.request_timers.next()).min()
+        let timers = Time::earliest(self.lease_timers.next(), self.request_timers.next());
+        self.sessions.iter().map(Session::timeout).fold(timers, Time::earliest)
     }
 
     /// Runs every timer that is due. Afterwards the next timeout is later than `now`.
@@ -188,12 +200,17 @@ impl Engine {
         for node in self.nodes() {
             self.session_timeout(now, node);
         }
+        let mut has_extended = false;
         // One timer can make another due, for example by starting an attempt at its deadline.
         loop {
             if let Some(slot) = self.lease_timers.pop_due(now) {
                 if let Some(id) = self.leases.id_at(slot) {
                     self.lease_timeout(now, id);
+                    let phase = self.leases.get(id).map(Lease::phase);
+                    has_extended |= matches!(phase, Some(Phase::Extending { .. }));
                 }
+            } else if std::mem::take(&mut has_extended) {
+                self.start_nearly_due_extensions(now);
             } else if let Some(slot) = self.request_timers.pop_due(now) {
                 if let Some(id) = self.requests.id_at(slot) {
                     self.request_timeout(now, id);

@@ -7,6 +7,8 @@ use crate::redlock::util::sha1;
 pub enum Script {
     Acquire,
     AcquireShared,
+    /// Extends and releases several exclusive locks, each with its own token.
+    Batch,
     Confirm,
     ConfirmShared,
     Extend,
@@ -62,9 +64,10 @@ const fn compact<const N: usize>(source: &[u8]) -> ([u8; N], usize) {
 }
 
 impl Script {
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::Acquire,
         Self::AcquireShared,
+        Self::Batch,
         Self::Confirm,
         Self::ConfirmShared,
         Self::Extend,
@@ -85,6 +88,12 @@ impl Script {
     /// it.
     pub const LOADED: [Self; 5] =
         [Self::Acquire, Self::Confirm, Self::Extend, Self::Release, Self::Repair];
+
+    /// Returns the script's bit in a set of scripts.
+    #[allow(clippy::as_conversions)] // The only way to get a discriminant.
+    pub const fn bit(self) -> u32 {
+        1 << self as u32
+    }
 
     /// Returns `true` if the script is an extension, which resets the expiry of a lock that the
     /// node already has.
@@ -107,11 +116,14 @@ impl Script {
 
     pub const fn source(self) -> &'static str {
         match self {
-            Self::Acquire => lua!("acquire" "parts/run" "parts/count" "acquire_counted"),
+            Self::Acquire => {
+                lua!("acquire_one" "acquire" "parts/run" "parts/count" "acquire_counted")
+            }
             Self::AcquireShared => {
                 lua!("acquire_shared" "parts/run" "parts/count" "parts/list" "acquire_shared_among")
             }
-            Self::Confirm => lua!("parts/run" "parts/raise" "confirm"),
+            Self::Batch => lua!("batch"),
+            Self::Confirm => lua!("confirm_one" "parts/run" "parts/raise" "confirm"),
             Self::ConfirmShared => lua!("parts/run" "parts/raise" "parts/list" "confirm_shared"),
             Self::Extend => lua!("extend"),
             Self::ExtendAll => lua!("extend_all"),
@@ -142,7 +154,7 @@ impl Script {
                 }
             };
         }
-        digest!(Acquire AcquireShared Confirm ConfirmShared Extend ExtendAll ExtendListed
+        digest!(Acquire AcquireShared Batch Confirm ConfirmShared Extend ExtendAll ExtendListed
             ExtendPermit Permit Queue Release ReleaseAll ReleaseAny ReleaseListed Repair RepairListed)
     }
 
@@ -166,7 +178,8 @@ impl Script {
             | Self::Queue
             | Self::Repair
             | Self::RepairListed => true,
-            Self::Confirm
+            Self::Batch
+            | Self::Confirm
             | Self::ConfirmShared
             | Self::Extend
             | Self::ExtendAll
@@ -179,9 +192,9 @@ impl Script {
         }
     }
 
-    /// Lists the commands that the script calls, in `ACL SETUSER` syntax such as `+get +set`.
+    /// Lists the commands that the script cannot do without, in `ACL SETUSER` syntax such as `+get +set`.
     pub fn acl_rules(self) -> String {
-        let mut rights: Vec<_> = self.source().split("call('").skip(1).collect();
+        let mut rights: Vec<_> = self.source().split("redis.call('").skip(1).collect();
         rights.iter_mut().for_each(|call| *call = call.split('\'').next().unwrap_or_default());
         rights.sort_unstable();
         rights.dedup();

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use smallvec::SmallVec;
-
 use super::{
     LockKind, rwlock,
     semaphore::{self, Admission, Listing},
@@ -11,7 +9,7 @@ use super::{
 use crate::{
     redlock::{
         quorum::Quorum,
-        util::{NodeId, NodeSet},
+        util::{Lazy, NodeId, NodeSet},
     },
     types::{Time, Token},
 };
@@ -23,6 +21,12 @@ use crate::{
 #[derive(Debug, Default)]
 pub struct KindState {
     kind: LockKind,
+    details: Lazy<Details>,
+}
+
+/// The data that an exclusive lock on one resource does not need.
+#[derive(Debug, Default)]
+struct Details {
     max_holders: u32,
     /// `true` if `max_holders` may be lower than the real number, because the permit was adopted.
     is_max_inferred: bool,
@@ -31,7 +35,7 @@ pub struct KindState {
     requested_at: Time,
     /// For a multi-resource lock, the 1-based index of the first resource that is taken on each node
     /// that refused it. A node omits the index if it is 1.
-    conflicts: SmallVec<[(NodeId, u16); 0]>,
+    conflicts: Vec<(NodeId, u16)>,
     admission: Admission,
 }
 
@@ -51,16 +55,20 @@ pub struct ScriptArgs {
     pub round: u32,
     /// The number of fencing tokens to reserve. Zero is treated as one.
     pub fencing_block_len: u32,
+    /// `true` if a fenced acquire must not call `HINCRBY`, because the ACL denies it.
+    pub lacks_hincrby: bool,
 }
 
 impl KindState {
     /// Resets the state for a new attempt, reusing its buffers.
     pub fn begin(&mut self, kind: LockKind, max_holders: u32, since: Time) {
-        (self.kind, self.max_holders) = (kind, max_holders);
-        self.requested_at = since;
-        (self.is_max_inferred, self.permit_mismatch) = (false, None);
-        self.conflicts.clear();
-        self.admission.begin();
+        self.kind = kind;
+        if let Some(details) = self.details.get_mut_if(!kind.is_plain()) {
+            (details.max_holders, details.requested_at) = (max_holders, since);
+            (details.is_max_inferred, details.permit_mismatch) = (false, None);
+            details.conflicts.clear();
+            details.admission.begin();
+        }
     }
 
     pub fn kind(&self) -> LockKind {
@@ -75,11 +83,13 @@ impl KindState {
     /// Returns the script arguments for a command that is sent at `now`.
     pub fn script_args(&self, now: Time, round: u32, fencing_block_len: u32) -> ScriptArgs {
         ScriptArgs {
-            max_holders: self.max_holders,
-            stores_limit: self.kind.has_admission_rule() && !self.is_max_inferred,
-            waited: now.since(self.requested_at),
+            max_holders: self.details.read(|it| it.max_holders),
+            stores_limit: self.kind.has_admission_rule()
+                && !self.details.read(|it| it.is_max_inferred),
+            waited: self.details.read(|it| now.since(it.requested_at)),
             round,
             fencing_block_len,
+            lacks_hincrby: false,
         }
     }
 
@@ -90,19 +100,26 @@ impl KindState {
     pub fn record_conflict(&mut self, node: NodeId, code: u16) {
         match code {
             0 => {}
-            _ if self.kind.has_admission_rule() => self.permit_mismatch = Some(code),
-            _ => self.conflicts.push((node, code)),
+            _ if self.kind.has_admission_rule() => {
+                self.details.force().permit_mismatch = Some(code)
+            }
+            _ => self.details.force().conflicts.push((node, code)),
         }
     }
 
     /// Returns another client's number of permits, if a node reported one that differs.
     pub fn permit_mismatch(&self) -> Option<u16> {
-        self.permit_mismatch
+        self.details.get()?.permit_mismatch
     }
 
     /// Returns the index of the key that made `node` refuse, or 0 if it did not name one.
     pub fn conflict_index(&self, node: NodeId) -> usize {
-        let conflict = self.conflicts.iter().find(|(other, _)| *other == node);
+        let conflict = self
+            .details
+            .get()
+            .into_iter()
+            .flat_map(|it| &it.conflicts)
+            .find(|(other, _)| *other == node);
         conflict.map_or(0, |(_, code)| usize::from(*code) - 1)
     }
 
@@ -110,14 +127,32 @@ impl KindState {
     /// these are nodes whose replies showed that a permit is available. For other kinds, all may
     /// count.
     pub fn admitted(&self, nodes: NodeSet) -> NodeSet {
-        if self.kind.has_admission_rule() { nodes.within(self.admission.admitted()) } else { nodes }
+        if self.kind.has_admission_rule() {
+            nodes.within(self.details.read(|it| it.admission.admitted()))
+        } else {
+            nodes
+        }
     }
 
     /// Returns the record of which nodes list this client in the semaphore, and which other clients
     /// they list. It decides which nodes may count towards the quorum. Other lock kinds are not
     /// affected by it.
     pub fn admission(&mut self) -> &mut Admission {
-        &mut self.admission
+        &mut self.details.force().admission
+    }
+
+    /// Starts another round of commands, which keeps a semaphore's entries until at least `until`.
+    pub fn begin_round(&mut self, until: Time) {
+        if let Some(details) = self.details.get_mut() {
+            details.admission.begin_round(until);
+        }
+    }
+
+    /// Records that `node` no longer lists this client as a holder.
+    pub fn forget(&mut self, node: NodeId) {
+        if let Some(details) = self.details.get_mut() {
+            details.admission.forget(node);
+        }
     }
 
     /// Raises the assumed number of semaphore permits if a node lists more clients than that. For
@@ -127,14 +162,17 @@ impl KindState {
     /// be unknown. It is safe because no node lists more clients than there are permits, as long as
     /// all clients use the same number.
     pub fn infer_max_holders(&mut self, entry: &Listing) {
-        self.is_max_inferred = true;
-        self.max_holders = self.max_holders.max(u32::try_from(entry.others.len() + 1).unwrap_or(0));
+        let details = self.details.force();
+        details.is_max_inferred = true;
+        details.max_holders =
+            details.max_holders.max(u32::try_from(entry.others.len() + 1).unwrap_or(0));
     }
 
     /// Records the reply of `node` to the latest semaphore command. The reply lists the other
     /// clients that hold or want a permit. Then updates which nodes may count towards the quorum.
     pub fn record_holders(&mut self, node: NodeId, entry: Listing, quorum: Quorum) {
-        self.admission.record_reply(node, entry, self.max_holders, quorum);
+        let details = self.details.force();
+        details.admission.record_reply(node, entry, details.max_holders, quorum);
     }
 
     /// Returns `true` if this client should query the nodes again at once, after they listed too
@@ -147,8 +185,11 @@ impl KindState {
     ///   withdraw.
     /// - It is taking over an existing permit (`adopts`).
     pub fn retries_admission(&self, now: Time, round: u32, token: &Token, adopts: bool) -> bool {
-        let waited = now.since(self.requested_at).as_millis().try_into().unwrap_or(u64::MAX);
-        let yields = || !adopts && self.admission.yields(self.max_holders, waited, token);
+        let Some(details) = self.details.get() else {
+            return false;
+        };
+        let waited = now.since(details.requested_at).as_millis().try_into().unwrap_or(u64::MAX);
+        let yields = || !adopts && details.admission.yields(details.max_holders, waited, token);
         self.kind.has_admission_rule() && round < semaphore::max_rounds(adopts) && !yields()
     }
 }

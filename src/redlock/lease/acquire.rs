@@ -1,6 +1,6 @@
 //! Acquiring a lease: the claim, the optional confirmation round and the fencing token.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use super::{Lease, Phase};
 use crate::{
@@ -89,12 +89,6 @@ impl FencingState {
         self.fence.mode() == mode && (mode == Fencing::Off || !self.block.is_used_up())
     }
 
-    /// Moves on to the next reserved fencing token, because the lock is being handed to a waiter in
-    /// this process.
-    pub(super) fn advance(&mut self) {
-        self.token = self.token.and_then(|_| self.block.take());
-    }
-
     /// Replaces the list of fencing counter keys after one resource of a multi-resource lock has
     /// been released.
     pub(super) fn set_counter_key(&mut self, counter_key: Vec<u8>) {
@@ -105,17 +99,29 @@ impl FencingState {
 impl Lease {
     /// Returns the key of the fencing counter, or the encoded list of them. Empty if unfenced.
     pub fn counter_key(&self) -> &[u8] {
-        &self.fencing.counter_key
+        self.fencing.get().map_or(&[], |fencing| &fencing.counter_key)
     }
 
     pub fn fencing_token(&self) -> Option<FencingToken> {
-        self.fencing.token
+        self.fencing.get()?.token
+    }
+
+    pub(super) fn is_fenced(&self) -> bool {
+        self.fencing.get().is_some_and(FencingState::is_on)
+    }
+
+    /// Moves on to the next reserved fencing token, because the lock is being handed to a waiter in
+    /// this process.
+    pub(super) fn advance_fencing_token(&mut self) {
+        if let Some(fencing) = self.fencing.get_mut() {
+            fencing.token = fencing.token.and_then(|_| fencing.block.take());
+        }
     }
 
     /// Returns the operation that obtains the lock: a plain acquire, an acquire with a fencing
     /// token, or the takeover (adoption) of a lock that another process acquired.
     pub fn claim_verb(&self) -> Verb {
-        match self.fencing.is_on() {
+        match self.is_fenced() {
             _ if self.is_adopted() => Verb::Adopt,
             true => Verb::AcquireFenced,
             false => Verb::Acquire,
@@ -124,9 +130,11 @@ impl Lease {
 
     /// Records the vote of `node` on the acquire or adoption. A node whose grant arrives after the
     /// quorum was reached is still recorded as having the lock.
+    #[inline(always)] // See `record_vote`.
     pub(super) fn record_claim(&mut self, node: NodeId, vote: Vote) {
+        let is_late = self.fencing_token().is_some();
         match vote {
-            Vote::Granted => self.nodes[node].claim_granted(self.fencing.token.is_some()),
+            Vote::Granted => self.nodes[node].claim_granted(is_late),
             Vote::Refused => self.nodes[node].deny(),
             Vote::NotSent(_) if !self.is_adopted() => self.nodes[node].set_reached(false),
             Vote::Failed(_) | Vote::NotSent(_) | Vote::Pending | Vote::Unknown(_) => {}
@@ -142,8 +150,11 @@ impl Lease {
     /// vote is a refusal.
     pub fn record_count(&mut self, node: NodeId, verb: Verb, round: u32, count: u64) -> Vote {
         let is_exclusive = self.kind().is_exclusive();
-        let fence = &mut self.fencing.fence;
-        if verb.is_claim() {
+        let is_confirmation = !verb.is_claim();
+        let Some(FencingState { fence, .. }) = self.fencing.get_mut_if(is_confirmation) else {
+            return Vote::Granted;
+        };
+        if !is_confirmation {
             fence.record_grant(node, count);
         } else if round == self.round && !fence.is_confirmed_by(node, count, is_exclusive) {
             // An earlier round may have proposed a lower count, so only the current one can refuse.
@@ -173,7 +184,7 @@ impl Lease {
                     true => self.round_trip(),
                     false => now.since(self.claim.started()),
                 };
-                self.fencing.patience = (first_round * 2).max(CONFIRM_PATIENCE_MIN);
+                self.fencing.force().patience = (first_round * 2).max(CONFIRM_PATIENCE_MIN);
                 deadline.min(self.valid_until)
             }
         };
@@ -181,9 +192,9 @@ impl Lease {
             return None;
         }
         self.phase = Phase::Confirming { request };
-        self.fencing.fence.propose(self.claim.granted());
-        self.kind.admission().begin_round(self.valid_until);
-        Some(self.begin_round(now, deadline, self.fencing.fence.members()))
+        self.fencing.force().fence.propose(self.claim.granted());
+        self.kind.begin_round(self.valid_until);
+        Some(self.begin_round(now, deadline, self.fencing.read(|it| it.fence.members())))
     }
 
     /// Records the vote of `node` in the second round of an acquire. If the node fails or refuses
@@ -214,13 +225,13 @@ impl Lease {
     pub fn reconfirm_at(&self, quorum: Quorum) -> Option<Time> {
         let is_open = self.change.verdict(quorum) == Verdict::Open;
         (is_open && self.has_late_grants())
-            .then(|| self.change.started().after(self.fencing.patience))
+            .then(|| self.change.started().after(self.fencing.read(|it| it.patience)))
     }
 
     /// Returns `true` if a node granted the lock too late to take part in the current confirmation
     /// round, the second round of a fenced or semaphore acquire.
     pub(super) fn has_late_grants(&self) -> bool {
-        !self.claim.granted().without(self.fencing.fence.members()).is_empty()
+        !self.claim.granted().without(self.fencing.read(|it| it.fence.members())).is_empty()
     }
 
     /// Returns `true` if a semaphore acquire should query the nodes again at once, after its
@@ -240,9 +251,11 @@ impl Lease {
         if self.kind().has_admission_rule() {
             return quorum.is_met_by(self.kind.admitted(self.claim.granted()));
         }
-        let FencingState { fence, token, block, block_len, .. } = &mut self.fencing;
+        if !self.is_fenced() {
+            return true;
+        }
+        let FencingState { fence, token, block, block_len, .. } = self.fencing.force();
         let taken = match self.phase {
-            _ if !fence.is_on() => return true,
             Phase::Confirming { .. } => {
                 let witnesses = self.change.granted();
                 fence.confirmed(witnesses, quorum).map(|token| (token, witnesses))
@@ -301,6 +314,7 @@ impl Lease {
             let key = self.keys().nth(self.kind.conflict_index(node))?;
             Some((node.index(), key.get(settings.key_prefix.len()..)?.into()))
         };
-        attempt.taken = self.kind().has_many_keys().then(|| refused.filter_map(name).collect());
+        let names = || Arc::new(refused.filter_map(name).collect());
+        attempt.taken = self.kind().has_many_keys().then(names);
     }
 }

@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::{COUNTER_SUFFIX, Lease, Membership, Origin, Phase, nodes::NodeState};
+use super::{COUNTER_SUFFIX, FencingState, Lease, Membership, Origin, Phase, nodes::NodeState};
 use crate::{
     error::{NodeError, Vote},
     redlock::{
         connection::session::{Command, Session},
-        kind::{Verb, script::Script, semaphore::Listing},
-        quorum::Quorum,
+        kind::{ScriptArgs, Verb, script::Script, semaphore::Listing},
+        quorum::{Quorum, Verdict},
         settings::Settings,
         util::{LeaseId, NodeId, NodeSet, hash_slot::sibling_key, names},
-        wire::command::{CommandArgs, Invocation, encode},
+        wire::command::{CommandArgs, Invocation, encode, encode_release, encode_set},
     },
     types::{Drift, Time, valid_until},
 };
@@ -22,7 +22,22 @@ impl Lease {
     /// Creates a `Command` for the operation `verb` in the current voting round. It is used later
     /// to match a node's reply to this lease, operation and round. `id` is this lease's ID.
     pub fn command(&self, id: LeaseId, verb: Verb) -> Command {
-        Command { lease: id, kind: self.kind(), verb, round: self.round }
+        Command { lease: id, kind: self.kind(), verb, round: self.round, key_hash: self.key_hash }
+    }
+
+    /// Returns the nodes on which `verb` may be sent in a batch with other locks.
+    ///
+    /// A server rejects a whole batch if its ACL denies one key. A lock therefore joins a batch
+    /// only if a quorum has granted it and the node has reported no error for it.
+    pub fn batchable_on(&self, now: Time, verb: Verb, targets: NodeSet, quorum: Quorum) -> NodeSet {
+        let is_deletion = verb == Verb::Release && self.keep_for(now).is_zero();
+        let is_batchable = (is_deletion || verb == Verb::Extend)
+            && self.kind().is_plain()
+            && self.claim.verdict(quorum) == Verdict::Won;
+        match is_batchable {
+            true => targets.without(self.claim.failed()).without(self.change.failed()),
+            false => NodeSet::default(),
+        }
     }
 
     /// Replaces the contents of `out` with `command`, encoded for the server of `session`.
@@ -35,6 +50,18 @@ impl Lease {
         session: &Session,
         settings: &Settings,
     ) {
+        out.clear();
+        let is_simple = self.kind().is_plain() && by == Invocation::Digest;
+        let (key, token) = (self.key(), self.token());
+        match command.verb {
+            Verb::Acquire if is_simple => {
+                return encode_set(out, key, token, &settings.label, self.ttl);
+            }
+            Verb::Release if is_simple && self.keep_for(now).is_zero() => {
+                return encode_release(out, key, token);
+            }
+            _ => {}
+        }
         let in_slots = self.counter_key_in_slots(session);
         let args = CommandArgs {
             kind: command.kind,
@@ -45,11 +72,17 @@ impl Lease {
             label: &settings.label,
             ttl: self.ttl,
             keep_for: self.keep_for(now),
-            count: self.fencing.count(),
+            count: self.fencing.read(FencingState::count),
             run_id: session.run(),
-            script_args: self.kind.script_args(now, command.round, self.fencing.block_len()),
+            script_args: ScriptArgs {
+                lacks_hincrby: session.lacks_hincrby(),
+                ..self.kind.script_args(
+                    now,
+                    command.round,
+                    self.fencing.read(FencingState::block_len),
+                )
+            },
         };
-        out.clear();
         encode(out, command.verb, by, args);
     }
 
@@ -59,7 +92,7 @@ impl Lease {
     /// Returns `None` if the lock has no fencing, the server is not in cluster mode, or no such
     /// name exists.
     pub fn counter_key_in_slots(&self, session: &Session) -> Option<SmallVec<[u8; 128]>> {
-        if !self.fencing.is_on() || !session.identity().is_cluster_mode {
+        if !self.is_fenced() || !session.identity().is_cluster_mode {
             return None;
         }
         if !self.kind().has_many_keys() {
@@ -86,7 +119,7 @@ impl Lease {
     /// acquire in the server's buffer still runs after the attempt has ended, so its release must
     /// follow it on the same connection.
     pub fn overdue(&self, now: Time, connect_timeout: Duration) -> Time {
-        let rounds = if self.fencing.is_on() { 2 } else { 1 };
+        let rounds = if self.is_fenced() { 2 } else { 1 };
         now.after(connect_timeout.max(self.node_timeout.saturating_mul(rounds + 1)))
     }
 
@@ -97,7 +130,6 @@ impl Lease {
     /// Every other node is recorded at once as having refused or failed.
     pub fn begin_round(&mut self, now: Time, deadline: Time, candidates: NodeSet) -> NodeSet {
         self.round += 1;
-        self.strays.begin_round(self.round, self.ttl);
         self.change.begin(self.nodes.ids().len(), now, deadline);
         let mut targets = NodeSet::default();
         for (node, state) in self.nodes.ids().zip(self.nodes.iter_mut()) {
@@ -165,6 +197,7 @@ impl Lease {
     ///
     /// `quarantine` is set if the node granted an extension or repair while it was quarantined
     /// after a recent restart or failover.
+    #[inline(always)] // A caller with a constant vote keeps only the code for that vote.
     pub fn record_vote(
         &mut self,
         node: NodeId,
@@ -176,7 +209,7 @@ impl Lease {
         let resets_expiry =
             || Script::of(command.kind, command.verb).is_some_and(Script::resets_expiry);
         if matches!(vote, Vote::Unknown(_)) && resets_expiry() {
-            self.strays.insert(node, command.round);
+            self.strays.force().insert(node, command.round, self.ttl);
         }
         match command.verb {
             Verb::Acquire | Verb::AcquireFenced | Verb::Adopt => self.record_claim(node, vote),
@@ -197,7 +230,7 @@ impl Lease {
     /// counting towards the permit's quorum.
     pub(super) fn deny(&mut self, node: NodeId) {
         self.nodes[node].deny();
-        self.kind.admission().forget(node);
+        self.kind.forget(node);
     }
 
     /// Records the code in the reply of `node` to an attempt: which of several resources was taken,
@@ -218,7 +251,7 @@ impl Lease {
             _ => return,
         };
         if self.kind().has_admission_rule() {
-            let until = valid_until(started, self.strays.assured_ttl(node, round), drift);
+            let until = valid_until(started, self.assured_ttl(node, round), drift);
             self.kind.admission().record_entry(now, node, until);
         }
     }
@@ -242,7 +275,7 @@ impl Lease {
     /// Records that the server of `node` has restarted, so extensions that it never answered can no
     /// longer run there.
     pub fn record_restart(&mut self, node: NodeId) {
-        self.strays.remove(node);
+        self.strays.get_mut().into_iter().for_each(|strays| strays.remove(node));
     }
 
     /// Handles the deadline for replies to the current acquire, extension or release: records a

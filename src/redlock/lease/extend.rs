@@ -39,25 +39,6 @@ impl Extensions {
         self.has_failed = false;
     }
 
-    /// Starts the schedule of automatic extensions for a holder that gets the lock at `now`, or
-    /// removes the schedule if `steps` is `None`.
-    pub(super) fn set_schedule(&mut self, now: Time, steps: Option<KeepAliveParams>) {
-        self.schedule = steps.map(|steps| Schedule::new(steps, now));
-    }
-
-    pub(super) fn schedule(&self) -> Option<&Schedule> {
-        self.schedule.as_ref()
-    }
-
-    pub(super) fn schedule_mut(&mut self) -> Option<&mut Schedule> {
-        self.schedule.as_mut()
-    }
-
-    /// Returns the time of the next keep-alive extension, if there will be one.
-    pub(super) fn next(&self) -> Option<Time> {
-        self.schedule().and_then(Schedule::next)
-    }
-
     pub(super) fn has_failed(&self) -> bool {
         self.has_failed
     }
@@ -85,6 +66,36 @@ pub struct Extension {
 }
 
 impl Lease {
+    /// Starts the schedule of automatic extensions for a holder that gets the lock at `now`, or
+    /// removes the schedule if `steps` is `None`.
+    pub(super) fn set_schedule(&mut self, now: Time, steps: Option<KeepAliveParams>) {
+        if let Some(extensions) = self.extensions.get_mut_if(steps.is_some()) {
+            extensions.schedule = steps.map(|steps| Schedule::new(steps, now));
+        }
+    }
+
+    pub(super) fn schedule(&self) -> Option<&Schedule> {
+        self.extensions.get()?.schedule.as_ref()
+    }
+
+    pub(super) fn schedule_mut(&mut self) -> Option<&mut Schedule> {
+        self.extensions.get_mut()?.schedule.as_mut()
+    }
+
+    /// Returns the time of the next keep-alive extension, if there will be one.
+    pub(super) fn next_scheduled(&self) -> Option<Time> {
+        self.schedule()?.next()
+    }
+
+    /// Makes a nearly due keep-alive extension due now, and returns `true` in that case. A retry
+    /// keeps its delay.
+    pub fn join_other_extensions(&mut self, now: Time) -> bool {
+        let is_idle = self.phase == Phase::Held && self.deferred().is_none();
+        is_idle
+            && !self.extensions.read(Extensions::has_failed)
+            && self.schedule_mut().is_some_and(|schedule| schedule.join_others(now))
+    }
+
     /// Queues an extension that the holder requested. Fails if the lock is no longer valid.
     pub fn request_extension(
         &mut self,
@@ -97,7 +108,7 @@ impl Lease {
             Phase::Extending { .. } => {}
             _ => return Err(ExtendError::Expired),
         }
-        self.extensions.queue.push_back((ttl, node_timeout));
+        self.extensions.force().queue.push_back((ttl, node_timeout));
         Ok(())
     }
 
@@ -107,10 +118,10 @@ impl Lease {
     ///
     /// Extensions that the holder requested take priority over automatic ones.
     pub fn due_extension(&self, now: Time) -> Option<(Duration, bool)> {
-        if let Some((_, node_timeout)) = self.extensions.queue.front() {
+        if let Some((_, node_timeout)) = self.extensions.get()?.queue.front() {
             return Some((*node_timeout, true));
         }
-        let schedule = self.extensions.schedule()?;
+        let schedule = self.schedule()?;
         (schedule.next()? <= now).then(|| (schedule.node_timeout().max(self.node_timeout), false))
     }
 
@@ -126,25 +137,28 @@ impl Lease {
         drift: Drift,
     ) -> Option<Extension> {
         let (node_timeout, is_requested) = self.due_extension(now)?;
-        let extensions = &mut self.extensions;
+        let extensions = self.extensions.force();
         let is_longer = |ttl: &Ttl| valid_until(now, *ttl, drift) >= self.valid_until;
         let requested = extensions.queue.pop_front().map(|(ttl, _)| ttl);
         let Some(ttl) = requested.or_else(|| extensions.schedule?.ttl(now).filter(is_longer))
         else {
-            extensions.schedule_mut()?.stop();
+            extensions.schedule.as_mut()?.stop();
             return None;
         };
         // A shorter TTL can take effect on nodes whose replies are lost, so it applies at once.
         let until = valid_until(now, ttl, drift);
         let shortened_to = (until < self.valid_until).then_some(until);
         self.valid_until = shortened_to.unwrap_or(self.valid_until);
+        if ttl != self.ttl {
+            self.strays.force().change_ttl(self.round + 1, self.ttl.min(ttl));
+        }
         (self.phase, self.ttl) = (Phase::Extending { until }, ttl);
-        self.kind.admission().begin_round(until);
+        self.kind.begin_round(until);
         // If the last extension found no quorum for its whole TTL, keep-alive takes shorter steps.
         let fully_extended = self.nodes.update(|state| state.set_fully_extended(false));
         extensions.accepts_shorter = !is_requested && !quorum.is_met_by(fully_extended);
         extensions.is_requested = is_requested;
-        let is_early = extensions.schedule_mut().is_some_and(Schedule::take_early);
+        let is_early = extensions.schedule.as_mut().is_some_and(Schedule::take_early);
         if is_requested {
             self.node_timeout = node_timeout;
         }
@@ -172,9 +186,9 @@ impl Lease {
             let may_be_unknown = self.is_adopted() || self.is_offer();
             vote = self.nodes[node].count_grant(quarantine, may_be_unknown);
         }
-        let is_shorter = self.strays.assured_ttl(node, round) < self.ttl;
+        let is_shorter = self.assured_ttl(node, round) < self.ttl;
         match vote {
-            Vote::Granted if is_shorter && !self.extensions.accepts_shorter => {
+            Vote::Granted if is_shorter && !self.extensions.read(|it| it.accepts_shorter) => {
                 vote = Vote::Failed(NodeError::LeftOut);
             }
             Vote::Granted if round == self.round && !is_shorter => {
@@ -206,7 +220,7 @@ impl Lease {
         self.change.revoke_unadmitted(&self.kind);
         self.phase = Phase::Held;
         // A stray extension can reduce what a node assures to less than the TTL that was sent.
-        let assured = self.change.granted().map(|node| self.strays.assured_ttl(node, self.round));
+        let assured = self.change.granted().map(|node| self.assured_ttl(node, self.round));
         let shorter = assured.min().filter(|ttl| *ttl < self.ttl);
         let until = shorter.map_or(until, |ttl| {
             valid_until(self.change.started(), ttl, settings.drift).max(self.valid_until)
@@ -226,7 +240,7 @@ impl Lease {
             self.valid_until = until;
             self.admit_joining();
         }
-        let Extensions { schedule, is_requested, has_failed, .. } = &mut self.extensions;
+        let Extensions { schedule, is_requested, has_failed, .. } = self.extensions.force();
         *has_failed = result.is_err();
         if let Some(schedule) = schedule {
             if *is_requested && result.is_ok() {

@@ -13,7 +13,7 @@ use crate::{
         settings::Settings,
         util::{NodeId, NodeSet},
     },
-    types::{Drift, Time, Token, Ttl, max_lifetime},
+    types::{Drift, Fencing, Time, Token, Ttl, max_lifetime},
 };
 
 /// The data that a lock guard keeps so that it can still release its lock after the engine has
@@ -48,8 +48,6 @@ pub(super) struct Hold {
     retaken_since: Option<Time>,
     /// How long the nodes took to grant the lock.
     round_trip: Duration,
-    /// When to resend the releases that an ACL has rejected.
-    release_retry_at: Option<Time>,
 }
 
 impl Hold {
@@ -60,10 +58,6 @@ impl Hold {
 
     pub(super) fn set_round_trip(&mut self, round_trip: Duration) {
         self.round_trip = round_trip;
-    }
-
-    pub(super) fn release_retry_at(&self) -> Option<Time> {
-        self.release_retry_at
     }
 }
 
@@ -76,8 +70,8 @@ impl Lease {
             Supervision::Holder => (false, None),
         };
         let (since, keep_until) = (now, now);
-        self.hold = Hold { since, keep_until, is_supervised, release_retry_at: None, ..self.hold };
-        self.extensions.set_schedule(now, keep_alive);
+        self.hold = Hold { since, keep_until, is_supervised, ..self.hold };
+        self.set_schedule(now, keep_alive);
     }
 
     /// Rebuilds the lease of a lock after the engine has discarded its record, so that the lock can
@@ -86,7 +80,9 @@ impl Lease {
     pub fn recover(&mut self, now: Time, owner: Ownership<'_>, settings: &Settings) {
         *self = Self::default();
         self.kind.begin(owner.kind, 0, Time::default());
-        owner.kind.write_keys(&mut self.key, &settings.key_prefix, owner.resource, b"");
+        let mut key = Vec::new();
+        owner.kind.write_keys(&mut key, &settings.key_prefix, owner.resource, b"");
+        self.set_key(&key);
         self.owner = Owner { token: owner.token, origin: Origin::Recovered };
         self.node_timeout = owner.node_timeout;
         self.hold.begin(now, None);
@@ -152,8 +148,9 @@ impl Lease {
     pub fn remove_key(&mut self, key: &[u8]) {
         let index = self.keys().position(|other| other == key);
         if let Some(index) = index {
-            self.key = self.kind().remove_at(&self.key, index);
-            self.fencing.set_counter_key(self.kind().remove_at(self.counter_key(), index));
+            self.set_key(&self.kind().remove_at(&self.key, index));
+            let counter_key = self.kind().remove_at(self.counter_key(), index);
+            self.fencing.force().set_counter_key(counter_key);
         }
     }
 
@@ -166,10 +163,10 @@ impl Lease {
         // Another process that knows an adopted token could release the next holder's lock.
         let is_free = !self.is_adopted() && self.keep_for(now).is_zero();
         let is_settled = match (self.phase, spec.supervision) {
-            (Phase::Held, _) => self.deferred.is_none(),
+            (Phase::Held, _) => self.deferred().is_none(),
             // A keep-alive extension in flight passes to a holder that would have sent the same.
             (Phase::Extending { .. }, Supervision::Engine { keep_alive: Some(steps) }) => {
-                self.extensions.awaited(self.phase) == 0 && self.ttl == steps.ttl
+                self.extensions.read(|it| it.awaited(self.phase)) == 0 && self.ttl == steps.ttl
             }
             _ => false,
         };
@@ -182,7 +179,10 @@ impl Lease {
             && is_settled
             && self.kind().is_exclusive()
             && spec.kind.is_exclusive()
-            && self.fencing.can_serve(spec.fencing)
+            && self
+                .fencing
+                .get()
+                .map_or(spec.fencing == Fencing::Off, |it| it.can_serve(spec.fencing))
             && (spec.min_validity.max(least)..=whole).contains(&self.valid_until.since(now))
             && self.hold.streak.may_continue(now, self.ttl, settings.max_handoffs)
     }
@@ -192,13 +192,14 @@ impl Lease {
     ///
     /// The keys and the validity stay as they are.
     pub fn hand_off(&mut self, now: Time, spec: &Spec<'_>, settings: &Settings) -> Attempt {
-        self.fencing.advance();
+        self.advance_fencing_token();
         self.node_timeout = spec.node_timeout;
         self.hold.streak = self.hold.streak.next();
         self.begin_hold(now, spec.supervision);
-        if let Some(schedule) = self.extensions.schedule_mut() {
-            // Schedule as if an extension had produced the remaining validity.
-            schedule.extended(self.valid_until.before(spec.ttl.validity(settings.drift)));
+        // Schedule as if an extension had produced the remaining validity.
+        let extended_at = self.valid_until.before(spec.ttl.validity(settings.drift));
+        if let Some(schedule) = self.schedule_mut() {
+            schedule.extended(extended_at);
         }
         Attempt { elapsed: self.round_trip(), ..self.claim.record(now, 0, &settings.names) }
     }
@@ -211,9 +212,9 @@ impl Lease {
     /// Marks the lock as lost. Returns the number of extensions that the holder is still waiting
     /// for, which must now be reported as failed.
     pub fn lose(&mut self, now: Time) -> usize {
-        let awaited = self.extensions.awaited(self.phase);
+        let awaited = self.extensions.read(|it| it.awaited(self.phase));
         (self.phase, self.valid_until) = (Phase::Lost, self.valid_until.min(now));
-        self.extensions.set_schedule(now, None);
+        self.set_schedule(now, None);
         awaited
     }
 
@@ -225,7 +226,7 @@ impl Lease {
     /// Starts the release, and returns the nodes to send it to: every node that the acquire may
     /// have reached.
     pub fn begin_release(&mut self, now: Time) -> NodeSet {
-        self.deferred = None;
+        self.set_deferred(None);
         let targets = self.nodes.update(NodeState::begin_release);
         self.begin_round(now, now.after(self.node_timeout), targets)
     }
@@ -256,7 +257,7 @@ impl Lease {
     /// the withdrawal of its offer, because any of these could still change the key. A late
     /// extension would overwrite the TTL that the other process sets.
     pub fn pending_nodes(&self) -> NodeSet {
-        match (self.phase, self.deferred) {
+        match (self.phase, self.deferred()) {
             (Phase::Detached, _) => {
                 let offered = self.offering().map(Offering::outstanding).unwrap_or_default();
                 let busy = self.nodes.select(|state| state.is_changing() || state.is_repairing());
@@ -325,14 +326,14 @@ impl Lease {
             self.nodes[node].holds() && retry_at < started.after(max_lifetime(self.ttl, drift));
         if retries {
             self.nodes[node].release_forbidden();
-            self.hold.release_retry_at = Some(retry_at);
+            self.delays.force().release_retry_at = Some(retry_at);
         }
         retries
     }
 
     /// Returns the nodes whose rejected release has to be sent again now.
     pub fn take_release_retries(&mut self) -> NodeSet {
-        self.hold.release_retry_at = None;
+        self.delays.force().release_retry_at = None;
         self.nodes.update(NodeState::retry_release)
     }
 }

@@ -23,7 +23,9 @@ mod repair;
 mod round;
 mod stray;
 
-use std::time::Duration;
+use std::{mem, time::Duration};
+
+use smallvec::SmallVec;
 
 use self::{
     acquire::FencingState, extend::Extensions, hold::Hold, nodes::NodeStates, offer::Queueing,
@@ -37,21 +39,25 @@ use crate::{
         quorum::{Quorum, Verdict},
         request::Request,
         settings::Settings,
-        util::{NodeId, RequestId},
+        util::{Lazy, NodeId, RequestId, names},
     },
-    types::{Time, Token, Ttl, valid_until},
+    types::{Fencing, Time, Token, Ttl, valid_until},
 };
 
 /// The engine's record of one attempt to acquire a lock, and of its lock token. The record covers
 /// the attempt, then the held lock, and finally the pending release. A lease can also be created
 /// only to release a lock.
+///
+/// The [`Lazy`] fields stay unallocated for an exclusive lock without fencing or extensions.
 #[derive(Debug, Default)]
 pub struct Lease {
     phase: Phase,
     kind: KindState,
     /// The lock's Redis key, including the key prefix. For a multi-resource lock, all of its keys
     /// encoded as one list.
-    key: Vec<u8>,
+    key: SmallVec<[u8; 24]>,
+    /// A short hash of `key`, by which a session keeps the commands for one key in order.
+    key_hash: u16,
     owner: Owner,
     /// The TTL that the latest acquire or extension sets.
     ttl: Ttl,
@@ -59,7 +65,7 @@ pub struct Lease {
     /// The end of the lock's validity. Only an extension that a quorum granted moves it forward.
     valid_until: Time,
     nodes: NodeStates,
-    strays: Strays,
+    strays: Lazy<Strays>,
     /// The nodes' votes on the first command: the acquire, or the takeover (adoption) of a lock
     /// that another process acquired.
     claim: Round,
@@ -69,12 +75,10 @@ pub struct Lease {
     /// The number of voting rounds started after the first. Each command records this number, so
     /// that a late reply to an earlier round is not mistaken for a vote in the current one.
     round: u32,
-    /// Set while an extension or release is postponed because the nodes have too many unanswered
-    /// commands.
-    deferred: Option<DeferredSend>,
-    fencing: FencingState,
-    extensions: Extensions,
-    repairs: Repairs,
+    delays: Lazy<Delays>,
+    fencing: Lazy<FencingState>,
+    extensions: Lazy<Extensions>,
+    repairs: Lazy<Repairs>,
     hold: Hold,
     queueing: Queueing,
 }
@@ -165,6 +169,16 @@ pub struct DeferredSend {
     pub recheck_at: Option<Time>,
 }
 
+/// The commands of a lease that are to be sent later.
+#[derive(Debug, Default)]
+struct Delays {
+    /// Set while an extension or release is postponed because the nodes have too many unanswered
+    /// commands.
+    deferred: Option<DeferredSend>,
+    /// When to resend the releases that an ACL has rejected.
+    release_retry_at: Option<Time>,
+}
+
 impl Lease {
     /// Resets the lease for the current attempt of `request`, reusing its buffers.
     ///
@@ -183,8 +197,7 @@ impl Lease {
         let (spec, (kind, key), nodes) = (request.spec(), request.target(), settings.names.len());
         self.phase = Phase::Claiming { request: id };
         self.kind.begin(kind, spec.max_holders, request.requested_at());
-        self.key.clear();
-        self.key.extend_from_slice(key);
+        self.set_key(key);
         self.owner = match spec.token {
             Some(token) => Owner { token, origin: Origin::Adopted },
             None => Owner { token, origin: Origin::Acquired },
@@ -192,15 +205,25 @@ impl Lease {
         (self.ttl, self.node_timeout) = (spec.ttl, spec.node_timeout);
         self.valid_until = valid_until(now, spec.ttl, settings.drift);
         self.nodes.begin(nodes);
-        self.strays = Strays::new(spec.ttl);
         self.claim.begin(nodes, now, request.attempt_deadline(now));
-        (self.round, self.deferred) = (0, None);
-        self.fencing.begin(request, settings);
-        self.extensions.begin();
-        self.repairs.reset_backoff();
+        self.round = 0;
+        if let Some(fencing) = self.fencing.get_mut_if(spec.fencing != Fencing::Off) {
+            fencing.begin(request, settings);
+        }
+        self.strays.get_mut().map(mem::take);
+        self.delays.get_mut().map(mem::take);
+        self.extensions.get_mut().into_iter().for_each(Extensions::begin);
+        self.repairs.get_mut().into_iter().for_each(Repairs::reset_backoff);
         self.queueing = Queueing::None;
         self.hold.begin(now, retaken_since);
         self.begin_hold(now, spec.supervision);
+    }
+
+    fn set_key(&mut self, key: &[u8]) {
+        self.key.clear();
+        self.key.extend_from_slice(key);
+        let [low, high, ..] = names::hash(key).to_le_bytes();
+        self.key_hash = u16::from_le_bytes([low, high]);
     }
 
     pub fn phase(&self) -> Phase {
@@ -240,14 +263,15 @@ impl Lease {
     }
 
     pub fn deferred(&self) -> Option<DeferredSend> {
-        self.deferred
+        self.delays.get()?.deferred
     }
 
     /// Marks the next extension or the release as postponed because the nodes have too many
     /// unanswered commands. `None` clears the mark. Returns `true` if the mark was set before the
     /// call.
     pub fn set_deferred(&mut self, deferred: Option<DeferredSend>) -> bool {
-        std::mem::replace(&mut self.deferred, deferred).is_some()
+        let delays = self.delays.get_mut_if(deferred.is_some());
+        delays.is_some_and(|delays| mem::replace(&mut delays.deferred, deferred).is_some())
     }
 
     /// Returns the nodes' votes on the acquire. If later commands were sent, such as extensions,
@@ -261,6 +285,7 @@ impl Lease {
     /// Returns the outcome of the nodes' vote on the current acquire, extension or release. Returns
     /// `None` if no vote is in progress, if it is still undecided, or for a release that no caller
     /// waits for.
+    #[inline]
     pub fn verdict(&self, quorum: Quorum) -> Option<Verdict> {
         let verdict = match self.phase {
             Phase::Claiming { .. } => self.claim.verdict(quorum),
@@ -276,7 +301,7 @@ impl Lease {
                 _ if self.is_denied(quorum) => Verdict::Contended,
                 verdict => verdict,
             },
-            Phase::Releasing { reported: true } if self.deferred.is_none() => {
+            Phase::Releasing { reported: true } if self.deferred().is_none() => {
                 self.change.verdict_on_release(quorum)
             }
             Phase::Offered { .. }
@@ -286,6 +311,21 @@ impl Lease {
             | Phase::Releasing { .. } => Verdict::Open,
         };
         (verdict != Verdict::Open).then_some(verdict)
+    }
+
+    /// Returns `false` if the grant that was just recorded cannot have decided a vote, finished the
+    /// lease or moved its timer. The engine then need not settle the lease.
+    #[inline]
+    pub fn needs_settling_after_grant(&self, quorum: Quorum) -> bool {
+        match self.phase {
+            Phase::Claiming { .. } => {
+                self.claim.has_refusal() || self.claim.verdict(quorum) != Verdict::Open
+            }
+            Phase::Held => self.schedule().is_some(),
+            Phase::Releasing { reported: true } => self.change.verdict(quorum) != Verdict::Open,
+            Phase::Releasing { reported: false } => self.is_finished(),
+            _ => true,
+        }
     }
 
     /// Returns the outcome of a vote in which a quorum has already granted the lock. The vote is on
@@ -323,21 +363,23 @@ impl Lease {
     pub fn due(&self, quorum: Quorum) -> Option<Time> {
         let earliest =
             |time: Time, other: Option<Time>| other.map_or(time, |other| other.min(time));
-        match (self.phase, self.deferred) {
+        match (self.phase, self.deferred()) {
             (Phase::Claiming { .. }, _) => Some(self.claim.deadline()),
             (Phase::Confirming { .. }, _) => {
                 Some(earliest(self.change.deadline(), self.reconfirm_at(quorum)))
             }
             (Phase::Held, Some(send)) => Some(earliest(self.valid_until, send.recheck_at)),
             (Phase::Held, None) => {
-                let next = self.extensions.next().map(|next| earliest(next, self.repairs.due()));
+                let next = self
+                    .next_scheduled()
+                    .map(|next| earliest(next, self.repairs.read(Repairs::due)));
                 Some(earliest(self.valid_until, next))
             }
             (Phase::Releasing { reported: true }, Some(send)) => send.recheck_at,
             (Phase::Extending { .. } | Phase::Releasing { reported: true }, _) => {
                 Some(self.change.deadline())
             }
-            (Phase::Releasing { reported: false }, _) => self.hold.release_retry_at(),
+            (Phase::Releasing { reported: false }, _) => self.delays.get()?.release_retry_at,
             (Phase::Detached, _) => Some(self.valid_until),
             (Phase::Offered { .. } | Phase::Lost, _) => None,
         }
@@ -350,7 +392,7 @@ impl Lease {
     /// second round of an acquire. For an acquire, it does not move beyond `request_deadline`.
     pub fn excuse(&mut self, now: Time, request_deadline: Option<Time>) -> bool {
         let (round, limit) = match self.phase {
-            _ if self.deferred.is_some() => return false,
+            _ if self.deferred().is_some() => return false,
             Phase::Claiming { .. } => (&mut self.claim, request_deadline),
             Phase::Extending { .. } => (&mut self.change, Some(self.valid_until)),
             Phase::Releasing { reported: true } => (&mut self.change, None),
@@ -384,7 +426,7 @@ impl Lease {
         lease.claim.begin(nodes.len(), start, start);
         lease.change.begin(nodes.len(), start, start);
         lease.claim.expire(lease.nodes.ids().collect());
-        lease.fencing = FencingState::with_token();
+        *lease.fencing.force() = FencingState::with_token();
         lease
     }
 

@@ -15,8 +15,6 @@
 
 use std::ops::{Index, IndexMut};
 
-use smallvec::SmallVec;
-
 use crate::{
     error::{NodeError, Vote},
     redlock::{
@@ -287,12 +285,14 @@ impl NodeState {
 
 /// The `NodeState` of every node for one attempted or held lock, indexed by node ID.
 #[derive(Debug, Default)]
-pub(super) struct NodeStates(SmallVec<[NodeState; 15]>);
+pub(super) struct NodeStates(Box<[NodeState]>);
 
 impl NodeStates {
     /// Resets the list to `count` nodes, each in its initial state.
     pub(super) fn begin(&mut self, count: usize) {
-        self.0.resize(count, NodeState::default());
+        if self.0.len() != count {
+            self.0 = vec![NodeState::default(); count].into();
+        }
         self.0.fill(NodeState::default());
     }
 

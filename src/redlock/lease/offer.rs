@@ -99,12 +99,13 @@ impl Lease {
         let offering = self.offering_mut()?;
         let (round, is_new) = (offering.round(), offering.send(node));
         self.nodes[node].set_reached(true);
+        let fencing = self.fencing.get().filter(|fencing| fencing.is_on());
         Some(Offer {
             token: *self.token(),
             round,
             ttl: self.ttl,
             fresh_for,
-            fencing_block_len: if self.fencing.is_on() { self.fencing.block_len() } else { 0 },
+            fencing_block_len: fencing.map_or(0, |fencing| fencing.block_len()),
             counter_ttl: settings.counter_ttl,
             is_new,
         })
@@ -128,13 +129,14 @@ impl Lease {
         (round, count): (u32, u64),
         is_reply: bool,
     ) -> bool {
+        let is_fenced = self.is_fenced();
         let Queueing::Offered(offer) = &mut self.queueing else {
             return false;
         };
         // A repair in flight could recreate the key after the node has begun to vote.
         let counts = (is_reply || offer.acknowledged.contains(node))
             && !self.nodes[node].is_repairing()
-            && (count > 0) == self.fencing.is_on()
+            && (count > 0) == is_fenced
             && offer.offering.grant(node, round);
         if counts {
             self.record_count(node, self.claim_verb(), 0, count);
@@ -165,11 +167,11 @@ impl Lease {
         self.hold.begin(now, None);
         self.begin_hold(now, request.spec().supervision);
         self.hold.set_round_trip(round_trip);
-        if let Some(schedule) = self.extensions.schedule_mut() {
+        if let Some(schedule) = self.schedule_mut() {
             schedule.extended(started);
+            // The remaining grants are probably on their way.
+            self.repairs.force().delay();
         }
-        // The remaining grants are probably on their way.
-        self.repairs.delay();
         true
     }
 

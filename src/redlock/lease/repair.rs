@@ -58,13 +58,14 @@ impl Lease {
     /// If extensions are failing, the lock may have been deleted on purpose, and more nodes may be
     /// about to reply that they lack it. Repairs must not keep such a lock alive.
     pub fn can_repair(&self, quorum: Quorum) -> bool {
-        !self.extensions.has_failed() && self.nodes.has_quorum(Membership::Voting, quorum)
+        !self.extensions.read(|it| it.has_failed())
+            && self.nodes.has_quorum(Membership::Voting, quorum)
     }
 
     /// Returns `true` if the engine may now work on bringing the lock to more nodes: the lock is
     /// extended automatically, and no extension is in progress or postponed.
     pub fn can_spread(&self) -> bool {
-        self.phase == Phase::Held && self.deferred.is_none() && self.extensions.next().is_some()
+        self.phase == Phase::Held && self.deferred().is_none() && self.next_scheduled().is_some()
     }
 
     /// Returns the nodes that store this client's semaphore permit but may not count towards its
@@ -99,12 +100,13 @@ impl Lease {
         let can_join = self.nodes.any(|state| state.membership() == Membership::Late);
         let is_valid = now < self.valid_until;
         let has_work = is_valid && (can_admit || !missing.is_empty());
-        if !has_work {
-            self.repairs.timer.cancel();
+        if let Some(repairs) = self.repairs.get_mut().filter(|_| !has_work) {
+            repairs.timer.cancel();
         }
-        let is_due = has_work && self.repairs.timer.fire(now, self.round_trip());
+        let round_trip = self.round_trip();
+        let is_due = has_work && self.repairs.force().timer.fire(now, round_trip);
         let extends_early = is_valid && can_join || is_due && can_admit;
-        if let Some(schedule) = self.extensions.schedule_mut().filter(|_| extends_early) {
+        if let Some(schedule) = self.schedule_mut().filter(|_| extends_early) {
             schedule.advance(now);
         }
         is_due
@@ -116,7 +118,7 @@ impl Lease {
     /// not count towards its quorum yet.
     pub fn repairs_done(&mut self) {
         if self.unadmitted().is_empty() {
-            self.repairs.reset_backoff();
+            self.repairs.get_mut().into_iter().for_each(Repairs::reset_backoff);
         }
     }
 
@@ -124,9 +126,9 @@ impl Lease {
     /// it. In that case it also resets the retry delay, so that the lock is written to that node
     /// promptly.
     pub fn node_connected(&mut self, node: NodeId) -> bool {
-        let lacks_lock = self.extensions.schedule().is_some() && !self.nodes[node].holds();
+        let lacks_lock = self.schedule().is_some() && !self.nodes[node].holds();
         if lacks_lock {
-            self.repairs.reset_backoff();
+            self.repairs.force().reset_backoff();
         }
         lacks_lock
     }
@@ -137,17 +139,18 @@ impl Lease {
     /// A node that got the lock late, for example from a repair, can vote only after an extension.
     /// The answer is also `true` if a reply that is still in flight may add such a node.
     pub fn update_spreading(&mut self) -> (bool, bool) {
-        let schedule = self.extensions.schedule().filter(|schedule| schedule.next().is_some());
+        let schedule = self.schedule().filter(|schedule| schedule.next().is_some());
         let is_spreading = schedule.filter(|_| self.phase.is_held()).is_some_and(|schedule| {
             // A late grant counts at once for an unfenced lock, and for a permit without rivals.
-            let joins_late =
-                self.fencing.is_on() || self.kind().has_admission_rule() && self.round > 0;
+            let joins_late = self.is_fenced() || self.kind().has_admission_rule() && self.round > 0;
             let will_join = |state: NodeState| {
                 let is_in_flight = state.is_repairing() || joins_late && state.is_setting();
                 is_in_flight || state.membership() == Membership::Late
             };
             schedule.is_early() || self.nodes.any(will_join)
         });
-        (std::mem::replace(&mut self.repairs.was_spreading, is_spreading), is_spreading)
+        let repairs = self.repairs.get_mut_if(is_spreading);
+        let was = repairs.is_some_and(|it| std::mem::replace(&mut it.was_spreading, is_spreading));
+        (was, is_spreading)
     }
 }

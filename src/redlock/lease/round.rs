@@ -2,10 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use smallvec::SmallVec;
-
 use crate::{
-    error::{self, NodeError, Vote},
+    error::{self, NodeError, Vote, Votes},
     redlock::{
         kind::KindState,
         quorum::{Quorum, Tally, Verdict},
@@ -23,7 +21,7 @@ pub(super) struct Round {
     /// `true` if the deadline has been postponed. That happens if the deadline passes while this
     /// process is stalled.
     excused: bool,
-    votes: SmallVec<[Vote; 7]>,
+    votes: Votes,
     /// The totals of `votes`, without those that are `Pending`.
     tally: Tally,
 }
@@ -35,8 +33,7 @@ impl Round {
         self.started = started;
         self.deadline = deadline;
         self.excused = false;
-        self.votes.resize_with(nodes, || Vote::Pending);
-        self.votes.iter_mut().for_each(|vote| *vote = Vote::Pending);
+        self.votes.reset(nodes);
         self.tally = Tally::default();
     }
 
@@ -76,25 +73,24 @@ impl Round {
     }
 
     /// Counts a node's vote, unless the node has already voted.
+    #[inline]
     pub(super) fn cast(&mut self, node: NodeId, vote: Vote) {
-        let Some(slot @ Vote::Pending) = self.votes.get_mut(node.index()) else {
+        if !self.is_pending(node) {
             return;
-        };
+        }
         match vote {
             Vote::Granted => self.tally.granted += 1,
             Vote::Refused => self.tally.refused += 1,
             Vote::Failed(_) | Vote::NotSent(_) | Vote::Unknown(_) => self.tally.failed += 1,
             Vote::Pending => return,
         }
-        *slot = vote;
+        self.votes.set(node.index(), vote);
     }
 
     /// Replaces the vote of `node` with `vote` if the node had voted `Granted`. Otherwise does
     /// nothing.
     pub(super) fn revoke(&mut self, node: NodeId, vote: Vote) {
-        let slot = self.votes.get_mut(node.index());
-        if let Some(slot) = slot.filter(|slot| matches!(slot, Vote::Granted)) {
-            *slot = Vote::Pending;
+        if self.votes.take_grant(node.index()) {
             self.tally.granted -= 1;
             self.cast(node, vote);
         }
@@ -102,25 +98,30 @@ impl Round {
 
     /// Returns the nodes that have voted `Granted`.
     pub(super) fn granted(&self) -> NodeSet {
-        let votes = NodeId::all(self.nodes()).zip(&self.votes);
-        votes.filter(|(_, vote)| matches!(vote, Vote::Granted)).map(|(node, _)| node).collect()
+        NodeSet::from_bits(self.votes.granted())
     }
 
-    fn nodes(&self) -> u8 {
-        u8::try_from(self.votes.len()).unwrap_or(u8::MAX)
+    /// Returns the nodes whose vote is an error.
+    pub(super) fn failed(&self) -> NodeSet {
+        NodeSet::from_bits(self.votes.failed())
+    }
+
+    /// Returns the nodes that have not voted yet.
+    fn pending(&self) -> NodeSet {
+        NodeSet::from_bits(self.votes.pending())
     }
 
     /// Returns `true` if some node has not voted yet.
     pub(super) fn is_open(&self) -> bool {
-        self.votes.iter().any(|vote| matches!(vote, Vote::Pending))
+        !self.pending().is_empty()
     }
 
     pub(super) fn is_pending(&self, node: NodeId) -> bool {
-        matches!(self.votes.get(node.index()), Some(Vote::Pending))
+        self.pending().contains(node)
     }
 
     pub(super) fn vote(&self, node: NodeId) -> &Vote {
-        &self.votes[node.index()]
+        self.votes.get(node.index())
     }
 
     /// Turns a node's grant of a semaphore permit into a failed vote if the node is not admitted. A
@@ -137,7 +138,7 @@ impl Round {
     ///
     /// The command may still run on the nodes in `sent`. The others were not yet connected.
     pub(super) fn expire(&mut self, sent: NodeSet) {
-        for node in NodeId::all(self.nodes()) {
+        for node in self.pending() {
             if sent.contains(node) {
                 self.cast(node, Vote::Unknown(NodeError::Timeout));
             } else {
@@ -163,7 +164,7 @@ impl Round {
             number,
             permit_mismatch: None,
             taken: None,
-            votes: self.votes.clone(),
+            votes: self.votes.snapshot(),
         }
     }
 }

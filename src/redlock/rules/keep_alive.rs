@@ -87,6 +87,17 @@ impl Schedule {
         }
     }
 
+    /// Makes the next extension due now if it is nearly due, so that it can share a write with the
+    /// extensions of other locks. Returns `true` in that case.
+    pub fn join_others(&mut self, now: Time) -> bool {
+        let slack = (self.current.interval / 64).min(SLACK_MAX);
+        let is_near = self.next.is_some_and(|next| now < next && next <= now.after(slack));
+        if is_near {
+            self.next = Some(now);
+        }
+        is_near
+    }
+
     /// Returns `true` if the next extension was moved ahead of its regular time by
     /// [`advance`](Self::advance).
     pub fn is_early(&self) -> bool {
@@ -170,6 +181,10 @@ impl RepairTimer {
         self.due = None;
     }
 }
+
+/// The longest time by which an extension runs early to share a write. A longer time would make
+/// larger bursts, which delay the acquires that follow them.
+const SLACK_MAX: Duration = Duration::from_millis(8);
 
 /// Number of retries of a failed extension per keep-alive interval.
 ///

@@ -13,6 +13,15 @@ impl<T: Default> BySlot<T> {
         }
         &mut self.0[slot]
     }
+
+    pub(crate) fn as_mut_slice(&mut self) -> &mut [T] {
+        &mut self.0
+    }
+
+    /// Returns the value for `slot`, unless the table has not grown that far.
+    pub(crate) fn get_mut(&mut self, slot: u32) -> Option<&mut T> {
+        self.0.get_mut(usize::try_from(slot).ok()?)
+    }
 }
 
 impl<T> IntoIterator for BySlot<T> {

@@ -4,6 +4,7 @@
 pub(crate) mod by_slot;
 pub mod hash_slot;
 pub mod ids;
+pub(crate) mod lazy;
 pub mod names;
 pub mod nodes;
 pub mod random;
@@ -14,6 +15,7 @@ pub mod timers;
 pub(crate) use self::{
     by_slot::BySlot,
     ids::{LeaseId, LeaseTag, RequestId, RequestTag},
+    lazy::Lazy,
     nodes::{NodeId, NodeSet},
     random::TokenSource,
     slab::Slab,

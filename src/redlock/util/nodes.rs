@@ -29,6 +29,11 @@ impl NodeId {
 pub struct NodeSet(u16);
 
 impl NodeSet {
+    /// Creates a set from a mask in which bit `i` stands for the node with index `i`.
+    pub fn from_bits(bits: u16) -> Self {
+        Self(bits)
+    }
+
     pub fn insert(&mut self, node: NodeId) {
         self.0 |= 1 << node.0;
     }

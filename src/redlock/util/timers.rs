@@ -22,7 +22,7 @@ pub struct Timers {
 #[derive(Clone, Copy, Debug, Default)]
 struct Slot {
     /// Index of this slot's deadline in the heap, if it has one.
-    position: Option<usize>,
+    position: Option<u32>,
     /// Lower bound for this slot's deadlines: just after the time at which its timer last fired.
     not_before: Time,
 }
@@ -33,7 +33,7 @@ impl Timers {
     pub fn set(&mut self, slot: u32, at: Time) {
         let Slot { position, not_before } = *self.slots.at(slot);
         let at = at.max(not_before);
-        match position {
+        match position.map(index) {
             Some(position) if self.heap[position].0 == at => {}
             Some(position) => {
                 self.heap[position].0 = at;
@@ -48,7 +48,7 @@ impl Timers {
 
     /// Cancels the deadline of `slot`, if it has one.
     pub fn clear(&mut self, slot: u32) {
-        let Some(position) = self.slots.at(slot).position.take() else {
+        let Some(position) = self.slots.at(slot).position.take().map(index) else {
             return;
         };
         self.heap.swap_remove(position);
@@ -66,7 +66,7 @@ impl Timers {
 
     /// Returns the deadline of `slot`, if it has one.
     pub fn get(&mut self, slot: u32) -> Option<Time> {
-        self.slots.at(slot).position.map(|position| self.heap[position].0)
+        self.slots.at(slot).position.map(|position| self.heap[index(position)].0)
     }
 
     /// Returns the earliest deadline.
@@ -95,30 +95,34 @@ impl Timers {
 
     /// Restores the heap order by moving the entry at `position` up or down.
     fn sift(&mut self, mut position: usize) {
-        let moved = self.heap[position];
-        while let Some(parent) = position.checked_sub(1).map(|position| position / 2) {
-            if self.heap[parent].0 <= moved.0 {
-                break;
-            }
-            self.put(position, self.heap[parent]);
-            position = parent;
+        let (heap, slots) = (&mut self.heap[..], self.slots.as_mut_slice());
+        let moved = heap[position];
+        let mut put = |heap: &mut [(Time, u32)], position: usize, deadline: (Time, u32)| {
+            heap[position] = deadline;
+            slots[index(deadline.1)].position = u32::try_from(position).ok();
+        };
+        while position > 0 && moved.0 < heap[(position - 1) / 2].0 {
+            put(heap, position, heap[(position - 1) / 2]);
+            position = (position - 1) / 2;
         }
         loop {
-            let children = 2 * position + 1..self.heap.len().min(2 * position + 3);
-            let least = children.min_by_key(|&child| self.heap[child].0);
-            let Some(least) = least.filter(|&least| self.heap[least].0 < moved.0) else {
-                break;
+            let least = match heap.get(2 * position + 1..) {
+                Some([left, right, ..]) => 2 * position + 1 + usize::from(right.0 < left.0),
+                Some([_]) => 2 * position + 1,
+                _ => break,
             };
-            self.put(position, self.heap[least]);
+            if moved.0 <= heap[least].0 {
+                break;
+            }
+            put(heap, position, heap[least]);
             position = least;
         }
-        self.put(position, moved);
+        put(heap, position, moved);
     }
+}
 
-    fn put(&mut self, position: usize, deadline: (Time, u32)) {
-        self.heap[position] = deadline;
-        self.slots.at(deadline.1).position = Some(position);
-    }
+fn index(position: u32) -> usize {
+    usize::try_from(position).unwrap_or(usize::MAX)
 }
 
 /// The resolution of [`Time`].

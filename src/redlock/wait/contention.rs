@@ -100,7 +100,7 @@ mod tests {
         let (mut contention, now) = (Contention::default(), Time::from_nanos(1));
         contention.of(b"a").contended();
         let mut release = |key| contention.of(key).released(now, now);
-        assert!(!release(b"b"));
+        assert!(!release(b"c"));
         assert_eq!((0..100).filter(|_| release(b"a")).count(), usize::from(CREDITS));
     }
 }

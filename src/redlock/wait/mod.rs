@@ -244,7 +244,7 @@ impl Waiting<'_> {
             vote => is_timeout(vote) && !is_excused,
         };
         waiter.failing =
-            nodes.zip(&attempt.votes).filter(is_failing).map(|(node, _)| node).collect();
+            nodes.zip(attempt.votes.iter()).filter(is_failing).map(|(node, _)| node).collect();
         waiter.retaken_since = None;
         let pace = &mut waiter.pace;
         pace.misses = match now.since(pace.missed_at) < MISSES_FORGOTTEN {

@@ -170,6 +170,18 @@ pub const FEATURES: &[Feature] = &[
         without: "Locks with fencing tokens take longer.",
     },
     Feature {
+        name: "faster fencing of single locks",
+        scope: Scope::Standalone,
+        needs: &[P::Hincrby],
+        without: "Acquires with fencing tokens run a slower script.",
+    },
+    Feature {
+        name: "batched releases and extensions",
+        scope: Scope::Standalone,
+        needs: &[P::ClientGetredir, P::Mget],
+        without: "Releases and extensions cost the server more under load.",
+    },
+    Feature {
         name: "faster multi-resource locks",
         scope: Scope::All,
         needs: &[P::Mget],
@@ -271,6 +283,7 @@ pub enum Permission {
     Getrange,
     Hello,
     Hget,
+    Hincrby,
     Hmget,
     Hset,
     Info,
@@ -329,6 +342,8 @@ permissions! {
     Hmget "+hmget" ["HMGET", KEY, "count"],
     // The server rejects the field without a value after its ACL check, so no key is created.
     Hset "+hset" ["HSET", KEY, "count", "0", "run"],
+    // The server rejects the increment after its ACL check, so no key is created.
+    Hincrby "+hincrby" ["HINCRBY", KEY, "count", "x"],
     Pttl "+pttl" ["PTTL", KEY],
     Mget "+mget" ["MGET", KEY],
     Getrange "+getrange" ["GETRANGE", KEY, "0", "0"],
@@ -430,10 +445,14 @@ impl Denied {
     /// The check applies only if `verb` acquires, adopts or restores a lock. For a fenced acquire,
     /// it also covers the permissions for fencing. It does not cover the permissions that all locks
     /// need.
+    #[inline]
     pub fn refusal(&self, kind: LockKind, verb: Verb) -> Option<NodeError> {
-        if self.0.is_empty() || !(verb.is_claim() || verb == Verb::Repair) {
-            return None;
-        }
+        let is_checked = !self.0.is_empty() && (verb.is_claim() || verb == Verb::Repair);
+        if is_checked { self.missing_for(kind, verb) } else { None }
+    }
+
+    #[cold]
+    fn missing_for(&self, kind: LockKind, verb: Verb) -> Option<NodeError> {
         features_of(kind, verb == Verb::AcquireFenced).find_map(|feature| {
             let (rules, name) = (rules(self.of(feature)), feature.name);
             let error = || NodeError::Auth(format!("{LACKS} {rules}, which {name} need").into());

@@ -102,16 +102,19 @@ pub fn ballot(
     ballot.ok_or(ProtocolError::UnexpectedReply)
 }
 
-/// Returns the exact RESP bytes with which a node reports that `verb` succeeded, so that the caller
-/// can recognise the reply without decoding it. Returns `None` if successful replies vary.
-pub fn granted(kind: Lock, verb: Verb) -> Option<&'static [u8]> {
+/// Returns the rest of `input` if it starts with the reply by which a node reports that `verb`
+/// succeeded. This recognizes the most common replies without decoding them.
+///
+/// Always returns `None` for a command whose successful replies vary.
+#[inline]
+pub fn strip_grant(kind: Lock, verb: Verb, input: &[u8]) -> Option<&[u8]> {
     match verb {
-        Verb::Acquire if Script::of(kind, verb).is_none() => Some(b"+OK\r\n"),
+        Verb::Acquire if Script::of(kind, verb).is_none() => input.strip_prefix(b"+OK\r\n"),
         Verb::Acquire | Verb::AcquireFenced | Verb::Confirm => None,
         Verb::Adopt | Verb::Extend if kind == Lock::Permit => None,
-        Verb::Adopt | Verb::Extend => Some(b":2\r\n"),
-        Verb::Release => Some(b":1\r\n"),
-        Verb::Repair => Some(b":4\r\n"),
+        Verb::Adopt | Verb::Extend => input.strip_prefix(b":2\r\n"),
+        Verb::Release => input.strip_prefix(b":1\r\n"),
+        Verb::Repair => input.strip_prefix(b":4\r\n"),
     }
 }
 
@@ -129,7 +132,7 @@ fn parse_words(kind: Lock, verb: Verb, text: &[u8]) -> Option<Ballot> {
         (Verb::Acquire | Verb::AcquireFenced, "set") | (Verb::Confirm, "count")
             if kind != Lock::Permit =>
         {
-            let (count, id) = (words.number()?, words.id()?);
+            let (count, id) = (words.count()?, words.id()?);
             let least = u64::from(is_counted);
             (least..=FencingToken::COUNT_MAX).contains(&count).then_some(())?;
             Ballot::Counted { count, id }
@@ -148,6 +151,15 @@ impl<'a> Words<'a> {
 
     fn number(&mut self) -> Option<u64> {
         self.next().and_then(digits)
+    }
+
+    /// Parses the value of a fencing counter: a number, or the sum `OLD+STEP`.
+    fn count(&mut self) -> Option<u64> {
+        let word = self.next()?;
+        match word.split_once('+') {
+            Some((old, step)) => digits::<u64>(old)?.checked_add(digits(step)?),
+            None => digits(word),
+        }
     }
 
     fn id(&mut self) -> Option<[u8; ID_LEN]> {
@@ -252,7 +264,7 @@ mod tests {
             let line = format!("{reply}\r\n");
             for (kind, verb) in LOCKS.iter().flat_map(|kind| Verb::ALL.map(|verb| (*kind, verb))) {
                 let is_granted = summary(kind, verb, reply).is_ok_and(|ballot| ballot == "Granted");
-                let is_known = granted(kind, verb) == Some(line.as_bytes());
+                let is_known = strip_grant(kind, verb, line.as_bytes()) == Some(b"");
                 assert_eq!(is_known, is_granted, "{kind:?} {verb:?} {reply}");
             }
         }
@@ -266,6 +278,11 @@ mod tests {
             ("set 9007199254740992 abcdefgh", None),
             ("set 0 abcdefgh", None),
             ("set +1 abcdefgh", None),
+            ("set 7+8 abcdefgh", Some("15 for abcdefgh")),
+            ("set 7+ abcdefgh", None),
+            ("set 7+1+1 abcdefgh", None),
+            ("set 9007199254740991+1 abcdefgh", None),
+            ("set 18446744073709551615+2 abcdefgh", None),
             ("set  abcdefgh", None),
             ("set 1 abcdefg", None),
             ("set 1 abcdefgh ", None),

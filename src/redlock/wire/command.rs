@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::BufMut;
 use smallvec::SmallVec;
 
-use super::resp::encode::{Decimal, command, command_from_parts};
+use super::resp::encode::{self, Decimal, command, command_from_parts};
 pub use crate::redlock::kind::{ScriptArgs, Verb};
 use crate::{
     redlock::kind::{LockKind, script::Script, semaphore::LIMIT_PREFIX},
@@ -67,13 +67,14 @@ impl Invocation {
 /// Appends the command that performs `verb` to `out`.
 pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandArgs<'_>) {
     let CommandArgs { kind, key, count, keep_for, script_args, .. } = args;
-    let ScriptArgs { max_holders, stores_limit, waited, round, fencing_block_len } = script_args;
+    let ScriptArgs { max_holders, stores_limit, waited, round, fencing_block_len, lacks_hincrby } =
+        script_args;
     let (token, run) = (args.token.as_bytes(), args.run_id.as_bytes());
     let annotated = (stores_limit || !args.label.is_empty()).then(|| annotated(args));
     let value = annotated.as_deref().unwrap_or(token);
     let ttl = || number(args.ttl.millis());
     let Some(script) = Script::of(kind, verb) else {
-        return command(out, &[b"SET", key, value, b"NX", b"PX", ttl().as_bytes()]);
+        return encode_set(out, key, args.token, args.label, args.ttl);
     };
     let counter = if script.takes_counter_keys() { args.counter } else { &[] };
     let keys = kind.split(key).chain(kind.split(counter));
@@ -92,10 +93,13 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
         Script::Acquire | Script::Repair if counter.is_empty() => {
             run_with(&[value, ttl().as_bytes()])
         }
-        Script::Acquire if fencing_block_len > 1 => {
-            let numbers = [ttl(), counter_ttl(), number(fencing_block_len)];
+        Script::Acquire if fencing_block_len > 1 || lacks_hincrby => {
+            let numbers = [ttl(), counter_ttl(), number(fencing_block_len.max(1))];
             let [ttl, counter_ttl, block_len] = numbers.each_ref().map(Decimal::as_bytes);
-            run_with(&[value, ttl, counter_ttl, block_len, run]);
+            match lacks_hincrby {
+                false => run_with(&[value, ttl, counter_ttl, block_len, run]),
+                true => run_with(&[value, ttl, counter_ttl, block_len, b"0", run]),
+            }
         }
         Script::Acquire => run_with(&[value, ttl().as_bytes(), counter_ttl().as_bytes(), run]),
         Script::AcquireShared => {
@@ -125,7 +129,7 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
             true => run_with(&[token]),
             false => run_with(&[token, millis(keep_for).as_bytes()]),
         },
-        Script::Queue => unreachable!("no lock kind uses the queue script for a verb"),
+        Script::Batch | Script::Queue => unreachable!("no lock kind uses this script for a verb"),
         Script::Repair => {
             let numbers = [ttl(), number(count), counter_ttl()];
             let [ttl, count, counter_ttl] = numbers.each_ref().map(Decimal::as_bytes);
@@ -134,20 +138,47 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
     }
 }
 
+/// Appends the acquire of an exclusive lock without fencing: `SET key value NX PX ttl`.
+pub fn encode_set(out: &mut impl BufMut, key: &[u8], token: &Token, label: &str, ttl: Ttl) {
+    out.put_slice(b"*6\r\n$3\r\nSET\r\n");
+    encode::bulk(out, key);
+    match label {
+        "" => encode::bulk(out, token.as_bytes()),
+        _ => encode::bulk(out, &labelled(token, label)),
+    }
+    out.put_slice(b"$2\r\nNX\r\n$2\r\nPX\r\n");
+    encode::number(out, ttl.millis());
+}
+
+/// Appends the most common release: the same `EVALSHA` as [`encode`] gives for an exclusive lock
+/// without a minimum hold time.
+pub fn encode_release(out: &mut impl BufMut, key: &[u8], token: &Token) {
+    out.put_slice(b"*5\r\n$7\r\nEVALSHA\r\n$40\r\n");
+    out.put_slice(Script::Release.digest());
+    out.put_slice(b"\r\n$1\r\n1\r\n");
+    encode::bulk(out, key);
+    encode::bulk(out, token.as_bytes());
+}
+
 /// Returns the value that identifies a holder: the lock token, then a space and the label if there
 /// is one, then ` limit N` if the entry records the number of permits.
 ///
 /// The extend and release scripts compare only the lock token, so a client with another label can
 /// extend and release the lock.
 fn annotated(args: CommandArgs<'_>) -> SmallVec<[u8; VALUE_LEN_MAX]> {
-    let mut value = SmallVec::from_slice(args.token.as_bytes());
-    if !args.label.is_empty() {
-        value.push(b' ');
-        value.extend_from_slice(args.label.as_bytes());
-    }
+    let mut value = labelled(args.token, args.label);
     if args.script_args.stores_limit {
         value.extend_from_slice(LIMIT_PREFIX.as_bytes());
         value.extend_from_slice(number(args.script_args.max_holders).as_bytes());
+    }
+    value
+}
+
+fn labelled(token: &Token, label: &str) -> SmallVec<[u8; VALUE_LEN_MAX]> {
+    let mut value = SmallVec::from_slice(token.as_bytes());
+    if !label.is_empty() {
+        value.push(b' ');
+        value.extend_from_slice(label.as_bytes());
     }
     value
 }
@@ -238,6 +269,22 @@ mod tests {
     }
 
     #[test]
+    fn short_encoding_of_a_release_equals_the_general_one() {
+        for len in [1, 9, 10, 99, 100, 4096] {
+            let key = &vec![b'k'; len];
+            let (mut short, mut general) = (Vec::new(), Vec::new());
+            encode_release(&mut short, key, &Token::NONE);
+            encode(
+                &mut general,
+                Verb::Release,
+                Invocation::Digest,
+                CommandArgs { key, ..args("me") },
+            );
+            assert_eq!(short, general);
+        }
+    }
+
+    #[test]
     fn permit_value_ends_in_the_number_of_permits() {
         for (label, suffix) in [("", " limit 100"), ("me@here:1", " me@here:1 limit 100")] {
             let script_args = ScriptArgs { stores_limit: true, ..args(label).script_args };
@@ -279,6 +326,7 @@ mod tests {
                 waited: Duration::from_millis(5),
                 round: 2,
                 fencing_block_len: 1,
+                lacks_hincrby: false,
             },
         }
     }

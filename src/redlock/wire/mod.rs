@@ -5,6 +5,7 @@
 
 pub mod acl;
 pub mod ballot;
+pub mod batch;
 pub(crate) mod cluster;
 pub mod command;
 pub mod compare_commands;

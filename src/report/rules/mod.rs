@@ -497,6 +497,8 @@ fn missing_permissions(node: &NodeReport) -> Vec<Finding> {
     for rule in &node.missing_rights {
         let (severity, means) = missing_rule_effect(rule, node);
         match groups.iter_mut().find(|(_, known, _)| *known == means) {
+            // No feature needs the rule on this type of node.
+            _ if means.is_empty() => {}
             Some((.., rules)) => rules.push(rule),
             None => groups.push((severity, means, vec![rule])),
         }

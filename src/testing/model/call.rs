@@ -65,8 +65,8 @@ impl Call {
             Script::ExtendPermit => self.extend_permit(now, server),
             Script::Repair => self.repair_all(now, server),
             Script::RepairListed => self.repair_listed(now, server),
-            Script::Extend | Script::Queue | Script::Release => {
-                unreachable!("single-key scripts are not parsed as a `Call`")
+            Script::Batch | Script::Extend | Script::Queue | Script::Release => {
+                unreachable!("this script is not parsed as a `Call`")
             }
         }
     }

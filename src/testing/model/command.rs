@@ -2,7 +2,9 @@
 
 use std::ops::Deref;
 
-use super::{call::Call, queue::QueueCall, tracking::Track};
+use smallvec::SmallVec;
+
+use super::{batch, call::Call, queue::QueueCall, tracking::Track};
 use crate::{
     redlock::kind::{script::Script, semaphore::split_limit},
     types::Token,
@@ -13,6 +15,8 @@ use crate::{
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Command {
     Auth,
+    /// The script `batch.lua`, as the extensions and releases that it replaces.
+    Batch(Vec<Self>),
     /// `DELEX` or `DELIFEQ`, which release a lock without a script on servers that support them.
     DeleteIf(KeyAndToken),
     /// The script `confirm.lua`, which is the second round of a fenced acquire. It raises the
@@ -127,9 +131,8 @@ impl Command {
             [b"GET", key] => Self::Read { key: key.into() },
             [b"PEXPIRE", _, b"1"] | [b"DEL", _] => Self::PermissionProbe,
             // Permission probes, whose values the client ignores.
-            [b"EXISTS" | b"GETRANGE" | b"HGET" | b"HMGET" | b"HSET" | b"TIME", ..] => {
-                Self::PermissionProbe
-            }
+            [b"EXISTS" | b"GETRANGE" | b"HGET" | b"HINCRBY" | b"HMGET" | b"HSET", ..]
+            | [b"TIME"] => Self::PermissionProbe,
             [b"PTTL", key] => Self::Remaining { key: key.into() },
             [b"SET", key, token, b"NX", b"PX", millis] => {
                 Self::Set { claim: KeyAndToken::new(key, token), ttl_ms: number(millis) }
@@ -150,6 +153,9 @@ impl Command {
             rest.split_at(number(count).try_into().expect("the number should be small"));
         if script == Script::Queue {
             return Self::Queue(Box::new(QueueCall::parse(keys, rest, by_source)));
+        }
+        if script == Script::Batch {
+            return Self::Batch(batch::members(keys, rest));
         }
         let is_fenced = match script {
             Script::Acquire | Script::Repair => rest.len() > 2,
@@ -253,7 +259,7 @@ impl Command {
 impl KeyAndToken {
     /// Pairs `key` with the lock token at the start of `value`. Like the Lua scripts, this ignores
     /// the holder's label, which may follow the token after a space.
-    fn new(key: &[u8], value: &[u8]) -> Self {
+    pub(super) fn new(key: &[u8], value: &[u8]) -> Self {
         let token = value.split(|byte| *byte == b' ').next().unwrap_or_default();
         Self { key: key.into(), token: token.into() }
     }
@@ -266,10 +272,9 @@ impl KeyAndToken {
 }
 
 /// The name and arguments of one command, borrowed from the input.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct RawCommand<'a> {
-    args: [&'a [u8]; ARGS_MAX],
-    count: usize,
+    args: SmallVec<[&'a [u8]; 24]>,
 }
 
 impl<'a> RawCommand<'a> {
@@ -278,11 +283,10 @@ impl<'a> RawCommand<'a> {
     #[inline(always)] // Avoids copying the array out; the simulator calls this for every command.
     pub fn next(bytes: &mut &'a [u8]) -> Option<Self> {
         let mut rest = *bytes;
-        let mut args = [&[][..]; ARGS_MAX];
-        let count = length(&mut rest, b'*')?;
-        for arg in &mut args[..count] {
+        let mut args = SmallVec::new();
+        for _ in 0..length(&mut rest, b'*')? {
             let len = length(&mut rest, b'$')?;
-            *arg = rest.get(..len)?;
+            args.push(rest.get(..len)?);
             assert!(
                 b"\r\n".starts_with(&rest[len..rest.len().min(len + 2)]),
                 "a bulk ends in CRLF"
@@ -290,11 +294,11 @@ impl<'a> RawCommand<'a> {
             rest = rest.get(len + 2..)?;
         }
         *bytes = rest;
-        Some(Self { args, count })
+        Some(Self { args })
     }
 
     #[cfg(feature = "internals")]
-    pub fn to_vecs(self) -> Vec<Vec<u8>> {
+    pub fn to_vecs(&self) -> Vec<Vec<u8>> {
         self.iter().map(|arg| arg.to_vec()).collect()
     }
 }
@@ -303,7 +307,7 @@ impl<'a> Deref for RawCommand<'a> {
     type Target = [&'a [u8]];
 
     fn deref(&self) -> &Self::Target {
-        &self.args[..self.count]
+        &self.args
     }
 }
 
@@ -335,6 +339,3 @@ pub fn number(digits: &[u8]) -> u64 {
 /// Number of leading characters of the lock token that some scripts include in their replies, so
 /// that the client can match a reply to its call.
 pub const ID_LEN: usize = 8;
-
-/// Maximum number of arguments in a command, including its name. A longer command panics.
-const ARGS_MAX: usize = 48;

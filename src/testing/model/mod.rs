@@ -5,6 +5,7 @@
 //! like the real ones on real servers.
 #![allow(clippy::exhaustive_enums, clippy::exhaustive_structs)] // not a public API
 
+pub mod batch;
 pub mod call;
 pub mod command;
 pub mod list;

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{
-    HELLO, bulk,
+    HELLO, batch, bulk,
     command::{Command, KeyAndToken},
     list::List,
     number,
@@ -101,6 +101,7 @@ impl Server {
                 self.write(&claim.key, self.live(now, &claim.key).filter(|_| !is_owner).cloned());
                 number(is_owner.into())
             }
+            Command::Batch(members) => batch::reply(members.iter().map(|it| self.execute(now, it))),
             Command::Hello => HELLO.into(),
             Command::Info => {
                 let uptime = "uptime_in_seconds:1000000";

@@ -137,6 +137,9 @@ impl World {
             }
         }
         for id in self.engine.nodes() {
+            if self.nodes[id.index()].connected {
+                self.engine.form_batches(self.now, id);
+            }
             let bytes = self.engine.outgoing(id).to_vec();
             if self.nodes[id.index()].connected && !bytes.is_empty() {
                 self.nodes[id.index()].inbox.extend_from_slice(&bytes);

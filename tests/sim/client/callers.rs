@@ -48,6 +48,9 @@ impl World {
                 return;
             }
         }
+        if self.plan.bursts && self.rng.coin() {
+            return self.burst(c);
+        }
         let (pending, holds) = (self.clients[c].pending.len(), self.clients[c].holds.len());
         if self.plan.company && self.reduce(c) || self.hand_on(c) {
             return;
@@ -83,6 +86,26 @@ impl World {
         }
     }
 
+    /// Extends, releases and acquires several locks before anything is written.
+    fn burst(&mut self, c: usize) {
+        self.clients[c].holds_writes = true;
+        for i in (0..self.clients[c].holds.len()).rev() {
+            if i < self.clients[c].holds.len() && self.rng.permille(600) {
+                let ttl = self.ttl();
+                self.extend(c, i, ttl);
+            }
+            if i < self.clients[c].holds.len() && self.rng.permille(400) {
+                let reported = self.rng.coin();
+                self.release(c, i, reported);
+            }
+        }
+        for _ in self.clients[c].holds.len() + self.clients[c].pending.len()..4 {
+            self.acquire(c);
+        }
+        self.clients[c].holds_writes = false;
+        self.carry(c);
+    }
+
     pub fn ttl(&mut self) -> Ttl {
         let ms = self.rng.pick(&self.plan.ttls_ms.clone());
         Ttl::parse(Duration::from_millis(ms), self.plan.drift).unwrap()
@@ -110,7 +133,10 @@ impl World {
         let deadline = self.rng.permille(600).then(|| now.after(patience));
         let min_validity = if self.rng.permille(100) { ttl.duration() / 2 } else { Duration::ZERO };
         let lock = match self.plan.mode {
-            _ if self.plan.company => self.any_lock(c),
+            // Only exclusive locks form batches.
+            _ if self.plan.company && (!self.plan.bursts || self.rng.permille(300)) => {
+                self.any_lock(c)
+            }
             Mode::Deleted => Lock::on(c as u8),
             _ => Lock::on(self.rng.below(u64::from(self.plan.resources)) as u8),
         };

@@ -46,6 +46,8 @@ pub struct Client {
     /// The index of the current link to each node.
     pub links: [Option<usize>; NODES_MAX],
     pub asleep_until: At,
+    /// Whether the driver postpones its writes, because more calls follow at the same instant.
+    pub holds_writes: bool,
     /// The true time of the engine's next timer.
     timer_at: At,
     /// The time of the last timer. `in_vain` counts consecutive timers without a real delay between
@@ -157,6 +159,7 @@ impl Client {
             clock,
             links: [None; NODES_MAX],
             asleep_until: 0,
+            holds_writes: false,
             timer_at: At::MAX,
             woken_at: 0,
             in_vain: 0,

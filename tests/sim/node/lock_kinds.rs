@@ -2,7 +2,7 @@
 
 use quorlock::internal::{script::Script, time::Time};
 
-use super::{KEYS_MAX, Node, bit, refusals::Does};
+use super::{KEYS_MAX, Node, refusals::Does};
 use crate::{
     clock::{At, MS},
     link::{Said, Sent},
@@ -127,7 +127,7 @@ impl World {
     /// Returns `false` if the command is an `EVALSHA` of a script that the node does not have.
     fn has_script(&mut self, n: usize, call: usize) -> bool {
         let words = RawCommand::next(&mut &*self.calls[call]).unwrap();
-        let is_known = |source| self.nodes[n].scripts & bit(command::script(source)) != 0;
+        let is_known = |source| self.nodes[n].scripts & command::script(source).bit() != 0;
         match words[..] {
             [b"EVALSHA", digest, ..] => is_known(digest),
             [b"EVAL", source, ..] => {
@@ -138,7 +138,7 @@ impl World {
                     Script::Queue => self.calm || self.rng.permille(900),
                     _ => self.rng.permille(200),
                 };
-                self.nodes[n].scripts |= if keeps { bit(command::script(source)) } else { 0 };
+                self.nodes[n].scripts |= if keeps { command::script(source).bit() } else { 0 };
                 true
             }
             _ => true,

@@ -5,6 +5,7 @@
 //! the oracle. Like a real server, it expires keys in whole milliseconds and never before their
 //! TTL, and it runs commands that it received on a connection that has since closed.
 
+mod batches;
 mod failover;
 mod lock_kinds;
 mod locks;
@@ -41,7 +42,7 @@ pub struct Node {
     lagging_queues: Option<HashMap<Vec<u8>, (Queue, Time)>>,
     /// The links that have subscribed to a channel.
     subscribers: Vec<usize>,
-    pub scripts: u16,
+    pub scripts: u32,
     /// The ID of the server process, which changes with each restart.
     pub process: u32,
     /// The time of the last restart, if there was one.
@@ -167,6 +168,9 @@ impl World {
         if !self.links[l].client_open {
             self.tally.run_after_close += 1;
         }
+        if sent.batch_len > 1 {
+            return self.run_batch(l, sent, is_remembered);
+        }
         let refusal =
             self.nodes[n].refusing.filter(|by| by.applies(sent.command, self.does(n, sent)));
         if let Some(refusal) = refusal {
@@ -209,7 +213,7 @@ impl World {
             Command::Mark => self.mark(l),
             Command::Probe => self.links[l].say(b":1\r\n", Said::Courtesy),
             Command::Load(script) => {
-                self.nodes[n].scripts |= bit(script);
+                self.nodes[n].scripts |= script.bit();
                 self.links[l].say(&bulk("sha"), Said::Courtesy);
             }
             Command::Pttl { key } => {
@@ -225,9 +229,9 @@ impl World {
                 if by_source {
                     // Servers may evict scripts loaded by `EVAL`, so usually forget it at once.
                     let keeps = self.rng.permille(200);
-                    self.nodes[n].scripts |= if keeps { bit(script) } else { 0 };
+                    self.nodes[n].scripts |= if keeps { script.bit() } else { 0 };
                     self.tally.by_source += 1;
-                } else if self.nodes[n].scripts & bit(script) == 0 {
+                } else if self.nodes[n].scripts & script.bit() == 0 {
                     trace!(self, "n{n} has no script for {script:?}");
                     return self.links[l].say(NO_SCRIPT, Said::Courtesy);
                 }
@@ -271,9 +275,4 @@ impl World {
         let info = format!("uptime_in_seconds:{uptime:04}\r\nrun_id:n{n}-{process:08}\r\n");
         self.links[l].say(&bulk(&info), Said::Courtesy);
     }
-}
-
-/// Returns the bit of `script` in `Node::scripts`.
-fn bit(script: Script) -> u16 {
-    1 << script as u8
 }

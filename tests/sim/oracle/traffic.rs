@@ -125,8 +125,9 @@ impl World {
             link.replies.pop_front();
             if let Said::Refused(t) | Said::SetFailed(t) | Said::Denied(t) = reply.said {
                 let queued = self.clients[link.client].engine.outgoing(self.ids[n]).len() as u64;
-                link.queued_before_denial
-                    .extend((queued > 0).then_some((t, link.written + queued)));
+                // A batch among those commands may be preceded by its script.
+                let end = link.written + queued + Script::Batch.source().len() as u64 + 64;
+                link.queued_before_denial.extend((queued > 0).then_some((t, end)));
             }
             let tokens = &mut self.oracle.tokens;
             match reply.said {

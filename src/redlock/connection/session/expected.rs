@@ -5,6 +5,7 @@
 //! closes the connection, because a `+OK` matched to the wrong command could give a lock two
 //! holders.
 
+use super::batching::Role;
 use crate::{
     error::{NodeError, ProtocolError},
     redlock::{
@@ -35,6 +36,8 @@ pub struct Command {
     /// A sequence number that distinguishes the successive votes on one lock, such as its
     /// extensions, so that a late reply is not counted in a newer vote.
     pub round: u32,
+    /// A hash of the lock's key. Commands with equal hashes are never reordered.
+    pub key_hash: u16,
 }
 
 /// The reason for which a command was sent, which determines how its reply is read.
@@ -92,9 +95,10 @@ pub struct Expected {
     /// script. `EVALSHA` and native commands can fall back to `EVAL`, which has no fallback. A
     /// command without a script uses `Digest` as a placeholder.
     pub by: Invocation,
-    /// The offset in the outgoing stream at which the command starts.
+    pub(super) role: Role,
+    /// The offset in the outgoing stream at which the command, or its batch, starts.
     pub(super) start: u64,
-    /// The offset in the outgoing stream at which the command ends.
+    /// The offset in the outgoing stream at which the command, or its batch, ends.
     pub(super) end: u64,
     /// The deadline for the reply, after which the connection is considered dead. Only the deadline
     /// of the oldest unanswered command is checked. It may be postponed once this command is the
@@ -157,6 +161,8 @@ impl Expected {
 pub enum Output {
     /// The reply to a lock command.
     Reply { command: Command, by: Invocation, ballot: Ballot },
+    /// A request to send a lock command again by itself, because it failed in a batch.
+    Resend { command: Command, by: Invocation },
     /// A notification that a tracked key has changed. `None` means that any key may have changed.
     Invalidated(Option<Box<[u8]>>),
     /// The result of logging in with new credentials.

@@ -4,6 +4,7 @@
 //! connection state machine. It performs no I/O: the engine reports transport events to it, and it
 //! returns the bytes to write and the time of its next timeout.
 
+mod batching;
 mod expected;
 mod parked;
 mod queue;
@@ -12,23 +13,25 @@ mod tracking;
 
 use std::{collections::VecDeque, time::Duration};
 
-pub use self::{
-    expected::{Caller, Command, Expected, Output, Purpose, WaitQuery},
-    parked::Delivery,
-};
 use self::{
+    batching::{Batching, Role},
     expected::{stale_error, unsolicited_error},
     parked::Parked,
     queue::{QueueCalls, Subscription},
     tracking::Tracking,
 };
+pub use self::{
+    expected::{Caller, Command, Expected, Output, Purpose, WaitQuery},
+    parked::Delivery,
+};
 use super::{Connection, Input, State};
 use crate::{
     error::NodeError,
     redlock::{
-        kind::{Verb, script::Script},
+        kind::Verb,
         wire::{
-            ballot::{Ballot, granted},
+            ballot::{Ballot, strip_grant},
+            batch::Results,
             compare_commands::CompareDeleteSupport,
             handshake::{Handshake, HandshakeConfig, Identity, NodeCapabilities, Progress},
             notification,
@@ -85,8 +88,10 @@ struct PerConnection {
     stale: Option<NodeError>,
     tracking: Tracking,
     queue: QueueCalls,
-    /// The Lua scripts loaded on this connection in addition to those that the handshake loads.
-    loaded_scripts: Vec<Script>,
+    /// The Lua scripts loaded on this connection in addition to those that the handshake loads, as
+    /// a bit set.
+    loaded_scripts: u32,
+    batching: Batching,
     /// The number of changes to tracked keys that the server failed to report. Each invalidation
     /// message from the server resets it to zero.
     missed_notifications: u8,
@@ -234,10 +239,7 @@ impl Session {
         match self.connection.state() {
             State::Disconnected { retry_at } => Some(retry_at),
             State::Connecting { .. } | State::Handshaking { .. } => Some(self.connect_deadline),
-            State::Ready => match (self.reply_deadline(), self.parked.retry_at) {
-                (Some(deadline), Some(retry)) => Some(deadline.min(retry)),
-                (deadline, retry) => deadline.or(retry),
-            },
+            State::Ready => Time::earliest(self.reply_deadline(), self.parked.retry_at),
         }
     }
 
@@ -408,28 +410,45 @@ impl Session {
 
 // Input.
 impl Session {
-    /// Buffers bytes that were read from the transport.
-    pub fn feed(&mut self, bytes: &[u8]) -> Result<(), NodeError> {
-        self.connection.feed(bytes)
+    /// Records that bytes were read from the transport. Returns `true` if they start a new message,
+    /// so that they may be passed to [`take_grant`](Self::take_grant).
+    #[inline]
+    pub fn begin_input(&mut self, now: Time) -> bool {
+        (self.input_at, self.current.replace_at) = (now, None);
+        !self.connection.has_input() && self.current.stale.is_none()
     }
 
-    /// Consumes the next reply if it is the plain success reply to a lock command, and returns that
-    /// command. This fast path handles most replies by comparing bytes instead of decoding them.
-    pub fn next_granted(&mut self, now: Time) -> Option<Command> {
-        let Purpose::Command(command) = self.connection.answerable()?.purpose else {
+    /// Consumes a reply from the start of `input` if it is the plain success reply to a lock
+    /// command, and returns that command. Most replies take this path, which neither copies nor
+    /// decodes them. Pass the rest of the input to [`feed`](Self::feed).
+    #[inline]
+    pub fn take_grant(&mut self, now: Time, input: &mut &[u8]) -> Option<Command> {
+        let &Expected { purpose: Purpose::Command(command), role, .. } =
+            self.connection.answerable()?
+        else {
             return None;
         };
-        granted(command.kind, command.verb).filter(|reply| self.connection.take_exact(reply))?;
+        match role {
+            Role::Member { .. } => self.take_batch_grant(input).then_some(())?,
+            _ => *input = strip_grant(command.kind, command.verb, input)?,
+        }
         self.complete_oldest(now);
         self.connection.backoff_mut().record_success();
         Some(command)
+    }
+
+    /// Buffers input for [`next`](Self::next).
+    pub fn feed(&mut self, bytes: &[u8]) -> Result<(), NodeError> {
+        self.connection.feed(bytes)
     }
 
     /// Returns the next event from the buffered input, or `None` if more bytes are needed.
     ///
     /// After an error the caller must call [`fail`](Self::fail) before using the session again.
     pub fn next(&mut self, now: Time) -> Result<Option<Output>, NodeError> {
-        (self.input_at, self.current.replace_at) = (now, None);
+        if let Some(output) = self.next_member(now) {
+            return Ok(Some(output));
+        }
         self.close_if_stale()?;
         while let Some(input) = self.connection.next(now)? {
             let output = match input {
@@ -461,6 +480,15 @@ impl Session {
                     }
                     Some(Output::Ready)
                 }
+                Input::Reply {
+                    reply,
+                    entry: Some(&Expected { role: Role::Member { len, .. }, .. }),
+                    ..
+                } => {
+                    let results = Results::parse(reply, len.into())?;
+                    self.batch_answered(now, results);
+                    self.next_member(now)
+                }
                 Input::Reply { reply, entry, .. } => {
                     // After an invalid reply the entry stays queued, so `fail` reports it.
                     let output = entry.ok_or_else(|| unsolicited_error(reply))?.interpret(reply)?;
@@ -468,22 +496,7 @@ impl Session {
                         self.current.stale = Some(error);
                     }
                     self.complete_oldest(now);
-                    match &output {
-                        Output::Reply { command, ballot, .. } => {
-                            self.update_health(now, command.verb, ballot)
-                        }
-                        Output::Permission { permission, is_denied } => {
-                            self.record_probe(*permission, *is_denied);
-                        }
-                        Output::Login(result) => self.login_error = result.clone().err(),
-                        Output::Tracking { is_refused } => {
-                            self.current.tracking.is_refused = *is_refused
-                        }
-                        Output::SubscriptionRefused => {
-                            self.current.queue.subscription = Subscription::Refused;
-                        }
-                        _ => {}
-                    }
+                    self.record_output(now, &output);
                     match output {
                         Output::Queue { answer, .. } => self.queue_answered(now, answer),
                         output => Some(output),
@@ -498,6 +511,22 @@ impl Session {
         Ok(None)
     }
 
+    /// Updates the session from the reply to a command.
+    fn record_output(&mut self, now: Time, output: &Output) {
+        match output {
+            Output::Reply { command, ballot, .. } => self.update_health(now, command.verb, ballot),
+            Output::Permission { permission, is_denied } => {
+                self.record_probe(*permission, *is_denied);
+            }
+            Output::Login(result) => self.login_error = result.clone().err(),
+            Output::Tracking { is_refused } => self.current.tracking.is_refused = *is_refused,
+            Output::SubscriptionRefused => {
+                self.current.queue.subscription = Subscription::Refused;
+            }
+            _ => {}
+        }
+    }
+
     /// Fails if an earlier error calls for a reconnect and all replies have arrived since.
     fn close_if_stale(&mut self) -> Result<(), NodeError> {
         let is_drained = !self.has_pending_replies();
@@ -505,9 +534,13 @@ impl Session {
     }
 
     /// Removes the oldest command from the queue after its reply, and updates the timers.
+    #[inline]
     fn complete_oldest(&mut self, now: Time) {
-        let end = self.connection.pop().map(|first| first.end);
-        if let Some((_, sent)) = self.current.timed.take_if(|(timed, _)| Some(*timed) == end) {
+        let Some(Expected { end, role, .. }) = self.connection.pop() else {
+            return;
+        };
+        self.current.batching.completed(role);
+        if let Some((_, sent)) = self.current.timed.take_if(|(timed, _)| *timed == end) {
             self.round_trip = Some(now.since(sent));
         }
         self.current.is_deadline_extended = false;

@@ -6,6 +6,7 @@ use bytes::BytesMut;
 
 use super::{
     Session, State,
+    batching::Role,
     expected::{Command, Expected, Purpose, WaitQuery},
     parked::Delivery,
     tracking::Args,
@@ -28,6 +29,7 @@ impl Session {
     /// command is also refused if the queue or write buffer has no room for it, or if
     /// [`check_permissions`](Self::check_permissions) fails. `deadline` is the time by which the
     /// reply must arrive.
+    #[inline]
     pub fn deliver(
         &mut self,
         now: Time,
@@ -43,12 +45,6 @@ impl Session {
             return Delivery::Refused(error);
         }
         let error = match (self.connection.state(), &self.current.stale) {
-            // The next loop iteration will start to connect.
-            (State::Disconnected { retry_at }, _) if retry_at <= now => return self.park(command),
-            (State::Disconnected { .. }, _) => self.last_error.clone(),
-            (State::Connecting { .. } | State::Handshaking { .. }, _) => return self.park(command),
-            // The connection closes once all replies have arrived, so it takes no new commands.
-            (State::Ready, Some(error)) => error.clone(),
             (State::Ready, None) => match self.send(bytes, command, by, deadline) {
                 Ok(()) => {
                     if self.current.timed.is_none() {
@@ -58,6 +54,12 @@ impl Session {
                 }
                 Err(error) => error,
             },
+            // The connection closes once all replies have arrived, so it takes no new commands.
+            (State::Ready, Some(error)) => error.clone(),
+            // The next loop iteration will start to connect.
+            (State::Disconnected { retry_at }, _) if retry_at <= now => return self.park(command),
+            (State::Disconnected { .. }, _) => self.last_error.clone(),
+            (State::Connecting { .. } | State::Handshaking { .. }, _) => return self.park(command),
         };
         match command.verb {
             Verb::Release => match self.park(command) {
@@ -70,6 +72,7 @@ impl Session {
 
     /// Queues a lock command on a ready connection. Fails without queuing anything if too many
     /// bytes are unwritten and the command is not a release.
+    #[inline(always)] // Lets the loop over the nodes look up the script only once.
     pub fn send(
         &mut self,
         bytes: &[u8],
@@ -83,10 +86,10 @@ impl Session {
         if limited && self.outgoing().len() + bytes.len() > UNWRITTEN_BYTES_MAX {
             return Err(NodeError::Backlog);
         }
-        if by == Invocation::Digest {
-            self.load_script(Script::of(command.kind, command.verb), deadline);
-        }
-        if !by.is_native() && Script::of(command.kind, command.verb).is_some() {
+        if let Some(script) = Script::of(command.kind, command.verb).filter(|_| !by.is_native()) {
+            if by == Invocation::Digest {
+                self.load_script(script, deadline);
+            }
             self.before_script(deadline);
         }
         let is_claim = self.is_cluster && matches!(command.verb, Verb::Adopt | Verb::Confirm);
@@ -143,6 +146,7 @@ impl Session {
     }
 
     /// Queues commands that configure key tracking.
+    #[cold]
     fn track(&mut self, commands: &[Args], deadline: Time) {
         for args in commands {
             self.send_args(Purpose::Tracking, deadline, args);
@@ -158,9 +162,12 @@ impl Session {
     }
 
     /// Adjusts the tracking mode before a script whose reads need not be tracked.
+    #[inline]
     pub(super) fn before_script(&mut self, deadline: Time) {
         let commands = self.current.tracking.before_script();
-        self.track(commands, deadline);
+        if !commands.is_empty() {
+            self.track(commands, deadline);
+        }
     }
 
     /// Returns `true` if commands that no lock depends on may be sent: the connection is ready, is
@@ -172,16 +179,16 @@ impl Session {
 
     /// Sends `SCRIPT LOAD` before the first call of a script that the handshake does not load.
     /// Otherwise each call in a burst would fail and resend the script's source.
-    fn load_script(&mut self, script: Option<Script>, deadline: Time) {
-        let Some(script) = script.filter(|script| !Script::LOADED.contains(script)) else {
-            return;
-        };
-        if !self.current.loaded_scripts.contains(&script) {
-            self.current.loaded_scripts.push(script);
+    #[inline]
+    pub(super) fn load_script(&mut self, script: Script, deadline: Time) {
+        let preloaded = Script::LOADED.iter().fold(0, |bits, script| bits | script.bit());
+        if (preloaded | self.current.loaded_scripts) & script.bit() == 0 {
+            self.current.loaded_scripts |= script.bit();
             self.send_script(script, deadline);
         }
     }
 
+    #[cold]
     pub(super) fn send_script(&mut self, script: Script, deadline: Time) {
         let args: &[&[u8]] = &[b"SCRIPT", b"LOAD", script.source().as_bytes()];
         self.send_args(Purpose::ScriptLoad, deadline, args);
@@ -194,6 +201,7 @@ impl Session {
 
     /// Queues the command that `write` encodes, and appends it to the list of commands that await a
     /// reply.
+    #[inline]
     pub(super) fn expect(
         &mut self,
         purpose: Purpose,
@@ -201,7 +209,8 @@ impl Session {
         deadline: Time,
         write: impl FnOnce(&mut BytesMut),
     ) {
-        let entry = |Range { start, end }| Expected { purpose, by, start, end, deadline };
+        let role = Role::Single;
+        let entry = |Range { start, end }| Expected { purpose, by, role, start, end, deadline };
         self.connection.send(write, entry);
     }
 
@@ -245,6 +254,7 @@ impl Session {
     ///
     /// If the user is known to lack a permission that this command needs, returns an error and
     /// tests the extra permissions on the node again.
+    #[inline]
     pub fn check_permissions(
         &mut self,
         now: Time,
@@ -261,8 +271,16 @@ impl Session {
     }
 
     /// Returns the ACL permissions that the user was found to lack on this node.
+    ///
+    /// `+hincrby` is left out. It only saves time, and monitoring must not report an ACL that was
+    /// written for an earlier release.
     pub fn denied_permissions(&self) -> impl Iterator<Item = Permission> {
-        self.connection.capabilities().denied.iter()
+        self.connection.capabilities().denied.iter().filter(|it| *it != Permission::Hincrby)
+    }
+
+    /// Returns `true` if the user is known to lack the permission for `HINCRBY`.
+    pub fn lacks_hincrby(&self) -> bool {
+        self.connection.capabilities().denied.contains(Permission::Hincrby)
     }
 
     /// Repeats the tests of the ACL permissions that only some kinds of lock need. Does nothing if

@@ -191,6 +191,9 @@ impl HandshakeConfig {
             for permission in Permission::kind_specific().filter(|it| *it != Permission::Info) {
                 emit(Step::Probe(permission), &permission.probe(key));
             }
+            if !use_resp2 {
+                emit(Step::Probe(Permission::Hincrby), &Permission::Hincrby.probe(key));
+            }
         }
         // `INFO` follows the optional commands. None of them has a similar reply, so an unanswered
         // one is detected immediately.

@@ -14,20 +14,42 @@ pub fn command(out: &mut impl BufMut, args: &[&[u8]]) {
 /// Appends one command whose arguments are `front` followed by `back`. Panics if `front` is empty.
 pub fn command_from_parts(out: &mut impl BufMut, front: &[&[u8]], back: &[&[u8]]) {
     assert!(!front.is_empty(), "an empty command gets no reply");
-    header(out, b'*', front.len() + back.len());
-    for arg in front.iter().chain(back) {
-        header(out, b'$', arg.len());
-        out.put_slice(arg);
-        out.put_slice(b"\r\n");
-    }
+    array(out, front.len() + back.len());
+    front.iter().chain(back).for_each(|arg| bulk(out, arg));
+}
+
+/// Appends the header of a command that has `len` words. The caller must append exactly that many.
+pub fn array(out: &mut impl BufMut, len: usize) {
+    header(out, b'*', len);
+}
+
+/// Appends one word of a command.
+#[inline]
+pub fn bulk(out: &mut impl BufMut, word: &[u8]) {
+    header(out, b'$', word.len());
+    out.put_slice(word);
+    out.put_slice(b"\r\n");
+}
+
+/// Appends a number as one word of a command.
+pub fn number(out: &mut impl BufMut, number: u64) {
+    bulk(out, Decimal::new(number).as_bytes());
 }
 
 /// Appends an array or bulk string header. It uses a single write, because every command has many
 /// headers.
+#[inline]
 fn header(out: &mut impl BufMut, type_byte: u8, len: usize) {
-    if let Ok(len @ 0..=9) = u8::try_from(len) {
-        return out.put_slice(&[type_byte, b'0' + len, b'\r', b'\n']);
+    match u8::try_from(len) {
+        Ok(len @ 0..=9) => out.put_slice(&[type_byte, b'0' + len, b'\r', b'\n']),
+        Ok(len @ 10..=99) => {
+            out.put_slice(&[type_byte, b'0' + len / 10, b'0' + len % 10, b'\r', b'\n']);
+        }
+        _ => long_header(out, type_byte, len),
     }
+}
+
+fn long_header(out: &mut impl BufMut, type_byte: u8, len: usize) {
     let mut line = [b'\r'; 1 + DIGITS_MAX + 2];
     line[1 + DIGITS_MAX + 1] = b'\n';
     let len = u64::try_from(len).unwrap_or(u64::MAX);

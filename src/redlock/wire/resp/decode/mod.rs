@@ -203,21 +203,6 @@ impl Decoder {
         Ok(())
     }
 
-    /// Consumes the next buffered reply and returns `true` if its bytes are exactly `reply`. This
-    /// is a fast path that skips decoding for an expected reply.
-    ///
-    /// Always returns `false` if the decoder has already decoded part of the next reply.
-    pub fn take(&mut self, reply: &[u8]) -> bool {
-        // The comparison is valid only if no part of the next reply has been decoded.
-        let is_at_start = self.error.is_none() && (self.complete || self.position == 0);
-        let is_next = is_at_start && self.buffer[self.position..].starts_with(reply);
-        if is_next {
-            self.position += reply.len();
-            self.complete = true;
-        }
-        is_next
-    }
-
     /// Returns the next complete reply, or `None` if more input is needed.
     pub fn decode(&mut self) -> Result<Option<Reply<'_>>, ProtocolError> {
         self.check_error()?;
@@ -239,7 +224,6 @@ impl Decoder {
 
     /// Returns `true` if any input has not been returned as a reply yet. After
     /// [`decode`](Self::decode) has returned `None`, this means that the input ends inside a reply.
-    #[cfg(feature = "internals")]
     pub fn is_mid_reply(&self) -> bool {
         let consumed = if self.complete { self.position } else { 0 };
         self.buffer.len() > consumed

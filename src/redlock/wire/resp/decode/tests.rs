@@ -58,10 +58,6 @@ fn decode_with<'a>(limits: Limits, pieces: impl IntoIterator<Item = &'a [u8]>) -
     for piece in pieces {
         let mut result = decoder.feed(piece);
         while result.is_ok() {
-            if decoder.take(b"+OK\r\n") {
-                replies.push(simple("OK"));
-                continue;
-            }
             match decoder.decode() {
                 Ok(Some(reply)) => replies.push(tree(reply)),
                 Ok(None) => break,
@@ -71,7 +67,6 @@ fn decode_with<'a>(limits: Limits, pieces: impl IntoIterator<Item = &'a [u8]>) -
         if let Err(error) = result {
             assert_eq!(decoder.feed(b"+OK\r\n"), Err(error), "an error is final");
             assert_eq!(decoder.decode().map(|_| ()), Err(error), "an error is final");
-            assert!(!decoder.take(b""), "an error is final");
             return (replies, Err(error));
         }
     }

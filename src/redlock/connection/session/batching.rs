@@ -1,0 +1,261 @@
+//! Merges the releases and extensions of one write into calls of the batch script.
+//!
+//! Commands are queued one by one. Just before a write, the session rewrites the unwritten part of
+//! its stream, so no command ever waits for a batch to fill. A batch may overtake lock commands on
+//! other keys. It never overtakes a command on one of its own keys, or a command of any other type.
+//!
+//! Each member keeps its entry in the queue of expected replies, and gets its own result.
+
+use std::{mem, ops::Range, time::Duration};
+
+use smallvec::SmallVec;
+
+use super::{
+    Session,
+    expected::{Expected, Output, Purpose},
+};
+use crate::{
+    redlock::{
+        kind::script::Script,
+        wire::{
+            acl::Permission,
+            ballot::Ballot,
+            batch::{self, Member, Outcome, Results},
+            command::Invocation,
+        },
+    },
+    types::Time,
+};
+
+/// The part that an unanswered command plays in batching.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Role {
+    Single,
+    /// The command may still be merged into a batch.
+    Candidate,
+    /// The command is the member at `index` of a batch of `len`.
+    Member {
+        index: u8,
+        len: u8,
+    },
+}
+
+/// The batching state of one connection.
+#[derive(Debug, Default)]
+pub(super) struct Batching {
+    /// The number of candidates since the last write, and the stream offset of the first.
+    candidates: usize,
+    start: u64,
+    /// The reply to the oldest unanswered batch, while some of its members are still queued.
+    results: Option<Results>,
+    /// The time before which no batch is sent, because the server has rejected one.
+    resumes_at: Time,
+    /// Buffers for the commands that are being rewritten.
+    entries: Vec<Expected>,
+    bytes: Vec<u8>,
+}
+
+// Sending.
+impl Session {
+    /// Allows the command that was queued last to join a batch. It must be an `EVALSHA` of
+    /// `extend.lua` or `release.lua`.
+    #[inline]
+    pub fn allow_batching(&mut self) {
+        let Some(newest) = self.connection.newest_mut() else {
+            return;
+        };
+        let batching = &mut self.current.batching;
+        newest.role = Role::Candidate;
+        if batching.candidates == 0 {
+            batching.start = newest.start;
+        }
+        batching.candidates += 1;
+    }
+
+    /// Merges the unwritten releases and extensions into batches. Call this before each write.
+    #[inline]
+    pub fn form_batches(&mut self, now: Time) {
+        if mem::take(&mut self.current.batching.candidates) > 1 && self.supports_batches(now) {
+            self.rewrite(self.current.batching.start.max(self.connection.written()));
+        }
+    }
+
+    /// Returns `true` if the server can be sent a batch now.
+    ///
+    /// In cluster mode, the keys of a script must share a slot. A proxy may send a script to the
+    /// server of its first key, where the other locks would appear to be lost.
+    fn supports_batches(&self, now: Time) -> bool {
+        let denied = &self.connection.capabilities().denied;
+        self.connection.handshake().is_direct()
+            && !self.identity().is_cluster_mode
+            && !denied.contains(Permission::ScriptLoad)
+            && !denied.contains(Permission::Evalsha)
+            && self.current.batching.resumes_at <= now
+    }
+
+    /// Takes back the commands from the stream offset `start` on, and queues them again with the
+    /// candidates among them merged.
+    fn rewrite(&mut self, start: u64) {
+        let mut entries = mem::take(&mut self.current.batching.entries);
+        let mut bytes = mem::take(&mut self.current.batching.bytes);
+        let queued = self.connection.pending();
+        let first = queued.partition_point(|entry| entry.start < start);
+        let start = queued.get(first).map_or_else(|| self.connection.position(), |it| it.start);
+        self.connection.take_back(first, start, &mut entries, &mut bytes);
+        let stream = Stream { bytes: &bytes, start };
+        let mut rest = &mut entries[..];
+        while !rest.is_empty() {
+            let (members, len) = select_members(rest);
+            let (segment, after) = rest.split_at_mut(len);
+            if members.len() > 1 {
+                self.queue_batch(segment, &members, stream);
+            }
+            for entry in segment.iter().filter(|it| !matches!(it.role, Role::Member { .. })) {
+                let requeued = |Range { start, end }| Expected { start, end, ..*entry };
+                self.connection.send(|out| out.extend_from_slice(stream.of(entry)), requeued);
+            }
+            rest = after;
+        }
+        if let Some((end, _)) = self.current.timed.as_mut().filter(|(end, _)| *end > start) {
+            *end = self.connection.pending().get(first).map_or(*end, |entry| entry.end);
+        }
+        entries.clear();
+        if bytes.len() <= KEPT_BYTES_MAX {
+            bytes.clear();
+            (self.current.batching.entries, self.current.batching.bytes) = (entries, bytes);
+        }
+    }
+
+    /// Queues the commands at the indices `members` of `segment` as one batch, and marks them.
+    fn queue_batch(&mut self, segment: &mut [Expected], members: &[usize], stream: Stream<'_>) {
+        self.load_script(Script::Batch, segment[members[0]].deadline);
+        let mut order = Members::from_slice(members);
+        let mut args: SmallVec<[Member<'_>; batch::LEN_MAX]> =
+            members.iter().map(|at| Member::of(stream.of(&segment[*at]))).collect();
+        // The members have different keys, so their order is free.
+        let mut with_ttl = 0;
+        for at in 0..args.len() {
+            if args[at].has_ttl() {
+                args.swap(with_ttl, at);
+                order.swap(with_ttl, at);
+                with_ttl += 1;
+            }
+        }
+        let Range { start, end } = self.connection.append(|out| batch::encode(out, &args));
+        let len = u8::try_from(order.len()).expect("a batch is bounded");
+        for (index, at) in (0..).zip(order) {
+            segment[at].role = Role::Member { index, len };
+            self.connection.expect(Expected { start, end, ..segment[at] });
+        }
+    }
+}
+
+// Receiving.
+impl Session {
+    /// Returns `true` if all members of the oldest batch have succeeded. If the batch has not been
+    /// answered yet, consumes such a reply from the start of `input`.
+    pub(super) fn take_batch_grant(&mut self, input: &mut &[u8]) -> bool {
+        let results = &mut self.current.batching.results;
+        if let (None, Some(rest)) = (*results, input.strip_prefix(batch::ALL_DONE)) {
+            (*results, *input) = (Some(Results::ALL_DONE), rest);
+        }
+        *results == Some(Results::ALL_DONE)
+    }
+
+    /// Stores the reply to the oldest batch.
+    ///
+    /// A rejection, for example because the ACL denies one of the keys, delays all members by a
+    /// round trip. Batching pauses, so that this stays rare if the cause persists.
+    pub(super) fn batch_answered(&mut self, now: Time, results: Results) {
+        self.current.batching.results = Some(results);
+        if let Results::Rejected { .. } = results {
+            self.current.batching.resumes_at = now.after(PAUSE);
+            self.current.loaded_scripts &= !Script::Batch.bit();
+        }
+    }
+
+    /// Returns the result for the next member of a batch that has been answered, if there is one.
+    pub(super) fn next_member(&mut self, now: Time) -> Option<Output> {
+        let results = self.current.batching.results?;
+        let &Expected {
+            purpose: Purpose::Command(command),
+            role: Role::Member { index, .. },
+            by,
+            ..
+        } = self.oldest()?
+        else {
+            return None;
+        };
+        self.complete_oldest(now);
+        Some(match (results.outcome(index), results) {
+            (Outcome::Done, _) => Output::Reply { command, by, ballot: Ballot::Granted },
+            (Outcome::NotHeld, _) => Output::Reply { command, by, ballot: Ballot::Refused },
+            // The server has probably lost the other scripts too.
+            (_, Results::Rejected { lacks_script: true }) => {
+                Output::Resend { command, by: Invocation::Source }
+            }
+            (Outcome::Failed, _) => Output::Resend { command, by },
+        })
+    }
+}
+
+impl Batching {
+    /// Records that a command with `role` has left the queue of expected replies.
+    #[inline]
+    pub(super) fn completed(&mut self, role: Role) {
+        if matches!(role, Role::Member { index, len } if index + 1 == len) {
+            self.results = None;
+        }
+    }
+}
+
+/// The indices of a batch's members among the commands that are being rewritten.
+type Members = SmallVec<[usize; batch::LEN_MAX]>;
+
+/// Selects the candidates that can run as one batch ahead of all other `entries`. Also returns the
+/// number of entries that were examined, which is at least one.
+fn select_members(entries: &[Expected]) -> (Members, usize) {
+    // A collision between key hashes only keeps a command out of the batch.
+    let mut seen_keys = [0_u64; 128];
+    let (mut members, mut bytes) = (Members::new(), 0);
+    for (at, entry) in entries.iter().enumerate() {
+        let key_hash = match entry.purpose {
+            Purpose::Command(command) if !command.kind.has_many_keys() => command.key_hash,
+            _ => return (members, at + 1),
+        };
+        let word = &mut seen_keys[usize::from(key_hash / 64) % 128];
+        let bit = 1 << (key_hash % 64);
+        if entry.role == Role::Candidate && *word & bit == 0 {
+            members.push(at);
+            bytes += entry.end - entry.start;
+            if members.len() == batch::LEN_MAX || bytes >= BATCH_BYTES_MAX {
+                return (members, at + 1);
+            }
+        }
+        *word |= bit;
+    }
+    (members, entries.len())
+}
+
+/// The bytes that were taken back from a connection, with their former offset in its stream.
+#[derive(Clone, Copy)]
+struct Stream<'a> {
+    bytes: &'a [u8],
+    start: u64,
+}
+
+impl<'a> Stream<'a> {
+    fn of(self, entry: &Expected) -> &'a [u8] {
+        let index = |offset| usize::try_from(offset - self.start).unwrap_or(usize::MAX);
+        &self.bytes[index(entry.start)..index(entry.end)]
+    }
+}
+
+/// The total size of the original commands at which a batch ends. Only long keys reach it.
+const BATCH_BYTES_MAX: u64 = 16 << 10;
+
+/// The largest rewrite after which the buffers are kept for the next one.
+const KEPT_BYTES_MAX: usize = 1 << 17;
+
+/// How long commands are sent one by one after the server has rejected a batch.
+const PAUSE: Duration = Duration::from_secs(1);

@@ -1,0 +1,35 @@
+//! A model of `lua/batch.lua`, which has the effect of one extension or release per lock.
+
+use super::{
+    bulk,
+    command::{Command, KeyAndToken, number},
+};
+
+/// Parses the keys and arguments of a batch into the commands that it replaces.
+pub fn members(keys: &[&[u8]], args: &[&[u8]]) -> Vec<Command> {
+    let (tokens, ttls) = args.split_at(keys.len());
+    assert!(ttls.len() <= keys.len(), "a lock has at most one TTL");
+    let member = |(index, key): (usize, &&[u8])| {
+        assert!(!keys[..index].contains(key), "the keys of a batch should differ");
+        let (claim, by_source) = (KeyAndToken::new(key, tokens[index]), false);
+        match ttls.get(index) {
+            Some(ttl) => Command::Extend { claim, ttl_ms: number(ttl), by_source },
+            None => Command::Release { claim, stay_ms: None, by_source },
+        }
+    };
+    keys.iter().enumerate().map(member).collect()
+}
+
+/// Merges the encoded replies that the members would get by themselves into the batch's reply.
+pub fn reply<R: AsRef<[u8]>>(replies: impl IntoIterator<Item = R>) -> Vec<u8> {
+    let mark = |reply: R| match reply.as_ref() {
+        b":1\r\n" | b":2\r\n" => '1',
+        [b':', ..] => '0',
+        _ => '?',
+    };
+    let marks: String = replies.into_iter().map(mark).collect();
+    match marks.bytes().all(|mark| mark == b'1') {
+        true => super::number(6),
+        false => bulk(&format!("batch {marks}")),
+    }
+}
