@@ -48,7 +48,7 @@ use crate::{
 /// the attempt, then the held lock, and finally the pending release. A lease can also be created
 /// only to release a lock.
 ///
-/// The [`Lazy`] fields stay unallocated for an exclusive lock without fencing or extensions.
+/// The `Lazy` fields stay unallocated for an exclusive lock without fencing or extensions.
 #[derive(Debug, Default)]
 pub struct Lease {
     phase: Phase,

@@ -150,7 +150,7 @@ pub fn encode_set(out: &mut impl BufMut, key: &[u8], token: &Token, label: &str,
     encode::number(out, ttl.millis());
 }
 
-/// Appends the most common release: the same `EVALSHA` as [`encode`] gives for an exclusive lock
+/// Appends the most common release: the same `EVALSHA` as `encode` gives for an exclusive lock
 /// without a minimum hold time.
 pub fn encode_release(out: &mut impl BufMut, key: &[u8], token: &Token) {
     out.put_slice(b"*5\r\n$7\r\nEVALSHA\r\n$40\r\n");
