@@ -34,11 +34,11 @@ pub(crate) fn groups(runtime: &Runtime, section: &mut Section, pairs: u64) -> Re
             format!("{count}"),
             format!("{}", used.len()),
             format!("{callers}"),
-            format!("{:.0} ({:.0})", each.commands, each.commands_max),
-            format!("{:.2}", each.commands / alone.commands),
+            format!("{:.0} ({:.0})", each.locks, each.locks_max),
+            format!("{:.2}", each.locks / alone.locks),
             format!("{:.0} ms ({:.0} ms)", 1e3 * each.cpu, 1e3 * each.cpu_max),
             format!("{:.2}", each.cpu / alone.cpu),
-            micros(each.cpu / each.commands),
+            micros(each.cpu / each.locks),
             micros(all / pairs as f64),
             micros(client.as_secs_f64() / pairs as f64),
         ]);
@@ -46,7 +46,7 @@ pub(crate) fn groups(runtime: &Runtime, section: &mut Section, pairs: u64) -> Re
     section.paragraph(format!(
         "{pairs} pairs of acquire and release through one `ShardedLocker`, each on a resource of its own, over \
          one, two and four groups of three servers: what one server had to do, on average (at most), and that as \
-         a share of what it had to do in the first row. A server's commands fall with the groups exactly as the \
+         a share of what it had to do in the first row. A server's locks fall with the groups exactly as the \
          resources are spread. Its CPU falls by less where fewer commands reach it together, which is what more \
          callers for more groups are for, and as here all servers take turns on one machine's cores. The last \
          columns are all servers' and the client's CPU."
@@ -55,11 +55,11 @@ pub(crate) fn groups(runtime: &Runtime, section: &mut Section, pairs: u64) -> Re
         "groups",
         "servers",
         "callers",
-        "commands a server",
+        "locks per server",
         "share",
         "CPU a server",
         "share",
-        "CPU a command",
+        "CPU per lock",
         "servers' CPU a pair",
         "client CPU a pair",
     ];
@@ -100,8 +100,8 @@ pub(crate) fn spread(
 /// The mean and maximum load per server.
 #[derive(Clone, Copy)]
 struct ServerLoad {
-    commands: f64,
-    commands_max: f64,
+    locks: f64,
+    locks_max: f64,
     cpu: f64,
     cpu_max: f64,
 }
@@ -111,13 +111,8 @@ impl ServerLoad {
         let mean =
             |of: &dyn Fn(&Usage) -> f64| used.iter().map(of).sum::<f64>() / used.len() as f64;
         let most = |of: &dyn Fn(&Usage) -> f64| used.iter().map(of).fold(0.0, f64::max);
-        let (commands, cpu) = (|usage: &Usage| usage.sent as f64, |usage: &Usage| usage.cpu);
-        Self {
-            commands: mean(&commands),
-            commands_max: most(&commands),
-            cpu: mean(&cpu),
-            cpu_max: most(&cpu),
-        }
+        let (locks, cpu) = (|usage: &Usage| usage.acquires as f64, |usage: &Usage| usage.cpu);
+        Self { locks: mean(&locks), locks_max: most(&locks), cpu: mean(&cpu), cpu_max: most(&cpu) }
     }
 }
 
@@ -274,14 +269,14 @@ fn drive(
     }
 }
 
-/// Waits until every server has run both commands of every pair, and returns the usage since
+/// Waits until every server has granted and released every lock, and returns the usage since
 /// `before`.
 fn settle(servers: &[Server], before: &[Usage], pairs: u64) -> Result<Vec<Usage>> {
     let used = || -> Result<Vec<Usage>> {
         Ok(usages(servers)?.iter().zip(before).map(|(now, before)| now.since(before)).collect())
     };
-    eventually("two commands a pair on each server", || {
-        Ok(used()?.iter().all(|usage| usage.sent == 2 * pairs))
+    eventually("each server has granted and released every lock", || {
+        Ok(used()?.iter().all(|usage| usage.acquires == pairs && usage.keys == 0))
     })?;
     used()
 }

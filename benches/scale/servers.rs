@@ -28,8 +28,10 @@ pub(crate) fn await_nodes(stats: impl Fn() -> Option<Stats>) -> Result<()> {
 /// The resources that a server has used so far.
 #[derive(Clone, Copy)]
 pub(crate) struct Usage {
-    /// The number of `SET`, `EVALSHA` and `EVAL` calls.
-    pub(crate) sent: u64,
+    /// The number of `SET` calls, one per lock. Releases are batched, so their number varies.
+    pub(crate) acquires: u64,
+    /// The number of keys that exist now.
+    pub(crate) keys: u64,
     /// The CPU time in seconds.
     pub(crate) cpu: f64,
     /// The memory in use, in bytes.
@@ -52,8 +54,10 @@ impl Usage {
             Ok(calls.ok_or("a command without calls")?.parse()?)
         };
         let seconds = |name: &str| -> Result<f64> { Ok(field(name)?.parse()?) };
+        let keys = fields.get("db0").and_then(|line| line.strip_prefix("keys=")?.split(',').next());
         Ok(Self {
-            sent: calls("set")? + calls("evalsha")? + calls("eval")?,
+            acquires: calls("set")?,
+            keys: keys.map_or(Ok(0), str::parse)?,
             cpu: seconds("used_cpu_user")? + seconds("used_cpu_sys")?,
             memory: field("used_memory")?.parse()?,
         })
@@ -61,7 +65,8 @@ impl Usage {
 
     pub(crate) fn since(&self, before: &Self) -> Self {
         Self {
-            sent: self.sent - before.sent,
+            acquires: self.acquires - before.acquires,
+            keys: self.keys,
             cpu: self.cpu - before.cpu,
             memory: self.memory.saturating_sub(before.memory),
         }
