@@ -133,7 +133,7 @@ pub mod internal {
 pub use config::Settings;
 #[cfg(feature = "tls")]
 pub use config::Tls;
-pub use config::{Builder, NodeConfig, RestartGuard, RetryPolicy};
+pub use config::{Builder, FileKind, NodeConfig, RestartGuard, RetryPolicy};
 pub use error::{
     AcquireError, Attempt, CloseError, ConfigError, ConnectError, ExtendError, InvalidRequest,
     LostReason, NodeError, ProtocolError, ReleaseError, Vote,

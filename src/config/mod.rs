@@ -1,14 +1,16 @@
 //! Locker configuration. A [`Builder`] holds the caller's raw settings, and `Builder::parse`
 //! validates them into a `Config`, which the rest of the crate trusts without further checks.
 //!
-//! This module does no I/O and reads no clock. It therefore treats two names of one server
+//! Validation does no I/O and reads no clock. It therefore treats two names of one server
 //! (`localhost` and `127.0.0.1`) as two nodes. Only a connection can show that they are the same.
+//! The files that a configuration names are read later, through [`FileKind`].
 
 mod address;
 mod builder;
 mod checked;
 mod credentials;
 mod duration;
+mod file;
 mod naming;
 mod node;
 mod restart_guard;
@@ -34,5 +36,6 @@ pub(crate) use self::{
     naming::Naming,
 };
 pub use self::{
-    builder::Builder, node::NodeConfig, restart_guard::RestartGuard, retry::RetryPolicy,
+    builder::Builder, file::FileKind, node::NodeConfig, restart_guard::RestartGuard,
+    retry::RetryPolicy,
 };

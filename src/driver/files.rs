@@ -6,6 +6,7 @@
 
 use std::{
     fs, io,
+    os::unix::fs::FileTypeExt,
     path::PathBuf,
     sync::{
         Arc,
@@ -18,7 +19,7 @@ use mio::Waker;
 
 use super::tls::Client;
 use crate::{
-    config::{Config, Credentials, NodeConfig, Secret, Tls},
+    config::{Config, Credentials, FileKind, NodeConfig, Secret, Tls},
     error::{ConfigError, ConnectError, NodeError},
     redlock::util::NodeId,
 };
@@ -117,18 +118,19 @@ impl PasswordFile {
     }
 
     fn credentials(&self) -> Result<Credentials, NodeError> {
-        let path = self.file.display();
-        let fails = |error: io::Error| {
-            io::Error::new(error.kind(), format!("the password file {path}: {error}"))
-        };
-        let mut password = fs::read(&self.file).map_err(fails)?;
-        // Editors and `echo` append a line ending.
-        while password.last().is_some_and(|byte| b"\r\n".contains(byte)) {
-            password.pop();
-        }
-        if password.is_empty() {
-            return Err(fails(io::Error::new(io::ErrorKind::InvalidData, "it is empty")).into());
-        }
+        let password = FileKind::Password.read(&self.file).map_err(|error| {
+            let is_drained = error.kind() == io::ErrorKind::InvalidData
+                && fs::metadata(&self.file).is_ok_and(|file| file.file_type().is_fifo());
+            let hint = if is_drained { DRAINED_PIPE } else { "" };
+            let path = self.file.display();
+            io::Error::new(
+                error.kind(),
+                format!("cannot read the password file {path}: {error}{hint}"),
+            )
+        })?;
         Ok(Credentials { user: self.user.clone(), password: Some(Secret::new(password)) })
     }
 }
+
+const DRAINED_PIPE: &str = "; a pipe delivers the password only once, but every connection reads \
+                            it, so use a regular file or set the password directly";

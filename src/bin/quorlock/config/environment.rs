@@ -4,11 +4,10 @@ use std::{
     borrow::Cow,
     env,
     ffi::{OsStr, OsString},
-    fs,
     os::unix::ffi::OsStringExt,
 };
 
-use quorlock::{NodeConfig, Settings};
+use quorlock::{FileKind, NodeConfig, Settings};
 
 use crate::{
     exit::Failure,
@@ -163,7 +162,8 @@ fn nodes() -> Result<Option<(String, Settings)>, Failure> {
     let file = text(NODES_FILE)?;
     if list.trim().is_empty() && !file.is_empty() {
         source = format!("{NODES_FILE}, {file}");
-        list = fs::read_to_string(&file)
+        list = FileKind::Nodes
+            .read_to_string(&file)
             .map_err(|error| Failure::usage(format_args!("{source}: {error}")))?;
     }
     let urls = urls(&list);

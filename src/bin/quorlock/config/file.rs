@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, io, path::PathBuf};
 
-use quorlock::Settings;
+use quorlock::{FileKind, Settings};
 use serde::Deserialize;
 
 use super::{
@@ -96,7 +96,7 @@ fn find(nodes: &NodeArgs) -> Result<Option<(PathBuf, String)>, Failure> {
         None => user_path.into_iter().chain([PathBuf::from("/etc/quorlock.toml")]).collect(),
     };
     for path in candidates {
-        match fs::read_to_string(&path) {
+        match FileKind::Config.read_to_string(&path) {
             Ok(text) => return Ok(Some((path, text))),
             Err(error) if is_absent(&error) && !is_named => {}
             Err(error) => {
