@@ -192,7 +192,7 @@ impl Script {
         }
     }
 
-    /// Lists the commands that the script cannot do without, in `ACL SETUSER` syntax such as `+get +set`.
+    /// Lists the commands that the script needs, in `ACL SETUSER` syntax such as `+get +set`.
     pub fn acl_rules(self) -> String {
         let mut rights: Vec<_> = self.source().split("redis.call('").skip(1).collect();
         rights.iter_mut().for_each(|call| *call = call.split('\'').next().unwrap_or_default());

@@ -4,6 +4,7 @@
 use bytes::BufMut;
 
 use super::{
+    command::KEY_OFFSET,
     resp::{
         decode::{Reply, ReplyKind},
         encode,
@@ -16,8 +17,9 @@ use crate::{error::ProtocolError, redlock::kind::script::Script, types::Token};
 /// save little more.
 pub const LEN_MAX: usize = 64;
 
-/// The reply if every lock of the batch was extended or released.
-pub const ALL_DONE: &[u8] = b":6\r\n";
+/// The encoded reply if every lock of the batch was extended or released.
+pub const ALL_DONE: &[u8] = &[b':', b'0' + ALL_DONE_CODE, b'\r', b'\n'];
+const ALL_DONE_CODE: u8 = 6;
 
 /// The arguments of one lock in a batch, each encoded as a bulk string.
 #[derive(Clone, Copy, Debug)]
@@ -31,9 +33,8 @@ pub struct Member<'a> {
 impl<'a> Member<'a> {
     /// Splits an encoded `EVALSHA` of `extend.lua` or `release.lua` into its arguments.
     pub fn of(command: &'a [u8]) -> Self {
-        const HEAD: usize = "*5\r\n$7\r\nEVALSHA\r\n$40\r\n".len() + 40 + "\r\n$1\r\n1\r\n".len();
         const TOKEN: usize = "$40\r\n".len() + Token::LEN + "\r\n".len();
-        let args = &command[HEAD..];
+        let args = &command[KEY_OFFSET..];
         let digits = args[1..].iter().take_while(|byte| byte.is_ascii_digit());
         let (len, width) = digits
             .fold((0, 0), |(len, width), digit| (len * 10 + usize::from(digit - b'0'), width + 1));
@@ -86,7 +87,9 @@ impl Results {
     /// Parses the reply to a batch of `len` locks.
     pub fn parse(reply: Reply<'_>, len: usize) -> Result<Self, ProtocolError> {
         let marks = match reply.kind() {
-            ReplyKind::Integer(6) => return Ok(Self::ALL_DONE),
+            ReplyKind::Integer(code) if code == i64::from(ALL_DONE_CODE) => {
+                return Ok(Self::ALL_DONE);
+            }
             ReplyKind::Error(text) | ReplyKind::BulkError(text) => {
                 let error = ServerError::classify(strip_script_wrapper(text));
                 let lacks_script =

@@ -153,12 +153,17 @@ pub fn encode_set(out: &mut impl BufMut, key: &[u8], token: &Token, label: &str,
 /// Appends the most common release: the same `EVALSHA` as `encode` gives for an exclusive lock
 /// without a minimum hold time.
 pub fn encode_release(out: &mut impl BufMut, key: &[u8], token: &Token) {
-    out.put_slice(b"*5\r\n$7\r\nEVALSHA\r\n$40\r\n");
+    out.put_slice(BEFORE_DIGEST);
     out.put_slice(Script::Release.digest());
-    out.put_slice(b"\r\n$1\r\n1\r\n");
+    out.put_slice(BEFORE_KEY);
     encode::bulk(out, key);
     encode::bulk(out, token.as_bytes());
 }
+
+/// The offset of the key argument in an `EVALSHA` with one key and at most nine words.
+pub(super) const KEY_OFFSET: usize = BEFORE_DIGEST.len() + 40 + BEFORE_KEY.len();
+const BEFORE_DIGEST: &[u8] = b"*5\r\n$7\r\nEVALSHA\r\n$40\r\n";
+const BEFORE_KEY: &[u8] = b"\r\n$1\r\n1\r\n";
 
 /// Returns the value that identifies a holder: the lock token, then a space and the label if there
 /// is one, then ` limit N` if the entry records the number of permits.
