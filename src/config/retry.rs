@@ -60,13 +60,13 @@ impl RetryPolicy {
     pub(crate) fn parse(self) -> Result<Self, String> {
         let Self { min, max, grows } = self;
         let reason = if max.is_zero() {
-            format!("a longest delay of {max:?} would ask without pause")
+            format!("the longest delay, {max:?}, would retry without a pause")
         } else if max > RETRY_MAX {
             format!("the longest delay, {max:?}, is out of range (at most 1 h)")
         } else if min > max {
             format!("the shortest delay, {min:?}, is longer than the longest, {max:?}")
         } else if grows && min.is_zero() {
-            "a delay that grows has to begin with more than 0ns".into()
+            "an exponential backoff must start above 0ns".into()
         } else {
             return Ok(self);
         };

@@ -134,7 +134,7 @@ impl ClusterNode {
         }
         let link = self.links[server.index()];
         let address = Address::from_reported(&endpoint.host, endpoint.port);
-        let unknown = || NodeError::Config("no address that can be connected to".into());
+        let unknown = || NodeError::Config("the cluster reported an invalid address".into());
         match address.ok_or_else(unknown).and_then(|address| network.set_address(link, address)) {
             Ok(()) => network.open(link),
             Err(error) => network.disconnected(link, error),

@@ -135,7 +135,7 @@ impl Link {
     pub(super) fn stale_certificates(&self) -> Option<Arc<str>> {
         let tls = self.tls.as_ref()?;
         if tls.has_files() && self.is_being_read && !self.is_reading() {
-            return Some("its files were not read in time".into());
+            return Some("timed out reading the password or certificate files".into());
         }
         tls.stale().cloned()
     }
@@ -174,9 +174,9 @@ impl Link {
         let text = match self.master_status() {
             Some(MasterStatus::Unavailable(why) | MasterStatus::Pending(Some(why))) => return why,
             Some(MasterStatus::Master(Master { address, .. })) if address != self.address => {
-                format!("its sentinels name {address} as the master now")
+                format!("the sentinels now report {address} as the master")
             }
-            _ => "its sentinels have not answered in time".into(),
+            _ => "timed out waiting for the sentinels".into(),
         };
         io::Error::other(text).into()
     }

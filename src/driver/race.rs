@@ -125,7 +125,7 @@ pub(super) fn by_address(
 
 /// Returns the error for a host name that resolves to no address.
 pub(super) fn no_address() -> io::Error {
-    io::Error::new(io::ErrorKind::NotFound, "the name has no address")
+    io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address")
 }
 
 /// The longest delay between connection attempts to two addresses of a host, as recommended by RFC

@@ -99,6 +99,16 @@ impl Attempt {
         self.refused() > 0 && self.failed() <= self.votes.len() - self.quorum()
     }
 
+    /// Returns the advice to append to an error message if the attempt failed because nodes did not
+    /// reply in time. Otherwise returns an empty string.
+    pub(crate) fn timeout_hint(&self) -> &'static str {
+        let timed_out = self.count(|vote| matches!(vote, Vote::Unknown(NodeError::Timeout)));
+        if timed_out == 0 || self.is_contended() {
+            return "";
+        }
+        "; for slow or distant nodes, raise node_timeout"
+    }
+
     fn count(&self, predicate: impl Fn(&Vote) -> bool) -> usize {
         self.votes.iter().filter(|vote| predicate(vote)).count()
     }
@@ -180,7 +190,7 @@ impl fmt::Display for Vote {
             Self::Pending => f.write_str("not waited for"),
             Self::Refused => f.write_str("refused"),
             Self::Unknown(NodeError::Timeout) => f.write_str("timed out after sending"),
-            Self::Unknown(error) => write!(f, "no answer after sending: {error}"),
+            Self::Unknown(error) => write!(f, "no reply after sending: {error}"),
         }
     }
 }

@@ -75,14 +75,16 @@ impl fmt::Display for NodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Auth(text) | Self::Config(text) | Self::Server(text) => f.write_str(text),
-            Self::Backlog => f.write_str("too much is waiting to be sent"),
-            Self::Joining => f.write_str("came to hold the lock too late to count yet"),
+            Self::Backlog => f.write_str("the send buffer for this node is full"),
+            Self::Joining => {
+                f.write_str("holds the lock, but does not count towards the quorum yet")
+            }
             Self::Restarted { stays_away } => {
-                write!(f, "restarted, asked for no new lock for another {stays_away:.1?}")
+                write!(f, "quarantined for another {stays_away:.1?} after a restart or failover")
             }
             Self::Closed => f.write_str("the node closed the connection"),
             Self::Connecting => f.write_str("still connecting"),
-            Self::LeftOut => f.write_str("its answer could not have counted"),
+            Self::LeftOut => f.write_str("cannot count towards this quorum"),
             Self::Io(error) => error.fmt(f),
             Self::Protocol(error) => error.fmt(f),
             Self::Timeout => f.write_str("timed out"),
@@ -145,9 +147,9 @@ impl fmt::Display for ProtocolError {
             Self::BadInteger => "bad integer",
             Self::BadLength => "bad length",
             Self::BadLineEnd => "a line does not end in CRLF",
-            Self::BadNull => "a null carries something",
+            Self::BadNull => "a null reply has a payload",
             // These bytes start a TLS alert record and a TLS handshake record.
-            Self::BadTypeByte(0x15 | 0x16) => "the port speaks TLS (rediss://)",
+            Self::BadTypeByte(0x15 | 0x16) => "the port expects TLS; use rediss://",
             Self::BadTypeByte(byte) => {
                 return write!(
                     f,
@@ -156,11 +158,11 @@ impl fmt::Display for ProtocolError {
                 );
             }
             Self::BadVerbatim => "bad verbatim string",
-            Self::DepthExceeded => "replies are nested too deep",
+            Self::DepthExceeded => "a reply is nested too deeply",
             Self::ReplyTooLarge => "a reply is too large",
             Self::Streamed => "streamed types are not supported",
-            Self::Unasked => "a reply came that nothing was asked for",
-            Self::UnexpectedReply => "a reply does not fit its command",
+            Self::Unasked => "a reply arrived while no command was pending",
+            Self::UnexpectedReply => "a reply does not match its command",
         };
         write!(f, "protocol error: {text}")
     }

@@ -2,7 +2,12 @@
 
 use std::{error::Error, fmt, io, sync::Arc, time::Duration};
 
-use super::{attempt::Attempt, config::ConfigError, request::InvalidRequest};
+use super::{
+    attempt::{Attempt, Vote},
+    config::ConfigError,
+    node::NodeError,
+    request::InvalidRequest,
+};
 
 /// The error returned when a lock cannot be acquired.
 ///
@@ -72,18 +77,24 @@ impl fmt::Display for AcquireError {
             Self::Closed => f.write_str("the locker is closed"),
             Self::Contended(attempt) => write!(f, "contended: {attempt}"),
             Self::DeadlineExceeded(None) => {
-                f.write_str("deadline exceeded before an attempt was settled")
+                f.write_str("deadline exceeded before an attempt completed")
             }
-            Self::DeadlineExceeded(Some(attempt)) => write!(
-                f,
-                "deadline exceeded after {} attempts; the last: {attempt}",
-                attempt.number
-            ),
+            Self::DeadlineExceeded(Some(attempt)) => {
+                let (number, hint) = (attempt.number, attempt.timeout_hint());
+                let plural = if number == 1 { "" } else { "s" };
+                write!(
+                    f,
+                    "deadline exceeded after {number} attempt{plural}; the last: {attempt}{hint}"
+                )
+            }
             Self::Expired(attempt) => {
-                write!(f, "expired: no validity left when a quorum had answered: {attempt}")
+                write!(
+                    f,
+                    "expired: the quorum replied too late to leave enough validity; raise the ttl: {attempt}"
+                )
             }
             Self::InvalidRequest(invalid) => invalid.fmt(f),
-            Self::NoQuorum(attempt) => write!(f, "no quorum: {attempt}"),
+            Self::NoQuorum(attempt) => write!(f, "no quorum: {attempt}{}", attempt.timeout_hint()),
             Self::NotHeld(attempt) => write!(f, "no longer held by this token: {attempt}"),
         }
     }
@@ -155,11 +166,17 @@ impl fmt::Display for ExtendError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Closed => f.write_str("the locker is closed"),
-            Self::Expired => f.write_str("expired: the lock's validity is over"),
+            Self::Expired => f.write_str("expired: the lock's validity has ended"),
             Self::InvalidRequest(invalid) => invalid.fmt(f),
-            Self::Lost(attempt) => write!(f, "lost: not ours on a quorum of nodes: {attempt}"),
+            Self::Lost(attempt) => {
+                write!(f, "lost: a quorum of nodes no longer holds the lock: {attempt}")
+            }
             Self::NoQuorum { attempt, validity } => {
-                write!(f, "no quorum, still valid for {validity:.1?}: {attempt}")
+                write!(
+                    f,
+                    "no quorum, still valid for {validity:.1?}: {attempt}{}",
+                    attempt.timeout_hint()
+                )
             }
         }
     }
@@ -186,7 +203,9 @@ impl fmt::Display for ReleaseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Closed => f.write_str("the locker is closed"),
-            Self::NoQuorum(attempt) => write!(f, "release not confirmed: {attempt}"),
+            Self::NoQuorum(attempt) => {
+                write!(f, "release not confirmed: {attempt}{}", attempt.timeout_hint())
+            }
             Self::NotHeld(attempt) => write!(f, "no longer held when released: {attempt}"),
         }
     }
@@ -213,7 +232,7 @@ impl fmt::Display for LostReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Closed => "the locker is closed",
-            Self::Expired => "its validity is over",
+            Self::Expired => "its validity has ended",
             Self::Refused => "a quorum of nodes does not hold it",
             Self::Released => "it was released",
         })
@@ -264,6 +283,10 @@ impl fmt::Display for ConnectError {
                     if let Some(error) = vote.error() {
                         write!(f, "; {name}: {error}")?;
                     }
+                }
+                if attempt.votes.iter().any(|vote| matches!(vote, Vote::Failed(NodeError::Timeout)))
+                {
+                    f.write_str("; for slow or distant nodes, raise connect_timeout")?;
                 }
                 Ok(())
             }

@@ -63,17 +63,17 @@ impl fmt::Display for InvalidRequest {
         match self {
             Self::AtLeast(hold) => write!(
                 f,
-                "a lock cannot stay for {hold:?}: none may live for longer than 24 h, or than ttl_max"
+                "the minimum hold time {hold:?} exceeds ttl_max or 24 h; shorten it or raise ttl_max"
             ),
-            Self::EmptyResource => f.write_str("the resource is empty: a name has a byte at least"),
+            Self::EmptyResource => f.write_str("the resource name is empty"),
             Self::FencedPermit => f.write_str(
-                "a permit has no fencing token, as several have one at a time: a lock has",
+                "semaphore permits do not support fencing tokens; use a lock or slots",
             ),
             Self::NotOneOfSeveral => f.write_str(
-                "the lock is not on this resource and others: a lock on one is released as a whole",
+                "cannot release this resource separately: it is not part of the lock, or is its only resource",
             ),
             Self::NotShared => {
-                f.write_str("a permit, a lock on several resources, and a campaign's lead cannot be shared")
+                f.write_str("shared mode is not available for permits, slots, multi-resource locks or leader elections")
             }
             Self::Permits(permits) => write!(f, "{permits} permits are out of range (1 to 100)"),
             Self::Slots(slots) => write!(f, "{slots} slots are out of range (1 to 16)"),
@@ -83,30 +83,30 @@ impl fmt::Display for InvalidRequest {
             Self::KeepAlive(every) => {
                 write!(
                     f,
-                    "a keep-alive every {every:?} does not come before the validity is over: a third of the ttl does"
+                    "the keep-alive interval {every:?} must be above zero and shorter than the lock's validity; use a third of the ttl"
                 )
             }
             Self::MinValidity(min) => {
-                write!(f, "a validity of {min:?} is more than the ttl leaves beside the drift")
+                write!(f, "the minimum validity {min:?} exceeds the ttl minus the drift allowance; lower it or raise the ttl")
             }
             Self::ResourceReserved => f.write_str(
-                "the resource ends in \":fencing-counter\", \":somebody-waits\" or \"quorlock:run\", as keys beside locks do",
+                "the resource name ends in a reserved suffix (\":fencing-counter\", \":somebody-waits\" or \"quorlock:run\"); choose another name",
             ),
             Self::ResourceTooLong(len) => {
-                write!(f, "the resource is {len} bytes long (at most {RESOURCE_LEN_MAX})")
+                write!(f, "the resource name is {len} bytes long (at most {RESOURCE_LEN_MAX})")
             }
             Self::SeveralGroups(groups) => write!(
                 f,
-                "the resources belong to several groups, {} and {}: a lock can be on those of one group alone",
+                "the resources belong to different groups, {} and {}; one lock can only cover resources of one group",
                 groups[0], groups[1]
             ),
             Self::Retry(reason) => write!(f, "retry: {reason}"),
             // Do not echo the input, which may be a real token with a typo.
-            Self::Token => f.write_str("the token is not 40 hex digits, as 0 to 9 and a to f"),
+            Self::Token => f.write_str("the token must be 40 lowercase hex digits"),
             Self::TtlAboveMax { ttl, max } => {
                 write!(
                     f,
-                    "ttl {ttl:?} is longer than the longest that is allowed, {max:?} (ttl_max)"
+                    "ttl {ttl:?} exceeds ttl_max, which is {max:?}; shorten the ttl or raise ttl_max"
                 )
             }
             Self::Ttl(ttl) => write!(

@@ -32,7 +32,8 @@ fn display_is_one_line_with_vote_counts() {
     let failures = "1 of 5 nodes granted, 3 failed (need 3) in 4.1ms; \
                     10.0.0.1:6379: timed out after sending; \
                     10.0.0.2:6379: not sent: Connection refused; \
-                    10.0.0.3:6379: LOADING Redis is loading";
+                    10.0.0.3:6379: LOADING Redis is loading; \
+                    for slow or distant nodes, raise node_timeout";
     let refusals = "2 of 5 nodes granted, 3 refused (need 3) in 4.1ms";
     let second = Duration::from_secs(1);
     let no_quorum = ExtendError::NoQuorum { attempt: failed(), validity: second };
@@ -41,7 +42,7 @@ fn display_is_one_line_with_vote_counts() {
         (AcquireError::Contended(contended()).into(), format!("contended: {refusals}")),
         (
             AcquireError::DeadlineExceeded(None).into(),
-            "deadline exceeded before an attempt was settled".into(),
+            "deadline exceeded before an attempt completed".into(),
         ),
         (
             AcquireError::DeadlineExceeded(Some(contended())).into(),
@@ -49,7 +50,7 @@ fn display_is_one_line_with_vote_counts() {
         ),
         (
             AcquireError::Expired(attempt(vec![Granted])).into(),
-            "expired: no validity left when a quorum had answered: \
+            "expired: the quorum replied too late to leave enough validity; raise the ttl: \
              1 of 1 nodes granted (need 1) in 4.1ms"
                 .into(),
         ),
@@ -58,10 +59,10 @@ fn display_is_one_line_with_vote_counts() {
             AcquireError::InvalidRequest(InvalidRequest::Ttl(Duration::ZERO)).into(),
             "ttl 0ns is out of range (10 ms to 24 h, and more than the drift allowance)".into(),
         ),
-        (ExtendError::Expired.into(), "expired: the lock's validity is over".into()),
+        (ExtendError::Expired.into(), "expired: the lock's validity has ended".into()),
         (
             ExtendError::Lost(contended()).into(),
-            format!("lost: not ours on a quorum of nodes: {refusals}"),
+            format!("lost: a quorum of nodes no longer holds the lock: {refusals}"),
         ),
         (no_quorum.into(), format!("no quorum, still valid for 1.0s: {failures}")),
         (

@@ -132,7 +132,7 @@ impl ShardedBuilder {
     pub(super) fn parse(self) -> Result<Vec<ParsedGroup>, ConfigError> {
         let Self { settings, mut groups } = self;
         if let Some(node) = settings.given_nodes()?.first() {
-            let reason = format!("{} is in no group: give it to one", node.name());
+            let reason = format!("{} belongs to no group; add it to one", node.name());
             return Err(ConfigError::setting("settings", reason));
         }
         if groups.is_empty() {
@@ -168,7 +168,7 @@ fn parse_group(
 ) -> Result<ParsedGroup, ConfigError> {
     let name = name.into_boxed_str();
     if name.is_empty() {
-        return Err(ConfigError::setting("group", "a name is empty".into()));
+        return Err(ConfigError::setting("group", "the group name is empty".into()));
     }
     match nodes.with_settings_of(settings).parse() {
         Ok(config) => Ok(ParsedGroup { name, config }),

@@ -40,7 +40,7 @@ impl Answer {
     /// Reads one RESP2 reply. Unlike the locker's decoder, this trusts the lengths that the server
     /// sends, so it is only suitable for tests.
     fn read(from: &mut impl BufRead) -> io::Result<Self> {
-        let bad = || io::Error::new(io::ErrorKind::InvalidData, "not an answer");
+        let bad = || io::Error::new(io::ErrorKind::InvalidData, "invalid RESP reply");
         let mut line = String::new();
         from.read_line(&mut line)?;
         let line = line.strip_suffix("\r\n").ok_or_else(bad)?;

@@ -351,7 +351,7 @@ impl Server {
         } else {
             io::ErrorKind::Other
         };
-        io::Error::new(kind, format!("{} does not start: {tail}", self.binary.display()))
+        io::Error::new(kind, format!("{} failed to start: {tail}", self.binary.display()))
     }
 
     /// Sends `signal` to the server and waits for it to exit.
@@ -367,7 +367,7 @@ impl Server {
         let deadline = Instant::now() + STOP_TIMEOUT;
         while process.is_alive() {
             if Instant::now() > deadline {
-                return Err(io::Error::new(io::ErrorKind::TimedOut, "the server does not end"));
+                return Err(io::Error::new(io::ErrorKind::TimedOut, "the server did not exit"));
             }
             thread::sleep(Duration::from_millis(1));
         }
@@ -389,7 +389,7 @@ impl Server {
 
     fn signal(&self, signal: Signal) -> io::Result<()> {
         let process = self.process.filter(|process| process.is_alive());
-        let process = process.ok_or_else(|| io::Error::other("the server does not run"))?;
+        let process = process.ok_or_else(|| io::Error::other("the server is not running"))?;
         Ok(kill_process(process.pid, signal)?)
     }
 }

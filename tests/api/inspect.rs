@@ -175,7 +175,7 @@ fn status_scan_times_out_on_a_silent_node() {
     });
     let locks = unhurried().node(fake.unwrap().url()).status_all("").unwrap();
     assert!(!locks.is_complete && locks.found.is_empty());
-    assert_eq!(locks.unsearched[0].1.to_string(), "not searched to the end in 5s");
+    assert_eq!(locks.unsearched[0].1.to_string(), "the scan is incomplete: it stopped after 5s");
 }
 
 #[test]

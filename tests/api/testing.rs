@@ -100,7 +100,7 @@ fn config_directives_reach_the_server() {
 #[test]
 fn startup_failure_reports_the_cause() {
     let error = Server::builder().config("no-such-directive", "1").start().unwrap_err();
-    assert!(error.to_string().contains("does not start"), "{error}");
+    assert!(error.to_string().contains("failed to start"), "{error}");
     let error = Server::builder().binary("/no/such/server").start().unwrap_err();
     assert!(error.to_string().contains("/no/such/server"), "{error}");
 }

@@ -139,7 +139,10 @@ fn cluster_url_for_a_standalone_server_is_rejected() {
     let url = format!("redis+cluster://{}", place(&server));
     let report = Builder::new().node(&url).inspect().unwrap();
     let error = report.nodes[0].error.as_ref().unwrap().to_string();
-    assert_eq!(error, "not in cluster mode: name it by redis:// in place of redis+cluster://");
+    assert_eq!(
+        error,
+        "the server is not in cluster mode; use redis:// instead of redis+cluster://"
+    );
     let error = Builder::new().node(&url).connect_local().unwrap_err().to_string();
     assert!(error.contains("not in cluster mode"), "{error}");
 }

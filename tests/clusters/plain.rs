@@ -27,7 +27,7 @@ fn sole_master_works_as_a_plain_node() {
 fn one_of_several_masters_is_rejected() {
     let cluster = Cluster::start(3, &[]);
     let error = LocalLocker::connect([cluster.servers[0].tcp_url()]).unwrap_err().to_string();
-    let remedy = "one of 3 masters of a cluster, which is one node: name it by redis+cluster://";
+    let remedy = "the server is one of 3 masters of a cluster; use redis+cluster://";
     assert!(error.contains(remedy), "{error}");
 }
 

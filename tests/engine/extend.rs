@@ -161,7 +161,7 @@ fn node_with_a_shorter_stray_extension_is_not_counted() {
     let (_, extension) = world.engine.votes(world.now, grant.lease).unwrap();
     assert_eq!(
         votes(&extension.unwrap()),
-        ["its answer could not have counted", "granted", "granted"]
+        ["cannot count towards this quorum", "granted", "granted"]
     );
 }
 

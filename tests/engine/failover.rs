@@ -55,8 +55,8 @@ fn node_does_not_vote_until_the_old_masters_locks_have_expired() {
         (votes(&grant.attempt)[0].clone(), said)
     };
     let (vote, said) = first(&mut world);
-    assert_eq!(vote, "not sent: restarted, asked for no new lock for another 15.1s");
-    assert!(said.contains("; node-0 (master 10.0.0.7:6379): not sent: restarted"), "{said}");
+    assert_eq!(vote, "not sent: quarantined for another 15.1s after a restart or failover");
+    assert!(said.contains("; node-0 (master 10.0.0.7:6379): not sent: quarantined"), "{said}");
     world.live(AWAY - ms(20));
     assert!(first(&mut world).0.starts_with("not sent"));
     world.live(ms(20));
@@ -93,7 +93,7 @@ fn lock_that_outlasts_the_old_master_is_extended_at_once() {
     fail_over(&mut world, &marker);
     world.extended_by_all(grant.lease).unwrap();
     world.acquire(spec("other"));
-    assert!(world.not_acquired().to_string().contains("restarted"), "new locks wait for longer");
+    assert!(world.not_acquired().to_string().contains("quarantined"), "new locks wait for longer");
 }
 
 /// The old master may grant the lock again before every client has left it.
@@ -110,18 +110,18 @@ fn lock_that_expires_while_the_old_master_is_in_use_is_not_extended() {
 #[test]
 fn marker_error_is_classified_as_transient_or_permanent() {
     for (reply, expected, is_permanent) in [
-        ("READONLY You can't write", "READONLY: refused the marker for now", false),
+        ("READONLY You can't write", "READONLY: the failover marker is temporarily refused", false),
         (
             "ERR Error running script (call to f_1): @user_script:5: @user_script: 5: -NOREPLICAS Not enough",
-            "NOREPLICAS: refused the marker for now",
+            "NOREPLICAS: the failover marker is temporarily refused",
             false,
         ),
         (
             "NOPERM No permissions to access a key",
-            "may not keep the marker of failovers (quorlock:run): the user lacks a key pattern that covers it",
+            "cannot write the failover marker (quorlock:run): the user lacks a key pattern that covers it",
             true,
         ),
-        ("WRONGTYPE Operation", "cannot keep the marker of failovers (quorlock:run)", true),
+        ("WRONGTYPE Operation", "cannot write the failover marker (quorlock:run)", true),
     ] {
         let (mut world, _) = world(1);
         world.nodes[0].instead = Some(Box::new(move |command| {

@@ -130,14 +130,18 @@ fn handshake_falls_back_to_resp2_without_hello() {
 fn handshake_errors_omit_the_server_text() {
     for (on, reply, expected) in [
         ("HELLO", "-WRONGPASS invalid pw pair", "wrong user or password (WRONGPASS)"),
-        ("HELLO", "-NOAUTH HELLO must be called with pw", "wants a password (NOAUTH)"),
+        ("HELLO", "-NOAUTH HELLO must be called with pw", "a password is required (NOAUTH)"),
         (
             "HELLO",
             "-DENIED Redis is running pw",
-            "in protected mode, takes no remote clients (DENIED)",
+            "the server is in protected mode and rejects remote clients (DENIED); set a password on it",
         ),
         ("HELLO", "-ERR max number of clients reached", "ERR max number of clients reached"),
-        ("SELECT", "-ERR DB index pw is out of range", "refused SELECT 7"),
+        (
+            "SELECT",
+            "-ERR DB index pw is out of range",
+            "the server refused SELECT 7; check the database number",
+        ),
     ] {
         let (_, votes, mut world) = handshake(greeting(None, Some("pw"), 7), move |command| {
             (command[0] == on.as_bytes()).then(|| format!("{reply}\r\n").into())
@@ -154,15 +158,16 @@ fn handshake_errors_omit_the_server_text() {
 fn cluster_mode_server_is_accepted_only_as_the_sole_master() {
     let range = |slots: &str, port| format!("*3\r\n{slots}*2\r\n$1\r\na\r\n:{port}\r\n");
     let (first, last) = (range(":0\r\n:99\r\n", 1), range(":100\r\n:16383\r\n", 2));
-    let several = "one of 2 masters of a cluster, which is one node: name it by redis+cluster://";
-    let denied = "in cluster mode, and the user may not ask for its masters (+cluster|slots)";
+    let several = "the server is one of 2 masters of a cluster; use redis+cluster://";
+    let denied =
+        "the server is in cluster mode, and the user may not list its masters (+cluster|slots)";
     for (mode, reply, expected) in [
         ("redis_mode", format!("*1\r\n{first}"), "granted"),
         ("server_mode", format!("*1\r\n{first}"), "granted"),
         ("redis_mode", format!("*2\r\n{first}{last}"), several),
-        ("redis_mode", "*0\r\n".into(), "in a cluster of which nobody has any slot"),
+        ("redis_mode", "*0\r\n".into(), "the server is in a cluster that has no slots assigned"),
         ("redis_mode", "-NOPERM pw\r\n".into(), denied),
-        ("redis_mode", "-LOADING pw\r\n".into(), "LOADING: refused CLUSTER for now"),
+        ("redis_mode", "-LOADING pw\r\n".into(), "LOADING: CLUSTER is temporarily refused"),
     ] {
         let (said, votes, world) =
             handshake(greeting(None, None, 0), move |command| match &*command[0] {
@@ -256,7 +261,7 @@ fn disconnect_at_hello_suggests_tls_only_for_plaintext_connections() {
         world.engine.handle_disconnected(now, node, NodeError::Closed);
         let (_, votes) = world.engine.connections();
         let said = votes[0].to_string();
-        assert!(said.starts_with("hung up at HELLO and said nothing: "), "{said}");
+        assert!(said.starts_with("closed the connection at HELLO without a reply; "), "{said}");
         assert_eq!(said.contains("TLS"), !uses_tls, "{said}");
     }
 }
@@ -283,7 +288,7 @@ fn one_server_under_two_addresses_has_one_vote() {
     world.settle();
     assert_eq!(world.ready(), 2);
     let (_, votes) = world.engine.connections();
-    assert_eq!(votes[2].to_string(), "the same server as node-0");
+    assert_eq!(votes[2].to_string(), "the same server as node-0; list each server once");
 }
 
 /// Makes a node reply to `INFO` with `info`.

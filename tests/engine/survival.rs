@@ -193,7 +193,7 @@ fn node_repaired_in_quarantine_counts_only_after_it() {
         else {
             panic!("the quarantined node was counted");
         };
-        assert!(votes(&attempt)[2].contains("restarted"), "{attempt}");
+        assert!(votes(&attempt)[2].contains("quarantined"), "{attempt}");
         world.live(secs(5));
         assert_survives_first_node(world, &grant);
     });

@@ -132,7 +132,7 @@ fn long_master_is_dropped_without_a_sentinel_majority() {
     assert!(elapsed > secs(2) && elapsed < secs(8), "{elapsed:?}");
     eventually("the reason is said", || {
         let why = refusal(&locker).unwrap();
-        why.contains("no majority of its sentinels names a master; 127.0.0.1:")
+        why.contains("no majority of the sentinels reports a master; 127.0.0.1:")
     });
     sentinels.say(&[Word::Silence, named, named]);
     // The server has not restarted, so there is no quarantine.
@@ -150,11 +150,14 @@ fn named_replica_is_rejected_until_it_is_promoted() {
         panic!("a replica is no node");
     };
     let said = attempt.to_string();
-    let named = format!("/svc (master 127.0.0.1:{}): a replica, which its", servers[1].port());
+    let named = format!(
+        "/svc (master 127.0.0.1:{}): the server is a replica, but the sentinels",
+        servers[1].port()
+    );
     assert!(said.contains(&named), "{said}");
     servers[1].command(&["REPLICAOF", "NO", "ONE"]).unwrap();
     let guard = locker(&sentinels).lock("r").try_acquire();
-    assert!(guard.unwrap_err().to_string().contains("restarted"), "it may have forgotten locks");
+    assert!(guard.unwrap_err().to_string().contains("quarantined"), "it may have forgotten locks");
 }
 
 #[test]
@@ -168,11 +171,14 @@ fn misconfiguration_is_reported_immediately() {
         error.to_string()
     };
     let unknown = why(&[Word::KnowsNone; 3]);
-    assert!(unknown.ends_with("/svc: its sentinels know no svc"), "{unknown}");
+    assert!(
+        unknown.ends_with("/svc: the sentinels do not monitor a service named svc"),
+        "{unknown}"
+    );
     let denied = why(&[Word::Refuses("NOPERM no"), Word::Refuses("NOPERM no"), Word::Silence]);
-    assert!(denied.contains("/svc: its sentinel 127.0.0.1:"), "{denied}");
+    assert!(denied.contains("/svc: sentinel 127.0.0.1:"), "{denied}");
     let no_sentinel = why(&[Word::Refuses("ERR unknown command 'SENTINEL'")]);
-    assert!(no_sentinel.contains("no sentinel, or none that we may ask"), "{no_sentinel}");
+    assert!(no_sentinel.contains("not a sentinel, or the user lacks"), "{no_sentinel}");
 }
 
 #[test]
@@ -210,7 +216,7 @@ fn failover_marker_is_shared_by_all_clients() {
     let away = |guard| {
         let locker = builder(&sentinels).restart_guard(guard).connect_local().unwrap();
         let error = locker.lock("r").try_acquire().err();
-        error.is_some_and(|error| error.to_string().contains("restarted"))
+        error.is_some_and(|error| error.to_string().contains("quarantined"))
     };
     let marker = || server.get("quorlock:run").unwrap();
     // A new node has no locks to lose.
@@ -270,7 +276,7 @@ fn connect_fails_without_permission_for_the_failover_marker() {
     server.command(&user).unwrap();
     let builder = || builder(&sentinels).user("ann").password("pw");
     let error = builder().connect_local().unwrap_err().to_string();
-    assert!(error.contains("may not keep the marker of failovers (quorlock:run)"), "{error}");
+    assert!(error.contains("cannot write the failover marker (quorlock:run)"), "{error}");
     let locker = builder().key_prefix("locks/").connect_local().unwrap();
     locker.lock("r").try_acquire().unwrap().release().unwrap();
     assert!(server.get("locks/quorlock:run").unwrap().is_some());

@@ -52,7 +52,7 @@ fn sentinel_and_master_use_tls_and_separate_credentials() {
     locker.lock("r").try_acquire().unwrap().release().unwrap();
     connect(":secret@", "&sentinel_user=ann&sentinel_pass=pw").unwrap();
     let error = connect(":secret@", "&sentinel_pass=wrong").unwrap_err().to_string();
-    assert!(error.contains("its sentinel 127.0.0.1:") && error.contains("WRONGPASS"), "{error}");
+    assert!(error.contains("sentinel 127.0.0.1:") && error.contains("WRONGPASS"), "{error}");
     let error = connect(":wrong@", "&sentinel_pass=hush").unwrap_err().to_string();
     assert!(error.contains("(master 127.0.0.1:") && error.contains("WRONGPASS"), "{error}");
 }

@@ -80,7 +80,7 @@ fn fails_over(how: fn(&mut Pair)) {
         let error = theirs.lock("held").try_acquire().unwrap_err();
         assert!(error.is_contended(), "{error}");
         let attempt = ours.lock("named").try_acquire().unwrap().attempt().to_string();
-        let named = format!("/{} (master {after}): not sent: restarted, asked", pairs[0].name);
+        let named = format!("/{} (master {after}): not sent: quarantined", pairs[0].name);
         assert!(attempt.contains(&named), "{attempt}");
         eventually("it may vote", || first(&ours).stays_away.is_none());
         let free = Instant::now();

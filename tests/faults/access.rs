@@ -149,7 +149,7 @@ fn s12_cluster_server_without_slots_is_rejected() {
     let server = &servers[0];
     let error = LocalLocker::connect([server.tcp_url()]).unwrap_err();
     let ConnectError::NoQuorum(attempt) = &error else { panic!("{error:?}") };
-    assert_eq!(said(attempt), ["in a cluster of which nobody has any slot"]);
+    assert_eq!(said(attempt), ["the server is in a cluster that has no slots assigned"]);
     if lacks(server, ACL) {
         return;
     }
@@ -161,7 +161,7 @@ fn s12_cluster_server_without_slots_is_rejected() {
 }
 
 fn of_cluster(words: &str) -> String {
-    format!("{words}: one of a cluster, which is to be named as a whole by redis+cluster://")
+    format!("{words}: the server is part of a cluster; use redis+cluster://")
 }
 
 #[test]

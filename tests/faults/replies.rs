@@ -179,10 +179,10 @@ fn r6_unsolicited_message_on_connect_is_reported() {
         ("-ERR max number of clients reached", "ERR max number of clients reached", secs(2)),
         (
             "-DENIED Redis is running in protected mode",
-            "in protected mode, takes no remote clients (DENIED)",
+            "the server is in protected mode and rejects remote clients (DENIED); set a password on it",
             secs(60),
         ),
-        ("+hello from a proxy", "protocol error: a reply does not fit its command", secs(2)),
+        ("+hello from a proxy", "protocol error: a reply does not match its command", secs(2)),
     ] {
         for hangs_up in [false, true] {
             let speaker = Speaker::start(format!("{words}\r\n").as_bytes(), hangs_up).unwrap();
@@ -213,7 +213,7 @@ fn r6_protected_mode_is_reported_at_the_handshake() {
         let mut urls = vec![format!("redis://10.9.0.1:{}", server.port())];
         urls.extend(others.tcp_urls());
         let locker = unhurried().nodes(urls).connect().unwrap();
-        let expected = "in protected mode, takes no remote clients (DENIED)";
+        let expected = "the server is in protected mode and rejects remote clients (DENIED); set a password on it";
         let stats = first_is_out(&locker, expected);
         assert_eq!(stats.protocol_errors, 0);
     });
@@ -250,7 +250,7 @@ fn r8_a_reply_of_the_wrong_shape_is_never_a_grant() {
         let (locker, attempt) = alone(pretender.fake.url());
         assert_eq!(protocol_error(&attempt), ProtocolError::UnexpectedReply);
         let unexpected = NodeError::Protocol(ProtocolError::UnexpectedReply).to_string();
-        assert_eq!(said(&attempt), [format!("no answer after sending: {unexpected}")], "{shape:?}");
+        assert_eq!(said(&attempt), [format!("no reply after sending: {unexpected}")], "{shape:?}");
         eventually("it is connected to again", || {
             matches!(locker.lock("r").try_acquire(), Err(AcquireError::NoQuorum(_)))
         });

@@ -209,7 +209,7 @@ fn r7_persistent_noscript_fails_without_retrying() {
     let ExtendError::NoQuorum { attempt, validity } = guard.extend(secs(10)).unwrap_err() else {
         panic!()
     };
-    assert_eq!(said(&attempt), ["NOSCRIPT, though the script was sent"]);
+    assert_eq!(said(&attempt), ["NOSCRIPT, although the script was sent"]);
     assert!(validity > secs(5), "the lock is as valid as it was");
     let expected = [SET, EXTEND, EXTEND_IN_FULL].map(|verb| (verb, token.clone()));
     assert_eq!(asked(&proxy, "r"), [expected]);

@@ -62,7 +62,7 @@ pub(super) fn held(locker: &LocalLocker, servers: &Servers) -> LocalGuard {
 /// Starts servers, or prints a `skipped:` line if they do not support the directives.
 pub(super) fn started(count: usize, builder: ServerBuilder) -> Option<Servers> {
     match Servers::start_each(count, builder) {
-        Err(error) if error.to_string().contains("does not start") => {
+        Err(error) if error.to_string().contains("failed to start") => {
             eprintln!("skipped: {error}");
             None
         }

@@ -235,7 +235,7 @@ fn node_without_scripting_is_excluded_before_any_grant() {
         let hopeless = errors.filter(|error| error.is_permanent());
         let hopeless: Vec<_> = hopeless.map(ToString::to_string).collect();
         assert!(hopeless.len() >= 2, "{gone:?}: {attempt}");
-        assert!(hopeless.iter().all(|error| error.contains("no scripts")), "{hopeless:?}");
+        assert!(hopeless.iter().all(|error| error.contains("rejects scripts")), "{hopeless:?}");
     }
     // One such node out of three is tolerated.
     let whole = Servers::start(2).unwrap();
@@ -313,7 +313,7 @@ fn node_that_denies_a_release_has_no_vote_until_permission_returns() {
     }
     let fakes = with_scripts(&servers);
     let locker = patient_shared(fakes.iter().map(Fake::url));
-    for (right, words) in [("@scripting", "no scripts"), ("del", "may not use DEL")] {
+    for (right, words) in [("@scripting", "rejects scripts"), ("del", "may not use DEL")] {
         let guard = locker.lock("held").ttl(secs(600)).timeout(secs(60)).acquire().unwrap();
         all_have(&servers, "held");
         on_all(&servers, &["ACL", "SETUSER", "default", &format!("-{right}")]);

@@ -82,7 +82,7 @@ fn guard_blocks_a_second_holder_until_the_first_lock_expires() {
     let error = told.unwrap_err();
     assert!(matches!(error, AcquireError::NoQuorum(_)), "{error}");
     let text = error.to_string();
-    assert!(text.contains("restarted, asked for no new lock for another "), "{text}");
+    assert!(text.contains("quarantined for another "), "{text}");
     // Simulate a holder that dies without releasing.
     std::mem::forget(held);
     let again = theirs.lock("r").timeout(LONG).acquire().unwrap();
@@ -208,7 +208,7 @@ fn ttl_above_the_maximum_is_rejected() {
     let refused = |error: &InvalidRequest| {
         assert_eq!(
             error.to_string(),
-            "ttl 7s is longer than the longest that is allowed, 6s (ttl_max)"
+            "ttl 7s exceeds ttl_max, which is 6s; shorten the ttl or raise ttl_max"
         );
     };
     match locker.lock("s").ttl(secs(7)).try_acquire().unwrap_err() {

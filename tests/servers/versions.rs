@@ -128,7 +128,7 @@ fn wrong_and_missing_passwords_have_different_errors() {
             error => panic!("{error}"),
         };
         let port = server.port();
-        assert_eq!(refused(format!("redis://127.0.0.1:{port}")), "wants a password (NOAUTH)");
+        assert_eq!(refused(format!("redis://127.0.0.1:{port}")), "a password is required (NOAUTH)");
         let wrong = refused(format!("redis://:wrong@127.0.0.1:{port}"));
         assert!(
             ["wrong user or password (WRONGPASS)", "refused AUTH"].contains(&wrong.as_str()),

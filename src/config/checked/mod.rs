@@ -82,7 +82,11 @@ impl Config {
     pub(crate) fn node_index(&self, name: &str) -> Result<usize, ConfigError> {
         let names: Vec<_> = self.nodes.iter().map(NodeConfig::name).collect();
         names.iter().position(|known| *known == name).ok_or_else(|| {
-            let reason = format!("there is no {}, but {}", truncated(name), names.join(", "));
+            let reason = format!(
+                "{} is not configured; the nodes are {}",
+                truncated(name),
+                names.join(", ")
+            );
             ConfigError::setting("node", reason)
         })
     }
@@ -198,10 +202,16 @@ fn check_login(
 ) -> Result<(), ConfigError> {
     let password = credentials.password.as_ref();
     if credentials.lacks_password(file) || password.is_some_and(Secret::is_empty) {
-        return Err(ConfigError::setting(password_setting, "it is missing or empty".into()));
+        return Err(ConfigError::setting(
+            password_setting,
+            "the password is missing or empty".into(),
+        ));
     }
     if file.is_some() && password.is_some() {
-        return Err(ConfigError::setting(file_setting, "there is a password too".into()));
+        return Err(ConfigError::setting(
+            file_setting,
+            "a password is set too; use only one of them".into(),
+        ));
     }
     Ok(())
 }
@@ -211,7 +221,7 @@ fn check_drift(drift: Drift, ttl: Duration) -> Result<(), ConfigError> {
         return Ok(());
     }
     let Drift { ppm, constant } = drift;
-    let reason = format!("{ppm} ppm and {constant:?} leave no validity of a ttl of {ttl:?}");
+    let reason = format!("{ppm} ppm plus {constant:?} uses up the whole ttl of {ttl:?}");
     Err(ConfigError::setting("drift", reason))
 }
 
@@ -241,7 +251,7 @@ fn check_counter_ttl(
     match Ttl::parse(longest, drift).map(|longest| max_lifetime(longest, drift)) {
         Ok(quarantine) if counter_ttl < quarantine => {
             let reason =
-                format!("{counter_ttl:?} is less than a restarted node stays away, {quarantine:?}");
+                format!("{counter_ttl:?} is shorter than the restart quarantine, {quarantine:?}");
             Err(ConfigError::setting("counter_ttl", reason))
         }
         _ => Ok(()),
@@ -252,7 +262,7 @@ fn check_len(setting: &'static str, len: usize, max: usize) -> Result<(), Config
     if len <= max {
         return Ok(());
     }
-    Err(ConfigError::setting(setting, format!("{len} bytes are too many (at most {max})")))
+    Err(ConfigError::setting(setting, format!("the value is {len} bytes long (at most {max})")))
 }
 
 fn check_client_name(name: &str) -> Result<(), ConfigError> {
@@ -268,7 +278,7 @@ fn check_word(setting: &'static str, word: &str) -> Result<(), ConfigError> {
     if word.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Ok(());
     }
-    Err(ConfigError::setting(setting, format!("{word:?} is not printable ASCII without spaces")))
+    Err(ConfigError::setting(setting, format!("{word:?} must be printable ASCII without spaces")))
 }
 
 /// An inclusive range of durations, with its description for error messages.

@@ -96,17 +96,20 @@ fn node_settings_override_the_builder() {
     assert_eq!(config.node_timeout_for(HOUR), ms(40));
 
     for (node, error) in [
-        (far.clone().user("u"), "far:6379: password: it is missing or empty"),
-        (far.clone().password(""), "far:6379: password: it is missing or empty"),
+        (far.clone().user("u"), "far:6379: password: the password is missing or empty"),
+        (far.clone().password(""), "far:6379: password: the password is missing or empty"),
         (
             far.clone().client_name("a b"),
-            r#"far:6379: client_name: "a b" is not printable ASCII without spaces"#,
+            r#"far:6379: client_name: "a b" must be printable ASCII without spaces"#,
         ),
         (
             far.clone().connect_timeout(ms(0)),
             "far:6379: connect_timeout: 0ns is out of range (1 ms to 60 s)",
         ),
-        (far.clone().sentinel_user("u"), "far:6379: sentinel_password: it is missing or empty"),
+        (
+            far.clone().sentinel_user("u"),
+            "far:6379: sentinel_password: the password is missing or empty",
+        ),
         (far.node_timeout(ms(0)), "far:6379: node_timeout: 0ns is out of range (1 ms to 60 s)"),
     ] {
         assert_eq!(error_message(Builder::new().node_config(node)), error);
@@ -207,7 +210,7 @@ fn counter_ttl_must_cover_the_restart_quarantine() {
     assert!(with(quarantine).parse().is_ok());
     assert_eq!(
         error_message(with(HOUR)),
-        "counter_ttl: 3600s is less than a restarted node stays away, 3636.002s"
+        "counter_ttl: 3600s is shorter than the restart quarantine, 3636.002s"
     );
     assert!(error_message(with(quarantine).ttl_max(HOUR * 2)).starts_with("counter_ttl: "));
 }
@@ -225,7 +228,7 @@ fn drift_must_be_less_than_the_ttl() {
     assert!(with(0, ms(99)).parse().is_ok());
     assert_eq!(
         error_message(with(900_000, ms(10))),
-        "drift: 900000 ppm and 10ms leave no validity of a ttl of 100ms"
+        "drift: 900000 ppm plus 10ms uses up the whole ttl of 100ms"
     );
     for (ppm, constant) in [(1_000_000, Duration::ZERO), (0, ms(100)), (u32::MAX, Duration::MAX)] {
         assert!(error_message(with(ppm, constant)).starts_with("drift: "));
@@ -241,17 +244,14 @@ fn retry_delays_are_ordered_and_bounded() {
         assert!(with(min, max).parse().is_ok());
     }
     for (min, max, expected) in [
-        (ms(0), ms(0), "retry: a longest delay of 0ns would ask without pause"),
+        (ms(0), ms(0), "retry: the longest delay, 0ns, would retry without a pause"),
         (ms(2), ms(1), "retry: the shortest delay, 2ms, is longer than the longest, 1ms"),
         (ms(0), HOUR + ms(1), "retry: the longest delay, 3600.001s, is out of range (at most 1 h)"),
     ] {
         assert_eq!(error_message(with(min, max)), expected);
     }
     let from_zero = builder().retry(RetryPolicy::growing(ms(0), ms(1)));
-    assert_eq!(
-        error_message(from_zero),
-        "retry: a delay that grows has to begin with more than 0ns"
-    );
+    assert_eq!(error_message(from_zero), "retry: an exponential backoff must start above 0ns");
 }
 
 #[test]
@@ -259,7 +259,7 @@ fn key_prefix_is_at_most_1_kib() {
     assert!(builder().key_prefix(vec![b'a'; 1024]).parse().is_ok());
     assert_eq!(
         error_message(builder().key_prefix(vec![b'a'; 1025])),
-        "key_prefix: 1025 bytes are too many (at most 1024)"
+        "key_prefix: the value is 1025 bytes long (at most 1024)"
     );
 }
 
@@ -270,11 +270,11 @@ fn client_name_must_be_printable_ascii() {
     }
     for (name, expected) in [
         ("", r#"client_name: "" is empty"#),
-        ("a b", r#"client_name: "a b" is not printable ASCII without spaces"#),
-        ("a\r\n", r#"client_name: "a\r\n" is not printable ASCII without spaces"#),
-        ("\x7f", r#"client_name: "\u{7f}" is not printable ASCII without spaces"#),
-        ("é", r#"client_name: "é" is not printable ASCII without spaces"#),
-        (&*"a".repeat(65), "client_name: 65 bytes are too many (at most 64)"),
+        ("a b", r#"client_name: "a b" must be printable ASCII without spaces"#),
+        ("a\r\n", r#"client_name: "a\r\n" must be printable ASCII without spaces"#),
+        ("\x7f", r#"client_name: "\u{7f}" must be printable ASCII without spaces"#),
+        ("é", r#"client_name: "é" must be printable ASCII without spaces"#),
+        (&*"a".repeat(65), "client_name: the value is 65 bytes long (at most 64)"),
     ] {
         assert_eq!(error_message(builder().client_name(name)), expected);
     }

@@ -133,14 +133,14 @@ fn map(config: &Config, server: &NodeConfig, deadline: Instant) -> Result<Vec<Sh
     let by = endpoint(server.address()).ok_or(NodeError::Connecting)?;
     let shards = connection.reply(|reply| parse_shards(reply, &by))??;
     match shards.is_empty() {
-        true => Err(NodeError::Server("CLUSTERDOWN no master has any slot".into())),
+        true => Err(NodeError::Server("CLUSTERDOWN no master owns a slot".into())),
         false => Ok(shards),
     }
 }
 
 /// Returns the error for a key whose slot has no master.
 pub(super) fn unowned() -> NodeError {
-    NodeError::Server("CLUSTERDOWN no master has its slot".into())
+    NodeError::Server("CLUSTERDOWN no master owns the key's slot".into())
 }
 
 /// Runs `query` for all masters concurrently. The results are in the order of `masters`.

@@ -64,13 +64,13 @@ fn search_master(
     while let Some(page) = cursor {
         if found.keys.len() >= LOCKS_MAX {
             return Err(incomplete(format!(
-                "not searched to the end: it has {LOCKS_MAX} locks and more"
+                "the scan is incomplete: it stopped at {LOCKS_MAX} locks"
             )));
         }
         cursor =
             search_page(&mut connection, &page, prefix, found).map_err(|error| match error {
                 NodeError::Timeout => {
-                    incomplete(format!("not searched to the end in {TIME_MAX:?}"))
+                    incomplete(format!("the scan is incomplete: it stopped after {TIME_MAX:?}"))
                 }
                 error => error,
             })?;
@@ -94,7 +94,8 @@ fn search_page(
             Ok(true) => drop(found.keys.insert(name)),
             Ok(false) => {}
             Err(error) if is_redirect(&error) => {
-                found.error = Some(incomplete("keys were moved while it was searched".into()));
+                found.error =
+                    Some(incomplete("the scan is incomplete: keys migrated during it".into()));
             }
             Err(error) => return Err(error),
         }

@@ -280,16 +280,24 @@ impl SentinelMonitor {
     fn no_master_error(&self) -> NodeError {
         let Self { service, peers, reports, .. } = self;
         if reports.is_unknown() {
-            return NodeError::Config(format!("its sentinels know no {service}").into());
+            return NodeError::Config(
+                format!("the sentinels do not monitor a service named {service}").into(),
+            );
         }
         let errors = || peers.iter().filter_map(|peer| Some((&peer.name, peer.error.as_ref()?)));
         let permanent: Vec<_> = errors().filter(|(_, error)| error.is_permanent()).collect();
         if let Some((name, error)) = permanent.first().filter(|_| permanent.len() > peers.len() / 2)
         {
-            return NodeError::Config(format!("its sentinel {name}: {error}").into());
+            let hint = match error {
+                NodeError::Auth(_) => {
+                    "; sentinels have their own login: set sentinel_pass in the URL"
+                }
+                _ => "",
+            };
+            return NodeError::Config(format!("sentinel {name}: {error}{hint}").into());
         }
         let errors: String = errors().map(|(name, error)| format!("; {name}: {error}")).collect();
-        io::Error::other(format!("no majority of its sentinels names a master{errors}")).into()
+        io::Error::other(format!("no majority of the sentinels reports a master{errors}")).into()
     }
 }
 

@@ -169,7 +169,7 @@ impl Cluster {
     pub fn timeout_reason(&self) -> Option<NodeError> {
         let silent = self.servers.iter().filter(|server| server.connecting_since().is_some());
         let names: Vec<_> = silent.map(|server| server.endpoint.to_string()).collect();
-        let text = format!("no answer in time from {}", names.join(", "));
+        let text = format!("timed out waiting for {}", names.join(", "));
         (!names.is_empty()).then(|| io::Error::new(io::ErrorKind::TimedOut, text).into())
     }
 

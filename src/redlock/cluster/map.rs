@@ -101,7 +101,7 @@ impl Cluster {
                 self.is_map_stale = true;
                 return Ok(());
             }
-            Ok(_) => return Err(NodeError::Server("CLUSTERDOWN no master has any slot".into())),
+            Ok(_) => return Err(NodeError::Server("CLUSTERDOWN no master owns a slot".into())),
             Err(error) => return Err(error),
         };
         self.map_received_at = now;

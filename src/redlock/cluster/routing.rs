@@ -122,7 +122,7 @@ impl Cluster {
             Some(owner) => self.send(number, Route { slot, owner, importer: None, sent_at: now }),
             None => {
                 self.mark_map_stale(now);
-                self.not_sent(now, number, &unavailable(format!("no master has slot {slot}")));
+                self.not_sent(now, number, &unavailable(format!("no master owns slot {slot}")));
             }
         }
     }
@@ -340,7 +340,9 @@ impl Cluster {
     fn abort_redirect(&mut self, now: Time, number: CommandNumber, redirection: &Redirection) {
         self.mark_map_stale(now);
         let reason = match redirection {
-            Redirection::Ask(to) | Redirection::Moved(to) => format!("its slot is moving to {to}"),
+            Redirection::Ask(to) | Redirection::Moved(to) => {
+                format!("the key's slot is moving to {to}")
+            }
             Redirection::TryAgain => SPLIT_KEYS.into(),
         };
         self.not_sent(now, number, &unavailable(reason));
@@ -444,7 +446,7 @@ fn cross_slot_error(command: &[u8]) -> NodeError {
 /// commands wait too.
 const RETRY_DELAY: Duration = Duration::from_millis(5);
 
-const SPLIT_KEYS: &str = "its slot is moving, which blocks fenced and multi-resource locks; \
+const SPLIT_KEYS: &str = "the key's slot is moving, which blocks fenced and multi-resource locks; \
     wait for the migration to end, or finish a stuck one with redis-cli --cluster fix";
 
 const TRACKING: &[u8] = b"\r\nTRACKING\r\n";

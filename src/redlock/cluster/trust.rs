@@ -151,7 +151,7 @@ impl Cluster {
             Missing::SlotHistory => {
                 format!("the slot is new to {endpoint} and has not been checked for failovers yet")
             }
-            Missing::Witness => format!("no other server says that {endpoint} is a master"),
+            Missing::Witness => format!("no other server confirms that {endpoint} is a master"),
         }
     }
 

@@ -287,10 +287,13 @@ impl Engine {
     /// history. Their votes would not be independent.
     fn node_ready(&mut self, now: Time, node: NodeId) -> Result<(), NodeError> {
         if let Some(twin) = self.twin(node, |identity| identity.run_id.as_deref()) {
-            return Err(NodeError::Config(format!("the same server as {twin}").into()));
+            return Err(NodeError::Config(
+                format!("the same server as {twin}; list each server once").into(),
+            ));
         }
         if let Some(twin) = self.twin(node, |identity| identity.replication_id.as_deref()) {
-            let text = format!("it and {twin} copy each other: no independent masters");
+            let text =
+                format!("replicates the same data as {twin}; nodes must be independent masters");
             return Err(NodeError::Config(text.into()));
         }
         let session = &self.sessions[node.index()];

@@ -231,7 +231,7 @@ impl Engine {
                 Vote::Granted
             }
             Ballot::NoScript if by == Invocation::Source => {
-                Vote::Failed(NodeError::Server("NOSCRIPT, though the script was sent".into()))
+                Vote::Failed(NodeError::Server("NOSCRIPT, although the script was sent".into()))
             }
             Ballot::NoScript => {
                 self.send_again(now, node, command, Invocation::Source);
@@ -363,7 +363,8 @@ impl Engine {
             return error;
         };
         let in_slots = lease.counter_key_in_slots(session);
-        let keys = || list_keys(lease, in_slots.as_deref().unwrap_or_else(|| lease.counter_key()));
+        let counters = in_slots.as_deref().unwrap_or_else(|| lease.counter_key());
+        let keys = || quoted(lease.keys().chain(lease.kind().split(counters)));
         let is_outside_prefix =
             in_slots.iter().any(|it| !lease.kind().first(it).starts_with(prefix));
         let config = |detail: &str| NodeError::Config(format!("{error}: {detail}").into());
@@ -371,6 +372,18 @@ impl Engine {
         let is_cluster = session.identity().is_cluster_mode;
         match (ServerError::from_node_error(&error), Script::of(command.kind, command.verb)) {
             (Some(ServerError::CrossSlot), _) => config(&keys()),
+            // The scripts' own text is part of their digests, so it is replaced here.
+            (Some(ServerError::BadCounter), _) if error.to_string().contains("(INFO)") => {
+                NodeError::Config(NO_RUN_ID.into())
+            }
+            (Some(ServerError::BadCounter), _) => {
+                let counters = quoted(lease.kind().split(counters));
+                let text = format!(
+                    "FENCING the counter {counters} is not a number from 0 to 2^53; delete it to \
+                     restart it from the server's clock"
+                );
+                NodeError::Config(text.into())
+            }
             (Some(ServerError::ClusterUnavailable | ServerError::Moved), _) if !is_cluster => {
                 config(CLUSTER_HINT)
             }
@@ -380,7 +393,7 @@ impl Engine {
             }
             (Some(ServerError::KeyDenied), _) => auth(&keys()),
             (Some(ServerError::Denied), Some(script)) => {
-                auth(&format!("it takes {}", script.acl_rules()))
+                auth(&format!("the script needs {}", script.acl_rules()))
             }
             _ => error,
         }
@@ -388,7 +401,10 @@ impl Engine {
 }
 
 /// The advice for a node that is configured as a single server but belongs to a cluster.
-const CLUSTER_HINT: &str = "one of a cluster, which is to be named as a whole by redis+cluster://";
+const CLUSTER_HINT: &str = "the server is part of a cluster; use redis+cluster://";
+
+/// The error for a server on which a fencing script cannot tell whether it has restarted.
+const NO_RUN_ID: &str = "FENCING tokens need the server's run ID, which INFO does not report";
 
 /// Records in `lease` what the connection to `node` did with `command`: queued it for writing, held
 /// it back for later, or rejected it.
@@ -401,8 +417,7 @@ fn record_delivery(lease: &mut Lease, node: NodeId, command: Command, delivery: 
     }
 }
 
-/// Formats the keys of a lock and its fencing counter keys, `counters`, for an error message.
-fn list_keys(lease: &Lease, counters: &[u8]) -> String {
-    let keys = lease.keys().chain(lease.kind().split(counters));
+/// Formats a list of keys for an error message.
+fn quoted<'a>(keys: impl Iterator<Item = &'a [u8]>) -> String {
     keys.map(|key| format!("\"{}\"", key.escape_ascii())).collect::<Vec<_>>().join(", ")
 }

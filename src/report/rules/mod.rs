@@ -94,7 +94,7 @@ fn for_node(node: &NodeReport, finding: Finding) -> Finding {
 fn no_vote(node: &NodeReport, config: &Config) -> Option<Finding> {
     let error = node.error.as_ref()?;
     let (kind, remedy) = discovery_failure(node, config).or_else(|| classify_error(node, error))?;
-    let means = "Without its vote fewer of the others may fail.";
+    let means = "The node cannot vote, so locks tolerate one failure less.";
     Some(finding(Severity::Fault, kind, error.to_string(), means, remedy))
 }
 
@@ -130,15 +130,14 @@ fn classify_error(node: &NodeReport, error: &NodeError) -> Option<(Kind, &'stati
         }
         _ if matches!(error, NodeError::Auth(_)) => (
             Kind::Login,
-            "Give its user and password: in its URL, by `password_file`, or as QUORLOCK_USER and QUORLOCK_PASSWORD.",
+            "Set the user and password in the URL, with `password_file`, or in QUORLOCK_USER and QUORLOCK_PASSWORD.",
         ),
-        Reached::Nothing => (
-            Kind::UnknownHost,
-            "See to the name in its URL, and to how this machine looks names up.",
-        ),
+        Reached::Nothing => {
+            (Kind::UnknownHost, "Check the host name in the URL and this machine's DNS settings.")
+        }
         Reached::Address if is_file_timeout => (
             Kind::UnreadFiles,
-            "See that they can be read: a network mount that they are on may have died.",
+            "Check that the files are readable. They may be on a network mount that hangs.",
         ),
         Reached::Port => (Kind::Tls, TLS_REMEDY),
         // In TLS 1.3, the server rejects a client certificate only after the client has finished
@@ -147,24 +146,23 @@ fn classify_error(node: &NodeReport, error: &NodeError) -> Option<(Kind, &'stati
         Reached::Address => (Kind::Unreachable, UNREACHABLE_REMEDY),
         Reached::Channel if is_silent => (Kind::Unreachable, UNREACHABLE_REMEDY),
         Reached::Channel if is_hung_up && node.tls.is_none() => {
-            (Kind::WantsTls, "If the port speaks TLS, begin its URL with rediss://.")
+            (Kind::WantsTls, "If the port expects TLS, use rediss:// in the URL.")
         }
         _ if is_cluster_error || node.cluster == Some(true) && error.is_permanent() => (
             Kind::Cluster,
-            "Name the whole cluster as one node, by redis+cluster://, or a server that is part of none.",
+            "Configure the whole cluster as one node with redis+cluster://, or use a standalone server.",
         ),
         _ if node.role.as_ref().is_some_and(|role| **role != *"master")
             || server_error == Some(ServerError::Replica) =>
         {
-            (Kind::Replica, "Name a master that is nobody's replica in its place.")
+            (Kind::Replica, "Replace the node with an independent master.")
         }
-        _ => (Kind::Refuses, "See to what it says. Its log may say more."),
+        _ => (Kind::Refuses, "Fix the reported error. The server's log may have details."),
     })
 }
 
-const TLS_REMEDY: &str =
-    "See that the port speaks TLS, and that `ca`, `cert`, `key` and `server_name` are right.";
-const UNREACHABLE_REMEDY: &str = "See that the server runs and is not stopped, and that its port is right and open to this machine.";
+const TLS_REMEDY: &str = "Check that the port expects TLS, and that `ca`, `pin`, `cert`, `key` and `server_name` are correct.";
+const UNREACHABLE_REMEDY: &str = "Check that the server is running, and that its port is correct and reachable from this machine.";
 
 fn several_servers(node: &NodeReport) -> Option<Finding> {
     (node.run_ids.len() > 1).then(|| {
@@ -172,8 +170,8 @@ fn several_servers(node: &NodeReport) -> Option<Finding> {
             Severity::Fault,
             Kind::SeveralServers,
             "several servers behind one address",
-            "A lock may be taken on one and looked for on another: two can hold it at a time.",
-            "Name each server itself, and nothing that chooses among several.",
+            "Clients that reach different servers can hold the same lock.",
+            "Use each server's own address instead of a load balancer.",
         )
     })
 }
@@ -184,9 +182,9 @@ fn slow(node: &NodeReport, config: &Config) -> Option<Finding> {
     Some(finding(
         Severity::Fault,
         Kind::Slow,
-        format!("a round trip takes {round_trip:.1?}, and it is given {timeout:.1?}"),
-        "Its votes come too late, and count as failed.",
-        "Set `node_timeout` to several round trips, or use nodes that are nearer.",
+        format!("a round trip takes {round_trip:.1?}, but the node timeout is {timeout:.1?}"),
+        "The node's votes arrive too late and count as failed.",
+        "Set `node_timeout` to several round trips, or use closer nodes.",
     ))
 }
 
@@ -201,9 +199,9 @@ fn eviction(node: &NodeReport) -> Option<Finding> {
     Some(finding(
         Severity::Warning,
         Kind::Eviction,
-        format!("keys are thrown away when memory is full ({policy})"),
-        "Locks that are held may be among them, and are then given to others.",
-        "CONFIG SET maxmemory-policy noeviction, on servers that have nothing but locks.",
+        format!("keys are evicted when memory is full ({policy})"),
+        "A held lock can be evicted and granted to another client.",
+        "Use servers that store only locks, with CONFIG SET maxmemory-policy noeviction.",
     ))
 }
 
@@ -215,8 +213,8 @@ fn memory(node: &NodeReport) -> Option<Finding> {
             Severity::Warning,
             Kind::Memory,
             "memory is nearly full (maxmemory)",
-            "When it is full it takes no new locks. Those that are held are kept and released all the same.",
-            "Give it more, or see what else is kept there.",
+            "A full node grants no new locks. Held locks can still be extended and released.",
+            "Raise maxmemory, or move other data off the server.",
         )
     })
 }
@@ -232,9 +230,9 @@ fn certificate(node: &NodeReport) -> Option<Finding> {
     Some(finding(
         Severity::Warning,
         Kind::Certificate,
-        format!("the certificate ends {left}"),
-        "From then on nobody can connect to it. Connections that there are stay.",
-        "Renew it, and have the server read it.",
+        format!("the certificate expires {left}"),
+        "New connections will fail. Open connections keep working.",
+        "Renew the certificate and reload it on the server.",
     ))
 }
 
@@ -250,13 +248,13 @@ fn persistence(node: &NodeReport, config: &Config) -> Option<Finding> {
     let (severity, means, remedy) = match config.restart_guard {
         RestartGuard::Off if loses_locks => (
             Severity::Warning,
-            "After a restart it gives locks that are held to others.",
+            "After a restart, the node can grant locks that are still held.",
             "Set `restart_guard`, or CONFIG SET appendonly yes.",
         ),
         RestartGuard::AfterChange if loses_locks => (
             Severity::Remark,
-            "Lockers that see it restart hold it back until those locks are over. One that begins after that does not know.",
-            "For processes that live shortly, set `restart_guard` to always, with `ttl_max`.",
+            "A running client quarantines the node after a restart, but a client that starts later cannot detect the restart.",
+            "For short-lived processes, set `restart_guard` to always and set `ttl_max`.",
         ),
         RestartGuard::TrustPersisted if node.master.is_some() => return None,
         RestartGuard::TrustPersisted
@@ -265,14 +263,14 @@ fn persistence(node: &NodeReport, config: &Config) -> Option<Finding> {
             return Some(finding(
                 Severity::Remark,
                 Kind::NoPersistence,
-                "the append-only file is on disk a moment late (appendfsync)",
-                "It is trusted to remember, and after a power failure has forgotten the last locks.",
+                "the append-only file is not synced on every write (appendfsync)",
+                "The restart guard trusts the node's persistence, but a power failure can lose the latest locks.",
                 "CONFIG SET appendfsync always, or set `restart_guard` to always.",
             ));
         }
         _ => return None,
     };
-    let what = "locks are forgotten at a restart (appendonly no)";
+    let what = "locks are lost in a restart (appendonly no)";
     Some(finding(severity, Kind::NoPersistence, what, means, remedy))
 }
 
@@ -288,16 +286,16 @@ fn recent_restarts(nodes: &[NodeReport], config: &Config) -> Vec<Finding> {
             Some(left) => finding(
                 Severity::Warning,
                 Kind::Young,
-                format!("started or failed over a short while ago, and held back for another {left:.0?}"),
-                "It may have forgotten locks that are held, and has no vote until they are over.",
-                "Wait.",
+                format!("recently started or failed over, and quarantined for another {left:.0?}"),
+                "The node may have lost held locks, so it cannot vote until they have expired.",
+                "Wait for the quarantine to end.",
             ),
             None => finding(
                 if all_restarted { Severity::Remark } else { Severity::Warning },
                 Kind::Young,
-                format!("started less than {longest:.0?} ago, the longest ttl"),
-                "If it has forgotten locks that are held, it gives them to others.",
-                "Let a server that has stopped stay down for the longest ttl, or set `restart_guard` to always, with `ttl_max`.",
+                format!("started less than {longest:.0?} ago, which is the longest ttl"),
+                "If the node has lost held locks, it can grant them to other clients.",
+                "Keep a stopped server down for the longest ttl, or set `restart_guard` to always and set `ttl_max`.",
             ),
         };
         for_node(node, finding)
@@ -320,8 +318,8 @@ fn duplicate_servers(nodes: &[NodeReport]) -> Vec<Finding> {
             Severity::Fault,
             Kind::SameServer,
             format!("the same server as {}, or a copy of it", original.name),
-            "They fail together, and have one vote.",
-            "Name independent masters, each on a machine of its own.",
+            "The two nodes fail together and count as one vote.",
+            "Use independent masters on separate machines.",
         );
         Some(for_node(node, found))
     });
@@ -356,18 +354,18 @@ fn clocks(nodes: &[NodeReport]) -> Vec<Finding> {
                 finding(
                     Severity::Warning,
                     Kind::Clock,
-                    format!("its clock is {skew:.1} s {direction}"),
-                    "Locks end by it. When it is put right at a stroke they end too early, or late; and fencing tokens \
-                     need clocks that agree.",
-                    "Have it kept right by NTP. Put it right while the node holds no locks.",
+                    format!("the server's clock is {skew:.1} s {direction}"),
+                    "Keys expire by this clock, so stepping it ends locks early or late. Fencing tokens also \
+                     need synchronized clocks.",
+                    "Synchronize the clock with NTP. Step it only while the node holds no locks.",
                 ),
             ),
             None => finding(
                 Severity::Remark,
                 Kind::Clock,
                 format!("this machine's clock is {skew:.1} s {direction}"),
-                "No lock goes by it, but certificates do.",
-                "Have it kept right by NTP.",
+                "Locks do not depend on this clock, but certificate checks do.",
+                "Synchronize the clock with NTP.",
             ),
         })
     });
@@ -387,8 +385,8 @@ fn even_node_count(nodes: usize) -> Option<Finding> {
             Severity::Remark,
             Kind::EvenNodes,
             format!("there are {nodes} nodes, an even number"),
-            "They outlive no more failures than one node less does.",
-            "Add a node, or leave one out.",
+            "The last node adds no fault tolerance.",
+            "Add or remove one node.",
         )
     })
 }
@@ -404,12 +402,12 @@ fn discovery_failure(node: &NodeReport, config: &Config) -> Option<(Kind, &'stat
             matches!(server_error, Some(ServerError::ClusterUnavailable | ServerError::Moved));
         return is_unhealthy.then_some((
             Kind::Cluster,
-            "See that each slot has a master that the others reach: CLUSTER INFO, CLUSTER NODES.",
+            "Check with CLUSTER INFO and CLUSTER NODES that each slot has a reachable master.",
         ));
     }
     (configured.fails_over() && node.reached == Reached::Nothing).then_some((
         Kind::Sentinels,
-        "See that most of its sentinels run, are open to this machine, and know the service by its name.",
+        "Check that a majority of the sentinels is reachable from this machine and monitors a service of this name.",
     ))
 }
 
@@ -421,9 +419,9 @@ fn unguarded_failover(node: &NodeReport, config: &Config) -> Option<Finding> {
         finding(
             Severity::Warning,
             Kind::Failover,
-            "it fails over, and votes again at once",
-            "Locks that were not copied by then are given to others, and so are those that the master before still grants.",
-            "Set `restart_guard`, and `ttl_max`.",
+            "a new master votes immediately after a failover",
+            "Locks that were not replicated, or that the old master still grants, can be granted twice.",
+            "Set `restart_guard` and `ttl_max`.",
         )
     })
 }
@@ -435,9 +433,9 @@ fn lone_replica(node: &NodeReport) -> Option<Finding> {
         finding(
             Severity::Warning,
             Kind::LoneReplica,
-            "it takes no locks without its only replica (min-replicas-to-write)",
-            "When it fails over there is none, and no vote until the server before is back as one.",
-            "CONFIG SET min-replicas-to-write 0 on both, or add a replica. Locks do without that setting.",
+            "the master rejects writes without its only replica (min-replicas-to-write)",
+            "After a failover the node has no replica, and cannot vote until the old master rejoins.",
+            "CONFIG SET min-replicas-to-write 0 on both servers, or add a replica. Locks do not need this setting.",
         )
     })
 }

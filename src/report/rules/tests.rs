@@ -270,8 +270,8 @@ fn clock_that_disagrees_with_the_majority_is_reported() {
         findings.iter().map(describe).collect::<Vec<_>>()
     };
     assert_eq!(check(&[0.9, 0.0, -0.1]), [""; 0]);
-    assert_eq!(check(&[5.0]), [r#"["1"] its clock is 5.0 s ahead"#]);
-    assert_eq!(check(&[0.0, -5.0, 0.1]), [r#"["2"] its clock is 5.0 s behind"#]);
+    assert_eq!(check(&[5.0]), [r#"["1"] the server's clock is 5.0 s ahead"#]);
+    assert_eq!(check(&[0.0, -5.0, 0.1]), [r#"["2"] the server's clock is 5.0 s behind"#]);
     assert_eq!(check(&[5.0, 5.0, 5.0]), ["[] this machine's clock is 5.0 s behind"]);
 }
 

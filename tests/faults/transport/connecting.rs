@@ -210,7 +210,10 @@ fn t18_other_protocols_are_reported() {
     let no_server = |byte| format!("not a Redis server: no reply starts with '{byte}'");
     for (words, expected) in [
         (&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..], no_server('H')),
-        (b"\x15\x03\x01\x00\x02\x02\x0a", "protocol error: the port speaks TLS (rediss://)".into()),
+        (
+            b"\x15\x03\x01\x00\x02\x02\x0a",
+            "protocol error: the port expects TLS; use rediss://".into(),
+        ),
         (b"SSH-2.0-OpenSSH_9.2p1\r\n", no_server('S')),
         (b"220 mail.example.org ESMTP\r\n", no_server('2')),
     ] {

@@ -101,7 +101,7 @@ fn to_error(text: &[u8]) -> NodeError {
         return NodeError::Auth(sanitize(text));
     }
     if text.windows(DISABLED.len()).any(|window| window == DISABLED) {
-        let message = "not in cluster mode: name it by redis:// in place of redis+cluster://";
+        let message = "the server is not in cluster mode; use redis:// instead of redis+cluster://";
         return NodeError::Config(message.into());
     }
     NodeError::Server(sanitize(text))
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn errors_and_malformed_maps_are_rejected() {
-        let broken = "protocol error: a reply does not fit its command";
+        let broken = "protocol error: a reply does not match its command";
         for (reply, expected) in [
             (":1 ", broken),
             ("*1 :1 ", broken),
@@ -158,7 +158,7 @@ mod tests {
             ("-NOPERM_no ", "NOPERM no"),
             (
                 "-ERR_This_instance_has_cluster_support_disabled ",
-                "not in cluster mode: name it by redis:// in place of redis+cluster://",
+                "the server is not in cluster mode; use redis:// instead of redis+cluster://",
             ),
             ("-LOADING_x ", "LOADING x"),
         ] {

@@ -153,7 +153,8 @@ impl Findings {
                 "master_replid" => self.replication_id = value.into(),
                 "master_replid2" => self.was_promoted = value.bytes().any(|digit| digit != b'0'),
                 "role" if value != "master" => {
-                    let text = "a replica, which others of its cluster still name as a master";
+                    let text =
+                        "the server is a replica, but its cluster still reports it as a master";
                     self.error = Some(NodeError::Server(text.into()));
                 }
                 _ => {}
@@ -171,7 +172,7 @@ impl Findings {
             // A client that cannot read the record keeps its own in memory.
             _ if step == Step::Record => return,
             _ => handshake.marker_error(text).unwrap_or_else(|| {
-                let what = "cannot keep the marker of failovers (quorlock:run)";
+                let what = "cannot write the failover marker (quorlock:run)";
                 NodeError::Config(format!("{what}: {}", sanitize(text)).into())
             }),
         };

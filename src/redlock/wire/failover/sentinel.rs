@@ -236,7 +236,7 @@ fn parse_master(reply: Reply<'_>) -> Result<Option<HostPort>, NodeError> {
             address.map(Some).ok_or_else(|| ProtocolError::UnexpectedReply.into())
         }
         ReplyKind::Error(text) if rejects_command(text, "SENTINEL") => {
-            let text = "no sentinel, or none that we may ask (+sentinel|get-master-addr-by-name)";
+            let text = "not a sentinel, or the user lacks +sentinel|get-master-addr-by-name";
             Err(NodeError::Config(text.into()))
         }
         ReplyKind::Error(text) => Err(ServerError::classify(text).to_node_error(text)),
@@ -341,16 +341,16 @@ mod tests {
         for (reply, expected) in [
             (
                 &b"-ERR unknown command 'SENTINEL'\r\n"[..],
-                "no sentinel, or none that we may ask (+sentinel|get-master-addr-by-name)",
+                "not a sentinel, or the user lacks +sentinel|get-master-addr-by-name",
             ),
             (b"-NOAUTH Authentication required.\r\n", "NOAUTH Authentication required."),
-            (b"*1\r\n$1\r\na\r\n", "protocol error: a reply does not fit its command"),
-            (b"*2\r\n$1\r\na\r\n$1\r\nb\r\n", "protocol error: a reply does not fit its command"),
-            (b"+OK\r\n", "protocol error: a reply does not fit its command"),
+            (b"*1\r\n$1\r\na\r\n", "protocol error: a reply does not match its command"),
+            (b"*2\r\n$1\r\na\r\n$1\r\nb\r\n", "protocol error: a reply does not match its command"),
+            (b"+OK\r\n", "protocol error: a reply does not match its command"),
         ] {
             assert_eq!(error_for(&Credentials::default(), &[HELLO, reply]), expected);
         }
-        let unsolicited = "protocol error: a reply came that nothing was asked for";
+        let unsolicited = "protocol error: a reply arrived while no command was pending";
         let mut sentinel = queried(Credentials::default());
         assert!(receive(&mut sentinel, &[HELLO, MASTER, SUBSCRIBED, b"+OK\r\n"].concat()).is_ok());
         assert_eq!(sentinel.next_message().unwrap_err().to_string(), unsolicited);

@@ -52,6 +52,11 @@ impl Identity {
                 "maxmemory_policy" => self.evicts = limited && value != "noeviction",
                 "aof_enabled" => self.persisted = value == "1",
                 // Valkey calls the field `server_mode`.
+                "redis_mode" | "server_mode" if value == "sentinel" => {
+                    refuse(config(
+                        "the server is a sentinel; use redis+sentinel://HOST:PORT/SERVICE",
+                    ));
+                }
                 "redis_mode" | "server_mode" => self.is_cluster_mode = value == "cluster",
                 "master_replid" => {
                     // The ID is all zeros if the server does not use replication.
@@ -60,7 +65,7 @@ impl Identity {
                 }
                 // KeyDB's active replicas accept writes and replicate them to each other.
                 "role" if value == "active-replica" => {
-                    refuse(config("an active replica: not an independent master"));
+                    refuse(config("the server is an active replica, not an independent master"));
                 }
                 "role" => is_replica = value != "master",
                 "slave_read_only" => takes_writes = value != "1",
@@ -72,7 +77,7 @@ impl Identity {
             _ if !is_replica => {}
             Some(replica_error) => refuse(server(replica_error)),
             None if takes_writes => {
-                refuse(server("a replica that takes writes: not an independent master"));
+                refuse(server("the server is a writable replica, not an independent master"));
             }
             None => self.replication_id = None,
         }

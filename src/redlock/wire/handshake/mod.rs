@@ -321,10 +321,10 @@ impl Handshake {
     fn count_masters(&mut self, reply: Reply<'_>) -> Result<(), NodeError> {
         let masters = parse_shards(reply, &Endpoint::new("", 0))?.len();
         let refusal = match masters {
-            0 => server("in a cluster of which nobody has any slot"),
+            0 => server("the server is in a cluster that has no slots assigned"),
             1 => return Ok(()),
             _ => config(&format!(
-                "one of {masters} masters of a cluster, which is one node: name it by redis+cluster://"
+                "the server is one of {masters} masters of a cluster; use redis+cluster://"
             )),
         };
         self.refusal.get_or_insert(refusal);
@@ -393,7 +393,8 @@ impl Handshake {
         let lacks = |permission| denied.contains(permission);
         let is_loaded = !lacks(Permission::ScriptLoad) && !self.skipped.contains(&Step::Load);
         if lacks(Permission::Eval) && (lacks(Permission::Evalsha) || !is_loaded) {
-            let text = "runs no scripts for us (EVAL, EVALSHA): a lock could not be released";
+            let text =
+                "the server rejects scripts (EVAL, EVALSHA), which are needed to release a lock";
             return Some(NodeError::Config(text.into()));
         }
         let refused: Vec<_> = denied.of(&LOCKS).map(Permission::command).collect();
@@ -404,7 +405,7 @@ impl Handshake {
             [] => return None,
             refused => format!("use {} ({})", refused.join(", "), rules(denied.of(&LOCKS))),
         };
-        let text = format!("the user may not {what}: a lock could not be kept or released");
+        let text = format!("the user may not {what}, which is needed to extend and release a lock");
         Some(NodeError::Auth(text.into()))
     }
 
@@ -425,7 +426,7 @@ impl Handshake {
             ServerError::Denied => format!("{LACKS} +set, or scripts cannot call INFO or TIME"),
             _ => return None,
         };
-        let text = format!("may not keep the marker of failovers (quorlock:run): {cause}");
+        let text = format!("cannot write the failover marker (quorlock:run): {cause}");
         Some(NodeError::Auth(text.into()))
     }
 }
@@ -465,11 +466,11 @@ impl Handshake {
             };
         }
         let symptom = match &observed {
-            _ if was_closed => Some("hung up at"),
+            _ if was_closed => Some("closed the connection at"),
             // A later command's reply arrived instead. If this was the first reply, the peer may
             // not be a Redis server at all.
             NodeError::Protocol(ProtocolError::UnexpectedReply) => {
-                Some("did not answer").filter(|_| self.replies > 1)
+                Some("did not reply to").filter(|_| self.replies > 1)
             }
             NodeError::Timeout => None, // The server may only be paused.
             _ => return observed,
@@ -478,7 +479,7 @@ impl Handshake {
         symptom.map_or(observed, |symptom| {
             let command = step.command();
             aborted(format!(
-                "{symptom} {command} when greeted: it may be a proxy that does not know it"
+                "{symptom} {command} in the handshake; it may be a proxy that lacks this command"
             ))
         })
     }
@@ -522,10 +523,10 @@ impl Handshake {
 /// Returns the error for a peer that closed the connection without sending a reply.
 fn closed_without_reply(step: Step, uses_tls: bool) -> NodeError {
     let reason = match uses_tls {
-        true => "it may be a proxy that does not know it",
-        false => "the port may want TLS (rediss://), or a proxy not know that command",
+        true => "it may be a proxy that lacks this command",
+        false => "the port may expect TLS (rediss://), or be a proxy that lacks this command",
     };
-    aborted(format!("hung up at {} and said nothing: {reason}", step.command()))
+    aborted(format!("closed the connection at {} without a reply; {reason}", step.command()))
 }
 
 fn aborted(text: String) -> NodeError {

@@ -24,32 +24,38 @@ pub(super) fn refusal(step: Step, text: &[u8], db: u32) -> Option<Refusal> {
     let auth = |text: &str| Some(Refusal::Node(NodeError::Auth(text.into())));
     let temporary = |what: &str| {
         let word = error_code(text).unwrap_or("ERR");
-        Some(server(&format!("{word}: refused {what} for now")))
+        Some(server(&format!("{word}: {what} is temporarily refused")))
     };
     match (step, ServerError::classify(text)) {
-        (_, ServerError::Protected) => {
-            Some(config("in protected mode, takes no remote clients (DENIED)"))
-        }
-        (_, ServerError::NotLoggedIn) => auth("wants a password (NOAUTH)"),
+        (_, ServerError::Protected) => Some(config(
+            "the server is in protected mode and rejects remote clients (DENIED); set a password on it",
+        )),
+        (_, ServerError::NotLoggedIn) => auth("a password is required (NOAUTH)"),
         (_, ServerError::WrongPassword) => auth("wrong user or password (WRONGPASS)"),
         (_, ServerError::TooManyClients) => Some(server("ERR max number of clients reached")),
         (Step::Auth, error) if error.is_transient() => temporary("AUTH"),
-        (Step::Auth, _) => auth("refused AUTH"),
+        (Step::Auth, _) => {
+            auth("the server refused AUTH; check that it expects this user and password")
+        }
         (Step::Hello, error) if error.is_transient() => temporary("HELLO"),
         // `HELLO` is unknown, or Redis 6.0 denies it to the default user before it checks the
         // credentials.
         (Step::Hello, _) => Some(Refusal::NoHello),
         (Step::Select, error) if error.is_transient() => temporary(&format!("SELECT {db}")),
         (Step::Select, ServerError::Denied) => auth("the user may not use SELECT (NOPERM)"),
-        (Step::Select, _) => Some(config(&format!("refused SELECT {db}"))),
-        (Step::Mark, error) if error.is_transient() => temporary("the marker"),
-        // Without the marker, a failover of the node would go unnoticed.
-        (Step::Mark, _) => Some(config("cannot keep the marker of failovers (quorlock:run)")),
-        (Step::Shards, ServerError::Denied) => {
-            auth("in cluster mode, and the user may not ask for its masters (+cluster|slots)")
+        (Step::Select, _) => {
+            Some(config(&format!("the server refused SELECT {db}; check the database number")))
         }
+        (Step::Mark, error) if error.is_transient() => temporary("the failover marker"),
+        // Without the marker, a failover of the node would go unnoticed.
+        (Step::Mark, _) => Some(config("cannot write the failover marker (quorlock:run)")),
+        (Step::Shards, ServerError::Denied) => auth(
+            "the server is in cluster mode, and the user may not list its masters (+cluster|slots)",
+        ),
         (Step::Shards, error) if error.is_transient() => temporary("CLUSTER"),
-        (Step::Shards, _) => Some(config("in cluster mode, and does not say which masters it has")),
+        (Step::Shards, _) => {
+            Some(config("the server is in cluster mode, but does not list its masters"))
+        }
         // The server's identity matters, so a temporary error is retried. A permanent denial of
         // `INFO` is tolerated.
         (Step::Info, error) if error.is_transient() => temporary("INFO"),

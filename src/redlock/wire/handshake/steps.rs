@@ -219,8 +219,8 @@ impl HandshakeConfig {
     pub(super) fn replica_error(&self) -> Option<&'static str> {
         self.marker.as_ref()?;
         Some(match self.is_cluster_member {
-            false => "a replica, which its sentinels still name as the master",
-            true => "a replica, which others of its cluster still name as a master",
+            false => "the server is a replica, but the sentinels still report it as the master",
+            true => "the server is a replica, but its cluster still reports it as a master",
         })
     }
 
