@@ -1,102 +1,92 @@
-//! Checks that `docs/faults.md` has every row exactly once and matches the tests.
+//! Checks that `docs/faults.md` describes every fault once, and that `catalogue.txt` lists existing
+//! tests for each.
 
 use std::{fs, path::Path};
 
 use crate::support::files::sources;
 
-/// The title, row prefix and row count of each section.
-const SECTIONS: [(&str, char, usize); 7] = [
-    ("Connect and transport", 'T', 20),
-    ("Replies and protocol", 'R', 11),
-    ("Server state", 'S', 28),
-    ("Crash, restart, time on the server", 'C', 9),
-    ("The client process", 'P', 16),
-    ("Configuration and identity", 'I', 9),
-    ("Inputs and load", 'L', 22),
-];
+/// The prefix and number of the fault IDs in each group.
+const GROUPS: [(char, usize); 7] =
+    [('T', 20), ('R', 11), ('S', 28), ('C', 9), ('P', 16), ('I', 9), ('L', 22)];
 
-/// The prefix of a cell that explains why a row has no test.
-const NOT_PRODUCED: &str = "not produced: ";
-
-struct Row {
-    section: String,
-    name: String,
-    /// The contents of the last cell.
-    tests: String,
+/// An entry of `catalogue.txt`.
+struct Fault {
+    id: &'static str,
+    /// Test names in the form `FILE::FUNCTION`.
+    tests: Vec<&'static str>,
 }
 
-fn rows() -> Vec<Row> {
-    let text = fs::read_to_string(Path::new(ROOT).join("docs/faults.md")).unwrap();
-    let mut section = String::new();
-    let mut rows = Vec::new();
-    for line in text.lines() {
-        if let Some(title) = line.strip_prefix("## ") {
-            section = title.into();
+fn faults() -> Vec<Fault> {
+    let mut faults: Vec<Fault> = Vec::new();
+    let lines = include_str!("catalogue.txt").lines();
+    for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        match line.strip_prefix("    ") {
+            Some(test) => faults.last_mut().unwrap().tests.push(test),
+            None => faults.push(Fault { id: line, tests: Vec::new() }),
         }
-        let cells: Vec<_> = line.trim_matches('|').split('|').map(str::trim).collect();
-        if !line.starts_with('|') || cells[0] == "row" || cells[0].starts_with('-') {
-            continue;
-        }
-        let [name, fault, does, tests] = cells[..] else { panic!("not four cells: {line}") };
-        assert!(!fault.is_empty() && !tests.is_empty(), "{line}");
-        assert!(!does.is_empty() || tests.starts_with(NOT_PRODUCED), "{line}");
-        rows.push(Row { section: section.clone(), name: name.into(), tests: tests.into() });
     }
-    rows
+    faults
 }
 
-#[test]
-fn every_row_appears_once_in_its_section() {
-    let mut found: Vec<_> = rows().into_iter().map(|row| (row.section, row.name)).collect();
-    let mut expected: Vec<(String, String)> = Vec::new();
-    for (title, letter, count) in SECTIONS {
-        expected.extend((1..=count).map(|number| (title.into(), format!("{letter}{number}"))));
-    }
-    expected.retain(|row| {
-        let place = found.iter().position(|one| one == row);
+#[track_caller]
+fn assert_each_id_once(mut found: Vec<&str>) {
+    let ids =
+        GROUPS.iter().flat_map(|(letter, count)| (1..=*count).map(move |n| format!("{letter}{n}")));
+    let mut missing: Vec<_> = ids.collect();
+    missing.retain(|id| {
+        let place = found.iter().position(|one| one == id);
         place.map(|place| found.remove(place)).is_none()
     });
-    assert!(expected.is_empty(), "missing: {expected:?}");
-    assert!(found.is_empty(), "twice, or unknown: {found:?}");
+    assert!(missing.is_empty(), "missing: {missing:?}");
+    assert!(found.is_empty(), "repeated or unknown: {found:?}");
 }
 
-/// A row without tests must give the reason.
 #[test]
-fn every_listed_test_exists() {
-    let sources = sources(Path::new(ROOT));
-    for Row { name, tests, .. } in rows() {
-        if tests.starts_with(NOT_PRODUCED) {
-            continue;
+fn every_fault_is_described_once() {
+    let page = fs::read_to_string(Path::new(ROOT).join("docs/faults.md")).unwrap();
+    let mut found = Vec::new();
+    for line in page.lines().filter(|line| line.starts_with('|')) {
+        let cells: Vec<_> = line.trim_matches('|').split('|').map(str::trim).collect();
+        let [ids, fault, behaviour] = cells[..] else { panic!("not three cells: {line}") };
+        assert!(!fault.is_empty() && !behaviour.is_empty(), "{line}");
+        if ids != "ID" && ids != "---" {
+            found.extend(ids.split(", "));
         }
-        let named: Vec<_> = tests.split('`').skip(1).step_by(2).collect();
-        assert!(!named.is_empty(), "{name} names no test: {tests}");
-        for test in named {
+    }
+    assert_each_id_once(found);
+}
+
+#[test]
+fn every_fault_has_existing_tests() {
+    let (faults, sources) = (faults(), sources(Path::new(ROOT)));
+    assert_each_id_once(faults.iter().map(|fault| fault.id).collect());
+    for Fault { id, tests } in faults {
+        assert!(!tests.is_empty(), "{id} has no test");
+        for test in tests {
             let (file, function) = test.split_once("::").unwrap();
-            let mut files = sources.iter().filter(|(path, _)| path.ends_with(file));
-            let (Some((_, text)), None) = (files.next(), files.next()) else {
-                panic!("{name}: {file} is not one file");
-            };
-            assert!(text.contains(&format!("fn {function}(")), "{name}: {test} is not there");
+            let source = sources.iter().find(|(path, _)| path == file);
+            let exists = source.is_some_and(|(_, text)| text.contains(&format!("fn {function}(")));
+            assert!(exists, "{id}: {test} does not exist");
         }
     }
 }
 
-/// Every test whose name starts with a row ID must appear in that row.
+/// Every test whose name starts with a fault's ID must be listed under that ID.
 #[test]
-fn every_fault_test_is_listed_in_its_row() {
-    let rows = rows();
+fn every_fault_test_is_listed() {
+    let faults = faults();
     for (path, text) in
         sources(Path::new(ROOT)).iter().filter(|(path, _)| path.starts_with("tests/faults"))
     {
         for function in text.lines().filter_map(|line| line.strip_prefix("fn ")) {
             let function = function.split('(').next().unwrap();
             let name = function.trim_start_matches("long_");
-            let row = name.split('_').next().unwrap().to_uppercase();
-            let Some(row) = rows.iter().find(|known| known.name == row) else {
+            let id = name.split('_').next().unwrap().to_uppercase();
+            let Some(fault) = faults.iter().find(|fault| fault.id == id) else {
                 continue;
             };
-            let named = row.tests.contains(&format!("`{path}::{function}`"));
-            assert!(named || !has_test(text, function), "{} does not name {function}", row.name);
+            let is_listed = fault.tests.contains(&format!("{path}::{function}").as_str());
+            assert!(is_listed || !has_test(text, function), "{id} does not list {function}");
         }
     }
 }
