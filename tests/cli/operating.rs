@@ -1,4 +1,5 @@
-//! Runs the commands in `docs/operating.md` and compares their output with the page.
+//! Runs the commands in `docs/operating.md` and `docs/troubleshooting.md`, and compares their
+//! output with the pages.
 
 use crate::{
     authority::{Authority, speaking_tls},
@@ -6,12 +7,13 @@ use crate::{
     *,
 };
 
-const PAGE: &str = include_str!("../../docs/operating.md");
+const PAGES: &str =
+    concat!(include_str!("../../docs/operating.md"), include_str!("../../docs/troubleshooting.md"));
 
 /// Returns the code blocks of language `kind` in the section under `heading`.
 fn blocks<'a>(heading: &str, kind: &'a str) -> impl Iterator<Item = &'static str> + use<'a> {
-    let (_, below) = PAGE.split_once(&format!("# {heading}\n")).expect(heading);
-    let section = below.split("\n##").next().expect("a section");
+    let (_, below) = PAGES.split_once(&format!("# {heading}\n")).expect(heading);
+    let section = below.split("\n## ").next().expect("a section");
     section.split("```").skip(1).step_by(2).filter_map(move |block| {
         let (found, text) = block.split_once('\n')?;
         (found == kind).then_some(text)
@@ -39,12 +41,10 @@ fn follow(heading: &str, others: &[(&str, String)]) {
     if Command::new("redis-cli").arg("--version").output().is_err() {
         return println!("skipped: there is no `redis-cli`");
     }
-    let before = blocks("Operating", "console").flat_map(str::lines);
-    let before: Vec<_> = before.filter_map(|line| line.strip_prefix("$ ")).collect();
     let mut followed = 0;
     for block in blocks(heading, "console") {
         let expected = with(block, others);
-        let mut script = with(&before.join("\n"), others);
+        let mut script = String::new();
         for line in expected.lines() {
             if let Some(command) = line.strip_prefix("$ ") {
                 script += &format!("\ncat <<'TYPED'\n{line}\nTYPED\n{command}");
@@ -56,6 +56,7 @@ fn follow(heading: &str, others: &[(&str, String)]) {
         shell.args(["-c", &format!("exec 2>&1\n{script}")]).env("PATH", path);
         let nodes = "redis://10.0.0.1,redis://10.0.0.2,redis://10.0.0.3";
         shell.env("QUORLOCK_NODES", with(nodes, others));
+        shell.env("QUORLOCK_NODE_TIMEOUT", "10s");
         shell.env("XDG_CONFIG_HOME", "/no/such/folder").env("QUORLOCK_CONNECT_TIMEOUT", "3s");
         let said = stdout(&output(&mut shell)).replace('\r', "");
         assert!(fits(&expected, &said), "the page has\n{expected}\nand it is\n{said}");
@@ -81,32 +82,56 @@ fn fits(expected: &str, said: &str) -> bool {
 }
 
 #[test]
+fn every_section_with_commands_is_followed() {
+    for section in PAGES.split("\n## ").filter(|section| section.contains("```console")) {
+        let heading = section.lines().next().expect("a heading");
+        assert!(include_str!("operating.rs").contains(&format!("follow({heading:?}")), "{heading}");
+    }
+}
+
+/// Returns the arguments of the job that the pages use as an example.
+fn nightly_report(script: &str) -> [&str; 5] {
+    ["--label", "ann@web-2:4711", "nightly-report", "-c", script]
+}
+
+/// Maps the node addresses and the token on the page to those of the running job.
+fn addresses_and_token(servers: &Servers) -> Vec<(&'static str, String)> {
+    let token = servers[0].get("nightly-report").expect("an answer").expect("a token");
+    let mut others = addresses(servers);
+    others.push(("6d1bdd7b", token[..8].into()));
+    others
+}
+
+#[test]
 fn stuck_job_runbook_works() {
     let (servers, scratch) = (servers(3), Scratch::new("stuck"));
-    let holder = start(&mut run(
-        &servers,
-        &["--label", "ann@web-2:4711", "nightly-report", "-c", &scratch.until_end()],
-    ));
+    let holder = start(&mut run(&servers, &nightly_report(&scratch.until_end())));
     wait_until_held(&servers);
-    let token = servers[0].get("nightly-report").expect("an answer").expect("a token");
-    let mut others = addresses(&servers);
-    others.push(("6d1bdd7b", token[..8].into()));
-    follow("A job is stuck", &others);
+    follow("A job is stuck", &addresses_and_token(&servers));
     assert_code(&holder.output(), 75);
+}
+
+/// `tests/servers/survival.rs` restarts the nodes under held locks.
+#[test]
+fn rolling_restart_check_shows_the_held_lock() {
+    let (servers, scratch) = (servers(3), Scratch::new("rolling"));
+    let _holder = start(&mut run(&servers, &nightly_report(&scratch.until_end())));
+    wait_until_held(&servers);
+    follow("Rolling restart", &addresses_and_token(&servers));
 }
 
 #[test]
 fn node_outage_runbooks_work() {
     let mut servers = servers(3);
     servers[0].kill().expect("it ends");
-    follow("A node is down for an hour", &addresses(&servers));
+    follow("A node is down", &addresses(&servers));
     servers[1].kill().expect("it ends");
-    follow("Nobody gets the lock", &addresses(&servers));
+    follow("No quorum", &addresses(&servers));
 }
 
 #[test]
 fn two_holders_runbook_works() {
-    follow("Two ran at once", &addresses(&servers(3)));
+    follow("Two jobs ran at once", &addresses(&servers(3)));
 }
 
 /// Uses the server and client configuration from the page, then rotates the certificates.
@@ -126,10 +151,10 @@ fn documented_setup_and_certificate_rotation_work() {
     };
     renew(&Authority::new());
     let tls = ("/etc/redis/tls", scratch.text(""));
-    let file = blocks("A node", "").next().expect("a file");
+    let file = blocks("Setting up a node", "").next().expect("a file");
     let user = file.lines().find(|line| line.starts_with("user quorlock")).expect("a user");
     let rights = user.replace("user ", "ACL SETUSER ");
-    assert!(include_str!("../../SECURITY.md").contains(&rights), "SECURITY.md has other rights");
+    assert!(include_str!("../../docs/acl.md").contains(&rights), "docs/acl.md has other rules");
     // The test chooses the ports.
     let file = file.lines().filter(|line| !line.contains("port ")).collect::<Vec<_>>().join("\n");
     fs::write(scratch.path("redis.conf"), with(&file, std::slice::from_ref(&tls))).expect("a file");
@@ -140,7 +165,7 @@ fn documented_setup_and_certificate_rotation_work() {
 
     let mut others = addresses(&servers);
     others.extend([tls, ("/run/secrets/quorlock", scratch.text("password"))]);
-    let file = blocks("A node", "toml").next().expect("a file");
+    let file = blocks("Setting up a node", "toml").next().expect("a file");
     fs::write(scratch.path("quorlock.toml"), with(file, &others)).expect("a file");
     fs::write(scratch.path("password"), "PASSWORD\n").expect("a file");
     let config = scratch.text("quorlock.toml");
@@ -156,9 +181,9 @@ fn documented_setup_and_certificate_rotation_work() {
     let old = scratch.path("old.pem");
     fs::copy(&ca, &old).expect("a copy");
     renew(&Authority::new());
-    let admin = ("redis://", "rediss://default:ADMIN@".into());
+    let admin = ("rediss://", "rediss://default:ADMIN@".into());
     let trusting = ("redis-cli", format!("redis-cli --no-auth-warning --cacert {}", old.display()));
     others.extend([admin, trusting]);
-    follow("Passwords and certificates", &others);
+    follow("Rotating credentials", &others);
     assert_code(&run(&["--restart-guard", "off"]), 0);
 }

@@ -3,13 +3,15 @@
 use std::thread;
 
 use quorlock::{
-    Fencing, KeyState, LockRequest, Locker,
+    Fencing, FindingKind, KeyState, LockRequest, Locker,
     testing::{Answer, Server, Servers},
 };
 
 use crate::support::{
+    cluster::Cluster,
     eventually,
     features::{ACL, can, lacks},
+    kinds::hold_every_kind,
     no_quorum, on_all, said, secs, size, unhurried,
 };
 
@@ -64,25 +66,65 @@ fn readme_permissions_are_sufficient() {
     assert!(said(&attempt)[0].starts_with("NOPERM"), "{attempt}");
 }
 
-/// Returns the words of the `ACL SETUSER` line in SECURITY.md.
-fn acl_line() -> Vec<String> {
-    let security = include_str!("../../SECURITY.md");
-    let start = security.find("ACL SETUSER").unwrap();
-    let line = security[start..].lines().next().unwrap();
-    line.split_whitespace().map(String::from).collect()
+/// Returns the words of the `ACL SETUSER` line under `heading` in `docs/acl.md`.
+fn documented_user(heading: &str) -> Vec<&'static str> {
+    let page = include_str!("../../docs/acl.md");
+    let (_, section) = page.split_once(&format!("## {heading}\n")).unwrap();
+    section.lines().find(|line| line.starts_with("ACL SETUSER")).unwrap().split(' ').collect()
 }
 
 #[test]
-fn security_md_acl_line_is_sufficient() {
-    let server = Server::start().unwrap();
-    let line = acl_line();
-    let words: Vec<_> = line.iter().map(String::as_str).collect();
-    match server.command(&words).unwrap() {
-        Answer::Error(error) if error.contains("unknown command") => {
-            return println!("skipped: this server has no users: {error}");
-        }
-        answer => assert_eq!(answer, Answer::Text("OK".into())),
+fn documented_cluster_user_is_sufficient() {
+    if lacks(&Server::start().unwrap(), ACL) {
+        return;
     }
+    let cluster = Cluster::start(2, &[]);
+    // No master fails in this test, so a busy machine must not look like a failure.
+    cluster.configure("cluster-node-timeout", "60000");
+    on_all(&cluster.servers, &documented_user("Cluster"));
+    use_every_kind(&cluster.url());
+}
+
+#[test]
+fn documented_sentinel_users_are_sufficient() {
+    let servers = [Server::start().unwrap()];
+    if lacks(&servers[0], ACL) {
+        return;
+    }
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/failover/sentinel.sh");
+    let sentinels = [Server::builder().binary(script).start().unwrap()];
+    let port = servers[0].port().to_string();
+    on_all(&sentinels, &["SENTINEL", "MONITOR", "svc", "127.0.0.1", &port, "1"]);
+    on_all(&servers, &documented_user("Plain node"));
+    on_all(&sentinels, &documented_user("Sentinel"));
+    let login = "sentinel_user=quorlock&sentinel_pass=PASSWORD";
+    use_every_kind(&format!("redis+sentinel://127.0.0.1:{}/svc?{login}", sentinels[0].port()));
+}
+
+/// Acquires, extends and releases every kind of lock as the documented user, and asserts that an
+/// inspection finds no missing permission.
+fn use_every_kind(url: &str) {
+    let builder = unhurried().node(url).user("quorlock").password("PASSWORD").key_prefix("locks/");
+    let locker = builder.clone().connect().unwrap();
+    let mut guards = hold_every_kind(&locker);
+    // In a cluster, the counter of a resource without a hash tag needs its own key pattern.
+    guards.push(locker.lock("job").fencing(Fencing::Confirmed).try_acquire().unwrap());
+    for guard in guards {
+        guard.extend(secs(60)).unwrap();
+        guard.release().unwrap();
+    }
+    let mut findings = builder.inspect().unwrap().findings;
+    findings.retain(|it| matches!(it.kind, FindingKind::Rights | FindingKind::SentinelAddresses));
+    assert_eq!(findings, []);
+}
+
+#[test]
+fn documented_plain_user_is_sufficient() {
+    let server = Server::start().unwrap();
+    if lacks(&server, ACL) {
+        return;
+    }
+    assert_eq!(server.command(&documented_user("Plain node")).unwrap(), Answer::Text("OK".into()));
     // Some servers do not have this subcommand.
     let _ = server.command(&["ACL", "SETUSER", "quorlock", "+client|setinfo"]).unwrap();
     let url = format!("redis://quorlock:PASSWORD@127.0.0.1:{}", server.port());

@@ -1,7 +1,7 @@
 //! The ACL permissions that each feature needs, and the commands that probe them.
 //!
 //! [`FEATURES`] is the only such table. The handshake, the session and `quorlock check` read it.
-//! Tests compare it with SECURITY.md and with the commands that the Lua scripts call.
+//! Tests compare it with `docs/acl.md` and with the commands that the Lua scripts call.
 
 use smallvec::SmallVec;
 
@@ -25,7 +25,7 @@ pub struct Feature {
     pub scope: Scope,
     /// The feature's own permissions. Taking any lock also needs [`LOCKS`] and [`SCRIPTS`].
     pub needs: &'static [Permission],
-    /// The effect of a missing permission, as shown by `quorlock check` and SECURITY.md.
+    /// The effect of a missing permission, as shown by `quorlock check` and `docs/acl.md`.
     pub without: &'static str,
 }
 
@@ -501,7 +501,7 @@ fn features_of(kind: LockKind, is_fenced: bool) -> impl Iterator<Item = &'static
     of_kind.into_iter().chain(is_fenced.then_some(&FENCING))
 }
 
-/// Tests that SECURITY.md and the Lua scripts agree with the permission table.
+/// Tests that the documentation and the Lua scripts agree with the permission table.
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -512,6 +512,7 @@ mod tests {
         wire::{failover::marker::MARKER_SCRIPT, queue::CHANNEL_PREFIX},
     };
 
+    const PAGE: &str = include_str!("../../../docs/acl.md");
     const SECURITY: &str = include_str!("../../../SECURITY.md");
 
     fn rules_of<'a>(features: impl IntoIterator<Item = &'a Feature>) -> BTreeSet<String> {
@@ -535,28 +536,31 @@ mod tests {
     }
 
     #[test]
-    fn security_md_contains_the_table() {
+    fn acl_md_contains_the_table() {
         let row = |Feature { name, needs, without, .. }: &Feature| {
             let rules = rules(needs.iter().copied()).replace('|', "\\|");
             format!("| {name} | `{rules}` | {without} |\n")
         };
         let table: String = FEATURES.iter().map(row).collect();
-        assert!(SECURITY.contains(&format!("--- |\n{table}\n")), "expected these rows:\n{table}");
+        assert!(PAGE.contains(&format!("--- |\n{table}\n")), "expected these rows:\n{table}");
     }
 
     #[test]
-    fn security_md_grants_exactly_the_permissions_in_the_table() {
-        for (start, scopes) in [
-            (
-                "~locks/* resetchannels -@all ",
-                &[Scope::All, Scope::Failover, Scope::Standalone][..],
-            ),
-            ("In cluster mode, add `", &[Scope::Cluster]),
-            ("On the sentinels, the user needs `", &[Scope::Sentinel]),
+    fn documented_users_have_exactly_the_permissions_in_the_table() {
+        use Scope::{All, Cluster, Failover, Sentinel, Standalone};
+        for (page, place, start, scopes) in [
+            (PAGE, "## Plain node", "-@all ", &[All, Failover, Standalone][..]),
+            (PAGE, "## Sentinel", "-@all ", &[Sentinel]),
+            (PAGE, "## Cluster", "-@all ", &[All, Failover, Cluster]),
+            (SECURITY, "\nACL SETUSER quorlock ", "-@all ", &[All, Failover, Standalone]),
+            (SECURITY, "In cluster mode", "`", &[Cluster]),
+            (SECURITY, "On the sentinels", "`", &[Sentinel]),
         ] {
-            let line = SECURITY.split_once(start).unwrap().1.split(['`', '\n']).next().unwrap();
+            let rest = page.split_once(place).unwrap().1.split_once(start).unwrap().1;
+            let line = rest.split(['`', '\n']).next().unwrap();
             let granted: BTreeSet<_> = line.split(' ').map(String::from).collect();
-            assert_eq!(granted, rules_of(FEATURES.iter().filter(|it| scopes.contains(&it.scope))));
+            let needed = rules_of(FEATURES.iter().filter(|it| scopes.contains(&it.scope)));
+            assert_eq!(granted, needed, "{place}");
         }
     }
 
