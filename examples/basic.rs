@@ -25,7 +25,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     match locker.lock("orders/42").try_acquire() {
         Ok(_) => return Err("two holders".into()),
-        Err(error) => println!("nobody else gets it: {error}"),
+        Err(error) => println!("a second attempt fails: {error}"),
     }
 
     guard.extend(Duration::from_secs(30))?;

@@ -30,13 +30,13 @@ fn main() -> Result<(), Box<dyn Error>> {
         }
         println!("step {step}: {:.1?} in, valid for {:.1?}", started.elapsed(), guard.validity());
         if step == 5 {
-            println!("two of three servers stop");
+            println!("pausing two of three servers");
             servers[0].pause()?;
             servers[1].pause()?;
         }
     }
     if guard.is_valid() {
-        return Err("a lost lock is not valid".into());
+        return Err("the lost lock is still valid".into());
     }
     servers[0].resume()?;
     servers[1].resume()?;

@@ -33,12 +33,12 @@ fn main() -> Result<(), Box<dyn Error>> {
     while !candidates.is_empty() {
         for Candidate(process) in candidates.values_mut() {
             if let Some(status) = process.try_wait()? {
-                return Err(format!("a candidate has ended by itself: {status}").into());
+                return Err(format!("a candidate exited unexpectedly: {status}").into());
             }
         }
         let leader = leader(&nodes)?.and_then(|leader| candidates.remove_entry(&leader));
         if let Some((name, process)) = leader {
-            println!("{name} is seen to lead after {:.1?}, and killed", died.elapsed());
+            println!("killing {name}, the leader after {:.1?}", died.elapsed());
             drop(process);
             died = Instant::now();
         }
@@ -53,9 +53,9 @@ fn campaign(name: String, nodes: impl Iterator<Item = String>) -> Result<(), Box
     let leader = locker.lock("scheduler").ttl(TTL).campaign()?;
     loop {
         let term = leader.elected(Duration::MAX)?;
-        println!("{name} leads, with the fencing token {}", term.fencing_token());
+        println!("{name} leads with fencing token {}", term.fencing_token());
         // A real service would do the leader's work here, until the lost signal fires.
-        println!("{name} leads no longer: {}", term.lost_signal().wait());
+        println!("{name} lost leadership: {}", term.lost_signal().wait());
     }
 }
 

@@ -28,23 +28,23 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let (ann, bob) =
         (Locker::connect(servers.patient_urls())?, Locker::connect(servers.patient_urls())?);
     let (first, _second, _third) = (import(&ann).await?, import(&bob).await?, import(&ann).await?);
-    println!("three imports run");
+    println!("three imports are running");
 
     let mut fourth = pin!(import(&bob));
     match timeout(Duration::from_millis(200), &mut fourth).await {
-        Ok(entered) => return Err(format!("a fourth does not wait: {entered:?}").into()),
-        Err(_) => println!("a fourth waits"),
+        Ok(entered) => return Err(format!("a fourth import did not wait: {entered:?}").into()),
+        Err(_) => println!("a fourth import waits"),
     }
     first.release_async().await?;
     drop(fourth.await?);
-    println!("and runs when one of them is done");
+    println!("it runs after one of them finishes");
 
     let card = |locker: &Locker| locker.slots("card", 2).fencing(Fencing::Confirmed);
     let cards = [card(&ann).acquire_async().await?, card(&bob).acquire_async().await?];
     let [anns, bobs] = cards.each_ref().map(|card| card.slot().expect("the guard is for a slot"));
     println!("ann has card {anns}, and bob card {bobs}");
     if anns == bobs {
-        return Err("they have the same".into());
+        return Err("both clients got the same card".into());
     }
     Ok(())
 }

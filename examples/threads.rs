@@ -34,7 +34,11 @@ fn main() -> Result<(), Box<dyn Error>> {
                         Err(error) => return eprintln!("worker {worker}: {error}"),
                     };
                     let others = &inside[usize::try_from(order).unwrap_or_default()];
-                    assert_eq!(others.fetch_add(1, Ordering::SeqCst), 0, "alone in {resource}");
+                    assert_eq!(
+                        others.fetch_add(1, Ordering::SeqCst),
+                        0,
+                        "two workers in {resource}"
+                    );
                     thread::sleep(Duration::from_millis(2)); // The work.
                     others.fetch_sub(1, Ordering::SeqCst);
                     worked.fetch_add(1, Ordering::SeqCst);
@@ -46,7 +50,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let stats = locker.stats().ok_or("closed")?;
     println!("{} rounds of work, never two on one order", worked.into_inner());
     println!(
-        "{} locks in {} attempts; waited for at most {:?}, half of them less than {:?}",
+        "{} locks in {} attempts; longest wait {:?}, median {:?}",
         stats.acquired,
         stats.attempts,
         stats.waits.quantile(1.0),

@@ -36,7 +36,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
     guard.release_async().await?;
     let guard = locker.lock("report").try_acquire_async().await?;
-    println!("and the lock is free again for the next: {}", guard.attempt());
+    println!("the cancelled request left the lock free: {}", guard.attempt());
     drop(guard);
     locker.close(Duration::from_secs(1))?;
     Ok(())

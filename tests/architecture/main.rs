@@ -1,5 +1,5 @@
 //! Checks on the source tree: the layer order, a protocol core (`src/redlock/`) without I/O, and
-//! the file references and code snippets in the documentation.
+//! the links, file references and code snippets in the documentation.
 #![allow(clippy::unwrap_used)] // helpers are test code too
 
 mod conventions;
@@ -7,6 +7,8 @@ mod dependencies;
 mod file_references;
 #[path = "../support/files.rs"]
 mod files;
+mod links;
+mod markdown;
 mod rule_tests;
 mod rules;
 mod snippets;

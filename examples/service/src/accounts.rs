@@ -47,6 +47,6 @@ const GIVE: &str =
 
 #[test]
 fn the_manual_has_the_same_statements() {
-    let manual = include_str!("../../../src/manual/howto.md");
+    let manual = include_str!("../../../src/manual/fencing.md");
     assert!(manual.contains(TAKE) && manual.contains(&GIVE.replace("$3", "$4")));
 }

@@ -2,7 +2,7 @@
 //!
 //! ```console
 //! $ cargo run -- redis://10.0.0.1 redis://10.0.0.2 redis://10.0.0.3    # no URLs: local servers
-//! listens at 127.0.0.1:3000
+//! listening on 127.0.0.1:3000
 //! $ curl -X POST 127.0.0.1:3000/orders/42/ship
 //! order 42 is shipped
 //! ```
@@ -44,6 +44,6 @@ async fn main() -> Result<()> {
     let locker = Locker::builder().nodes(nodes).connect_async().await?;
     let address = env::var("ADDRESS").unwrap_or("127.0.0.1:3000".into());
     let listener = TcpListener::bind(address).await?;
-    println!("listens at {}", listener.local_addr()?);
+    println!("listening on {}", listener.local_addr()?);
     web::serve(listener, locker, Duration::from_secs(20), terminated.recv()).await
 }

@@ -30,6 +30,6 @@ const CHANGE: &str =
 
 #[test]
 fn the_manual_has_the_same_statements() {
-    let manual = include_str!("../../../src/manual/howto.md");
+    let manual = include_str!("../../../src/manual/fencing.md");
     assert!(manual.contains(READ) && manual.contains(CHANGE));
 }

@@ -44,7 +44,7 @@ pub async fn serve(
     let done = async { (server.await, shipments.wait().await).0 };
     match timeout(grace, done).await {
         Ok(served) => served??,
-        Err(_) => eprintln!("some orders take too long, and are given up"),
+        Err(_) => eprintln!("cancelling the orders that outlasted the grace period"),
     }
     // Closing the locker also cancels any work that still runs under one of its locks.
     Ok(locker.close_async(Duration::from_secs(2)).await?)

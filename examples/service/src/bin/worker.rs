@@ -47,7 +47,7 @@ fn main() -> Result<()> {
     let shipped = ship(&bob, &mut database, "42", || "shipped by bob".into());
     kill_process(pid, Signal::CONT)?;
     if !ann.wait()?.success() || !shipped? {
-        return Err("the order was not bob's".into());
+        return Err("bob did not ship the order".into());
     }
     let state: String = database.query_row("SELECT state FROM orders", (), |row| row.get(0))?;
     println!("order 42 is {state}");
@@ -57,14 +57,14 @@ fn main() -> Result<()> {
 /// Runs worker Ann, in a child process that stops itself while it holds the lock.
 fn ann(locker: &Locker, database: &mut Connection) -> Result<()> {
     let work = || {
-        println!("ann has the lock, and is stopped");
+        println!("ann holds the lock and is paused");
         kill_process(getpid(), Signal::STOP).expect("a process may stop itself");
-        println!("ann goes on, and writes");
+        println!("ann resumes and writes");
         "shipped by ann".into()
     };
     if ship(locker, database, "42", work)? {
-        return Err("ann has overwritten what bob wrote".into());
+        return Err("ann overwrote bob's write".into());
     }
-    println!("that is refused: somebody has had the lock since");
+    println!("the write is rejected: its fencing token is stale");
     Ok(())
 }

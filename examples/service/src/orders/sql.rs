@@ -39,6 +39,6 @@ fn number(fence: FencingToken) -> Result<i64> {
 
 #[test]
 fn the_manual_has_the_same_statements() {
-    let manual = include_str!("../../../../src/manual/howto.md");
+    let manual = include_str!("../../../../src/manual/fencing.md");
     assert!(manual.contains(READ) && manual.contains(WRITE));
 }

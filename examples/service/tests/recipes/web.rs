@@ -73,7 +73,7 @@ fn shipments_finish_despite_disconnect_or_sigterm() {
     service.args(servers.tcp_urls()).env("ADDRESS", "127.0.0.1:0").stdout(Stdio::piped());
     let mut service = Service(service.spawn().unwrap());
     let mut lines = BufReader::new(service.0.stdout.take().unwrap()).lines().map(Result::unwrap);
-    let address = lines.next().unwrap().replace("listens at ", "");
+    let address = lines.next().unwrap().replace("listening on ", "");
 
     let client = ship(&address);
     assert_eq!(lines.next().unwrap(), "order 42 is on its way");

@@ -11,9 +11,9 @@ fn a_worker_that_was_paused_overwrites_nothing() {
     assert!(output.status.success(), "{output:?}");
     assert_eq!(
         String::from_utf8(output.stdout).unwrap(),
-        "ann has the lock, and is stopped\n\
-         ann goes on, and writes\n\
-         that is refused: somebody has had the lock since\n\
+        "ann holds the lock and is paused\n\
+         ann resumes and writes\n\
+         the write is rejected: its fencing token is stale\n\
          order 42 is shipped by bob\n"
     );
 }
