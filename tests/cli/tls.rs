@@ -22,5 +22,5 @@ fn url_parameters_configure_mutual_tls() {
     // This error is permanent, so the command does not wait.
     let strange = run(&ca);
     assert_code(&strange, 69);
-    assert!(stderr(&strange).contains("`server_name` says what to expect"), "{strange:?}");
+    assert!(stderr(&strange).contains("but not for 127.0.0.1; set `server_name`"), "{strange:?}");
 }

@@ -48,13 +48,6 @@ impl Authority {
         self.dir.join("ca.pem")
     }
 
-    /// Writes the CA's private key to a file and returns its path.
-    pub fn own_key(&self) -> PathBuf {
-        let file = self.dir.join("ca-key.pem");
-        fs::write(&file, self.issuer.key().serialize_pem()).unwrap();
-        file
-    }
-
     /// Issues a certificate for the given host names and IP addresses.
     pub fn issue(&self, names: &[&str]) -> Issued {
         self.issue_with(names, |_| {})

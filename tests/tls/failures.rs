@@ -1,6 +1,6 @@
 //! Each kind of TLS connection failure has its own error message, which suggests a fix.
 
-use std::{io::Write, net::TcpListener, thread};
+use std::{fs, io::Write, net::TcpListener, path::Path, thread};
 
 use quorlock::{
     Builder, ConnectError, FindingKind, KeyState, Tls,
@@ -8,17 +8,16 @@ use quorlock::{
 };
 use rcgen::date_time_ymd;
 
-use crate::support::{
-    authority::{Authority, Issued},
-    eventually,
-    fake::Speaker,
-    ms, said, secs,
-};
+use crate::support::{authority::Authority, eventually, fake::Speaker, ms, said, secs};
+
+pub(crate) const HANDSHAKE_FAILURE: &str = "the server rejected the TLS handshake; set `cert` and `key` if it requires a client \
+     certificate, or check that it has an RSA, P-256, P-384 or Ed25519 key and allows an ECDHE \
+     cipher suite with AES-GCM or ChaCha20";
 
 /// Asserts that connecting and `status` both fail with the message `expected`, and that `inspect`
 /// reports a TLS finding.
 #[track_caller]
-fn assert_refused(url: &str, tls: &Tls, expected: &str) {
+pub(crate) fn assert_refused(url: &str, tls: &Tls, expected: &str) {
     let builder = Builder::new().node(url).tls(tls.clone()).connect_timeout(secs(20));
     let error = builder.clone().connect_local().map(drop).unwrap_err();
     let ConnectError::NoQuorum(attempt) = error else { panic!("{error:?}") };
@@ -29,7 +28,7 @@ fn assert_refused(url: &str, tls: &Tls, expected: &str) {
     assert_eq!(builder.inspect().unwrap().findings[0].kind, FindingKind::Tls);
 }
 
-fn start(server: ServerBuilder) -> (Server, String) {
+pub(crate) fn start(server: ServerBuilder) -> (Server, String) {
     let server = server.start().unwrap();
     let url = server.tcp_url();
     (server, url)
@@ -40,22 +39,14 @@ fn invalid_server_certificates_are_explained() {
     let authority = Authority::new();
     let trusting = Tls::new().ca(authority.ca());
     let (_server, url) = start(authority.server(&authority.issue(&["127.0.0.1", "a.example"])));
-    let stranger = "the node's certificate is from an authority that is not trusted: \
-                    `ca` is to name that authority's own";
-    assert_refused(&url, &Tls::new(), stranger);
-    assert_refused(&url, &Tls::new().ca(Authority::new().ca()), stranger);
+    let builder = Builder::new().node(&url).connect_timeout(secs(20));
+    let error = builder.connect_local().map(drop).unwrap_err().to_string();
+    assert!(error.contains("was issued by an untrusted CA \"quorlock-ca-"), "{error}");
     assert_refused(
         &url,
-        &trusting.clone().server_name("b.example"),
-        "the node's certificate is for 127.0.0.1, a.example, and not for b.example: `server_name` says what to expect",
-    );
-    let itself = Issued { cert: authority.ca(), key: authority.own_key() };
-    let (_server, url) = start(authority.server(&itself));
-    assert_refused(
-        &url,
-        &trusting,
-        "the node's certificate is an authority's, or its own: it takes one that an authority has issued, \
-         which is then what `ca` names",
+        &trusting.server_name("b.example"),
+        "the server certificate is valid for 127.0.0.1, a.example, but not for b.example; set \
+         `server_name` to a name that it covers, or reissue it",
     );
 }
 
@@ -70,11 +61,17 @@ fn expired_and_future_certificates_are_explained() {
         start(authority.server(&issued))
     };
     for (from, to, expected) in [
-        (2000, 2001, "the node's certificate expired on 2001-01-31 00:00 UTC; our clock says 20"),
+        (
+            2000,
+            2001,
+            "the server certificate expired on 2001-01-31 00:00 UTC; renew it, or correct the \
+             local clock, which reads 20",
+        ),
         (
             2900,
             2901,
-            "the node's certificate is not valid before 2900-01-31 00:00 UTC; our clock says 20",
+            "the server certificate is not valid before 2900-01-31 00:00 UTC; reissue it, or \
+             correct the local clock, which reads 20",
         ),
     ] {
         let (_server, url) = of(from, to);
@@ -91,19 +88,21 @@ fn missing_and_rejected_client_certificates_are_explained() {
     let trusting = Tls::new().ca(authority.ca());
     let issued = authority.issue(&["127.0.0.1"]);
     for (version, none) in [
-        (
-            "TLSv1.2",
-            "the node refuses the handshake: it may want a certificate of ours (`cert`, `key`), or have no cipher in \
-             common with us",
-        ),
-        ("TLSv1.3", "the node wants a certificate of ours: `cert` and `key` say which"),
+        ("TLSv1.2", HANDSHAKE_FAILURE),
+        ("TLSv1.3", "the server requires a client certificate; set `cert` and `key`"),
     ] {
         let server = authority.server(&issued).config("tls-protocols", version);
         let (_server, url) = start(server.config("tls-auth-clients", "yes"));
         assert_refused(&url, &trusting, none);
         let alien = other.issue(&["client"]);
         let shown = trusting.clone().cert(&alien.cert, &alien.key);
-        assert_refused(&url, &shown, "the node refuses our certificate: UnknownCA");
+        let rejected = "the server rejected the client certificate";
+        let unknown = "(UnknownCA); use one issued by a CA in the server's `tls-ca-cert-file`";
+        assert_refused(&url, &shown, &format!("{rejected} {unknown}"));
+        let old = authority.issue_with(&["client"], |it| it.not_after = date_time_ymd(2001, 1, 31));
+        let expired = "(CertificateExpired); renew it, or correct the server's clock";
+        let shown = trusting.clone().cert(&old.cert, &old.key);
+        assert_refused(&url, &shown, &format!("{rejected} {expired}"));
         let ours = authority.issue(&["client"]);
         let shown = trusting.clone().cert(&ours.cert, &ours.key);
         Builder::new().node(&url).tls(shown).connect_timeout(secs(20)).connect_local().unwrap();
@@ -116,7 +115,11 @@ fn protocol_version_mismatch_is_explained() {
     let issued = authority.issue(&["127.0.0.1"]);
     let (_server, url) = start(authority.server(&issued).config("tls-protocols", "TLSv1.2"));
     let modern = Tls::new().ca(authority.ca()).only_tls13();
-    assert_refused(&url, &modern, "the node and we have no version of TLS in common");
+    assert_refused(
+        &url,
+        &modern,
+        "the server supports none of the offered TLS versions; add TLSv1.3 to its `tls-protocols`",
+    );
     let any = Tls::new().ca(authority.ca());
     Builder::new().node(&url).tls(any).connect_timeout(secs(20)).connect_local().unwrap();
 }
@@ -147,7 +150,7 @@ fn tls_and_plaintext_mismatches_are_explained() {
     let secured = |url: &str| url.replace("redis://", "rediss://");
     eventually_said(
         &authority.trusted(&secured(&clear.tcp_url())),
-        "no whole answer to the TLS greeting in time: does this port speak TLS?",
+        "the TLS handshake timed out; if the port does not use TLS, use redis://",
     );
     let (_server, url) = start(authority.server(&authority.issue(&["127.0.0.1"])));
     eventually_said(
@@ -157,13 +160,13 @@ fn tls_and_plaintext_mismatches_are_explained() {
     let speaker = Speaker::start(b"HTTP/1.1 400 Bad Request\r\n\r\n", false).unwrap();
     eventually_said(
         &authority.trusted(&secured(&speaker.url())),
-        "it answers the TLS greeting with something else: does this port speak TLS?",
+        "the server's reply is not valid TLS; check the port, or use redis:// for plain text",
     );
     // Send only a record header.
     let speaker = Speaker::start(b"\x16\x03\x03\x3f\xff", false).unwrap();
     eventually_said(
         &authority.trusted(&secured(&speaker.url())),
-        "no whole answer to the TLS greeting in time: does this port speak TLS?",
+        "the TLS handshake timed out; if the port does not use TLS, use redis://",
     );
 }
 
@@ -186,7 +189,7 @@ fn status_times_out_on_a_trickling_peer() {
     let KeyState::Unknown(error) = status[0].state() else { panic!("{status:?}") };
     assert_eq!(
         error.to_string(),
-        "no whole answer to the TLS greeting in time: does this port speak TLS?"
+        "the TLS handshake timed out; if the port does not use TLS, use redis://"
     );
     eventually("we have hung up", || peer.is_finished());
 }
@@ -196,18 +199,34 @@ fn unusable_files_are_reported_before_connecting() {
     let authority = Authority::new();
     let [one, two] = [(); 2].map(|()| authority.issue(&["client"]));
     let ca = authority.ca();
-    let path = |path: &std::path::Path| path.display().to_string();
-    for (tls, file, fault) in [
-        (Tls::new().ca("/no/such/file"), "/no/such/file".into(), "No such file or directory"),
-        (Tls::new().ca(&one.key), path(&one.key), "there is no certificate in it"),
-        (Tls::new().ca(&ca).cert(&one.cert, &ca), path(&ca), "there is no private key in it"),
-        (Tls::new().ca(&ca).cert(&one.cert, &two.key), path(&two.key), "not the certificate's key"),
-        (Tls::new().ca_pem(""), "the given PEM".into(), "there is no certificate in it"),
+    let huge = ca.with_file_name("huge");
+    fs::File::create(&huge).unwrap().set_len(300 << 20).unwrap();
+    let file = |setting, path: &Path| format!("the `{setting}` file {path:?}");
+    let too_large = "cannot be read: ";
+    for (tls, source, fault) in [
+        (
+            Tls::new().ca("/no/such/file"),
+            file("ca", Path::new("/no/such/file")),
+            "cannot be read: No such file",
+        ),
+        (Tls::new().ca(&one.key), file("ca", &one.key), "contains no certificate"),
+        (Tls::new().ca(&ca).cert(&one.cert, &ca), file("key", &ca), "contains no private key"),
+        (Tls::new().ca(&ca).cert(&one.cert, &two.key), file("key", &two.key), "does not match"),
+        (Tls::new().ca_pem(""), "the `ca` data".into(), "contains no certificate"),
+        (
+            Tls::new().ca_pem("-----BEGIN CERTIFICATE-----\nAAAA"),
+            "the `ca` data".into(),
+            "is not valid PEM",
+        ),
+        (Tls::new().ca(&huge), file("ca", &huge), too_large),
+        (Tls::new().ca(&ca).cert(&huge, &one.key), file("cert", &huge), too_large),
+        (Tls::new().ca(&ca).cert(&one.cert, &huge), file("key", &huge), too_large),
     ] {
         let error = Builder::new().node("rediss://127.0.0.1:1").tls(tls).connect_local();
         let error = error.map(drop).unwrap_err();
         assert!(matches!(error, ConnectError::Config(_)), "{error:?}");
         let text = error.to_string();
-        assert!(text.starts_with(&format!("tls: {file}: {fault}")), "{text}");
+        assert!(text.starts_with(&format!("tls: {source} {fault}")), "{text}");
+        assert_eq!(text.contains("4 MiB"), fault == too_large, "{text}");
     }
 }

@@ -33,6 +33,24 @@ fn a_lock_is_taken_extended_and_released() {
     assert_eq!(values(&servers, "r"), [None, None, None]);
 }
 
+#[test]
+fn files_saved_on_windows_are_read() {
+    let authority = Authority::new();
+    let server = authority.server(&authority.issue(&["127.0.0.1"]));
+    let server = server.config("tls-auth-clients", "yes").start().unwrap();
+    let client = authority.issue(&["client"]);
+    let encodings: [fn(&str) -> Vec<u8>; 2] =
+        [|text| text.into(), |text| text.encode_utf16().flat_map(u16::to_le_bytes).collect()];
+    for encode in encodings {
+        let [ca, cert, key] = [&authority.ca(), &client.cert, &client.key].map(|file| {
+            let text = fs::read_to_string(file).unwrap().replace('\n', "\r\n");
+            fs::write(file.with_extension("txt"), encode(&format!("\u{feff}{text}"))).unwrap();
+            file.with_extension("txt")
+        });
+        crate::pins::assert_locks(&server.tcp_url(), Tls::new().ca(ca).cert(cert, key));
+    }
+}
+
 /// Uses a caller-built configuration with TLS 1.2 and with TLS 1.3.
 #[test]
 fn custom_rustls_config_is_used() {

@@ -51,7 +51,7 @@ impl Files {
     }
 }
 
-fn hang_up(server: &Server) {
+pub(crate) fn hang_up(server: &Server) {
     let words = ["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"];
     assert!(matches!(server.command(&words).unwrap(), Answer::Integer(1..)));
 }
@@ -78,7 +78,7 @@ fn changed_files_are_reloaded_on_reconnect() {
     let client = new.issue(&["client"]);
     files.put("client", &client.cert);
     server.restart(Data::Keep).unwrap();
-    let unfit = format!("{}: not the certificate's key", key.display());
+    let unfit = format!("the `key` file {key:?} does not match");
     eventually("it is said", || stale(&locker).is_some_and(|why| why.starts_with(&unfit)));
     assert!(!is_ready(&locker));
     files.put("client-key", &client.key);
@@ -88,7 +88,8 @@ fn changed_files_are_reloaded_on_reconnect() {
     // If a file cannot be read, the previous certificates stay in use.
     fs::rename(&ca, files.path("gone")).unwrap();
     hang_up(&server);
-    let gone = format!("{}: No such file or directory (os error 2)", ca.display());
+    let gone =
+        format!("the `ca` file {ca:?} cannot be read: No such file or directory (os error 2)");
     eventually("it is said", || stale(&locker).as_ref() == Some(&gone));
     eventually("it is connected all the same", || is_ready(&locker));
     fs::rename(files.path("gone"), &ca).unwrap();

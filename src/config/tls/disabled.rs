@@ -16,7 +16,7 @@ impl Tls {
         match *self {}
     }
 
-    pub(crate) fn parameters(&self) -> [(&'static str, Option<&[u8]>); 4] {
+    pub(crate) fn parameters(&self) -> Vec<(&'static str, Option<&[u8]>)> {
         match *self {}
     }
 
@@ -29,4 +29,4 @@ impl Tls {
     }
 }
 
-const NO_TLS: &str = "TLS is not built in: it takes the feature `tls-ring`";
+const NO_TLS: &str = "this build has no TLS support; enable the `tls-ring` feature";

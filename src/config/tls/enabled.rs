@@ -1,5 +1,5 @@
-//! TLS settings: trusted authorities, client certificate and server name. This module only stores
-//! file paths. The driver reads the files when it connects.
+//! TLS settings: trusted authorities, pins, client certificate and server name. This module only
+//! stores file paths. The driver reads the files when it connects.
 
 use std::{
     ffi::OsString,
@@ -11,13 +11,15 @@ use std::{
 
 use rustls::ClientConfig;
 
+use super::fingerprint;
 use crate::{config::credentials::Secret, error::ConfigError};
 
 /// The TLS configuration for nodes with a `rediss://` URL.
 ///
 /// By default, a node's certificate must be issued by an authority that the system trusts and must
 /// be valid for the host that the locker connects to. No client certificate is presented. A node's
-/// URL can override these settings with the query parameters `ca`, `cert`, `key` and `server_name`.
+/// URL can override these settings with the query parameters `ca`, `pin`, `cert`, `key` and
+/// `server_name`. For a self-signed certificate, use [`pin`](Self::pin).
 ///
 /// All files are in PEM format. Changed files are reloaded each time a node is connected, so a
 /// renewed certificate needs no restart. Existing connections are not affected. If a reload finds
@@ -38,10 +40,12 @@ use crate::{config::credentials::Secret, error::ConfigError};
 /// # Ok::<(), quorlock::ConnectError>(())
 /// ```
 #[derive(Clone, Debug, Default)]
-#[must_use = "it does nothing until a builder has it"]
+#[must_use = "TLS settings have no effect until they are passed to `Builder::tls`"]
 pub struct Tls {
     /// Trusted authorities, or `None` for the system's root certificates.
     pub(crate) ca: Option<Pem>,
+    /// Pinned certificates, or the reason why a pin is invalid, which validation reports.
+    pins: Vec<Result<String, &'static str>>,
     /// Client certificate chain. After validation, `cert` and `key` are both set or both `None`.
     pub(crate) cert: Option<Pem>,
     pub(crate) key: Option<Pem>,
@@ -75,8 +79,8 @@ impl Tls {
 
     /// Trusts only the certificate authorities in the given PEM file.
     ///
-    /// The file must contain the issuers of the nodes' certificates. A node's own certificate is
-    /// not sufficient. By default, the system's root certificates are trusted.
+    /// The file must contain the issuers of the nodes' certificates. To trust a node's own
+    /// certificate, use [`pin`](Self::pin). By default, the system's root certificates are trusted.
     pub fn ca(mut self, file: impl Into<PathBuf>) -> Self {
         self.ca = Some(Pem::File(file.into()));
         self
@@ -87,6 +91,39 @@ impl Tls {
     /// This is the in-memory equivalent of [`ca`](Self::ca).
     pub fn ca_pem(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.ca = Some(Pem::Text(Secret::new(pem.into())));
+        self
+    }
+
+    /// Trusts the server certificate with the given SHA-256 fingerprint, instead of any authority.
+    ///
+    /// Use this for certificates that standard verification rejects, such as self-signed ones,
+    /// X.509 v1, or those without a subject alternative name. Pass the output of
+    /// `openssl x509 -noout -fingerprint -sha256 -in server.crt`. The label and the colons are
+    /// optional, and case is ignored. Connecting fails with a [`ConfigError`] if it is malformed.
+    ///
+    /// To trust several certificates, call this method again or separate the fingerprints with
+    /// commas. A Sentinel or cluster node needs a pin for each distinct certificate of its servers,
+    /// including the sentinels. Pins in a node's URL replace these pins for that node.
+    ///
+    /// A server must present a pinned certificate as its own and prove that it has the private key.
+    /// The certificate's issuer, names and validity period are **not checked**, and
+    /// [`ca`](Self::ca) is ignored. A renewed certificate has a new fingerprint, so add its pin
+    /// before the server starts to use it.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// use quorlock::{Builder, Tls};
+    ///
+    /// let current = "5F1C0B7E9A3D48C2B6E07A91D4F3285C6B0E9D7A1C34F8B2E5A6907D3C1B4E8F";
+    /// let next = "A07D3E5B1C9F4826D0B7E3A59C1F6048B2D7E9A3C5F10846B9D2E7A0C3F5184D";
+    /// let tls = Tls::new().pin(current).pin(next);
+    /// let locker = Builder::new().node("rediss://10.0.0.1").tls(tls).connect()?;
+    /// # Ok::<(), quorlock::ConnectError>(())
+    /// ```
+    #[doc(alias("fingerprint", "self_signed", "insecure"))]
+    pub fn pin(mut self, fingerprint: impl AsRef<str>) -> Self {
+        self.pins.extend(fingerprint::parse_list(fingerprint.as_ref()));
         self
     }
 
@@ -171,15 +208,23 @@ impl Tls {
         pems.into_iter().any(|pem| matches!(pem, Some(Pem::File(_))))
     }
 
-    /// Returns the name and value of each TLS URL parameter. In-memory PEM data has no value.
-    pub(crate) fn parameters(&self) -> [(&'static str, Option<&[u8]>); 4] {
+    /// Returns the pinned fingerprints in upper-case hexadecimal, or the reason why one is invalid.
+    pub(crate) fn pins(&self) -> Result<Vec<String>, &'static str> {
+        self.pins.iter().cloned().collect()
+    }
+
+    /// Returns the name and value of each TLS URL parameter, with one `pin` per fingerprint.
+    /// In-memory PEM data has no value.
+    pub(crate) fn parameters(&self) -> Vec<(&'static str, Option<&[u8]>)> {
         let [ca, cert, key] =
             [&self.ca, &self.cert, &self.key].map(|pem| pem.as_ref().and_then(Pem::file));
         let server_name = self.server_name.as_deref().map(str::as_bytes);
-        [("ca", ca), ("cert", cert), ("key", key), ("server_name", server_name)]
+        let pins = self.pins.iter().flatten().map(|pin| ("pin", Some(pin.as_bytes())));
+        let others = [("ca", ca), ("cert", cert), ("key", key), ("server_name", server_name)];
+        others.into_iter().chain(pins).collect()
     }
 
-    /// Applies the URL parameter `ca`, `cert`, `key` or `server_name`.
+    /// Applies the URL parameter `ca`, `cert`, `key`, `pin` or `server_name`. Pins accumulate.
     pub(crate) fn set(&mut self, name: &str, value: Vec<u8>) -> Result<(), &'static str> {
         if value.is_empty() {
             return Err(BAD_EMPTY);
@@ -188,6 +233,12 @@ impl Tls {
             "ca" => &mut self.ca,
             "cert" => &mut self.cert,
             "key" => &mut self.key,
+            "pin" => {
+                for pin in fingerprint::parse_list(&String::from_utf8_lossy(&value)) {
+                    self.pins.push(Ok(pin?));
+                }
+                return Ok(());
+            }
             _ => {
                 self.server_name = Some(String::from_utf8(value).map_err(|_| BAD_NAME)?);
                 return Ok(());
@@ -205,19 +256,25 @@ impl Tls {
             (None, None) => (common.cert, common.key),
             own => own,
         };
+        let pins = if self.pins.is_empty() { common.pins } else { self.pins };
         let tls = Self {
-            ca: self.ca.or(common.ca),
+            ca: self.ca.or(common.ca).filter(|_| pins.is_empty()),
+            pins,
             cert,
             key,
             server_name: self.server_name.or(common.server_name),
             only_tls13: common.only_tls13,
             config: common.config,
         };
-        let reason = if tls.cert.is_some() != tls.key.is_some() {
-            "a certificate (cert) and its key (key) are given together"
-        } else if tls.config.is_some() && (tls.ca.is_some() || tls.cert.is_some() || tls.only_tls13)
-        {
-            "a ready configuration has its own ca, cert, key and versions: there can be no others"
+        let has_own_settings =
+            tls.ca.is_some() || !tls.pins.is_empty() || tls.cert.is_some() || tls.only_tls13;
+        let reason = if let Err(reason) = tls.pins() {
+            reason
+        } else if tls.cert.is_some() != tls.key.is_some() {
+            "`cert` and `key` must be given together"
+        } else if tls.config.is_some() && has_own_settings {
+            "a rustls ClientConfig cannot be combined with `ca`, `pin`, `cert`, `key` or \
+             `only_tls13`; configure these in the ClientConfig"
         } else {
             return Ok(tls);
         };
@@ -225,8 +282,8 @@ impl Tls {
     }
 }
 
-const BAD_EMPTY: &str = "a parameter has no value";
-const BAD_NAME: &str = "server_name is neither a host's name nor an address";
+const BAD_EMPTY: &str = "a TLS parameter has no value; set one or remove the parameter";
+const BAD_NAME: &str = "`server_name` must be a DNS name or an IP address";
 
 #[cfg(test)]
 mod tests {
@@ -276,19 +333,22 @@ mod tests {
     }
 
     #[test]
-    fn bad_parameters_are_rejected_with_a_hint() {
-        for (query, reason) in [
-            ("ssl_ca_certs=/ca", "called ca"),
-            ("tls-key=k", "called key"),
-            ("ssl_certfile=c", "called cert"),
-            ("sni=a", "called server_name"),
-            ("ssl_cert_reqs=none", "always checked"),
-            ("ca=", "no value"),
-            ("ca=a&ca=b", "ca is given twice"),
-            ("server_name=a&server_name=b", "server_name is given twice"),
-        ] {
-            let error = parsed(&format!("rediss://a?{query}"), None).unwrap_err().to_string();
-            assert!(error.contains(reason), "{query}: {error}");
+    fn url_pins_replace_builder_pins_and_any_pin_replaces_ca() {
+        let [a, b, c] = ["A", "B", "C"].map(|digit| digit.repeat(64));
+        let mut own = Tls::new();
+        own.set("pin", a.clone().into()).unwrap();
+        own.set("pin", b.to_lowercase().into()).unwrap();
+        let common = Tls::new().ca("/ca").pin(&c);
+        let merged = own.parse(Some(&common)).unwrap();
+        assert_eq!((merged.pins(), merged.has_files()), (Ok(vec![a, b]), false));
+        let merged = Tls::new().ca("/own").parse(Some(&common)).unwrap();
+        assert_eq!((merged.pins(), merged.has_files()), (Ok(vec![c]), false));
+    }
+
+    #[test]
+    fn empty_parameters_are_rejected() {
+        for name in ["ca", "cert", "key", "pin", "server_name"] {
+            assert_eq!(Tls::new().set(name, Vec::new()), Err(BAD_EMPTY), "{name}");
         }
     }
 

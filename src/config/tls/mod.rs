@@ -5,6 +5,8 @@
 mod disabled;
 #[cfg(feature = "tls")]
 mod enabled;
+#[cfg(feature = "tls")]
+mod fingerprint;
 
 #[cfg(not(feature = "tls"))]
 pub(crate) use self::disabled::Tls;

@@ -1,14 +1,19 @@
-//! Extracts the issuer and validity period from a server's certificate, for reports only.
-//! Verification is done by rustls and does not use this parser.
+//! Reads the fields of an X.509 certificate of any version, for reports and error messages, and to
+//! get the public key of a pinned certificate or of the client certificate.
+//!
+//! This parser never decides whether a certificate is trusted.
 
 use std::{
     io,
     time::{Duration, SystemTime},
 };
 
-use rustls::{ClientConnection, StreamOwned};
+use rustls::{
+    ClientConnection, StreamOwned,
+    pki_types::{SignatureVerificationAlgorithm, alg_id},
+};
 
-use crate::types::Encryption;
+use crate::{error::truncated, types::Encryption};
 
 /// Describes the TLS version and server certificate of a connection whose handshake has finished.
 /// Returns `None` if they cannot be determined, for example because the certificate cannot be
@@ -18,35 +23,125 @@ where
     S: io::Read + io::Write,
 {
     let version = format!("{:?}", stream.conn.protocol_version()?).replace('_', ".");
-    let (issuer, from, to) = read(stream.conn.peer_certificates()?.first()?)?;
+    let certificate = Certificate::parse(stream.conn.peer_certificates()?.first()?)?;
+    let (from, to) = certificate.validity()?;
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).ok()?;
     Some(Encryption {
         version: version.into(),
-        issuer: issuer.into(),
+        issuer: certificate.issuer_name().unwrap_or_default().into(),
         left: to.saturating_sub(now),
         lifetime: to.saturating_sub(from),
     })
 }
 
-/// Returns a DER certificate's issuer (its common name, or else its organization) and the start and
-/// end of its validity, as times since the Unix epoch (RFC 5280, section 4.1).
-fn read(certificate: &[u8]) -> Option<(String, Duration, Duration)> {
-    let (_, certificate, _) = value(certificate)?;
-    let (_, mut rest, _) = value(certificate)?;
-    let mut next = || {
-        let (tag, value, tail) = value(rest)?;
-        rest = tail;
-        Some((tag, value))
-    };
-    if next()?.0 == VERSION {
-        next()?; // the serial number, which comes first if the version is omitted
+/// The fields of a DER certificate (RFC 5280, section 4.1).
+#[derive(Debug)]
+pub(super) struct Certificate<'a> {
+    /// The X.509 version, from 1.
+    pub(super) version: u8,
+    /// The encoded `SubjectPublicKeyInfo`, including its tag and length.
+    pub(super) key_info: &'a [u8],
+    key_algorithm: &'a [u8],
+    key: &'a [u8],
+    issuer: &'a [u8],
+    subject: &'a [u8],
+    validity: &'a [u8],
+    /// The encoded part of the certificate that the issuer signed.
+    signed: &'a [u8],
+    signature_algorithm: &'a [u8],
+    signature: &'a [u8],
+}
+
+impl<'a> Certificate<'a> {
+    pub(super) fn parse(der: &'a [u8]) -> Option<Self> {
+        let (_, outer, _) = value(der)?;
+        let (_, fields, after_signed) = value(outer)?;
+        let (_, signature_algorithm, signature) = value(after_signed)?;
+        // Version 1 is the default, so its certificates omit the field.
+        let (version, fields) = match value(fields)? {
+            (VERSION, version, rest) => (value(version)?.1.first()?.checked_add(1)?, rest),
+            _ => (1, fields),
+        };
+        let (_, _serial_number, fields) = value(fields)?;
+        let (_, _signature_algorithm, fields) = value(fields)?;
+        let (_, issuer, fields) = value(fields)?;
+        let (_, validity, fields) = value(fields)?;
+        let (_, subject, fields) = value(fields)?;
+        let (_, key_info, extensions) = value(fields)?;
+        let (_, key_algorithm, key) = value(key_info)?;
+        Some(Self {
+            version,
+            key_info: &fields[..fields.len() - extensions.len()],
+            key_algorithm,
+            key: bit_string(key)?,
+            issuer,
+            subject,
+            validity,
+            signed: &outer[..outer.len() - after_signed.len()],
+            signature_algorithm,
+            signature: bit_string(signature)?,
+        })
     }
-    next()?; // the signature's algorithm
-    let (issuer, validity) = (next()?.1, next()?.1);
-    let (_, from, tail) = value(validity)?;
-    let (_, to, _) = value(tail)?;
-    let issuer = name(issuer, COMMON_NAME).or_else(|| name(issuer, ORGANIZATION));
-    Some((issuer.unwrap_or_default(), date(from)?, date(to)?))
+
+    /// Returns the issuer's common name, or else its organization.
+    pub(super) fn issuer_name(&self) -> Option<String> {
+        name(self.issuer, COMMON_NAME).or_else(|| name(self.issuer, ORGANIZATION))
+    }
+
+    pub(super) fn common_name(&self) -> Option<String> {
+        name(self.subject, COMMON_NAME)
+    }
+
+    /// Returns the start and end of the validity period, as times since the Unix epoch.
+    pub(super) fn validity(&self) -> Option<(Duration, Duration)> {
+        let (_, from, rest) = value(self.validity)?;
+        Some((date(from)?, date(value(rest)?.1)?))
+    }
+
+    /// Returns the size of the key, if it is an RSA key.
+    pub(super) fn rsa_bits(&self) -> Option<usize> {
+        if self.key_algorithm != &*alg_id::RSA_ENCRYPTION {
+            return None;
+        }
+        let (_, modulus, _) = value(value(self.key)?.1)?;
+        let unused = usize::try_from(modulus.first()?.leading_zeros()).ok()?;
+        Some(modulus.len() * 8 - unused)
+    }
+
+    /// Returns `true` if the certificate's key made `signature` over `message` with `algorithm`.
+    pub(super) fn verifies(
+        &self,
+        algorithm: &dyn SignatureVerificationAlgorithm,
+        message: &[u8],
+        signature: &[u8],
+    ) -> bool {
+        *algorithm.public_key_alg_id() == *self.key_algorithm
+            && algorithm.verify_signature(self.key, message, signature).is_ok()
+    }
+
+    /// Returns `true` if the certificate is its own issuer. Equal names are not enough, because a
+    /// CA and its server are often both called `localhost`. They decide only if the signature's
+    /// algorithm is not among `algorithms`.
+    pub(super) fn is_self_signed(
+        &self,
+        algorithms: &[&dyn SignatureVerificationAlgorithm],
+    ) -> bool {
+        let used =
+            algorithms.iter().filter(|it| *it.signature_alg_id() == *self.signature_algorithm);
+        self.issuer == self.subject
+            && (used.clone().next().is_none()
+                || used.clone().any(|it| self.verifies(*it, self.signed, self.signature)))
+    }
+}
+
+/// Prepares text from a certificate for a message: shortens it and replaces control characters.
+pub(super) fn printable(text: &str) -> String {
+    truncated(text).replace(char::is_control, "?")
+}
+
+/// Returns the contents of a DER bit string that consists of whole bytes.
+fn bit_string(der: &[u8]) -> Option<&[u8]> {
+    value(der)?.1.strip_prefix(&[0])
 }
 
 /// Splits off the first DER value. Returns its tag, its contents and the remaining bytes.
@@ -65,14 +160,13 @@ fn value(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     Some((tag, inside, tail))
 }
 
-/// Returns the attribute with the given OID from an X.509 name, with control characters replaced.
+/// Returns the attribute with the given OID from an X.509 name.
 fn name(mut parts: &[u8], oid: &[u8]) -> Option<String> {
     while let Some((_, part, tail)) = value(parts) {
         let (_, pair, _) = value(part)?;
         let (_, id, text) = value(pair)?;
         if id == oid {
-            let text = String::from_utf8_lossy(value(text)?.1);
-            return Some(text.replace(char::is_control, "?"));
+            return Some(printable(&String::from_utf8_lossy(value(text)?.1)));
         }
         parts = tail;
     }
@@ -123,6 +217,13 @@ mod tests {
         (params.not_before, params.not_after) =
             (date_time_ymd(from, 2, 28), date_time_ymd(to, 3, 1));
         params.self_signed(&KeyPair::generate().unwrap()).unwrap().der().to_vec()
+    }
+
+    fn read(der: &[u8]) -> Option<(String, Duration, Duration)> {
+        let certificate = Certificate::parse(der)?;
+        let _ = (certificate.rsa_bits(), certificate.common_name());
+        let (from, to) = certificate.validity()?;
+        Some((certificate.issuer_name()?, from, to))
     }
 
     #[test]

@@ -126,7 +126,7 @@ impl Channel {
 /// this, but it is treated as an ordinary disconnect, because a truncated RESP reply is always
 /// detected.
 fn truncated() -> io::Error {
-    let text = "the connection was cut: it ended without TLS's close_notify";
+    let text = "the connection closed without a TLS close_notify";
     io::Error::new(io::ErrorKind::UnexpectedEof, text)
 }
 

@@ -2,7 +2,8 @@
 //! cache.
 //!
 //! Each node has its own, because rustls caches sessions by server name, and nodes that share a
-//! name reject each other's sessions.
+//! name reject each other's sessions. A resumed session skips certificate verification, so a cache
+//! must also never outlive the authorities or pins with which it was filled.
 
 use std::{
     io::{self, Read, Write},
@@ -14,13 +15,15 @@ use rustls::{
     client::Resumption,
     crypto::CryptoProvider,
     pki_types::{IpAddr, ServerName},
+    sign::SingleCertAndKey,
     version::TLS13,
 };
 
 use super::{
     channel::Channel,
     failure::{closed_in_handshake, explained, failed, timeout_error},
-    pem::{FileVersion, authorities, certificates, fault, key, system_authorities},
+    pem::{FileVersion, authorities, identity, system_authorities},
+    verifier::Verifier,
 };
 use crate::{
     config::{Address, Host, Tls},
@@ -141,17 +144,22 @@ fn load(tls: &Tls) -> Result<Arc<ClientConfig>, String> {
 fn build(tls: &Tls) -> Result<ClientConfig, String> {
     let provider = provider().ok_or(NO_PROVIDER)?;
     let versions = if tls.only_tls13 { &[&TLS13] } else { ALL_VERSIONS };
-    let builder = ClientConfig::builder_with_provider(provider)
+    let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(versions)
-        .map_err(|error| error.to_string())?;
-    let roots = tls.ca.as_ref().map_or_else(system_authorities, authorities)?;
-    let builder = builder.with_root_certificates(roots);
-    let (Some(cert), Some(pem)) = (&tls.cert, &tls.key) else {
+        .map_err(|error| format!("cannot use the installed rustls CryptoProvider: {error}"))?;
+    let pins = tls.pins()?;
+    let verifier = if pins.is_empty() {
+        let roots = tls.ca.as_ref().map_or_else(system_authorities, authorities)?;
+        Verifier::with_authorities(roots, provider.clone())?
+    } else {
+        Verifier::with_pins(pins, provider.clone())?
+    };
+    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+    let (Some(cert), Some(key)) = (&tls.cert, &tls.key) else {
         return Ok(builder.with_no_client_auth());
     };
-    let mismatch =
-        |error: rustls::Error| fault(pem, &format!("not the certificate's key: {error}"));
-    builder.with_client_auth_cert(certificates(cert)?, key(pem)?).map_err(mismatch)
+    let identity = SingleCertAndKey::from(identity(cert, key, &provider)?);
+    Ok(builder.with_client_cert_resolver(Arc::new(identity)))
 }
 
 fn provider() -> Option<Arc<CryptoProvider>> {
@@ -173,8 +181,8 @@ fn ring() -> CryptoProvider {
     CryptoProvider { kx_groups: vec![X25519, SECP256R1, SECP384R1], ..default_provider() }
 }
 
-const NO_PROVIDER: &str = "the process has no cryptography for rustls: install a CryptoProvider as its default, \
-                           or enable the feature `tls-ring`";
+const NO_PROVIDER: &str = "no rustls CryptoProvider is installed; call \
+                           `CryptoProvider::install_default`, or enable the `tls-ring` feature";
 
 /// Returns the name for which the server's certificate must be valid.
 fn server_name(tls: &Tls, address: &Address) -> Result<ServerName<'static>, String> {
@@ -193,9 +201,9 @@ fn server_name(tls: &Tls, address: &Address) -> Result<ServerName<'static>, Stri
         (None, Address::Service(service)) => return server_name(tls, &service.sentinels[0]),
         // A placeholder: each server's link sets its own name before it connects.
         (None, Address::Cluster(seeds)) => return server_name(tls, &seeds[0]),
-        (None, Address::Unix(_)) => return Err("a Unix socket has no TLS".into()),
+        (None, Address::Unix(_)) => return Err("TLS is not supported on Unix sockets".into()),
     };
     ServerName::try_from(name.clone()).map_err(|_| {
-        format!("no certificate can be for {name:?}: say what to expect by `server_name`")
+        format!("{name:?} is not a valid DNS name or IP address; set `server_name` to a name in the server certificate")
     })
 }

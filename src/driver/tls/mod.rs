@@ -15,6 +15,10 @@ mod client;
 mod failure;
 #[cfg(feature = "tls")]
 mod pem;
+#[cfg(feature = "tls")]
+mod rejection;
+#[cfg(feature = "tls")]
+mod verifier;
 
 #[cfg(not(feature = "tls"))]
 pub(super) use self::absent::{Channel, Client, encryption, explained};
