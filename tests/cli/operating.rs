@@ -175,7 +175,7 @@ fn documented_setup_and_certificate_rotation_work() {
     };
     let young = run(&["--no-wait"]);
     assert_code(&young, 69);
-    assert!(stderr(&young).contains("restarted, asked for no new lock"), "{young:?}");
+    assert!(stderr(&young).contains("quarantined for another"), "{young:?}");
     assert_code(&run(&["--restart-guard", "off"]), 0);
 
     let old = scratch.path("old.pem");

@@ -32,7 +32,7 @@ fn urls_set_the_password_user_and_database() {
     let knows_users = can(&Server::start().unwrap(), ACL);
     let wrong = if knows_users { "wrong user or password (WRONGPASS)" } else { "refused AUTH" };
     for (url, expected) in [
-        (format!("redis://{at}"), "wants a password (NOAUTH)"),
+        (format!("redis://{at}"), "a password is required (NOAUTH)"),
         (format!("redis://:wr0ng@{at}"), wrong),
         (format!("redis://ann:wr0ng@{at}"), wrong),
         (format!("redis://:s3cret%2F%26@{at}/99"), "refused SELECT 99"),

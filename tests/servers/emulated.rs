@@ -72,7 +72,7 @@ const DESCRIBED: [Described; 12] = [
             ("EVAL", "-ERR scripts are off"),
             ("SCRIPT", "-ERR scripts are off"),
         ],
-        expected: Err("runs no scripts"),
+        expected: Err("rejects scripts"),
     },
     Described {
         name: "Kvrocks",
@@ -100,7 +100,7 @@ const DESCRIBED: [Described; 12] = [
             ("EVAL", "-ERR unknown command 'EVAL'"),
             ("SCRIPT", "-ERR unknown command 'SCRIPT'"),
         ],
-        expected: Err("runs no scripts"),
+        expected: Err("rejects scripts"),
     },
     Described {
         name: "Amazon ElastiCache Serverless",
