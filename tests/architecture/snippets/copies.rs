@@ -44,7 +44,7 @@ mod fenced_service {
         balance: u64,
     }
 
-    /// Rejects a stale token. Otherwise records it, sets the balance if given, and returns the balance.
+    /// Checks the token, sets the balance if one is given, and returns the balance.
     async fn update(account: &Mutex<Account>, fence: u64, balance: Option<u64>) -> Result<u64, Error> {
         let mut account = account.lock().unwrap();
         if fence < account.fence {
