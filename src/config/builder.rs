@@ -222,8 +222,9 @@ impl Builder {
     /// Sets how long a node has to reply before it counts as failed for the current attempt.
     ///
     /// The default is one twentieth of the request's TTL, clamped to between 5 ms and 50 ms. It is
-    /// short because time spent waiting for a dead node reduces the lock's validity. Set a longer
-    /// timeout if a round trip to your nodes can exceed the default.
+    /// short because time spent waiting for a dead node reduces the lock's validity. For distant
+    /// nodes, the default rises to three times the measured round trip of the farthest connected
+    /// node, but at most to a fifth of the TTL. A timeout that you set is never adjusted.
     ///
     /// The valid range is 1 ms to 60 s.
     pub fn node_timeout(mut self, timeout: Duration) -> Self {

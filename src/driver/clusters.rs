@@ -74,6 +74,11 @@ impl Clusters {
         }
     }
 
+    /// Ends the routers' round-trip measurements, because replies may have waited unread.
+    pub(super) fn interrupt_measurements(&mut self) {
+        self.0.iter_mut().for_each(|cluster| cluster.router.interrupt_measurements());
+    }
+
     /// Returns the cluster that the connection ID `link` belongs to. `link` may be the ID of the
     /// cluster node itself, or of the connection to one of its servers.
     pub(super) fn owner_of(&mut self, link: NodeId) -> Option<&mut ClusterNode> {
@@ -181,6 +186,7 @@ impl ClusterNode {
             Some(Event::Ended(error)) => engine.handle_disconnected(now, self.node, error),
             None => {}
         }
+        engine.set_cluster_distance(self.node, self.router.distance());
     }
 
     pub(super) fn stale_certificates(&self, network: &Network) -> Option<Arc<str>> {

@@ -129,6 +129,9 @@ pub(crate) fn driver(config: &Config, now: Time) -> Result<Driver, ConnectError>
     for (node, timeout) in engine.nodes().zip(timeouts.clone()) {
         engine.set_connect_timeout(node, timeout);
     }
+    for (id, _) in engine.nodes().zip(&config.nodes).filter(|(_, it)| config.adapts_timeout(it)) {
+        engine.adapt_timeout_to(id);
+    }
     // All addresses of a host name are tried within the shortest connect timeout of any node.
     let shortest = timeouts.min().unwrap_or_default();
     let mut clusters = Clusters::default();
@@ -158,7 +161,7 @@ pub(super) fn handshake_config(
 /// Creates the client for a node that is a Redis Cluster. It routes each command to the master that
 /// owns the key, so that the locking code can treat the cluster as one server.
 fn router(node: &NodeConfig, config: &Config, seeds: &[Address], probe_key: Box<[u8]>) -> Cluster {
-    Cluster::new(cluster::Settings {
+    let mut router = Cluster::new(cluster::Settings {
         seeds: seeds.iter().filter_map(endpoint).collect(),
         handshake: HandshakeConfig {
             is_cluster_member: true,
@@ -167,7 +170,11 @@ fn router(node: &NodeConfig, config: &Config, seeds: &[Address], probe_key: Box<
         restart_guard: config.restart_guard,
         connect_timeout: config.connect_timeout_of(node),
         node_timeout: config.node_timeout_for(config.ttl),
-    })
+    });
+    if config.adapts_timeout(node) {
+        router.adapt_timeout(config.ttl);
+    }
+    router
 }
 
 /// Generates a key on which the connection handshake can test ACL permissions. The key is as random

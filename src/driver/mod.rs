@@ -187,6 +187,8 @@ impl Driver {
     pub(crate) fn resume(&mut self) {
         let now = clock::now();
         if now.since(self.checked_at) > MAX_POLL_AGE {
+            self.engine.interrupt_measurements(self.checked_at);
+            self.clusters.interrupt_measurements();
             self.run_once(Some(now));
         }
     }

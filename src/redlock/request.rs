@@ -106,6 +106,10 @@ impl Request {
         &self.spec
     }
 
+    pub fn set_node_timeout(&mut self, timeout: Duration) {
+        self.spec.node_timeout = timeout;
+    }
+
     pub fn kind(&self) -> LockKind {
         self.spec.kind
     }
@@ -267,7 +271,7 @@ impl Request {
 
 /// The minimum time allowed for a request's first attempt, even if the caller's deadline is
 /// earlier. A shorter node timeout replaces this minimum. The value equals the longest default node
-/// timeout.
+/// timeout for nearby nodes.
 const FIRST_ATTEMPT_MIN: Duration = Duration::from_millis(50);
 
 /// The minimum time between the planned start of a retry and the request's deadline. Even if

@@ -7,6 +7,7 @@ pub(crate) mod drift;
 pub(crate) mod fencing;
 pub(crate) mod key_state;
 pub(crate) mod node_report;
+pub(crate) mod node_timeout;
 pub(crate) mod resource;
 #[cfg(feature = "serde")]
 mod serialize;

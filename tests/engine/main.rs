@@ -8,6 +8,7 @@ mod adopt;
 mod batching;
 mod connections;
 mod credentials;
+mod distance;
 mod extend;
 mod failover;
 mod fencing;

@@ -103,3 +103,18 @@ fn optional_commands_may_be_denied() {
     locker.lock("r").try_acquire().unwrap().release().unwrap();
     assert_eq!(finding(&url).unwrap().0, Severity::Remark);
 }
+
+#[test]
+fn confusing_a_sentinel_with_a_server_names_the_remedy() {
+    let master = Server::start().unwrap();
+    let sentinel = monitor(&master);
+    let error = unhurried().node(sentinel.tcp_url()).connect().unwrap_err().to_string();
+    assert!(error.ends_with("is a sentinel; use redis+sentinel://HOST:PORT/SERVICE"), "{error}");
+
+    if lacks(&master, ACL) {
+        return;
+    }
+    sentinel.command(&["ACL", "SETUSER", "default", ">secret"]).unwrap();
+    let error = unhurried().node(service_url(&[sentinel.port()])).connect().unwrap_err();
+    assert!(error.to_string().ends_with("set sentinel_pass in the URL"), "{error}");
+}

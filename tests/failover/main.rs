@@ -2,6 +2,7 @@
 #![allow(clippy::as_conversions, clippy::unwrap_used)] // test code, outside of test functions
 
 mod addresses;
+mod distant;
 mod fake_sentinels;
 mod fleet;
 mod held;

@@ -212,7 +212,7 @@ fn corrupt_counter_is_reported_and_leaves_no_lock() {
         let error = request.acquire().unwrap_err();
         let vote = error.attempt().unwrap().votes().next().unwrap().1.error().cloned();
         let Some(NodeError::Config(text)) = vote else { panic!("{error}") };
-        assert!(text.contains("FENCING") || text.contains("WRONGTYPE"), "{text}");
+        assert!(text.contains(COUNTER) && text.contains("delete it"), "{text}");
         assert_eq!(values(&servers, "r"), [None], "{command:?}");
     }
 }

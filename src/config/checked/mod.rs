@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     error::{ConfigError, InvalidRequest, NODES_MAX, truncated},
-    types::{Drift, Ttl, max_lifetime, ttl::exceeds_drift},
+    types::{Drift, Ttl, max_lifetime, node_timeout::default_node_timeout, ttl::exceeds_drift},
 };
 
 /// A validated configuration. It dereferences to its [`Options`], which are read-only.
@@ -60,11 +60,18 @@ impl Config {
     }
 
     /// Returns how long to wait for the nodes' replies about a lock with this TTL. If the nodes
-    /// have different timeouts, the longest one applies to all of them.
+    /// have different timeouts, the longest one applies to all of them. The engine raises the
+    /// result for distant nodes that [have no explicit timeout](Self::adapts_timeout).
     pub(crate) fn node_timeout_for(&self, ttl: Duration) -> Duration {
         let shared = self.node_timeout.unwrap_or_else(|| default_node_timeout(ttl));
         let timeouts = self.nodes.iter().map(|node| node.node_timeout.unwrap_or(shared));
         timeouts.max().unwrap_or(shared)
+    }
+
+    /// Returns `true` if no node timeout is configured for `node`, so that the timeout follows the
+    /// node's measured round trip.
+    pub(crate) fn adapts_timeout(&self, node: &NodeConfig) -> bool {
+        self.node_timeout.or(node.node_timeout).is_none()
     }
 
     /// Returns the connect timeout of `node`.
@@ -146,15 +153,6 @@ impl Builder {
         let ttl_max = ttl_max.map(|max| parse_ttl_max(max, ttl, drift)).transpose()?;
         Ok(Config { nodes, ttl_max, options })
     }
-}
-
-/// Returns the reply timeout to use if none is configured.
-///
-/// With one twentieth of the TTL, a wait for dead nodes costs only about 5% of the validity. The
-/// 5 ms minimum keeps one late wake-up from failing a healthy node. The 50 ms maximum assumes that
-/// a slower node is not worth waiting for.
-fn default_node_timeout(ttl: Duration) -> Duration {
-    (ttl / 20).clamp(Duration::from_millis(5), Duration::from_millis(50))
 }
 
 /// Validates the node count, rejects duplicates, and validates each node's own settings.

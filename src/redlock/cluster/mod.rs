@@ -49,7 +49,7 @@ use crate::{
             handshake::{HandshakeConfig, NodeCapabilities, Progress},
         },
     },
-    types::Time,
+    types::{Time, node_timeout::widen},
 };
 
 /// The configuration of `Cluster`, this crate's client-side router for a Redis Cluster.
@@ -76,6 +76,11 @@ pub struct Settings {
 #[derive(Debug, Default)]
 pub struct Cluster {
     settings: Settings,
+    /// The TTL that limits how far `distance` raises the node timeout. `None` if the timeout is
+    /// fixed.
+    adaptive_ttl: Option<Duration>,
+    /// The round-trip time to the farthest server.
+    distance: Duration,
     stage: Stage,
     /// The known servers, indexed by [`ServerId`].
     servers: Vec<Server>,
@@ -162,6 +167,26 @@ impl Cluster {
     /// Creates a `Cluster` without connections. Call `open` to start connecting.
     pub fn new(settings: Settings) -> Self {
         Self { settings, ..Self::default() }
+    }
+
+    /// Lets the measured round trip raise the node timeout, within the limit for this `ttl`.
+    pub fn adapt_timeout(&mut self, ttl: Duration) {
+        self.adaptive_ttl = Some(ttl);
+    }
+
+    /// Returns the round-trip time to the farthest server, or zero if none has replied.
+    pub fn distance(&self) -> Duration {
+        self.distance
+    }
+
+    /// Ends the round-trip measurements in progress, because replies may have waited unread.
+    pub fn interrupt_measurements(&mut self) {
+        self.servers.iter_mut().for_each(|server| server.timed_from = None);
+    }
+
+    fn node_timeout(&self) -> Duration {
+        let base = self.settings.node_timeout;
+        self.adaptive_ttl.map_or(base, |ttl| widen(base, self.distance, ttl))
     }
 
     /// Sets the credentials for all later handshakes with the cluster's servers.
@@ -311,6 +336,10 @@ impl Cluster {
         }
         if let Err(error) = result {
             self.failed(now, server, error);
+        }
+        if std::mem::take(&mut self.servers[server.index()].has_new_distance) {
+            let distances = self.servers.iter().map(|server| server.distance.get());
+            self.distance = distances.max().unwrap_or_default();
         }
         self.advance(now);
     }

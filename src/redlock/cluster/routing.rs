@@ -166,7 +166,7 @@ impl Cluster {
         id: ServerId,
         effect: Effect,
     ) -> Result<(), (Option<Time>, NodeError)> {
-        let node_timeout = self.settings.node_timeout;
+        let node_timeout = self.node_timeout();
         let Server { ref connection, disconnected_at, has_master_handshake, is_stalled, .. } =
             self.servers[id.index()];
         match connection.state() {

@@ -32,7 +32,7 @@ impl Cluster {
         let due = self.servers.iter().filter_map(|server| {
             let during =
                 server.replace_during.as_ref().filter(|_| server.has_unanswered_command())?;
-            let at = during.start.max(server.silent_since()?.after(self.settings.node_timeout));
+            let at = during.start.max(server.silent_since()?.after(self.node_timeout()));
             during.contains(&at).then_some(at)
         });
         due.min()
@@ -45,7 +45,7 @@ impl Cluster {
     /// waiting for it, or if its own reply is held back.
     pub(super) fn next_stall(&self) -> Option<(CommandNumber, Time)> {
         let (number, status) = self.commands.oldest()?;
-        let node_timeout = self.settings.node_timeout;
+        let node_timeout = self.node_timeout();
         let since = match status {
             Status::Held(_, answered_at) if !self.commands.is_blocked() => answered_at,
             _ if !self.commands.is_blocked() => return None,

@@ -16,13 +16,40 @@ use crate::{
             queue::{Answer, Notice},
         },
     },
-    types::Time,
+    types::{Time, node_timeout::widen},
 };
 
 impl Engine {
     /// Sets the connect timeout of `node`, overriding the timeout shared by all nodes.
     pub fn set_connect_timeout(&mut self, node: NodeId, timeout: Duration) {
         self.session(node).set_connect_timeout(timeout);
+    }
+
+    /// Lets the measured round trip of `node` raise the node timeout of every operation.
+    pub fn adapt_timeout_to(&mut self, node: NodeId) {
+        self.adaptive_nodes.insert(node);
+    }
+
+    /// Reports the round-trip time to the farthest server of `node`, which is a Redis Cluster.
+    pub fn set_cluster_distance(&mut self, node: NodeId, distance: Duration) {
+        if self.session(node).is_ready() {
+            self.session(node).set_distance(distance);
+        }
+    }
+
+    /// Reports that the event loop has not run since `polled_at`. Replies may have waited unread,
+    /// so the round trips in progress cannot be measured.
+    pub fn interrupt_measurements(&mut self, polled_at: Time) {
+        self.sessions.iter_mut().for_each(|session| session.interrupt_measurement(polled_at));
+    }
+
+    /// Returns the node timeout for an operation on a lock with this `ttl`: `base`, or more if a
+    /// node is too distant for that.
+    ///
+    /// The farthest node decides, because a quorum needs it as soon as a closer one fails.
+    pub(super) fn node_timeout(&self, base: Duration, ttl: Duration) -> Duration {
+        let distances = self.adaptive_nodes.map(|node| self.sessions[node.index()].distance());
+        widen(base, distances.max().unwrap_or_default(), ttl)
     }
 
     /// Replaces a node's credentials. If they include a password, an open connection logs in again

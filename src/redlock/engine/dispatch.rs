@@ -372,6 +372,9 @@ impl Engine {
         let is_cluster = session.identity().is_cluster_mode;
         match (ServerError::from_node_error(&error), Script::of(command.kind, command.verb)) {
             (Some(ServerError::CrossSlot), _) => config(&keys()),
+            (Some(ServerError::NotALock), _) if error.is_permanent() => {
+                config(&format!("{}; if a counter has the wrong type, delete it", keys()))
+            }
             // The scripts' own text is part of their digests, so it is replaced here.
             (Some(ServerError::BadCounter), _) if error.to_string().contains("(INFO)") => {
                 NodeError::Config(NO_RUN_ID.into())

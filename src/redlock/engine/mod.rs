@@ -55,6 +55,8 @@ pub struct Engine {
     settings: Settings,
     quorum: Quorum,
     sessions: Vec<Session>,
+    /// The nodes whose distance can raise the node timeout, because none is configured for them.
+    adaptive_nodes: NodeSet,
     quarantines: Quarantines,
     requests: Slab<Request, RequestTag>,
     request_timers: Timers,
@@ -109,6 +111,7 @@ impl Engine {
         Self {
             quorum: Quorum::of(nodes),
             sessions,
+            adaptive_nodes: NodeSet::default(),
             quarantines: Quarantines::new(&settings, now),
             requests: Slab::new(),
             request_timers: Timers::default(),

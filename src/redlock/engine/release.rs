@@ -1,5 +1,7 @@
 //! Ends a holder's tenure: by release, by handoff to a local waiter, or by detaching the lock.
 
+use std::time::Duration;
+
 use super::{Engine, Event, Grant};
 use crate::{
     redlock::{
@@ -52,8 +54,10 @@ impl Engine {
 
     /// Creates a lease for a lock that the engine does not know, so that it can be released.
     pub fn recover(&mut self, now: Time, owner: Ownership<'_>) -> LeaseId {
+        // A release has no validity to protect, so no TTL limits its timeout.
+        let node_timeout = self.node_timeout(owner.node_timeout, Duration::MAX);
         let (id, lease) = self.leases.claim();
-        lease.recover(now, owner, &self.settings);
+        lease.recover(now, Ownership { node_timeout, ..owner }, &self.settings);
         id
     }
 

@@ -20,7 +20,7 @@ use crate::{
         },
         server_error::ServerError,
     },
-    types::{Clock, NodeReport, Reached},
+    types::{Clock, NodeReport, Reached, node_timeout::widen},
 };
 
 /// Runs all health checks on the node reports and returns the findings, most severe first.
@@ -177,8 +177,13 @@ fn several_servers(node: &NodeReport) -> Option<Finding> {
 }
 
 fn slow(node: &NodeReport, config: &Config) -> Option<Finding> {
-    let timeout = config.node_timeout_for(config.ttl);
-    let round_trip = node.round_trip.filter(|round_trip| *round_trip >= timeout)?;
+    let (round_trip, mut timeout) = (node.round_trip?, config.node_timeout_for(config.ttl));
+    if config.nodes.iter().any(|it| it.name() == &*node.name && config.adapts_timeout(it)) {
+        timeout = widen(timeout, round_trip, config.ttl);
+    }
+    if round_trip < timeout {
+        return None;
+    }
     Some(finding(
         Severity::Fault,
         Kind::Slow,

@@ -244,6 +244,19 @@ fn slow_node_has_no_vote() {
 }
 
 #[test]
+fn distant_node_is_slow_only_if_the_default_timeout_cannot_follow() {
+    let is_slow = |builder: Builder, millis| {
+        let round_trip = Some(Duration::from_millis(millis));
+        let node = NodeReport { name: "a:6379".into(), round_trip, ..healthy(1) };
+        slow(&node, &builder.node("redis://a").parse().unwrap()).is_some()
+    };
+    assert!(!is_slow(Builder::new(), 150));
+    assert!(is_slow(Builder::new().node_timeout(Duration::from_millis(50)), 150));
+    assert!(!is_slow(Builder::new().ttl(Duration::from_secs(1)), 199));
+    assert!(is_slow(Builder::new().ttl(Duration::from_secs(1)), 200));
+}
+
+#[test]
 fn one_server_has_one_vote() {
     let ways: [Change; 2] =
         [|node| node.run_ids = vec!["1".into()], |node| node.replication_id = Some("r1".into())];

@@ -40,7 +40,7 @@ use crate::{
             server_error::ServerError,
         },
     },
-    types::Time,
+    types::{Time, node_timeout::Distance},
 };
 
 /// The client's protocol state for one node: its connection, unanswered commands and commands that
@@ -83,6 +83,9 @@ struct PerConnection {
     /// The command whose round-trip time is being measured: its end offset in the outgoing stream,
     /// and its send time. As in TCP, one sample at a time is enough.
     timed: Option<(u64, Time)>,
+    /// When the handshake was queued, until its first reply arrives.
+    handshake_sent_at: Option<Time>,
+    distance: Distance,
     /// A server error that calls for a reconnect. The connection is closed with this error once all
     /// outstanding replies have arrived.
     stale: Option<NodeError>,
@@ -169,6 +172,25 @@ impl Session {
     /// Takes the latest round-trip time sample, if there is a new one.
     pub fn take_round_trip(&mut self) -> Option<Duration> {
         self.round_trip.take()
+    }
+
+    /// Returns the shortest recent round trip on the current connection, or zero if the node is not
+    /// ready.
+    pub fn distance(&self) -> Duration {
+        if self.is_ready() { self.current.distance.get() } else { Duration::ZERO }
+    }
+
+    /// Ends the round-trip measurement in progress, because no input was read after `polled_at`.
+    pub fn interrupt_measurement(&mut self, polled_at: Time) {
+        let timed = self.current.timed.take().map(|(_, sent)| sent);
+        if let Some(sent) = timed.or_else(|| self.current.handshake_sent_at.take()) {
+            self.current.distance.record_lower_bound(polled_at.since(sent));
+        }
+    }
+
+    /// Replaces the distance of a cluster, whose router measures each of its servers.
+    pub fn set_distance(&mut self, distance: Duration) {
+        self.current.distance = Distance::fixed(distance);
     }
 
     pub fn last_error(&self) -> &NodeError {
@@ -341,6 +363,7 @@ impl Session {
         if let State::Connecting { since } = self.connection.state() {
             self.needs_login = false;
             self.login_error = None;
+            self.current.handshake_sent_at = Some(now);
             self.connection.start_handshake(since);
         }
     }
@@ -450,6 +473,9 @@ impl Session {
             return Ok(Some(output));
         }
         self.close_if_stale()?;
+        if let Some(sent) = self.current.handshake_sent_at.take() {
+            self.current.distance.record(now, now.since(sent));
+        }
         while let Some(input) = self.connection.next(now)? {
             let output = match input {
                 Input::Push(push) if is_subscribed(push) => {
@@ -541,7 +567,11 @@ impl Session {
         };
         self.current.batching.completed(role);
         if let Some((_, sent)) = self.current.timed.take_if(|(timed, _)| *timed == end) {
-            self.round_trip = Some(now.since(sent));
+            let round_trip = now.since(sent);
+            self.round_trip = Some(round_trip);
+            if !self.is_cluster {
+                self.current.distance.record(now, round_trip);
+            }
         }
         self.current.is_deadline_extended = false;
         self.silent_since = now;

@@ -239,7 +239,10 @@ fn parse_master(reply: Reply<'_>) -> Result<Option<HostPort>, NodeError> {
             let text = "not a sentinel, or the user lacks +sentinel|get-master-addr-by-name";
             Err(NodeError::Config(text.into()))
         }
-        ReplyKind::Error(text) => Err(ServerError::classify(text).to_node_error(text)),
+        ReplyKind::Error(text) => Err(match ServerError::classify(text) {
+            ServerError::NotLoggedIn => NodeError::Auth("a password is required (NOAUTH)".into()),
+            error => error.to_node_error(text),
+        }),
         _ => Err(ProtocolError::UnexpectedReply.into()),
     }
 }
