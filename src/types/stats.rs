@@ -147,7 +147,7 @@ pub struct NodeStats {
     /// [`Locker::set_credentials`]: crate::Locker::set_credentials
     pub login_error: Option<NodeError>,
     /// The ACL rules that the locker's user was found to lack on this node, such as `+time`. The
-    /// list may be incomplete, because the locker does not test every permission. `SECURITY.md`
+    /// list may be incomplete, because the locker does not test every permission. `docs/acl.md`
     /// lists the effect of each missing rule.
     #[doc(alias("missing_permissions", "acl"))]
     pub missing_rights: Vec<Box<str>>,

@@ -1,4 +1,4 @@
-//! Fault tests. The name of each test starts with its row in `docs/faults.md`.
+//! Fault tests. The name of each test starts with its fault's ID in `catalogue.txt`.
 #![allow(clippy::as_conversions, clippy::unwrap_used)] // test code, outside of test functions
 
 mod access;

@@ -5,8 +5,8 @@
 //! unreliable for managed servers and proxies.
 //!
 //! The equivalent for extensions, `SET … IFEQ`, is deliberately not used. Unlike `PEXPIRE`, it is
-//! refused when the server's memory is full. Redis 8.8.0 also loses keys while it is in use: in a
-//! test, three or four of 4000 keys vanished without being deleted while the number of keys shrank.
+//! refused when the server's memory is full. Redis 8.6.2 and 8.8.0 also lost keys, and crashed,
+//! under that command.
 
 use super::command::Invocation;
 use crate::redlock::kind::{LockKind, Verb};

@@ -346,7 +346,7 @@ mod tests {
                 &b"-ERR unknown command 'SENTINEL'\r\n"[..],
                 "not a sentinel, or the user lacks +sentinel|get-master-addr-by-name",
             ),
-            (b"-NOAUTH Authentication required.\r\n", "NOAUTH Authentication required."),
+            (b"-NOAUTH Authentication required.\r\n", "a password is required (NOAUTH)"),
             (b"*1\r\n$1\r\na\r\n", "protocol error: a reply does not match its command"),
             (b"*2\r\n$1\r\na\r\n$1\r\nb\r\n", "protocol error: a reply does not match its command"),
             (b"+OK\r\n", "protocol error: a reply does not match its command"),
