@@ -25,7 +25,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         for (transport, urls) in [("tcp", servers.tcp_urls()), ("unix", servers.unix_urls())] {
             let local = LocalLocker::connect(&urls)?; // Loads the baseline's release script.
             let contenders: [(&str, Box<dyn Contender>); 4] = [
-                ("floor", Box::new(Baseline::connect(&urls, "floor", Variant::Plain)?)),
+                ("baseline", Box::new(Baseline::connect(&urls, "floor", Variant::Plain)?)),
                 ("local", Box::new(Local::new(local))),
                 ("blocking", Box::new(Blocking::new(Locker::connect(&urls)?))),
                 ("future", Box::new(Future::new(Locker::connect(&urls)?))),

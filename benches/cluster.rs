@@ -31,26 +31,25 @@ fn tolerant_builder(url: &str) -> Builder {
 
 fn main() -> Result<()> {
     let rounds = numeric_arg(0, 20_000, 20);
-    let mut section =
-        Section::new("cluster", "What does a cluster cost?", "cargo bench --bench cluster");
+    let mut section = Section::new("cluster", "Redis Cluster");
     section.paragraph(format!(
-        "One node alone, {rounds} rounds of everyone in random order; in brackets the ratio to the plain server's."
+        "A lock on a single node, which is a standalone server or a cluster. {rounds} samples per row."
     ));
     // Each contender gets its own server, because a server that is used more often replies faster.
     let plain = [Server::start()?, Server::start()?];
     let clusters = [1, 1, 3].map(|masters| Cluster::start(masters, &[]));
     let urls = [
-        ("plain server", plain[0].tcp_url()),
-        ("plain server again (noise)", plain[1].tcp_url()),
-        ("the only master of a cluster", clusters[0].servers[0].tcp_url()),
-        ("cluster of one master", clusters[1].url_by(&[0])),
-        ("cluster of three masters", clusters[2].url()),
+        ("standalone", plain[0].tcp_url()),
+        ("standalone (repeat)", plain[1].tcp_url()),
+        ("cluster master, direct", clusters[0].servers[0].tcp_url()),
+        ("cluster, 1 master", clusters[1].url_by(&[0])),
+        ("cluster, 3 masters", clusters[2].url()),
     ];
     let local: Connect =
         |url| Ok(Box::new(Local::new(tolerant_builder(url).connect_local()?)) as _);
     let blocking: Connect =
         |url| Ok(Box::new(Blocking::new(tolerant_builder(url).connect()?)) as _);
-    let ways: [(&str, Connect); 2] = [("N = 1, LocalLocker", local), ("N = 1, Locker", blocking)];
+    let ways: [(&str, Connect); 2] = [("LocalLocker", local), ("Locker", blocking)];
     for (name, connect) in ways {
         let contenders = urls.iter().map(|(name, url)| Ok((*name, connect(url)?)));
         let runs = measure(contenders.collect::<Result<Contenders>>()?, rounds)?;

@@ -66,15 +66,17 @@ fn reply_from_all(world: &mut World, reply: &[u8]) {
 }
 
 fn report() -> Result<(), Box<dyn Error>> {
-    let question = "What does the protocol itself cost, without I/O?";
-    let mut section = Section::new("engine", question, "cargo bench --bench engine");
-    section.paragraph("An acquire that all nodes grant and its release, from the command's bytes to the settled event.");
+    let mut section = Section::new("engine", "Protocol CPU time");
+    section.paragraph(format!(
+        "One pair in the protocol core, without I/O. Medians of {} criterion samples.",
+        estimates::samples("engine", "1")?
+    ));
     let mut rows = Vec::new();
     for nodes in NODES {
         let nanos = estimates::median_nanos("engine", &nodes.to_string())?;
         let per_reply = nanos / (2 * nodes) as f64;
-        rows.push(vec![nodes.to_string(), format!("{nanos:.0} ns"), format!("{per_reply:.0} ns")]);
+        rows.push(vec![nodes.to_string(), format!("{nanos:.0}"), format!("{per_reply:.0}")]);
     }
-    section.table(&["N", "a pair", "per reply"], &rows);
+    section.table(&["nodes", "per pair (ns)", "per reply (ns)"], &rows);
     section.finish()
 }

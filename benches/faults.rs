@@ -33,29 +33,30 @@ type Broken = (Vec<String>, Option<(Proxy, Plan)>);
 
 fn main() -> Result<()> {
     let rounds = support::numeric_arg(0, 5_000, 50);
-    let question = "What does one bad node of five cost?";
-    let mut section = Section::new("faults", question, "cargo bench --bench faults");
+    let mut section = Section::new("faults", "Node failures");
     section.paragraph(format!(
-        "`LocalLocker`, {rounds} rounds on each of two groups of five servers, in turns; in brackets the ratio to \
-         the group in which all is well."
+        "`LocalLocker` with one faulty node of five. Ratios are to five healthy nodes, measured in \
+         alternation. {rounds} samples per row."
     ));
     let mut rows = Vec::new();
     let mut with = |name: &str, break_one: fn(&mut Servers) -> Result<Broken>| {
         rows.push(measure(name, rounds, break_one)?);
         Result::Ok(())
     };
-    with("healthy (noise)", |servers| Ok((servers.tcp_urls(), None)))?;
+    with("none", |servers| Ok((servers.tcp_urls(), None)))?;
     with("stopped (SIGSTOP)", |servers| {
         servers[4].pause()?;
         Ok((servers.tcp_urls(), None))
     })?;
     with("silent (proxy)", |servers| proxied(servers, Plan::silent()))?;
-    with("20 ms slow (proxy)", |servers| proxied(servers, Plan::delay(Duration::from_millis(20))))?;
-    with("refusing connections", |servers| {
+    with("20 ms delay (proxy)", |servers| {
+        proxied(servers, Plan::delay(Duration::from_millis(20)))
+    })?;
+    with("down", |servers| {
         servers[4].kill()?;
         Ok((servers.tcp_urls(), None))
     })?;
-    let columns = ["one node of five", "acquire, median", "p99", "release, median", "p99"];
+    let columns = ["fault", "acquire (µs)", "p99", "release (µs)", "p99"];
     section.table(&columns, &rows);
     section.finish()
 }

@@ -38,36 +38,36 @@ const CROWD: usize = 256;
 const CROWD_TIME: Duration = Duration::from_secs(2);
 
 fn main() -> Result<()> {
-    let rounds = std::env::args().filter_map(|arg| arg.parse().ok()).next().unwrap_or(1_000);
-    let question = "How long is a lock nobody's between callers of one process?";
-    let mut section = Section::new("hand_over", question, "cargo bench --bench hand_over");
+    let rounds = support::numeric_arg(0, 1_000, BATCH);
+    let mut section = Section::new("hand_over", "Handoff within a process");
     section.paragraph(format!(
-        "{CALLERS} callers of one `Locker` take turns on one resource, on five servers: from the moment at which one \
-         begins to let go until the next one has it, {rounds} times. In brackets the ratio to an acquire of a free \
-         lock after as long a rest, in turns with these."
+        "{CALLERS} callers of one `Locker` contend for one resource. Ratios are to an uncontended \
+         acquire after an equal pause. The wake-up rows only wake a thread, without a lock."
     ));
     let mut rows = Vec::new();
     for hold in HOLDS {
         rows.extend(hand_overs(hold, rounds)?);
     }
-    section.table(&["", "median", "p99"], &rows);
-    section.paragraph(format!("Two lockers want the same lock {rounds} times in all, and this is how often each has got it."));
+    section.table(&["callers", "hold (ms)", "samples", "handoff (µs)", "p99"], &rows);
+    section.paragraph("Fairness: the locks that each of two competing lockers acquired.");
     let mut rows = Vec::new();
     for callers in [1, 2, CALLERS] {
         let [one, other] = fairness(callers, rounds)?;
-        rows.push(vec![format!("{callers} callers each"), one.to_string(), other.to_string()]);
+        rows.push(vec![callers.to_string(), one.to_string(), other.to_string()]);
     }
-    section.table(&["", "one", "the other"], &rows);
+    section.table(&["callers per locker", "first locker", "second locker"], &rows);
     section.paragraph(format!(
-        "{CROWD} threads of one `Locker` take turns on one resource and do nothing with it, for {CROWD_TIME:?}: so many locks \
-         a second."
+        "{CROWD} threads of one `Locker` acquire and at once release one resource for {} s, with \
+         and without local handoffs (`Builder::hand_overs`).",
+        CROWD_TIME.as_secs()
     ));
-    let row = |name: &str, count| Ok(vec![name.into(), contended_throughput(count)?.to_string()]);
-    let rows: Result<Vec<_>> = [("handed over", 7), ("each from the nodes", 0)]
-        .map(|(name, count)| row(name, count))
-        .into_iter()
-        .collect();
-    section.table(&["", "locks a second"], &rows?);
+    let mut rows = Vec::new();
+    for hand_overs in [7, 0] {
+        let locks = contended_locks(hand_overs)?;
+        let cells = [hand_overs.into(), locks, locks / CROWD_TIME.as_secs()];
+        rows.push(cells.map(|cell| cell.to_string()).into());
+    }
+    section.table(&["`hand_overs`", "locks", "locks/s"], &rows);
     section.finish()
 }
 
@@ -76,10 +76,10 @@ fn hand_overs(hold: Duration, rounds: usize) -> Result<Vec<Vec<String>>> {
     let (locker, runtime) = (connect(&servers)?, Runtime::new()?);
     let mut free = Samples::default();
     let mut batches = [
-        ("a thread woken by another, and nothing else,", Samples::default()),
-        ("threads, released", Samples::default()),
-        ("threads, dropped", Samples::default()),
-        ("tasks, released", Samples::default()),
+        ("wake-up", Samples::default()),
+        ("threads, `release`", Samples::default()),
+        ("threads, `drop`", Samples::default()),
+        ("tasks, `release_async`", Samples::default()),
     ];
     for _ in 0..rounds.div_ceil(BATCH) {
         for _ in 0..BATCH {
@@ -100,7 +100,8 @@ fn hand_overs(hold: Duration, rounds: usize) -> Result<Vec<Vec<String>>> {
         let times = times.sorted();
         let cells = [(times.median(), free.median()), (times.p99(), free.p99())];
         let cells = cells.map(|(time, to)| format_with_ratio(time, to));
-        [vec![format!("{name} after {hold:?}")], cells.into()].concat()
+        let labels = [name.into(), hold.as_millis().to_string(), times.len().to_string()];
+        [&labels[..], &cells].concat()
     };
     Ok(batches.into_iter().map(row).collect())
 }
@@ -192,8 +193,8 @@ fn tasks(runtime: &Runtime, locker: &Locker, hold: Duration) -> Result<Samples> 
     Ok(std::sync::Arc::into_inner(gaps).ok_or("a task goes on")?.times())
 }
 
-/// Returns the locks per second that [`CROWD`] threads of one locker achieve on one resource.
-fn contended_throughput(hand_overs: u32) -> Result<u64> {
+/// Returns how often [`CROWD`] threads of one locker acquire one resource in [`CROWD_TIME`].
+fn contended_locks(hand_overs: u32) -> Result<u64> {
     let servers = Servers::start(5)?;
     let locker = builder(&servers).hand_overs(hand_overs).connect()?;
     let end = Instant::now() + CROWD_TIME;
@@ -203,8 +204,7 @@ fn contended_throughput(hand_overs: u32) -> Result<u64> {
         }
     };
     thread::scope(|scope| (0..CROWD).for_each(|_| drop(scope.spawn(work))));
-    let acquired = locker.stats().ok_or("it is closed")?.acquired;
-    Ok(acquired / CROWD_TIME.as_secs())
+    Ok(locker.stats().ok_or("the locker is closed")?.acquired)
 }
 
 /// Returns how often each of two competing lockers got the lock. Like two processes, they have

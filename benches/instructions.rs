@@ -20,8 +20,8 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 const CONTENDERS: [(&str, &str); 4] = [
     ("LocalLocker", "local"),
     ("Locker, blocking", "blocking"),
-    ("Locker, future", "future"),
-    ("Locker, 250 futures at a time", "many"),
+    ("Locker, async", "future"),
+    ("Locker, 250 concurrent futures", "many"),
 ];
 
 fn main() -> Result<()> {
@@ -34,11 +34,9 @@ fn main() -> Result<()> {
     let pairs: u64 = support::numeric_arg(0, 1000, 10);
     let servers = Servers::start(5)?;
     let urls = servers.tcp_urls();
-    let question = "How many instructions does a lock take?";
-    let mut section = Section::new("instructions", question, "cargo bench --bench instructions");
+    let mut section = Section::new("instructions", "Instruction counts");
     section.paragraph(format!(
-        "The client's instructions outside the kernel for one acquire and release on five nodes, counted by callgrind \
-         over {pairs} pairs."
+        "The client's user-space instructions, counted by callgrind over {pairs} pairs."
     ));
     let mut rows = Vec::new();
     for (title, name) in CONTENDERS {

@@ -14,6 +14,7 @@ use std::{
 use quorlock::{KeepAlive, Locker, testing::Servers};
 use support::{
     report::Section,
+    samples::{micros, millis},
     usage::{process_cpu, resident, server_cpu},
 };
 
@@ -42,28 +43,28 @@ fn main() -> Result<(), Box<dyn Error>> {
     drop(guards);
     let started = Instant::now();
     locker.close(Duration::from_secs(10))?;
-    let question = format!("What do {locks} kept-alive locks cost?");
-    let mut section = Section::new("keep_alive", &question, "cargo bench --bench keep_alive");
+    let released = started.elapsed();
+    let mut section = Section::new("keep_alive", "Keep-alive");
     section.paragraph(format!(
-        "Through one `Locker` on five servers, with a ttl of {ttl:?}: taken in {taken:.1?}, kept for {held:.1?}, \
-         released in {:.1?}.",
-        started.elapsed(),
+        "One `Locker` keeps {locks} locks with a TTL of {} s alive for {seconds} s. The figures per \
+         extension assume the scheduled rate of three extensions per TTL.",
+        ttl.as_secs()
     ));
     let share = 100.0 * cpu.as_secs_f64() / held.as_secs_f64();
     let extensions = locks as f64 * held.as_secs_f64() / (ttl.as_secs_f64() / 3.0);
+    let per_extension = |cpu: Duration| format!("{:.1} µs", micros(cpu) / extensions);
     let figures = [
         ("locks lost", lost.to_string()),
-        ("least validity at the end", format!("{least:.1?}")),
-        ("memory a lock", format!("{memory} bytes")),
+        ("acquiring all, sequentially", format!("{:.0} ms", millis(taken))),
+        ("releasing all", format!("{:.0} ms", millis(released))),
+        ("lowest final validity", format!("{:.1} s", least.as_secs_f64())),
+        ("client memory per lock", format!("{memory} bytes")),
         ("client CPU", format!("{share:.1} % of a core")),
-        ("client CPU an extension", format!("{:.1?}", cpu.div_f64(extensions))),
-        (
-            "CPU of one server per extension",
-            format!("{:.1?}", servers_cpu.div_f64(5.0 * extensions)),
-        ),
+        ("client CPU per extension", per_extension(cpu)),
+        ("server CPU per extension", per_extension(servers_cpu / 5)),
     ];
-    let rows = figures.map(|(what, numeric_arg)| vec![what.to_string(), numeric_arg]);
-    section.table(&["", "figure"], &rows);
+    let rows = figures.map(|(name, value)| vec![name.to_string(), value]);
+    section.table(&["measurement", "result"], &rows);
     section.finish()?;
     if lost > 0 { Err(format!("{lost} locks were lost").into()) } else { Ok(()) }
 }

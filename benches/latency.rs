@@ -8,57 +8,56 @@
 
 mod support;
 
-use std::{error::Error, fmt, time::Duration};
+use std::{error::Error, time::Duration};
 
 use quorlock::{Builder, Fencing, LocalLocker, Locker, testing::Servers};
 use support::{
     baseline::{Baseline, Variant},
     contenders::{Blocking, Future, Local},
-    report::{Plot, Section},
+    plot::Plot,
+    report::Section,
     rounds::{Contenders, Run, measure, tabulate},
-    samples::micros,
+    samples::ratio,
 };
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 fn main() -> Result<()> {
     let rounds = support::numeric_arg(0, 5_000, 50);
-    let mut section = Section::new(
-        "latency",
-        "How far above the floor is a lock?",
-        "cargo bench --bench latency",
-    );
+    let mut section = Section::new("latency", "Acquire and release latency");
     section.paragraph(format!(
-        "The floor writes prepared bytes to N sockets and reads until a majority has answered. One caller, \
-         {rounds} rounds of everyone in random order; in brackets the ratio to the floor of the same rounds."
+        "One caller and no contention. {rounds} samples per row, also in the subsections."
     ));
     for transport in [Transport::Tcp, Transport::Unix] {
         for nodes in [1, 3, 5] {
-            let (name, servers) = (format!("N = {nodes}, {transport}"), Servers::start(nodes)?);
+            let servers = Servers::start(nodes)?;
             let runs = measure(front_ends(&transport.urls(&servers))?, rounds)?;
-            tabulate(&mut section, &name, &runs);
+            tabulate(&mut section, &transport.title(nodes), &runs);
             if (nodes, transport) == (5, Transport::Tcp) {
-                plot(&mut section, &name, &runs)?;
+                summarize(&mut section, &runs)?;
+                plot(&mut section, &runs)?;
             }
         }
     }
-    section.paragraph(
-        "What was tried beside: sleeping with a deadline, as a lock must; `TCP_QUICKACK` after every read; and \
-         spinning, which is `Builder::spin`. It pays where cores are idle, and costs where servers need them.",
-    );
+    section.heading("Spinning and socket options");
+    section.paragraph(format!(
+        "The baseline variants wait with a timeout, set `TCP_QUICKACK` after each read, or \
+         busy-poll. The spinning lockers set `Builder::spin` to {} µs.",
+        SPIN.as_micros()
+    ));
     for (transport, nodes) in [(Transport::Tcp, 5), (Transport::Unix, 1)] {
-        let (name, servers) = (format!("N = {nodes}, {transport}"), Servers::start(nodes)?);
-        tabulate(
-            &mut section,
-            &name,
-            &measure(tuning_variants(&transport.urls(&servers))?, rounds)?,
-        );
+        let servers = Servers::start(nodes)?;
+        let runs = measure(tuning_variants(&transport.urls(&servers))?, rounds)?;
+        tabulate(&mut section, &transport.title(nodes), &runs);
     }
+    section.heading("Fencing tokens");
     section.paragraph(
-        "What a fencing token costs: its script on the servers, and a second round trip where it is confirmed.",
+        "`LocalLocker` in each `Fencing` mode. A fenced acquire runs a script, and `Confirmed` adds \
+         a second round trip.",
     );
-    let (name, servers) = ("N = 5, TCP", Servers::start(5)?);
-    tabulate(&mut section, name, &measure(fenced(&servers.tcp_urls())?, rounds)?);
+    let servers = Servers::start(5)?;
+    let runs = measure(fenced(&servers.tcp_urls())?, rounds)?;
+    tabulate(&mut section, &Transport::Tcp.title(5), &runs);
     section.finish()
 }
 
@@ -68,16 +67,12 @@ enum Transport {
     Unix,
 }
 
-impl fmt::Display for Transport {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Tcp => "TCP",
-            Self::Unix => "Unix",
-        })
-    }
-}
-
 impl Transport {
+    fn title(self, nodes: usize) -> String {
+        let transport = if self == Self::Tcp { "TCP" } else { "Unix socket" };
+        format!("{nodes} node{}, {transport}", if nodes == 1 { "" } else { "s" })
+    }
+
     fn urls(self, servers: &Servers) -> Vec<String> {
         match self {
             Self::Tcp => servers.tcp_urls(),
@@ -89,11 +84,11 @@ impl Transport {
 fn front_ends(urls: &[String]) -> Result<Contenders> {
     let local = LocalLocker::connect(urls)?; // Loads the baseline's release script.
     Ok(vec![
-        ("floor", Box::new(Baseline::connect(urls, "floor", Variant::Plain)?)),
-        ("floor again (noise)", Box::new(Baseline::connect(urls, "again", Variant::Plain)?)),
+        ("baseline", Box::new(Baseline::connect(urls, "floor", Variant::Plain)?)),
+        ("baseline (repeat)", Box::new(Baseline::connect(urls, "again", Variant::Plain)?)),
         ("LocalLocker", Box::new(Local::new(local))),
-        ("Locker, blocking", Box::new(Blocking::new(Locker::connect(urls)?))),
-        ("Locker, future", Box::new(Future::new(Locker::connect(urls)?))),
+        (BLOCKING, Box::new(Blocking::new(Locker::connect(urls)?))),
+        ("Locker, async", Box::new(Future::new(Locker::connect(urls)?))),
     ])
 }
 
@@ -101,10 +96,10 @@ fn tuning_variants(urls: &[String]) -> Result<Contenders> {
     let local = LocalLocker::connect(urls)?;
     let spinning = || Builder::new().nodes(urls).spin(SPIN);
     Ok(vec![
-        ("floor", Box::new(Baseline::connect(urls, "floor", Variant::Plain)?)),
-        ("floor, deadline", Box::new(Baseline::connect(urls, "timed", Variant::Timed)?)),
-        ("floor, TCP_QUICKACK", Box::new(Baseline::connect(urls, "quick", Variant::QuickAck)?)),
-        ("floor, spinning", Box::new(Baseline::connect(urls, "spinning", Variant::Spinning)?)),
+        ("baseline", Box::new(Baseline::connect(urls, "floor", Variant::Plain)?)),
+        ("baseline, timeout", Box::new(Baseline::connect(urls, "timed", Variant::Timed)?)),
+        ("baseline, TCP_QUICKACK", Box::new(Baseline::connect(urls, "quick", Variant::QuickAck)?)),
+        ("baseline, spinning", Box::new(Baseline::connect(urls, "spinning", Variant::Spinning)?)),
         ("LocalLocker", Box::new(Local::new(local))),
         ("LocalLocker, spinning", Box::new(Local::new(spinning().connect_local()?))),
         ("Locker, spinning", Box::new(Blocking::new(spinning().connect()?))),
@@ -116,27 +111,32 @@ fn fenced(urls: &[String]) -> Result<Contenders> {
         |fencing| Ok::<_, Box<dyn Error>>(Local::fenced(LocalLocker::connect(urls)?, fencing));
     let plain = local(Fencing::Off)?;
     Ok(vec![
-        ("floor", Box::new(Baseline::connect(urls, "floor", Variant::Plain)?)),
-        ("LocalLocker", Box::new(plain)),
-        ("LocalLocker, OneRoundTrip", Box::new(local(Fencing::OneRoundTrip)?)),
-        ("LocalLocker, Confirmed", Box::new(local(Fencing::Confirmed)?)),
+        ("baseline", Box::new(Baseline::connect(urls, "floor", Variant::Plain)?)),
+        ("Off", Box::new(plain)),
+        ("OneRoundTrip", Box::new(local(Fencing::OneRoundTrip)?)),
+        ("Confirmed", Box::new(local(Fencing::Confirmed)?)),
     ])
 }
 
 /// The spin duration, which exceeds a loopback round trip.
 const SPIN: Duration = Duration::from_micros(500);
 
-fn plot(section: &mut Section, name: &str, runs: &[Run]) -> Result<()> {
-    let lines: Vec<_> = runs
-        .iter()
-        .map(|run| {
-            let slowest = run.acquire.at(99.0);
-            let curve = run.acquire.curve();
-            let shown = curve.into_iter().filter(|point| point.0 <= micros(slowest));
-            (run.name.to_string(), shown.collect())
-        })
-        .collect();
-    let title = format!("Acquire, {name}: how many are done within a time");
-    let plot = Plot { title: &title, x: "µs", y: "percent", lines: &lines };
-    section.plot("latency", &plot)
+/// The contender that the summary compares with the baseline.
+const BLOCKING: &str = "Locker, blocking";
+
+fn summarize(section: &mut Section, runs: &[Run]) -> Result<()> {
+    let ours = runs.iter().find(|run| run.name == BLOCKING).ok_or("no blocking run")?;
+    let ratio = ratio(runs[0].acquire.median(), ours.acquire.median());
+    section.summary_row("Median acquire, client overhead", [("baseline", Some(ratio))]);
+    Ok(())
+}
+
+fn plot(section: &mut Section, runs: &[Run]) -> Result<()> {
+    let line = |run: &Run| {
+        let points = run.acquire.curve().into_iter().filter(|(_, percent)| *percent <= 99.0);
+        (run.name.to_string(), points.map(|(millis, percent)| (millis * 1e3, percent)).collect())
+    };
+    let lines: Vec<_> = runs.iter().map(line).collect();
+    let title = "Acquire latency, 5 nodes, TCP";
+    section.plot("latency", &Plot::distribution(title, "Latency (µs, log scale)", &lines))
 }

@@ -14,7 +14,7 @@ use std::{
 use quorlock::{KeepAlive, Locker, LostReason, testing::Servers};
 use support::{
     report::Section,
-    samples::{Samples, micros},
+    samples::{Samples, format_micros},
 };
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -47,15 +47,14 @@ fn main() -> Result<(), Box<dyn Error>> {
         }
         Ok(())
     })?;
-    let question = "How late is the lost signal when no node answers?";
-    let mut section = Section::new("lost", question, "cargo bench --bench lost");
-    section.paragraph(format!(
-        "{locks} kept-alive locks with every node paused; from the end of a lock's validity to the moment at which \
-         a thread that waits for the signal is told."
-    ));
+    let mut section = Section::new("lost", "Lost-lock signal");
+    section.paragraph(
+        "All nodes are stopped while kept-alive locks expire. The delay runs from the end of a \
+         lock's validity until a thread that waits for its signal wakes.",
+    );
     let late = late.sorted();
-    let at = |percent| format!("{:.0} µs", micros(late.at(percent)));
-    let row = vec!["late by".into(), at(50.0), at(90.0), at(99.0), at(100.0)];
-    section.table(&["", "median", "p90", "p99", "most"], &[row]);
+    let at = |percent| format_micros(late.at(percent));
+    let row = vec![late.len().to_string(), at(50.0), at(90.0), at(99.0), at(100.0)];
+    section.table(&["samples", "delay (µs)", "p90", "p99", "max"], &[row]);
     section.finish()
 }

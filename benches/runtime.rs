@@ -21,27 +21,25 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 fn main() -> Result<()> {
     let rounds = support::numeric_arg(0, 5_000, 50);
-    let question = "How far above the floor is a lock for a task?";
-    let command = "cargo bench --bench runtime --features tokio";
-    let mut section = Section::new("runtime", question, command);
+    let mut section = Section::new("runtime", "Latency on tokio");
     section.paragraph(format!(
-        "The floor is the same bare loop as a task, over the runtime's own sockets. One task on a tokio runtime, {rounds} \
-         rounds of everyone in random order; in brackets the ratio to the floor of the same rounds."
+        "One task and no contention. The baseline is a task on tokio's sockets. {rounds} samples \
+         per row."
     ));
     for nodes in [3, 5] {
         let servers = Servers::start(nodes)?;
         let urls = servers.tcp_urls();
         drop(LocalLocker::connect(&urls)?); // Loads the baseline's release script.
         for (threads, mut builder) in [
-            ("two workers", Builder::new_multi_thread()),
-            ("one thread", Builder::new_current_thread()),
+            ("2 workers", Builder::new_multi_thread()),
+            ("current thread", Builder::new_current_thread()),
         ] {
             let runtime = builder.worker_threads(2).enable_all().build()?;
             let urls = urls.clone();
             let measuring =
                 async move { measure(&urls, rounds).await.map_err(|error| error.to_string()) };
             let runs = runtime.block_on(runtime.spawn(measuring))??;
-            tabulate(&mut section, &format!("N = {nodes}, {threads}"), &runs);
+            tabulate(&mut section, &format!("{nodes} nodes, {threads}"), &runs);
         }
     }
     section.finish()
@@ -54,10 +52,10 @@ async fn measure(urls: &[String], rounds: usize) -> Result<Vec<Run>> {
     let baseline = TaskBaseline::connect(urls, "floor").await?;
     let again = TaskBaseline::connect(urls, "again").await?;
     let contenders = vec![
-        ("floor", Contender::Baseline(baseline)),
-        ("floor again (noise)", Contender::Baseline(again)),
-        ("Locker, Builder::runtime", Contender::Locker(inside, "inside", None)),
-        ("Locker", Contender::Locker(outside, "outside", None)),
+        ("baseline", Contender::Baseline(baseline)),
+        ("baseline (repeat)", Contender::Baseline(again)),
+        ("Builder::runtime", Contender::Locker(inside, "inside", None)),
+        ("default Locker", Contender::Locker(outside, "outside", None)),
     ];
     measure_tasks(contenders, rounds).await
 }

@@ -28,13 +28,11 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 fn main() -> Result<()> {
     let rounds = support::numeric_arg(0, 5_000, 50);
-    let question = "What does it cost to be watched?";
-    let command = "cargo bench --bench telemetry --features metrics,tracing";
-    let mut section = Section::new("telemetry", question, command);
+    let mut section = Section::new("telemetry", "Metrics and tracing");
     section.paragraph(format!(
-        "`LocalLocker` with both features built in, whose figures without them are under the first question. {rounds} rounds of \
-         everyone in random order; in brackets the ratio to the floor of the same rounds. The recorder is that of \
-         metrics-exporter-prometheus; the subscriber takes every span and event, and keeps nothing."
+        "`LocalLocker` with the `metrics` and `tracing` features. The recorder is \
+         metrics-exporter-prometheus; the subscriber enables and discards everything. {rounds} \
+         samples per row."
     ));
     let servers = Servers::start(5)?;
     let urls = servers.tcp_urls();
@@ -42,21 +40,18 @@ fn main() -> Result<()> {
     let baseline =
         || Ok::<_, Box<dyn Error>>(Box::new(Baseline::connect(&urls, "floor", Variant::Plain)?));
     let contenders: Contenders = vec![
-        ("floor", baseline()?),
-        ("nobody listens", Box::new(locker()?)),
-        (
-            "a recorder",
-            Box::new(Instrumented(locker()?, PrometheusBuilder::new().build_recorder())),
-        ),
+        ("baseline", baseline()?),
+        ("no recorder", Box::new(locker()?)),
+        ("recorder", Box::new(Instrumented(locker()?, PrometheusBuilder::new().build_recorder()))),
     ];
-    tabulate(&mut section, "metrics, N = 5", &measure(contenders, rounds)?);
+    tabulate(&mut section, "metrics", &measure(contenders, rounds)?);
     // Measure tracing separately: once any thread has a subscriber, every call site has to look for
     // one.
     let contenders: Contenders = vec![
-        ("floor", baseline()?),
-        ("a subscriber", Box::new(Instrumented(locker()?, Dispatch::new(NoopSubscriber)))),
+        ("baseline", baseline()?),
+        ("subscriber", Box::new(Instrumented(locker()?, Dispatch::new(NoopSubscriber)))),
     ];
-    tabulate(&mut section, "traces, N = 5", &measure(contenders, rounds)?);
+    tabulate(&mut section, "tracing", &measure(contenders, rounds)?);
     section.finish()
 }
 

@@ -1,8 +1,10 @@
 //! Measures acquire/release pairs per second and client CPU per pair for many callers of one
 //! `Locker`, against the baseline in `support/pipelined.rs`.
 //!
-//! Run with `cargo bench --features tokio --bench throughput [SECONDS] [LEAST_CALLERS]`; it starts
-//! five servers. The contenders alternate every half second, so background load affects all equally.
+//! Run with `cargo bench --features tokio --bench throughput [SECONDS] [LEAST_CALLERS] [valkey]`;
+//! it starts five servers. The contenders alternate every half second, so background load affects
+//! all equally. With `valkey`, `QUORLOCK_SERVER` must be Valkey, and the results get their own
+//! section.
 #![allow(clippy::as_conversions)] // Casts only compute printed statistics.
 
 mod support;
@@ -17,7 +19,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorlock::{LocalLocker, Locker, testing::Servers};
+use quorlock::{
+    LocalLocker, Locker,
+    testing::{Answer, Server, Servers},
+};
 use support::{
     pipelined::Pipelined,
     report::Section,
@@ -33,14 +38,7 @@ const TTL: Duration = Duration::from_secs(30);
 fn main() -> Result<()> {
     let seconds = support::numeric_arg(0, 10, 1);
     let least = support::numeric_arg(1, 1, 1);
-    let question = "How much does one locker do for many callers?";
-    let command = "cargo bench --features tokio --bench throughput";
-    let mut section = Section::new("throughput", question, command);
-    section.paragraph(format!(
-        "Acquire/release pairs per second and CPU per pair, on five servers that share the cores. Each figure is the \
-         median of {} alternating half-second runs. The floor is one loop with prepared bytes that cycles as many locks.",
-        2 * seconds
-    ));
+    let mut section = start_section(2 * seconds)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let mut rows = Vec::new();
     for callers in [1, 16, 64, 256].into_iter().filter(|callers| *callers >= least) {
@@ -51,7 +49,7 @@ fn main() -> Result<()> {
         let mut baseline = Pipelined::connect(&urls, callers)?;
         let locker = Locker::connect(&urls)?;
         let mut all =
-            ["floor", "tasks", "threads", "tasks, Builder::runtime"].map(|name| (name, Vec::new()));
+            ["baseline", "tasks", "threads", "Builder::runtime"].map(|name| (name, Vec::new()));
         let inside = Locker::builder().nodes(&urls).runtime(runtime.handle().clone()).connect()?;
         for _ in 0..2 * seconds {
             all[0].1.push(measured(&servers, || baseline.run(SLICE))?);
@@ -62,17 +60,41 @@ fn main() -> Result<()> {
         for (name, slices) in &all {
             let ratios = slices.iter().zip(&all[0].1).map(|(it, base)| it.0.rate() / base.0.rate());
             rows.push(vec![
-                format!("{callers} {name}"),
+                name.to_string(),
+                callers.to_string(),
                 format!("{:.0}", median(slices.iter().map(|(pairs, _)| pairs.rate()))),
                 format!("{:.2}x", median(ratios)),
-                format!("{:.2} µs", median(slices.iter().map(|(pairs, _)| pairs.cost()))),
-                format!("{:.2} µs", median(slices.iter().map(|(_, server_cost)| *server_cost))),
+                format!("{:.1}", median(slices.iter().map(|(pairs, _)| pairs.cost()))),
+                format!("{:.1}", median(slices.iter().map(|(_, server_cost)| *server_cost))),
             ]);
         }
     }
-    let columns = ["callers", "pairs/s", "to the floor", "client CPU per pair", "CPU per server"];
+    let columns = ["client", "callers", "pairs/s", "ratio", "client CPU (µs)", "server CPU (µs)"];
     section.table(&columns, &rows);
     section.finish()
+}
+
+fn start_section(slices: usize) -> Result<Section> {
+    let method = format!(
+        "Each figure is the median of {slices} alternating runs of {} ms. CPU times are per pair.",
+        SLICE.as_millis()
+    );
+    if !std::env::args().any(|arg| arg == "valkey") {
+        let mut section = Section::new("throughput", "Throughput");
+        section.paragraph(format!(
+            "Tasks or threads share one `Locker` and lock distinct resources. The `Builder::runtime` \
+             rows use tasks. The baseline pipelines as many locks in one loop. {method}"
+        ));
+        return Ok(section);
+    }
+    let Answer::Text(info) = Server::start()?.command(&["INFO", "server"])? else {
+        return Err("INFO did not return text".into());
+    };
+    let version = info.lines().find_map(|line| line.strip_prefix("valkey_version:"));
+    let version = version.ok_or("QUORLOCK_SERVER is not Valkey")?;
+    let mut section = Section::new("throughput-valkey", "Throughput on Valkey");
+    section.paragraph(format!("The [same workload](#throughput) on Valkey {version}. {method}"));
+    Ok(section)
 }
 
 /// Runs one slice. Returns its pairs, and the microseconds of CPU that a server spent on each.

@@ -33,30 +33,29 @@ use support::{
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 fn main() -> Result<()> {
-    let rounds = std::env::args().filter_map(|arg| arg.parse().ok()).next().unwrap_or(5_000);
-    let command = "cargo bench --features tls-ring --bench tls";
-    let mut section = Section::new("tls", "What does TLS cost?", command);
+    let rounds = support::numeric_arg(0, 5_000, 50);
+    let mut section = Section::new("tls", "TLS");
     section.paragraph(format!(
-        "The floor is the same bare loop, with TLS 1.3 by the same library around its sockets. {rounds} rounds of \
-         everyone in random order; in brackets the ratio to the floor of the same rounds."
+        "TLS 1.3 through rustls, which the baseline also uses. {rounds} samples per row."
     ));
     let authority = Authority::new();
     let (encrypted, clear) = (authority.servers(5), Servers::start(5)?);
     let runs = measure(front_ends(&authority, &encrypted, &clear)?, rounds)?;
-    tabulate(&mut section, "N = 5, TLS", &runs);
+    tabulate(&mut section, "client", &runs);
     let [full, resumed] = tls::handshake_cpu(&encrypted.tcp_urls()[0], &authority.ca())?;
     section.paragraph(format!(
-        "A handshake computes for {:.0} µs at the client, and for {:.0} µs where it resumes a session (medians). A lock \
-         waits for one of them at most, whatever number of nodes is connected to.",
+        "A full handshake takes {:.0} µs of client CPU, and a resumed one {:.0} µs (medians of {}).",
         micros(full),
-        micros(resumed)
+        micros(resumed),
+        tls::HANDSHAKES
     ));
-    section.paragraph(
-        "A lock while two of five nodes are connected to again, which is before each of these rounds; in brackets the \
-         ratio to the rounds between, before which nothing happens.",
-    );
+    section.paragraph(format!(
+        "Acquires just after two of five nodes closed their connections. Ratios are to undisturbed \
+         acquires. {} samples per row.",
+        rounds / 5
+    ));
     let mut rows = Vec::new();
-    for (name, servers) in [("TLS", &encrypted), ("clear text", &clear)] {
+    for (name, servers) in [("TLS", &encrypted), ("plaintext", &clear)] {
         let locker = tolerant_builder(&urls(&authority, servers)).connect_local()?;
         let [calm, busy] = reconnecting(&locker, servers, rounds / 5)?;
         rows.push(vec![
@@ -65,7 +64,7 @@ fn main() -> Result<()> {
             format_with_ratio(busy.p99(), calm.p99()),
         ]);
     }
-    section.table(&["N = 5, two connected to again", "acquire, median", "p99"], &rows);
+    section.table(&["reconnecting", "acquire (µs)", "p99"], &rows);
     let mut rows = Vec::new();
     for (name, fault) in FAULTS {
         let [healthy, faulty] = with_fault(&authority, &encrypted, fault, rounds)?;
@@ -75,20 +74,18 @@ fn main() -> Result<()> {
             format_with_ratio(faulty.p99(), healthy.p99()),
         ]);
     }
-    section.paragraph(
-        "A lock with one node of five in trouble, in turns with one on five nodes that are well; in brackets the ratio.",
-    );
-    section.table(&["N = 5, TLS, one node of five", "acquire, median", "p99"], &rows);
+    section.paragraph(format!(
+        "Acquires over TLS with one faulty node of five. Ratios are to five healthy nodes. {rounds} \
+         samples per row."
+    ));
+    section.table(&["fault", "acquire (µs)", "p99"], &rows);
     section.finish()
 }
 
 type Fault = fn(&mut Server) -> io::Result<()>;
 
-const FAULTS: [(&str, Fault); 3] = [
-    ("healthy (noise)", |_| Ok(())),
-    ("stopped (SIGSTOP)", |server| server.pause()),
-    ("refusing connections", Server::kill),
-];
+const FAULTS: [(&str, Fault); 3] =
+    [("none", |_| Ok(())), ("stopped (SIGSTOP)", |server| server.pause()), ("down", Server::kill)];
 
 /// Returns a builder with a long node timeout, because this many servers can overload the machine.
 fn tolerant_builder(urls: &[String]) -> Builder {
@@ -110,13 +107,13 @@ fn front_ends(authority: &Authority, encrypted: &Servers, clear: &Servers) -> Re
         Baseline::on(streams.collect::<Result<_>>()?, resource, Variant::Plain)
     };
     Ok(vec![
-        ("floor", Box::new(baseline("floor")?)),
-        ("floor again (noise)", Box::new(baseline("again")?)),
+        ("baseline", Box::new(baseline("floor")?)),
+        ("baseline (repeat)", Box::new(baseline("again")?)),
         ("LocalLocker", Box::new(Local::new(local))),
         ("Locker, blocking", Box::new(Blocking::new(tolerant_builder(&with).connect()?))),
-        ("Locker, future", Box::new(Future::new(tolerant_builder(&with).connect()?))),
-        ("floor, clear text", Box::new(Baseline::connect(&without, "floor", Variant::Plain)?)),
-        ("LocalLocker, clear text", Box::new(Local::new(local_without))),
+        ("Locker, async", Box::new(Future::new(tolerant_builder(&with).connect()?))),
+        ("baseline, plaintext", Box::new(Baseline::connect(&without, "floor", Variant::Plain)?)),
+        ("LocalLocker, plaintext", Box::new(Local::new(local_without))),
     ])
 }
 

@@ -19,7 +19,7 @@ use support::{
     contenders::Contender,
     report::Section,
     rounds::{Contenders, measure, tabulate},
-    samples::{Samples, micros},
+    samples::{Samples, millis},
 };
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
@@ -46,12 +46,11 @@ impl Contender for RequestContender {
 
 fn main() -> Result<()> {
     let rounds = support::numeric_arg(0, 5_000, 50);
-    let question = "What does it cost to share?";
-    let mut section = Section::new("together", question, "cargo bench --bench together");
+    let heading = "Shared locks, semaphores and multi-resource locks";
+    let mut section = Section::new("together", heading);
     section.paragraph(format!(
-        "`LocalLocker`, {rounds} rounds of everyone in random order; in brackets the ratio to a plain lock in the same rounds. \
-         Scripts stand where that has a `SET`, and five servers run them in turns on two cores. Readers and permits are asked for \
-         alone, and beside others who have them."
+        "`LocalLocker`. An exclusive acquire is one `SET`; the other types run scripts. {rounds} \
+         samples per row."
     ));
     let servers = Servers::start(5)?;
     let urls = servers.tcp_urls();
@@ -60,41 +59,37 @@ fn main() -> Result<()> {
     let readers = (0..10).map(read).collect::<std::result::Result<Vec<_>, _>>()?;
     let permit = others.semaphore("one is had", 3).try_acquire()?;
     let requests: [(_, Request); 7] = [
-        ("a lock", |locker| locker.lock("plain")),
+        ("exclusive", |locker| locker.lock("plain")),
         ("shared", |locker| locker.lock("read").shared()),
-        ("shared with ten", |locker| locker.lock("read by ten").shared()),
-        ("on two resources", |locker| locker.lock_all(["a", "b"])),
-        ("on four resources", |locker| locker.lock_all(["c", "d", "e", "f"])),
-        ("a permit", |locker| locker.semaphore("none is had", 3)),
-        ("a permit beside another", |locker| locker.semaphore("one is had", 3)),
+        ("shared, 10 other readers", |locker| locker.lock("read by ten").shared()),
+        ("2 resources", |locker| locker.lock_all(["a", "b"])),
+        ("4 resources", |locker| locker.lock_all(["c", "d", "e", "f"])),
+        ("semaphore", |locker| locker.semaphore("none is had", 3)),
+        ("semaphore, 1 other holder", |locker| locker.semaphore("one is had", 3)),
     ];
     let mut contenders = Contenders::new();
     for (name, request) in requests {
         let locker = LocalLocker::connect(&urls)?;
         contenders.push((name, Box::new(RequestContender { locker, request, guard: None })));
     }
-    tabulate(&mut section, "N = 5, TCP", &measure(contenders, rounds)?);
+    tabulate(&mut section, "lock type", &measure(contenders, rounds)?);
     drop((readers, permit));
 
     let writers = support::numeric_arg(1, 1_000, 20);
     let (waits, reads) = write_among_readers(&urls, writers)?;
+    let bound = HOLDS + 3 * RETRY_DELAY_MAX;
     section.paragraph(format!(
-        "{READERS} readers in {LOCKERS} lockers read again and again, for {HOLDS:?} each. A writer comes {writers} times: how long \
-         he waits, and how often a reader came in meanwhile."
+        "A writer's wait while {READERS} readers in {LOCKERS} lockers repeatedly hold the lock for \
+         {} ms. The bound of {} ms is one hold plus three maximum retry delays.",
+        HOLDS.as_millis(),
+        bound.as_millis()
     ));
-    let most = HOLDS + 3 * RETRY_DELAY_MAX;
-    let within = format!("within {most:?}, which is a reader's time and three pauses");
     let waits = waits.sorted();
-    let millis = |time| format!("{:.0} ms", micros(time) / 1000.0);
+    let at = |percent| format!("{:.0}", millis(waits.at(percent)));
+    let within = waits.within(bound).to_string();
     section.table(
-        &["median", "p99", "longest", &within, "reads"],
-        &[vec![
-            millis(waits.median()),
-            millis(waits.p99()),
-            millis(waits.at(100.0)),
-            format!("{} of {writers}", waits.within(most)),
-            reads.to_string(),
-        ]],
+        &["samples", "wait (ms)", "p99", "max", "within bound", "reads"],
+        &[vec![writers.to_string(), at(50.0), at(99.0), at(100.0), within, reads.to_string()]],
     );
     section.finish()
 }

@@ -22,7 +22,7 @@ use quorlock::{
         proxy::{Plan, Proxy},
     },
 };
-use support::report::Section;
+use support::{report::Section, samples::format_with_ratio};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
@@ -34,33 +34,22 @@ fn main() -> Result<()> {
         return wait_in_child(&urls);
     }
     let waiters = support::numeric_arg(0, 1000, 100);
-    let question = "How does a contended lock go from hand to hand?";
-    let mut section = Section::new("waiters", question, "cargo bench --bench waiters");
+    let mut section = Section::new("waiters", "Notifications and polling");
     section.paragraph(format!(
-        "{waiters} waiters in {PROCESSES} processes on one resource, each holding it for a millisecond: from a release \
-         to the next acquire, in round trips of an uncontended acquire. Far away: one holder and one waiter in another \
-         locker, every node 10 ms away."
+        "{waiters} waiters in {PROCESSES} processes each hold one resource once, for 1 ms. Ratios are \
+         to the median uncontended acquire. Commands are per node and handoff, and include calls \
+         within scripts."
     ));
-    let mut rows = Vec::new();
-    for (name, tracking) in [("notified", true), ("not notified", false)] {
-        let mut row = vec![name.to_string()];
-        row.extend(many(waiters, tracking)?);
-        row.extend(far(tracking)?);
-        rows.push(row);
-    }
-    let columns = [
-        "waiters are",
-        "hand-over, median",
-        "p99",
-        "commands each, per node",
-        "far away, median",
-        "worst",
-    ];
-    section.table(&columns, &rows);
+    let rows = [many(waiters, true)?, many(waiters, false)?];
+    section.table(&["waiters", "samples", "handoff (µs)", "p99", "commands"], &rows);
+    section.paragraph(
+        "One holder and one waiter use separate lockers, with a 10 ms delay to every node.",
+    );
+    section.table(&["waiter", "samples", "handoff (µs)", "max"], &[far(true)?, far(false)?]);
     section.finish()
 }
 
-/// Measures handoffs among `waiters` waiters in several processes, and returns the table cells.
+/// Measures handoffs among `waiters` waiters in several processes, and returns the table row.
 fn many(waiters: usize, tracking: bool) -> Result<Vec<String>> {
     let servers = Servers::start(5)?;
     let trip = round_trip(&servers)?;
@@ -103,15 +92,16 @@ fn many(waiters: usize, tracking: bool) -> Result<Vec<String>> {
         return Err(format!("{} of {waiters} served, {overlaps} overlaps", holds.len()).into());
     }
     Ok(vec![
-        format_in_trips(gaps[gaps.len() / 2], trip),
-        format_in_trips(gaps[gaps.len() * 99 / 100], trip),
+        label(tracking),
+        hand_overs.to_string(),
+        format_with_ratio(gaps[gaps.len() / 2], trip),
+        format_with_ratio(gaps[gaps.len() * 99 / 100], trip),
         ((commands(&servers)? - before) / hand_overs).to_string(),
     ])
 }
 
-/// Formats `time` together with its length in round trips.
-fn format_in_trips(time: Duration, trip: Duration) -> String {
-    format!("{time:.1?} ({:.1} trips)", time.as_secs_f64() / trip.as_secs_f64())
+fn label(tracking: bool) -> String {
+    if tracking { "notified" } else { "polling" }.into()
 }
 
 fn wait_in_child(urls: &str) -> Result<()> {
@@ -154,7 +144,7 @@ fn round_trip(servers: &Servers) -> Result<Duration> {
 }
 
 /// Measures handoffs from one holder to one waiter over high-latency links, and returns the table
-/// cells.
+/// row.
 fn far(tracking: bool) -> Result<Vec<String>> {
     const ROUNDS: usize = 40;
     let servers = Servers::start(5)?;
@@ -191,5 +181,10 @@ fn far(tracking: bool) -> Result<Vec<String>> {
     times.sort_unstable();
     trips.sort_unstable();
     let trip = trips[ROUNDS / 2];
-    Ok(vec![format_in_trips(times[ROUNDS / 2], trip), format_in_trips(times[ROUNDS - 1], trip)])
+    Ok(vec![
+        label(tracking),
+        ROUNDS.to_string(),
+        format_with_ratio(times[ROUNDS / 2], trip),
+        format_with_ratio(times[ROUNDS - 1], trip),
+    ])
 }

@@ -94,7 +94,8 @@ start_etcd() { # program
     export QUORLOCK_BENCH_ETCD=$address
 }
 
-cargo build --quiet --release --manifest-path benches/peers/Cargo.toml --target-dir target/packages --bin contention
+[ -n "${QUORLOCK_BENCH_CONTENTION:-}" ] ||
+    cargo build --quiet --release --manifest-path benches/peers/Cargo.toml --target-dir target/packages --bin contention
 if [[ ,$contenders, == *,postgres,* ]] && program=$(installed postgres); then start_postgres "$program"; fi
 if [[ ,$contenders, == *,etcd,* ]] && program=$(installed etcd); then start_etcd "$program"; fi
-target/packages/release/contention "$@"
+"${QUORLOCK_BENCH_CONTENTION:-target/packages/release/contention}" "$@"

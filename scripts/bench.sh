@@ -1,95 +1,120 @@
 #!/usr/bin/env bash
 # Measures everything, and writes BENCHMARKS.md and its plots from what was measured.
 #
-#   scripts/bench.sh [quick]
+#   scripts/bench.sh [quick|build] [NAME]...
+#   scripts/bench.sh page
 #
 # Takes about a quarter of an hour on a machine that has nothing else to do; `quick` takes a few minutes, and shows only
-# that everything runs.
+# that everything runs. With names, only those benchmarks run, and the page keeps the other sections of the last full run.
+# `build` only builds, and `page` only reassembles the page. A failed benchmark does not stop the others.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export QUORLOCK_SERVER=${QUORLOCK_SERVER:-$(cat .tools/server 2>/dev/null || true)}
+export CRITERION_HOME=$PWD/target/criterion
 
-# Each benchmark, in the order of the page: its name, then what a quick and what a full run are told.
-quick() { [ "${1:-}" = quick ]; }
-run() { # name, arguments of a quick run, of a full one, and perhaps what the build takes
-    local args=$3
-    quick "$mode" && args=$2
-    printf '\n== %s\n' "$1" >&2
-    # shellcheck disable=SC2086
-    cargo bench --quiet --bench "$1" ${4:-} -- $args
+# Each benchmark, in the order of the page: its name, its build (`peers`, `plain` or a list of features), its program, and
+# the arguments of a quick and of a full run. The builds are separate so that telemetry costs nothing in other benchmarks.
+benchmarks='peers-latency|peers|peers|latency scale=8|latency scale=40
+peers-callers|peers|peers|callers scale=8|callers scale=40
+open-loop|peers|open_loop|2000|10000
+contention|peers|contention|seconds=1|seconds=12
+peers-hand-over|peers|peers|hand-over scale=8|hand-over scale=40
+latency|plain|latency|300|2000
+runtime|tokio,tls-ring|runtime|300|2000
+faults|plain|faults|300|2000
+together|plain|together|300 50|2000
+tls|tokio,tls-ring|tls|300|2000
+cluster|plain|cluster|300|20000
+telemetry|metrics,tracing|telemetry|300|2000
+throughput|tokio,tls-ring|throughput|1|3
+throughput-valkey|tokio,tls-ring|throughput|1 256 valkey|3 256 valkey
+hand_over|plain|hand_over|100|600
+waiters|plain|waiters|100|400
+lost|plain|lost|50|200
+keep_alive|plain|keep_alive|200 5|10000 20
+scale|plain|scale|pairs=2000 locks=5000 hand_overs=50|
+engine|plain|engine|--bench --warm-up-time 0.1 --measurement-time 0.2|--bench
+instructions|plain|instructions|250|1000
+resp|peers|resp|--bench|--bench'
+mapfile -t all < <(cut -d'|' -f1 <<<"$benchmarks")
+
+mode=full
+names=()
+for argument in "$@"; do
+    if [[ $argument =~ ^(quick|full|build)$ ]]; then
+        mode=$argument
+    elif [ "$*" = page ]; then
+        exec scripts/bench-page.sh "${all[@]}"
+    elif [[ " ${all[*]} " == *" $argument "* ]]; then
+        names+=("$argument")
+    else
+        echo "unknown benchmark $argument; expected one of: ${all[*]}" >&2
+        exit 64
+    fi
+done
+is_partial=${names[*]}
+[ -n "$is_partial" ] || names=("${all[@]}")
+selected=$(for name in "${names[@]}"; do grep "^$name|" <<<"$benchmarks"; done)
+
+# Ends before anything is measured if something does not build. The programs then run without cargo, which could rebuild them.
+commit=$(git rev-parse --short HEAD)$([ -z "$(git status --porcelain src lua benches)" ] || echo ' with changes')
+declare -A programs
+mapfile -t builds < <(cut -d'|' -f2 <<<"$selected" | sort -u)
+for build in "${builds[@]}"; do
+    started=$SECONDS
+    if [ "$build" = peers ]; then
+        scripts/peers.sh
+        targets=(--manifest-path benches/peers/Cargo.toml --target-dir target/packages --bins --bench resp)
+    else
+        mapfile -t targets < <(awk -F'|' -v build="$build" '$2 == build { print "--bench=" $3 }' <<<"$selected")
+        [ "$build" = plain ] || targets+=("--features=$build")
+    fi
+    built=$(cargo build --quiet --release --message-format=json-render-diagnostics "${targets[@]}")
+    while read -r path; do
+        program=${path##*/}
+        programs[${program%-*}]=$path
+    done < <(sed -n 's/.*"executable":"\([^"]*\)".*/\1/p' <<<"$built")
+    echo "== built $build in $((SECONDS - started)) s" >&2
+done
+[ "$mode" != build ] || exit 0
+
+# Runs one benchmark. The timeout ends a hung benchmark together with its servers.
+run() { # name, program, arguments...
+    local command=("${programs[$2]}")
+    case $1 in
+    contention) command=(env "QUORLOCK_BENCH_CONTENTION=${command[0]}" scripts/bench-contention.sh) ;;
+    throughput-valkey) command=(env "QUORLOCK_SERVER=$PWD/.tools/bin/valkey-server" "${command[0]}") ;;
+    esac
+    timeout --kill-after=10 600 "${command[@]}" "${@:3}" </dev/null > >(tee "target/bench/$1.log") 2>&1 &
+    running=$!
+    wait "$running"
 }
+trap 'kill "${running:-}" 2>/dev/null || true; exit 130' INT TERM HUP
 
-mode=${1:-full}
-rm -rf target/bench
-# Ends before anything is measured if this does not build.
-cargo bench --quiet --no-run --manifest-path benches/peers/Cargo.toml
-run latency 300 2000
-run runtime 300 2000 --features=tokio
-run telemetry 300 2000 --features=metrics,tracing
-run faults 300 2000
-run tls 300 2000 --features=tls-ring
-run cluster 300 20000
-run together 300 2000
-if [ -x .tools/bin/valkey-server ]; then
-    QUORLOCK_SERVER=$PWD/.tools/bin/valkey-server run throughput '1 256' '3 256' --features=tokio
-    sed -e '1s/?$/ on Valkey 9?/' -e '3s/^`/`QUORLOCK_SERVER=.tools\/bin\/valkey-server /' \
-        target/bench/throughput.md >target/bench/throughput-valkey.md
+[ -n "$is_partial" ] || rm -rf target/bench
+mkdir -p target/bench
+[ -n "$is_partial" ] || touch target/bench/full-run
+failed=()
+times=
+while IFS='|' read -r name _ program quick full; do
+    if [ "$mode" = quick ]; then read -ra arguments <<<"$quick"; else read -ra arguments <<<"$full"; fi
+    printf '\n== %s\n' "$name" >&2
+    rm -f "target/bench/$name".*
+    if [ "$name" = throughput-valkey ] && [ ! -x .tools/bin/valkey-server ]; then
+        echo 'skipped: install Valkey with scripts/setup.sh valkey' >&2
+        continue
+    fi
+    echo "$commit, $(date -u +%Y-%m-%d)" >"target/bench/$name.commit"
+    started=$SECONDS result=
+    run "$name" "$program" "${arguments[@]}" || { result=", FAILED with status $?" && failed+=("$name"); }
+    line="== $name: $((SECONDS - started)) s$result"
+    echo "$line" >&2
+    times+=$line$'\n'
+done <<<"$selected"
+printf '\n%s== total: %s s\n' "$times" "$SECONDS" >&2
+
+[ ! -e target/bench/full-run ] || scripts/bench-page.sh "${all[@]}"
+if [ ${#failed[@]} != 0 ]; then
+    echo "to repeat what failed: scripts/bench.sh ${failed[*]}" >&2
+    exit 1
 fi
-run throughput 1 3 --features=tokio
-run instructions 250 1000
-run hand_over 100 600
-run waiters 100 400
-run lost 50 200
-run keep_alive '200 5' '10000 20'
-run scale 'pairs=2000 locks=5000 hand_overs=50' ''
-run engine '--warm-up-time 0.1 --measurement-time 0.2' ''
-
-# Other libraries: a package of its own.
-scripts/peers.sh
-peers=(--quiet --release --manifest-path benches/peers/Cargo.toml)
-scale=40
-quick "$mode" && scale=8
-printf '\n== peers\n' >&2
-cargo run "${peers[@]}" -- "scale=$scale"
-printf '\n== open loop\n' >&2
-cargo run "${peers[@]}" --bin open_loop -- $((scale * 250))
-printf '\n== contention\n' >&2
-seconds=12
-quick "$mode" && seconds=1
-scripts/bench-contention.sh "seconds=$seconds"
-printf '\n== resp\n' >&2
-cargo bench --quiet --manifest-path benches/peers/Cargo.toml --bench resp
-
-page() {
-    cat <<HEAD
-# Benchmarks
-
-Made by \`make bench\`, and by nothing else: every figure below was measured by the command it stands under, in one run.
-
-| | |
-| --- | --- |
-| machine | $(grep -m 1 'model name' /proc/cpuinfo | cut -d: -f2- | xargs), $(nproc) cores, $(awk '/MemTotal/ {printf "%.0f GiB", $2 / 1048576}' /proc/meminfo) |
-| system | $(uname -srm) |
-| server | $("${QUORLOCK_SERVER:-redis-server}" --version | cut -d' ' -f1-3) |
-| Rust | $(rustc --version) |
-| commit | $(git rev-parse --short HEAD)$([ -z "$(git status --porcelain src)" ] || echo ', with changes') |
-| date | $(date -u +%Y-%m-%d) |
-
-Servers, clients and whatever else runs share these cores, so a time by itself says little. Everything that is compared
-was measured in turns within one run, and what counts is the ratio.
-
-HEAD
-    for name in "$@"; do
-        [ -e "target/bench/$name.md" ] && cat "target/bench/$name.md"
-    done
-    cat <<TAIL
-## What was not measured
-
-Servers on other machines, over a real network; more than one client machine; name lookup; a server's disk (all run without
-persistence); other systems than Linux. With idle cores and a real network the ratios to the floor are smaller, as the
-network's share of both is larger.
-TAIL
-}
-
-page latency runtime telemetry faults together tls cluster peers-latency throughput throughput-valkey peers-callers open-loop peers-hand-over contention hand_over waiters lost keep_alive scale engine instructions resp >BENCHMARKS.md
-echo "wrote BENCHMARKS.md" >&2

@@ -1,12 +1,11 @@
-//! Measures scalability: memory per held lock, load per server as groups are added, the capacity of
-//! one group, and handoff latency with many waiters.
+//! Measures scalability: memory per held lock, load per server as groups are added, the CPU time per
+//! lock, and handoff latency with many waiters.
 //!
 //! Run with `cargo bench --bench scale [PART]... [pairs=N] [locks=N] [hand_overs=N]`. A part is
 //! `memory`, `groups`, `load` or `waiters`; by default all run, in that order.
 //!
 //! Callers are tasks on one tokio runtime. They share the machine's cores with the servers, so
-//! pairs per second only describe this machine. A group's capacity is computed from each server's
-//! CPU time instead.
+//! pairs per second only describe this machine. The CPU time per pair depends less on that.
 #![allow(clippy::as_conversions)] // Casts only compute printed statistics.
 
 mod memory;
@@ -45,7 +44,7 @@ fn main() -> Result<()> {
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let runs = |part: &str| parts.is_empty() || parts.iter().any(|asked| asked == part);
-    let mut section = Section::new("scale", "How far does it go?", "cargo bench --bench scale");
+    let mut section = Section::new("scale", "Scalability");
     // Measure memory first: memory freed by an earlier part would be reused and not counted.
     if runs("memory") {
         memory(&runtime, &mut section, locks)?;

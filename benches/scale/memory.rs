@@ -30,17 +30,18 @@ pub(crate) fn memory(runtime: &Runtime, section: &mut Section, locks: u64) -> Re
     if valid != locks {
         return Err(format!("{valid} of {locks} locks are valid").into());
     }
+    section.heading("Memory per lock");
     section.paragraph(format!(
-        "Memory for {locks} locks held through one `Locker` on three servers, with resources of some 11 bytes. The \
-         client's is what its process grew by, guards included; a server's is its `used_memory`."
+        "One `Locker` holds {locks} locks with names like `lock-12345` on three nodes. The figures \
+         are the growth of the client's resident memory, guards included, and of `used_memory`."
     ));
-    let a_lock = |bytes: u64| format!("{:.0}", bytes as f64 / locks as f64);
-    let mut rows = vec![vec!["client".into(), a_lock(client), mib(client)]];
+    let per_lock = |bytes: u64| format!("{:.0}", bytes as f64 / locks as f64);
+    let mut rows = vec![vec!["client".into(), per_lock(client), mib(client)]];
     for (i, (before, after)) in usage.iter().zip(&after).enumerate() {
         let grown = after.memory.saturating_sub(before.memory);
-        rows.push(vec![format!("server {}", i + 1), a_lock(grown), mib(grown)]);
+        rows.push(vec![format!("server {}", i + 1), per_lock(grown), mib(grown)]);
     }
-    section.table(&["process", "bytes a lock", "MiB in all"], &rows);
+    section.table(&["process", "bytes per lock", "total (MiB)"], &rows);
     drop(guards);
     locker.close(Duration::from_secs(60))?;
     if holds_on_all(&servers, 0)? { Ok(()) } else { Err("a key was left behind".into()) }

@@ -1,4 +1,4 @@
-//! Measures the load per server as groups are added, and the capacity of one group. The unit of
+//! Measures the load per server as groups are added, and the CPU time per lock. The unit of
 //! work is a pair: one acquire and its release.
 
 use std::{
@@ -29,39 +29,29 @@ pub(crate) fn groups(runtime: &Runtime, section: &mut Section, pairs: u64) -> Re
         let (used, client) = spread(runtime, count, callers, pairs)?;
         let each = ServerLoad::of(&used);
         let alone = *alone.get_or_insert(each);
-        let all: f64 = used.iter().map(|usage| usage.cpu).sum();
         rows.push(vec![
             format!("{count}"),
-            format!("{}", used.len()),
             format!("{callers}"),
-            format!("{:.0} ({:.0})", each.locks, each.locks_max),
-            format!("{:.2}", each.locks / alone.locks),
-            format!("{:.0} ms ({:.0} ms)", 1e3 * each.cpu, 1e3 * each.cpu_max),
-            format!("{:.2}", each.cpu / alone.cpu),
+            format!("{:.0} / {:.0}", each.locks, each.locks_max),
+            format!("{:.0} / {:.0}", 1e3 * each.cpu, 1e3 * each.cpu_max),
+            format!("{:.2}x", each.cpu / alone.cpu),
             micros(each.cpu / each.locks),
-            micros(all / pairs as f64),
             micros(client.as_secs_f64() / pairs as f64),
         ]);
     }
+    section.heading("Sharding");
     section.paragraph(format!(
-        "{pairs} pairs of acquire and release through one `ShardedLocker`, each on a resource of its own, over \
-         one, two and four groups of three servers: what one server had to do, on average (at most), and that as \
-         a share of what it had to do in the first row. A server's locks fall with the groups exactly as the \
-         resources are spread. Its CPU falls by less where fewer commands reach it together, which is what more \
-         callers for more groups are for, and as here all servers take turns on one machine's cores. The last \
-         columns are all servers' and the client's CPU."
+        "Tasks run {pairs} pairs per row on distinct resources, through one `ShardedLocker` over \
+         groups of three nodes. Two values are the mean and the maximum over all servers."
     ));
     let columns = [
         "groups",
-        "servers",
         "callers",
         "locks per server",
-        "share",
-        "CPU a server",
-        "share",
-        "CPU per lock",
-        "servers' CPU a pair",
-        "client CPU a pair",
+        "server CPU (ms)",
+        "ratio",
+        "server CPU per pair (µs)",
+        "client CPU per pair (µs)",
     ];
     section.table(&columns, &rows);
     Ok(())
@@ -119,7 +109,6 @@ impl ServerLoad {
 /// Measures one group with increasing numbers of nodes and callers.
 pub(crate) fn load(runtime: &Runtime, section: &mut Section, pairs: u64) -> Result<()> {
     let mut rows = Vec::new();
-    let mut of_three = None;
     for nodes in [1, 3, 5, 7] {
         for callers in [1, 4, 16, 64, 256] {
             let servers = Servers::start(nodes)?;
@@ -135,86 +124,34 @@ pub(crate) fn load(runtime: &Runtime, section: &mut Section, pairs: u64) -> Resu
             locker.close(Duration::from_secs(10))?;
             let per_pair = |seconds: f64| seconds / pairs as f64;
             let (client, driver) = (run.cpu.as_secs_f64(), run.drivers.as_secs_f64());
-            let cpu = PairCpu {
-                client: per_pair(client),
-                driver: per_pair(driver),
-                server: per_pair(share.cpu_max),
-            };
-            if (nodes, callers) == (3, 64) {
-                of_three = Some(cpu);
-            }
             rows.push(vec![
                 format!("{nodes}"),
                 format!("{callers}"),
                 format!("{:.0}", pairs as f64 / run.wall.as_secs_f64()),
-                micros(cpu.client),
-                micros(cpu.driver),
-                format!("{} ({})", micros(per_pair(share.cpu)), micros(cpu.server)),
-                format!("{:.0}", 1.0 / cpu.server),
+                micros(per_pair(client)),
+                micros(per_pair(driver)),
+                micros(per_pair(share.cpu)),
+                micros(per_pair(share.cpu_max)),
             ]);
         }
     }
+    section.heading("CPU per lock");
     section.paragraph(format!(
-        "{pairs} pairs of acquire and release through one `Locker`, each on a resource of its own. A server's CPU \
-         for one pair, on average (of the busiest), says where a group ends: at so many pairs per second the \
-         busiest server's core is full. It is the rows with many callers that say so: with few, each command \
-         wakes the server anew, which it no longer does when it is busy."
+        "Tasks run {pairs} pairs per row on distinct resources, through one `Locker`. CPU times are \
+         per pair, and the client's includes its background thread. Size servers by the rows with \
+         many callers, because with few callers each command also wakes the server."
     ));
     let columns = [
         "nodes",
         "callers",
-        "pairs per second here",
-        "client CPU a pair",
-        "of that its driver thread",
-        "CPU a pair, each server",
-        "a group is full at",
+        "pairs/s",
+        "client CPU (µs)",
+        "background thread (µs)",
+        "server CPU (µs)",
+        "busiest server (µs)",
     ];
     section.table(&columns, &rows);
-    if let Some(cpu) = of_three {
-        extrapolate(section, cpu);
-    }
     Ok(())
-}
-
-/// The CPU time per pair, in seconds.
-#[derive(Clone, Copy)]
-struct PairCpu {
-    client: f64,
-    driver: f64,
-    /// The CPU time of the busiest server.
-    server: f64,
-}
-
-/// Reports the extrapolated throughput of several three-node groups with their servers at 50% CPU.
-fn extrapolate(section: &mut Section, cpu: PairCpu) {
-    let per_group = 0.5 / cpu.server;
-    let row = |groups: u32| {
-        let pairs = f64::from(groups) * per_group;
-        vec![
-            format!("{groups}"),
-            format!("{}", 3 * groups),
-            format!("{pairs:.0}"),
-            format!("{:.1}", pairs * cpu.client),
-            format!("{groups}"),
-            format!("{}", 3 * groups),
-        ]
-    };
-    section.paragraph(format!(
-        "On paper, not measured: groups of three servers on a core of their own, half full, at the CPU that 64 \
-         callers took above. All clients together need so many cores. A process has a thread for each group and a \
-         connection to each server; if one process did it all, each of its driver threads would be busy for {:.0} % \
-         of the time, however many groups there are.",
-        100.0 * per_group * cpu.driver,
-    ));
-    let columns = [
-        "groups",
-        "servers",
-        "pairs per second",
-        "client cores in all",
-        "threads a process",
-        "connections a process",
-    ];
-    section.table(&columns, &[1, 2, 4, 8, 16, 32].map(row));
 }
 
 /// The time that one call of [`drive`] took.

@@ -81,7 +81,7 @@ pub(crate) fn eventually(what: &str, mut done: impl FnMut() -> Result<bool>) -> 
     let start = Instant::now();
     while !done()? {
         if start.elapsed() > Duration::from_secs(30) {
-            return Err(format!("waited in vain: {what}").into());
+            return Err(format!("timed out waiting until {what}").into());
         }
         std::thread::sleep(Duration::from_millis(5));
     }
@@ -101,8 +101,9 @@ pub(crate) fn drivers_cpu() -> Result<Duration> {
     Ok(Duration::from_nanos(nanos))
 }
 
+/// Formats `seconds` in microseconds, without the unit.
 pub(crate) fn micros(seconds: f64) -> String {
-    format!("{:.1} µs", 1e6 * seconds)
+    format!("{:.1}", 1e6 * seconds)
 }
 
 pub(crate) fn mib(bytes: u64) -> String {

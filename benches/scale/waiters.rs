@@ -8,7 +8,7 @@ use tokio::runtime::Runtime;
 use crate::{
     Result,
     servers::{await_nodes, settings},
-    support::report::Section,
+    support::{report::Section, samples::format_micros},
 };
 
 /// Measures handoffs of one lock among up to 1000 waiters, in one or two lockers.
@@ -37,23 +37,32 @@ pub(crate) fn waiters(runtime: &Runtime, section: &mut Section, hand_overs: usiz
                 format!("{}", lockers.len()),
                 format!("{waiting}"),
                 format!("{}", gaps.len()),
-                format!("{:.1?}", at(50)),
-                format!("{:.1?}", at(99)),
-                format!("{:.1?}", at(100)),
-                format!("{:.1?}", trips[trips.len() / 2]),
+                format_micros(at(50)),
+                format_micros(at(99)),
+                format_micros(at(100)),
+                format_micros(trips[trips.len() / 2]),
+                format!("{}", trips.len()),
             ]);
             for locker in lockers {
                 locker.close(Duration::from_secs(10))?;
             }
         }
     }
+    section.heading("Long wait queues");
     section.paragraph(
-        "One lock on three servers, and tasks that wait for it in line: from the moment a holder begins to let go \
-         until the next one has it, and beside it the median acquire of a free lock. With two lockers the waiters \
-         are spread over them, and a single waiter is not in the holder's.",
+        "Tasks wait for one lock on three nodes and release it at once. With two lockers, the \
+         waiters alternate between them, starting with the one that does not hold the lock.",
     );
-    let columns =
-        ["lockers", "waiters", "hand-overs", "median", "p99", "most", "acquire of a free lock"];
+    let columns = [
+        "lockers",
+        "waiters",
+        "samples",
+        "handoff (µs)",
+        "p99",
+        "max",
+        "uncontended acquire (µs)",
+        "samples",
+    ];
     section.table(&columns, &rows);
     Ok(())
 }
@@ -91,7 +100,7 @@ async fn hand_over(lockers: &[Locker], waiting: usize) -> Result<Vec<Duration>> 
     }
     holds.sort_unstable();
     if holds.windows(2).any(|pair| pair[1].0 < pair[0].1) {
-        return Err("two had the lock at a time".into());
+        return Err("two waiters held the lock at once".into());
     }
     Ok(holds.windows(2).map(|pair| Duration::from_nanos(pair[1].0 - pair[0].1)).collect())
 }

@@ -1,6 +1,5 @@
-//! The baseline, which reports call the "floor": it writes pre-encoded commands to N sockets and
-//! reads until a majority has replied. It does nothing else, so it is a lower bound for a client
-//! that uses the same system calls.
+//! The baseline: it writes pre-encoded commands to N sockets and reads until a quorum has replied.
+//! It does nothing else, so it is a lower bound for a client that uses the same system calls.
 
 use std::{
     error::Error,

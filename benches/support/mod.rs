@@ -6,6 +6,7 @@ pub mod baseline;
 pub mod contenders;
 pub mod estimates;
 pub mod pipelined;
+pub mod plot;
 pub mod report;
 pub mod rounds;
 pub mod samples;

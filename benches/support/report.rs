@@ -1,35 +1,37 @@
 //! Report output. Each benchmark prints its section of BENCHMARKS.md as it runs, and saves it under
-//! target/bench for `scripts/bench.sh` to assemble.
+//! target/bench for `scripts/bench-page.sh` to assemble.
 
 use std::{error::Error, fmt::Display, fmt::Write, fs, path::Path};
 
-use plotters::prelude::*;
+use super::plot::Plot;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// One benchmark's section of the report: Markdown text, tables and links to plots.
-#[derive(Debug)]
+/// The table cell for a figure that does not exist.
+pub const NO_FIGURE: &str = "–";
+
+/// One benchmark's part of the report: its section, and its rows and plots for the summary.
+#[derive(Debug, Default)]
 pub struct Section {
     name: String,
+    anchor: String,
     text: String,
-}
-
-/// A line chart with a logarithmic x axis.
-#[derive(Debug)]
-pub struct Plot<'a> {
-    pub title: &'a str,
-    pub x: &'a str,
-    pub y: &'a str,
-    pub lines: &'a [(String, Vec<(f64, f64)>)],
+    summary_rows: String,
+    summary_plots: String,
 }
 
 impl Section {
-    /// Starts a section. `name` is the file name, `question` the heading, and `command` the command
-    /// that reproduces the measurement.
-    pub fn new(name: &str, question: &str, command: &str) -> Self {
-        let mut section = Self { name: name.into(), text: String::new() };
-        section.paragraph(format!("## {question}\n\n`{command}`"));
+    /// Starts a section. `name` is the benchmark's name in `scripts/bench.sh`.
+    pub fn new(name: &str, heading: &str) -> Self {
+        let anchor = heading.to_lowercase().replace(',', "").replace(' ', "-");
+        let mut section = Self { name: name.into(), anchor, ..Self::default() };
+        section.paragraph(format!("## {heading}\n\n`scripts/bench.sh {name}`"));
         section
+    }
+
+    /// Starts a subsection.
+    pub fn heading(&mut self, heading: &str) {
+        self.paragraph(format!("### {heading}"));
     }
 
     /// Prints a paragraph and appends it to the section.
@@ -39,18 +41,20 @@ impl Section {
     }
 
     /// Appends a table whose first column is left-aligned and whose other columns are
-    /// right-aligned.
+    /// right-aligned. Short rows are filled with [`NO_FIGURE`].
     pub fn table(&mut self, columns: &[&str], rows: &[Vec<String>]) {
         let width = |i: usize| {
             let cells = rows.iter().filter_map(|row| row.get(i)).map(|cell| cell.chars().count());
             cells.chain([columns[i].chars().count(), 3]).max().unwrap_or(3)
         };
         let line = |cells: Vec<&str>| {
-            let pad = |(i, cell): (usize, &str)| {
+            let pad = |i: usize| {
+                // A cell can contain another library's error message.
+                let cell = cells.get(i).unwrap_or(&NO_FIGURE).replace('|', "\\|");
                 let width = width(i);
                 if i == 0 { format!("{cell:<width$}") } else { format!("{cell:>width$}") }
             };
-            let cells: Vec<_> = cells.into_iter().enumerate().map(pad).collect();
+            let cells: Vec<_> = (0..columns.len()).map(pad).collect();
             format!("| {} |", cells.join(" | "))
         };
         let rule = |(i, _)| match i {
@@ -63,66 +67,54 @@ impl Section {
         self.paragraph(lines.join("\n"));
     }
 
-    /// Draws `plot` as an SVG file in docs/bench and appends a link to it.
+    /// Draws `plot` as an SVG file in docs/bench and shows it in this section.
     pub fn plot(&mut self, name: &str, plot: &Plot<'_>) -> Result<()> {
-        let path = format!("docs/bench/{name}.svg");
-        fs::create_dir_all("docs/bench")?;
-        plot.draw(Path::new(&path))?;
-        self.paragraph(format!("![{}]({path})", plot.title));
+        self.paragraph(draw(name, plot)?);
         Ok(())
     }
 
-    /// Saves the section under target/bench.
+    /// Draws `plot` as an SVG file in docs/bench and shows it in the summary, as a link to this
+    /// section.
+    pub fn summary_plot(&mut self, name: &str, plot: &Plot<'_>) -> Result<()> {
+        Ok(writeln!(self.summary_plots, "[{}](#{})\n", draw(name, plot)?, self.anchor)?)
+    }
+
+    /// Adds a row to the summary that links to this section. Each of `ratios` is another client's
+    /// result divided by quorlock's, or `None` if that client produced no result.
+    pub fn summary_row<'a>(
+        &mut self,
+        measurement: &str,
+        ratios: impl IntoIterator<Item = (&'a str, Option<f64>)>,
+    ) {
+        let entry = |(name, ratio): (&str, Option<f64>)| match ratio {
+            Some(ratio) => format!("{name} {}", format_ratio(ratio)),
+            None => format!("{name} failed"),
+        };
+        let entries = ratios.into_iter().map(entry).collect::<Vec<_>>().join(", ");
+        let _ = writeln!(self.summary_rows, "| [{measurement}](#{}) | {entries} |", self.anchor);
+    }
+
+    /// Saves the section and its part of the summary under target/bench.
     pub fn finish(self) -> Result<()> {
         fs::create_dir_all("target/bench")?;
-        fs::write(format!("target/bench/{}.md", self.name), self.text)?;
+        let files = [("rows", self.summary_rows), ("plots", self.summary_plots), ("md", self.text)];
+        for (extension, text) in files {
+            fs::write(format!("target/bench/{}.{extension}", self.name), text)?;
+        }
         Ok(())
     }
 }
 
-impl Plot<'_> {
-    fn draw(&self, path: &Path) -> Result<()> {
-        let points = || self.lines.iter().flat_map(|(_, line)| line);
-        let bounds = |values: &mut dyn Iterator<Item = f64>| {
-            values.fold((f64::MAX, f64::MIN), |(low, high), v| (low.min(v), high.max(v)))
-        };
-        let (left, right) = bounds(&mut points().map(|point| point.0));
-        let (_, top) = bounds(&mut points().map(|point| point.1));
-        let area = SVGBackend::new(path, (760, 420)).into_drawing_area();
-        area.fill(&WHITE)?;
-        let mut chart = ChartBuilder::on(&area)
-            .caption(self.title, ("sans-serif", 18))
-            .margin(12)
-            .x_label_area_size(40)
-            .y_label_area_size(70)
-            // Extend the x axis to leave room for the legend.
-            .build_cartesian_2d(
-                (left..right * (right / left).powf(0.6)).log_scale(),
-                0.0..top * 1.05,
-            )?;
-        chart
-            .configure_mesh()
-            .x_desc(self.x)
-            .y_desc(self.y)
-            .x_labels(6)
-            .x_label_formatter(&|x| format!("{x:.0}"))
-            .y_label_formatter(&|y| format!("{y:.0}"))
-            .light_line_style(WHITE)
-            .draw()?;
-        for (i, (name, line)) in self.lines.iter().enumerate() {
-            let color = Palette99::pick(i).to_rgba();
-            let style = color.stroke_width(2);
-            chart
-                .draw_series(LineSeries::new(line.iter().copied(), style))?
-                .label(name)
-                .legend(move |(x, y)| PathElement::new([(x, y), (x + 18, y)], style));
-        }
-        chart
-            .configure_series_labels()
-            .position(SeriesLabelPosition::MiddleRight)
-            .background_style(WHITE.mix(0.8))
-            .draw()?;
-        area.present()?;
-        Ok(())
-    }
+/// Formats a ratio with two or three significant digits, for example `0.025x` or `169x`.
+pub fn format_ratio(ratio: f64) -> String {
+    let decimals = [0.01, 0.1, 10.0, 100.0].iter().filter(|limit| ratio < **limit).count();
+    format!("{ratio:.decimals$}x")
+}
+
+/// Saves `plot` and returns its Markdown image.
+fn draw(name: &str, plot: &Plot<'_>) -> Result<String> {
+    let path = format!("docs/bench/{name}.svg");
+    fs::create_dir_all("docs/bench")?;
+    plot.draw(Path::new(&path))?;
+    Ok(format!("![{}]({path})", plot.title))
 }

@@ -11,7 +11,7 @@ use std::{
 use super::{
     contenders::Contender,
     report::Section,
-    samples::{Samples, Sorted, format_with_ratio},
+    samples::{Samples, Sorted, format_micros, format_with_ratio},
 };
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
@@ -79,6 +79,7 @@ pub async fn measure_tasks<T: Task>(
     Ok(runs.collect())
 }
 
+/// Appends a table of `runs`, with the ratio of each median to that of the first run.
 pub fn tabulate(section: &mut Section, name: &str, runs: &[Run]) {
     let baseline = &runs[0];
     let rows: Vec<_> = runs
@@ -87,13 +88,13 @@ pub fn tabulate(section: &mut Section, name: &str, runs: &[Run]) {
             vec![
                 run.name.to_string(),
                 format_with_ratio(run.acquire.median(), baseline.acquire.median()),
-                format_with_ratio(run.acquire.p99(), baseline.acquire.p99()),
+                format_micros(run.acquire.p99()),
                 format_with_ratio(run.release.median(), baseline.release.median()),
-                format_with_ratio(run.release.p99(), baseline.release.p99()),
+                format_micros(run.release.p99()),
             ]
         })
         .collect();
-    section.table(&[name, "acquire, median", "p99", "release, median", "p99"], &rows);
+    section.table(&[name, "acquire (µs)", "p99", "release (µs)", "p99"], &rows);
 }
 
 /// A xorshift generator for shuffling the order.

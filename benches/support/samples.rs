@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use super::report::{NO_FIGURE, format_ratio};
+
 /// The durations of repeated runs of one operation.
 #[derive(Clone, Debug, Default)]
 pub struct Samples(Vec<Duration>);
@@ -31,12 +33,21 @@ impl Samples {
 pub struct Sorted(Vec<Duration>);
 
 impl Sorted {
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
     pub fn median(&self) -> Duration {
         self.at(50.0)
     }
 
     pub fn p99(&self) -> Duration {
         self.at(99.0)
+    }
+
+    /// Formats the 99th percentile, unless there are too few samples to tell it from the maximum.
+    pub fn format_p99(&self, format: impl Fn(Duration) -> String) -> String {
+        if self.len() < 100 { NO_FIGURE.into() } else { format(self.p99()) }
     }
 
     pub fn at(&self, percent: f64) -> Duration {
@@ -49,10 +60,10 @@ impl Sorted {
         self.0.partition_point(|time| *time <= limit)
     }
 
-    /// Returns the cumulative distribution as (microseconds, percent) points for a plot.
+    /// Returns the cumulative distribution as (milliseconds, percent) points for a plot.
     pub fn curve(&self) -> Vec<(f64, f64)> {
         let percents = (1..=99).map(f64::from).chain([99.5, 99.9]);
-        percents.map(|percent| (micros(self.at(percent)), percent)).collect()
+        percents.map(|percent| (millis(self.at(percent)), percent)).collect()
     }
 }
 
@@ -60,11 +71,21 @@ pub fn micros(time: Duration) -> f64 {
     time.as_secs_f64() * 1e6
 }
 
+pub fn millis(time: Duration) -> f64 {
+    time.as_secs_f64() * 1e3
+}
+
 pub fn ratio(time: Duration, to: Duration) -> f64 {
     time.as_secs_f64() / to.as_secs_f64()
 }
 
-/// Formats `time` with its ratio to `to`, for example `106.2 µs (1.04x)`.
+/// Formats `time` in microseconds without the unit, which belongs in the table's header.
+pub fn format_micros(time: Duration) -> String {
+    let micros = micros(time);
+    if micros < 100.0 { format!("{micros:.1}") } else { format!("{micros:.0}") }
+}
+
+/// Formats `time` in microseconds with its ratio to `to`, for example `96.2 (1.04x)`.
 pub fn format_with_ratio(time: Duration, to: Duration) -> String {
-    format!("{:.1} µs ({:.2}x)", micros(time), ratio(time, to))
+    format!("{} ({})", format_micros(time), format_ratio(ratio(time, to)))
 }

@@ -50,7 +50,7 @@ pub fn handshake_cpu(url: &str, ca: &Path) -> Result<[Duration; 2]> {
     Ok(samples.map(|samples| samples.sorted().median()))
 }
 
-const HANDSHAKES: usize = 200;
+pub const HANDSHAKES: usize = 200;
 
 fn handshake(config: &Arc<ClientConfig>, url: &str) -> Result<Duration> {
     let mut socket = TcpStream::connect(url.trim_start_matches("rediss://"))?;

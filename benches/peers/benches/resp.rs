@@ -21,7 +21,10 @@ use quorlock::{
     },
 };
 use redis_protocol::{resp2, resp3};
-use support::{estimates, report::Section};
+use support::{
+    estimates,
+    report::{NO_FIGURE, Section},
+};
 
 /// An input to decode, the number of replies in it, and the parser that cannot decode it, if any.
 struct Sample {
@@ -167,10 +170,12 @@ fn commands(criterion: &mut Criterion) {
 }
 
 fn report() -> Result<(), Box<dyn Error>> {
-    let question = "What does reading a reply cost, and building a command?";
-    let command = "cargo bench --manifest-path benches/peers/Cargo.toml --bench resp";
-    let mut section = Section::new("resp", question, command);
-    section.paragraph("Nanoseconds a reply, and in brackets multiples of ours. Replies are those that a lock client sees.");
+    let mut section = Section::new("resp", "RESP parsing and encoding");
+    section.paragraph(format!(
+        "Nanoseconds per reply or command, compared with the redis and redis-protocol crates. \
+         Medians of {} criterion samples.",
+        estimates::samples("SET", "quorlock")?
+    ));
     let mut rows = Vec::new();
     for Sample { name, replies, unknown_to, bytes } in samples() {
         let nanos = |parser: &str| -> Result<f64, Box<dyn Error>> {
@@ -181,7 +186,7 @@ fn report() -> Result<(), Box<dyn Error>> {
         let mut row = vec![name.to_string(), format!("{rate:.0}"), format!("{ours:.1}")];
         for parser in &PARSERS[1..] {
             row.push(if *parser == unknown_to {
-                String::new()
+                NO_FIGURE.into()
             } else {
                 let theirs = nanos(parser)?;
                 format!("{theirs:.1} ({:.1}x)", theirs / ours)
@@ -189,7 +194,7 @@ fn report() -> Result<(), Box<dyn Error>> {
         }
         rows.push(row);
     }
-    let columns = ["reply", "MB/s", PARSERS[0], PARSERS[1], PARSERS[2], PARSERS[3]];
+    let columns = ["reply", "quorlock MB/s", PARSERS[0], PARSERS[1], PARSERS[2], PARSERS[3]];
     section.table(&columns, &rows);
     let (ours, theirs) =
         (estimates::median_nanos("SET", "quorlock")?, estimates::median_nanos("SET", "redis")?);

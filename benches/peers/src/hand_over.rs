@@ -9,19 +9,19 @@ use crate::{
     Result,
     child::HOLD,
     peer::{ALL, Kind, Peer},
-    report::Section,
-    samples::{Samples, micros},
+    report::{NO_FIGURE, Section},
+    samples::{Samples, millis},
 };
 
 pub fn measure(scale: u32) -> Result<()> {
-    let command = "cargo run --release --manifest-path benches/peers/Cargo.toml -- hand-over";
-    let question = "How long is a contended lock nobody's, beside other libraries?";
-    let mut section = Section::new("peers-hand-over", question, command);
+    let mut section = Section::new("peers-hand-over", "Handoff compared with other libraries");
     let time = (Duration::from_secs(8) * scale / 100).max(Duration::from_secs(1));
     section.paragraph(format!(
-        "Two clients of a kind in two processes take turns on one resource for {time:?}, each holding it for {HOLD:?} and \
-         waiting for it as the library waits. From the moment at which one begins to release until the other has it; \
-         a client that takes it again itself does not count."
+        "Two processes contend for one resource for {:.1} s with the library's own waiting strategy, \
+         and hold it for {} ms each time. Only a change of holder is a sample. An overlap would \
+         violate mutual exclusion.",
+        time.as_secs_f64(),
+        HOLD.as_millis()
     ));
     let mut rows = Vec::new();
     for (name, kind) in ALL {
@@ -30,7 +30,7 @@ pub fn measure(scale: u32) -> Result<()> {
             rows.push(row(name, kind, time)?);
         }
     }
-    let columns = ["", "hand-overs", "median", "p99", "holds in all", "overlaps"];
+    let columns = ["library", "samples", "handoff (ms)", "p99", "max", "locks", "overlaps"];
     section.table(&columns, &rows);
     section.finish()
 }
@@ -46,11 +46,7 @@ fn row(name: &'static str, kind: Kind, time: Duration) -> Result<Vec<String>> {
     for (index, peer) in pair.iter_mut().enumerate() {
         match peer.holds(time + Duration::from_secs(30)) {
             Ok(own) => holds.extend(own.into_iter().map(|(from, to)| (from, to, index))),
-            Err(failure) => {
-                let mut row = vec![name.to_string(), failure.to_string()];
-                row.resize(6, String::new());
-                return Ok(row);
-            }
+            Err(failure) => return Ok(vec![name.to_string(), format!("0 ({failure})")]),
         }
     }
     holds.sort_unstable();
@@ -63,10 +59,10 @@ fn row(name: &'static str, kind: Kind, time: Duration) -> Result<Vec<String>> {
     let mut row = vec![name.to_string(), count.to_string()];
     if count > 0 {
         let gaps = gaps.sorted();
-        let cell = |gap: Duration| format!("{:.1} ms", micros(gap) / 1e3);
-        row.extend([cell(gaps.median()), cell(gaps.p99())]);
+        let cell = |gap: Duration| format!("{:.1}", millis(gap));
+        row.extend([cell(gaps.median()), gaps.format_p99(cell), cell(gaps.at(100.0))]);
     } else {
-        row.extend(["never", ""].map(String::from));
+        row.extend([NO_FIGURE; 3].map(String::from));
     }
     row.extend([holds.len().to_string(), overlaps.to_string()]);
     Ok(row)

@@ -10,9 +10,10 @@ use quorlock::testing::{
 
 use crate::{
     Result,
-    peer::{ALL, Failure, Peer},
-    report::{Plot, Section},
-    samples::{Samples, Sorted, micros, ratio},
+    peer::{ALL, Failure, Peer, is_in_summary},
+    plot::{Line, Plot},
+    report::Section,
+    samples::{Samples, Sorted, format_micros, format_with_ratio, ratio},
 };
 
 /// The fault to inject after all clients have connected and warmed up.
@@ -26,38 +27,46 @@ enum Scenario {
 }
 
 const SCENARIOS: [(Scenario, &str); 5] = [
-    (Scenario::Healthy, "five nodes, all well"),
-    (Scenario::OneSlow, "one of five answers 20 ms late"),
-    (Scenario::OneStopped, "one of five is stopped (SIGSTOP)"),
-    (Scenario::OneDown, "one of five is down"),
-    (Scenario::AllFar, "all five answer 1 ms late"),
+    (Scenario::Healthy, "5 healthy nodes"),
+    (Scenario::OneSlow, "1 of 5 nodes delayed 20 ms"),
+    (Scenario::OneStopped, "1 of 5 nodes stopped"),
+    (Scenario::OneDown, "1 of 5 nodes down"),
+    (Scenario::AllFar, "all 5 nodes delayed 1 ms"),
 ];
 
 /// The time after which a client that has not finished one pair is considered hung.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
 pub fn measure(scale: u32) -> Result<()> {
-    let command = "cargo run --release --manifest-path benches/peers/Cargo.toml -- latency";
-    let question = "How long does a lock take, beside other libraries?";
-    let mut section = Section::new("peers-latency", question, command);
+    let time = Duration::from_secs(15) * scale / 100;
+    let mut section = Section::new("peers-latency", "Latency compared with other libraries");
+    section.paragraph(format!(
+        "One caller makes single attempts with each library's default settings. Each client runs in \
+         its own process and gets an equal share of {:.1} s per table, so slow clients have few \
+         samples. A p99 needs 100.",
+        time.as_secs_f64()
+    ));
     section.paragraph(
-        "One caller takes and releases a lock, everyone in turns on the same five servers, each library with its own \
-         defaults and a single attempt. In brackets the median as a multiple of `LocalLocker`'s. Each client measures \
-         itself in its own process.",
+        "The libraries are rslock 0.10 on tokio, redlock-rs (the redlock crate, 2.0), node-redlock \
+         5.0 beta on ioredis, Pottery 3.0 and redlock-py 1.0. \"redis crate\" is a minimal Redlock \
+         client on that crate, which sends to all nodes concurrently and waits for every reply.",
     );
     let missing: Vec<_> =
         ALL.iter().filter_map(|(name, kind)| Some((name, kind.missing()?))).collect();
     for (name, reason) in missing {
         section.paragraph(format!("Not measured: {name} ({reason})."));
     }
-    section.paragraph(
-        "Not measured: redlock-cpp, which no package registry has, and whose source cannot be had where this was run.",
-    );
     for (scenario, name) in SCENARIOS {
-        let runs = run(scenario, Duration::from_secs(15) * scale / 100)?;
-        tabulate(&mut section, name, &runs);
-        if matches!(scenario, Scenario::Healthy | Scenario::OneSlow) {
-            plot(&mut section, &format!("peers-{scenario:?}").to_lowercase(), name, &runs)?;
+        let runs = run(scenario, time)?;
+        let (acquire, release) = runs[0].times.as_ref().ok_or("quorlock acquired no lock")?;
+        tabulate(&mut section, name, &runs, (acquire.median(), release.median()));
+        summarize(&mut section, name, &runs, acquire.median());
+        let (title, lines) = (format!("Acquire latency, {name}"), curves(&runs));
+        let plot = Plot::distribution(&title, "Latency (ms, log scale)", &lines);
+        match scenario {
+            Scenario::Healthy => section.plot("peers-healthy", &plot)?,
+            Scenario::OneSlow => section.summary_plot("peers-oneslow", &plot)?,
+            _ => {}
         }
     }
     section.finish()
@@ -160,40 +169,37 @@ fn interleave(peers: &mut [Peer], time: Duration) -> Result<Vec<Run>> {
     Ok(runs.collect())
 }
 
-fn tabulate(section: &mut Section, name: &str, runs: &[Run]) {
-    let (acquire, release) = runs[0].times.as_ref().expect("ours has acquired");
-    let (acquire, release) = (acquire.median(), release.median());
-    let cell = |time: Duration, to| format!("{:.0} µs ({:.2}x)", micros(time), ratio(time, to));
-    let p99 = |time: &Sorted| format!("{:.0} µs", micros(time.p99()));
-    let rows: Vec<_> = runs
-        .iter()
-        .map(|run| {
-            let mut row = vec![run.name.to_string()];
-            match &run.times {
-                Some(times) => row.extend([
-                    cell(times.0.median(), acquire),
-                    p99(&times.0),
-                    cell(times.1.median(), release),
-                    p99(&times.1),
-                ]),
-                None => row.extend(["", "", "", ""].map(String::from)),
+/// Appends a table of `runs`, with ratios to the median acquire and release in `ours`.
+fn tabulate(section: &mut Section, name: &str, runs: &[Run], ours: (Duration, Duration)) {
+    let row = |run: &Run| {
+        let mut samples = run.times.as_ref().map_or(0, |times| times.0.len()).to_string();
+        if run.failed > 0 {
+            samples += &format!(" ({} failed)", run.failed);
+        }
+        if let Some(reason) = &run.gone {
+            samples += &format!(" ({reason})");
+        }
+        let mut row = vec![run.name.to_string(), samples];
+        if let Some((acquire, release)) = &run.times {
+            for (times, ours) in [(acquire, ours.0), (release, ours.1)] {
+                row.push(format_with_ratio(times.median(), ours));
+                row.push(times.format_p99(format_micros));
             }
-            row.push(match (&run.gone, run.failed) {
-                (Some(reason), _) => reason.clone(),
-                (None, 0) => String::new(),
-                (None, failed) => format!("{failed} failed"),
-            });
-            row
-        })
-        .collect();
-    section.table(&[name, "acquire, median", "p99", "release, median", "p99", "remarks"], &rows);
+        }
+        row
+    };
+    let rows: Vec<_> = runs.iter().map(row).collect();
+    section.table(&[name, "samples", "acquire (µs)", "p99", "release (µs)", "p99"], &rows);
 }
 
-fn plot(section: &mut Section, file: &str, name: &str, runs: &[Run]) -> Result<()> {
-    let lines: Vec<_> = runs
-        .iter()
-        .filter_map(|run| Some((run.name.to_string(), run.times.as_ref()?.0.curve())))
-        .collect();
-    let title = format!("Acquire, {name}: how many are done within a time");
-    section.plot(file, &Plot { title: &title, x: "µs", y: "percent", lines: &lines })
+fn summarize(section: &mut Section, name: &str, runs: &[Run], ours: Duration) {
+    let entry =
+        |run: &Run| (run.name, run.times.as_ref().map(|times| ratio(times.0.median(), ours)));
+    let ratios = runs.iter().filter(|run| is_in_summary(run.name)).map(entry);
+    section.summary_row(&format!("Median acquire, {name}"), ratios);
+}
+
+fn curves(runs: &[Run]) -> Vec<Line> {
+    let line = |run: &Run| Some((run.name.to_string(), run.times.as_ref()?.0.curve()));
+    runs.iter().filter_map(line).collect()
 }

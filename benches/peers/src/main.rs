@@ -8,7 +8,7 @@
 //! ```
 //!
 //! A part is `latency`, `callers` or `hand-over`. `scale` is a percentage of the default duration,
-//! which is about eight minutes.
+//! which is about five minutes.
 //!
 //! Each library runs in its own process, which takes requests on stdin and times itself. That
 //! allows killing a library that hangs, measuring CPU per library, and including libraries in other
@@ -23,7 +23,7 @@ mod peer;
 #[path = "../../support/mod.rs"]
 mod support;
 
-use support::{report, samples, usage};
+use support::{plot, report, samples, usage};
 
 pub type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 

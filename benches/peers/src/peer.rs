@@ -23,17 +23,23 @@ pub enum Kind {
     Python(&'static str),
 }
 
-/// All libraries. quorlock comes first, because the others are compared with it.
+/// All libraries. `Locker` comes first, because the others are compared with it.
 pub const ALL: [(&str, Kind); 8] = [
-    ("quorlock LocalLocker", Kind::Rust("quorlock-local")),
     ("quorlock Locker", Kind::Rust("quorlock")),
-    ("rslock 0.10 (tokio)", Kind::Rust("rslock")),
-    ("redis crate by hand (tokio)", Kind::Rust("hand")),
-    ("redlock 2.0 (Rust)", Kind::Rust("redlock-rs")),
-    ("redlock 5 beta, ioredis (Node)", Kind::Node),
-    ("pottery 3.0 (Python)", Kind::Python("pottery")),
-    ("redlock-py 1.0 (Python)", Kind::Python("redlock-py")),
+    ("quorlock LocalLocker", Kind::Rust("quorlock-local")),
+    ("rslock", Kind::Rust("rslock")),
+    ("redis crate", Kind::Rust("hand")),
+    ("redlock-rs", Kind::Rust("redlock-rs")),
+    ("node-redlock", Kind::Node),
+    ("Pottery", Kind::Python("pottery")),
+    ("redlock-py", Kind::Python("redlock-py")),
 ];
+
+/// Returns `true` if the summary lists the client, which it does for other published libraries.
+pub fn is_in_summary(name: &str) -> bool {
+    let is_ours = |kind| matches!(kind, Kind::Rust("quorlock" | "quorlock-local" | "hand"));
+    ALL.iter().any(|entry| entry.0 == name && !is_ours(entry.1))
+}
 
 pub struct Peer {
     pub name: &'static str,
@@ -124,7 +130,7 @@ impl Peer {
             [acquire, release] => {
                 Ok((Duration::from_nanos(acquire), Duration::from_nanos(release)))
             }
-            _ => Err(Failure::Gone(format!("answers {numbers:?}"))),
+            _ => Err(Failure::Gone(format!("malformed response {numbers:?}"))),
         }
     }
 
@@ -138,7 +144,7 @@ impl Peer {
                 let (wall, cpu) = (Duration::from_nanos(wall), Duration::from_nanos(cpu));
                 Ok(Pairs { count, wall, cpu })
             }
-            _ => Err(Failure::Gone(format!("answers {numbers:?}"))),
+            _ => Err(Failure::Gone(format!("malformed response {numbers:?}"))),
         }
     }
 
@@ -169,8 +175,10 @@ impl Peer {
 
     fn line(&self, timeout: Duration) -> std::result::Result<String, Failure> {
         self.lines.recv_timeout(timeout).map_err(|error| match error {
-            RecvTimeoutError::Timeout => Failure::Gone(format!("no answer in {timeout:?}")),
-            RecvTimeoutError::Disconnected => Failure::Gone("it has ended".into()),
+            RecvTimeoutError::Timeout => {
+                Failure::Gone(format!("no reply in {} s", timeout.as_secs()))
+            }
+            RecvTimeoutError::Disconnected => Failure::Gone("process exited".into()),
         })
     }
 }
@@ -186,10 +194,10 @@ fn numbers(line: &str) -> std::result::Result<Vec<u64>, Failure> {
     match line.split_once(' ') {
         Some(("ok", numbers)) => {
             let numbers: std::result::Result<_, _> = numbers.split(' ').map(str::parse).collect();
-            numbers.map_err(|_| Failure::Gone(format!("answers {line:?}")))
+            numbers.map_err(|_| Failure::Gone(format!("malformed response {line:?}")))
         }
         Some(("failed", reason)) => Err(Failure::Failed(reason.into())),
-        _ => Err(Failure::Gone(format!("answers {line:?}"))),
+        _ => Err(Failure::Gone(format!("malformed response {line:?}"))),
     }
 }
 

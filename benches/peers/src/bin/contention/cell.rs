@@ -38,7 +38,7 @@ impl Cell {
     }
 
     pub fn title(self) -> String {
-        let load = if self == Self::HalfLoad { "at half load" } else { "saturated" };
-        format!("{} clients {load}", self.clients())
+        let load = if self == Self::HalfLoad { "half load" } else { "saturated" };
+        format!("{} clients, {load}", self.clients())
     }
 }

@@ -60,8 +60,8 @@ impl Contender {
     pub fn title(self) -> &'static str {
         match self {
             Self::Ideal => "ideal queue",
-            Self::Postgres => "PostgreSQL advisory lock",
-            Self::Etcd => "etcd lock",
+            Self::Postgres => "PostgreSQL",
+            Self::Etcd => "etcd",
             Self::Rslock => "rslock",
             Self::Quorlock { confirmed: false, stopped: false } => "quorlock",
             Self::Quorlock { confirmed: true, stopped: false } => "quorlock, Confirmed",

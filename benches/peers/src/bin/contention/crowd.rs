@@ -35,6 +35,7 @@ const TIMEOUT: Duration = Duration::from_secs(3600);
 
 pub struct Crowd {
     pub lockers: usize,
+    pub locks: usize,
     pub locks_per_second: f64,
     /// The commands per node and lock. Infinite if no lock was acquired.
     pub commands: f64,
@@ -67,7 +68,7 @@ pub fn measure(count: usize, time: Duration) -> Result<Crowd> {
     let mut logs = servers.iter().map(CommandLog::start).collect::<Result<Vec<_>>>()?;
     let before = shared.locks.load(Relaxed);
     thread::sleep(time);
-    let locks = (shared.locks.load(Relaxed) - before) as f64;
+    let locks = shared.locks.load(Relaxed) - before;
     logs.iter_mut().try_for_each(CommandLog::stop)?;
     shared.exclusion.check()?;
     if let Some(failed) = tasks.into_iter().find(|task| task.is_finished()) {
@@ -84,8 +85,9 @@ pub fn measure(count: usize, time: Duration) -> Result<Crowd> {
     let commands = logs.iter_mut().map(CommandLog::commands).sum::<Result<usize>>()?;
     Ok(Crowd {
         lockers: count,
-        locks_per_second: locks / time.as_secs_f64(),
-        commands: commands as f64 / NODES as f64 / locks,
+        locks,
+        locks_per_second: locks as f64 / time.as_secs_f64(),
+        commands: commands as f64 / NODES as f64 / locks as f64,
     })
 }
 

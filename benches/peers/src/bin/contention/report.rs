@@ -1,7 +1,5 @@
 //! The benchmark's section of the report: its text, tables and plots.
 
-use std::time::Duration;
-
 use crate::{
     Result,
     calibration::RoundTrips,
@@ -10,7 +8,11 @@ use crate::{
     crowd::Crowd,
     network::{FAR, NEAR, Topology},
     options::Options,
-    support::report::{Plot, Section},
+    support::{
+        plot::Plot,
+        report::{NO_FIGURE, Section},
+        samples::{millis, ratio},
+    },
     targets,
     workload::Outcome,
 };
@@ -23,33 +25,37 @@ pub struct Report {
 impl Report {
     /// Starts the section with a description of the workload.
     pub fn new(options: &Options, measured: &RoundTrips) -> Self {
-        let question = "How long does a client wait for a contended lock?";
-        let mut section = Section::new("contention", question, "make bench-contention");
+        let mut section = Section::new("contention", "Lock contention");
+        let (far, near) = (millis(FAR), millis(NEAR));
         let links = match options.topology {
             Topology::Zones => format!(
-                "Five Redis nodes and the clients are spread over three zones. A round trip takes {FAR:?} between zones \
-                 and {NEAR:?} within one (a `PING` measured {:.2?} and {:.0?})",
-                measured.far, measured.near
+                "Five nodes and the clients are spread over three simulated zones. A round trip takes \
+                 {far} ms between zones and {near} ms within one (median `PING`: {:.2} and {:.2} ms)",
+                millis(measured.far),
+                millis(measured.near)
             ),
             Topology::Uniform => format!(
-                "A round trip from any client to any of the five Redis nodes takes {FAR:?} (a `PING` measured {:.2?})",
-                measured.far
+                "A round trip to any of the five nodes takes {far} ms (median `PING`: {:.2} ms)",
+                millis(measured.far)
             ),
         };
         section.paragraph(format!(
-            "{links}, with ±10 % jitter. The ideal queue passes a baton through one Redis server with `BLPOP` and `RPUSH`. \
-             It, PostgreSQL and etcd are single servers, {FAR:?} from every client. Each client has its own connections \
-             and holds the lock for {HOLD:?}. At half load it then thinks for an exponentially distributed time with a \
-             mean of {:?}. Each row is measured for {:?}. etcd is one member without fsync, reached through its JSON \
-             gateway, so its rows do not show what a tuned deployment can do.",
-            Cell::HalfLoad.think_time(),
-            options.time
+            "{links}, with ±10 % jitter. Each client has its own connections and holds the one lock \
+             for {} ms. At half load it then pauses for an exponentially distributed time with a mean \
+             of {} ms. Each row runs for {} s.",
+            HOLD.as_millis(),
+            Cell::HalfLoad.think_time().as_millis(),
+            options.time.as_secs_f64()
+        ));
+        section.paragraph(format!(
+            "The ideal queue (`BLPOP` and `RPUSH` on Redis), PostgreSQL (an advisory lock) and etcd \
+             are single servers, {far} ms from every client. etcd runs without fsync behind its JSON gateway, so it does \
+             not represent a tuned deployment. `Confirmed` is the fencing mode."
         ));
         section.paragraph(
-            "Shares are the lowest and the highest number of locks of a client, over the mean. Commands are per running \
-             node and handoff, where every acquired lock counts as a handoff. The delay relay counts the commands that \
-             clients send, so calls within scripts are excluded. The last column is the p99 of the time by which the relay \
-             exceeded a delay.",
+            "Share is the lowest and highest lock count of a client, divided by the mean. Commands \
+             are per running node and acquired lock, without calls within scripts. Lag is the p99 \
+             of the simulated network's excess delay.",
         );
         for contender in options.contenders.iter().filter(|contender| !contender.is_available()) {
             section.paragraph(format!(
@@ -63,40 +69,71 @@ impl Report {
 
     pub fn cell(&mut self, cell: Cell, outcomes: &[(Contender, Outcome)]) -> Result<()> {
         let title = cell.title();
-        let columns =
-            [&title, "wait, p50", "p99", "max", "locks/s", "shares", "commands", "relay late"];
+        let columns = [
+            &title,
+            "samples",
+            "wait (ms)",
+            "p99",
+            "max",
+            "locks/s",
+            "share",
+            "commands",
+            "lag (µs)",
+        ];
         self.section.table(&columns, &outcomes.iter().map(row).collect::<Vec<_>>());
         for (contender, outcome) in outcomes.iter().filter(|entry| entry.1.failed_releases > 0) {
             let (name, count) = (contender.title(), outcome.failed_releases);
             self.section.paragraph(format!("{name}: {count} releases returned an error."));
         }
+        self.summarize(cell, outcomes);
         if self.draws_plots { self.plot(cell, outcomes) } else { Ok(()) }
     }
 
-    fn plot(&mut self, cell: Cell, outcomes: &[(Contender, Outcome)]) -> Result<()> {
-        let line = |(contender, outcome): &(Contender, Outcome)| {
-            let points = outcome.waits.curve().into_iter();
-            let points = points.map(|(micros, percent)| (micros / 1e3, percent));
-            (contender.title().to_owned(), points.collect())
+    fn summarize(&mut self, cell: Cell, outcomes: &[(Contender, Outcome)]) {
+        let Some((_, ours)) = outcomes.iter().find(|entry| entry.0 == Contender::PLAIN) else {
+            return;
         };
-        let lines: Vec<_> = outcomes.iter().map(line).collect();
-        let title = format!("{}: acquires that complete within a time", cell.title());
-        let plot = Plot { title: &title, x: "ms", y: "percent", lines: &lines };
+        let others = outcomes.iter().filter(|entry| !matches!(entry.0, Contender::Quorlock { .. }));
+        let ratios = others.map(|(contender, outcome)| {
+            (contender.title(), Some(ratio(outcome.waits.p99(), ours.waits.p99())))
+        });
+        self.section.summary_row(&format!("p99 wait, {}", cell.title()), ratios);
+    }
+
+    fn plot(&mut self, cell: Cell, outcomes: &[(Contender, Outcome)]) -> Result<()> {
+        // This order gives quorlock and rslock the same colours as in the other plots.
+        let mut outcomes: Vec<_> = outcomes.iter().collect();
+        outcomes.sort_by_key(|(contender, _)| match contender {
+            Contender::Quorlock { .. } => 0,
+            Contender::Rslock => 1,
+            _ => 2,
+        });
+        let line = |(contender, outcome): &(Contender, Outcome)| {
+            (contender.title().to_owned(), outcome.waits.curve())
+        };
+        let lines: Vec<_> = outcomes.into_iter().map(line).collect();
+        let title = format!("Wait for a contended lock, {}", cell.title());
+        let plot = Plot::distribution(&title, "Wait (ms, log scale)", &lines);
         let name = format!("contention-{}", cell.clients());
-        Ok(self.section.plot(&name, &plot).map_err(|error| error.to_string())?)
+        let drawn = match cell {
+            Cell::HalfLoad => self.section.summary_plot(&name, &plot),
+            _ => self.section.plot(&name, &plot),
+        };
+        Ok(drawn.map_err(|error| error.to_string())?)
     }
 
     pub fn crowds(&mut self, crowds: &[Crowd]) {
         let row = |crowd: &Crowd| {
-            let Crowd { lockers, locks_per_second, commands } = crowd;
-            vec![lockers.to_string(), format!("{locks_per_second:.1}"), format!("{commands:.1}")]
+            let Crowd { lockers, locks, locks_per_second, commands } = crowd;
+            let rates = [locks_per_second, commands].map(|rate| format!("{rate:.1}"));
+            [[lockers.to_string(), locks.to_string()], rates].concat()
         };
         let rows: Vec<_> = crowds.iter().map(row).collect();
         self.section.paragraph(
-            "Saturated `Locker`s that connect to the nodes without the relay, measured after each has held the lock once. \
-             They arrive 10 ms apart, because two cores cannot keep up with a faster arrival. Commands are per node and handoff, counted with `SLOWLOG` and without calls within scripts.",
+            "Many lockers saturate one lock over loopback. They start 10 ms apart, and the measurement \
+             begins after each has held the lock once. `SLOWLOG` counts the commands.",
         );
-        self.section.table(&["waiting lockers", "locks/s", "commands"], &rows);
+        self.section.table(&["lockers", "locks", "locks/s", "commands"], &rows);
     }
 
     /// Appends the table of targets, if it has rows, and saves the section.
@@ -109,15 +146,16 @@ impl Report {
 }
 
 fn row((contender, outcome): &(Contender, Outcome)) -> Vec<String> {
-    let millis = |time: Duration| format!("{:.1} ms", time.as_secs_f64() * 1e3);
+    let wait = |percent| format!("{:.1}", millis(outcome.waits.at(percent)));
     vec![
         contender.title().to_owned(),
-        millis(outcome.waits.median()),
-        millis(outcome.waits.p99()),
-        millis(outcome.waits.at(100.0)),
+        outcome.waits.len().to_string(),
+        wait(50.0),
+        wait(99.0),
+        wait(100.0),
         format!("{:.0}", outcome.locks_per_second),
-        format!("{:.2} to {:.2}", outcome.shares.0, outcome.shares.1),
-        outcome.commands.map_or_else(String::new, |commands| format!("{commands:.1}")),
-        format!("{} µs", outcome.relay_lateness.as_micros()),
+        format!("{:.2}–{:.2}", outcome.shares.0, outcome.shares.1),
+        outcome.commands.map_or_else(|| NO_FIGURE.into(), |commands| format!("{commands:.1}")),
+        outcome.relay_lateness.as_micros().to_string(),
     ]
 }

@@ -2,7 +2,7 @@
 
 use crate::{cell::Cell, contender::Contender, crowd::Crowd, workload::Outcome};
 
-pub const COLUMNS: [&str; 4] = ["ratio", "measured", "target", "met"];
+pub const COLUMNS: [&str; 4] = ["quorlock's design targets", "ratio", "target", "met"];
 
 #[derive(Default)]
 pub struct Results {
@@ -35,26 +35,25 @@ pub fn rows(results: &Results) -> Vec<Vec<String>> {
     let mut rows = Vec::new();
     for (figure, cell, contender, limit) in TARGETS {
         if let Some(ratio) = results.ratio(figure, cell, contender, Contender::Ideal) {
-            let title = format!("{}, over ideal", title(figure, cell, contender));
+            let title = format!("{}: quorlock/ideal", title(figure, cell, contender));
             rows.push(match figure {
                 Figure::P99Wait => at_most(title, ratio, limit),
-                Figure::LocksPerSecond => row(title, ratio, format!("≥ {limit}"), ratio >= limit),
+                Figure::LocksPerSecond => row(title, ratio, format!("≥{limit}"), ratio >= limit),
             });
         }
     }
     for (figure, cell, healthy, _) in TARGETS {
         if let Some(ratio) = results.ratio(figure, cell, healthy.with_stopped_nodes(), healthy) {
             let (order, ratio) = match figure {
-                Figure::P99Wait => ("2 stopped over healthy", ratio),
-                Figure::LocksPerSecond => ("healthy over 2 stopped", ratio.recip()),
+                Figure::P99Wait => ("stopped/healthy", ratio),
+                Figure::LocksPerSecond => ("healthy/stopped", ratio.recip()),
             };
-            let title = format!("{}, {order}", title(figure, cell, healthy));
+            let title = format!("{}: {order}", title(figure, cell, healthy));
             rows.push(at_most(title, ratio, STOPPED_LIMIT));
         }
     }
     if let Some([few, many]) = &results.crowds {
-        let title =
-            format!("commands per node and handoff, {} lockers over {}", many.lockers, few.lockers);
+        let title = format!("commands: {}/{} lockers", many.lockers, few.lockers);
         rows.push(at_most(title, many.commands / few.commands, CROWD_LIMIT));
     }
     rows
@@ -84,7 +83,7 @@ fn title(figure: Figure, cell: Cell, contender: Contender) -> String {
 }
 
 fn at_most(title: String, ratio: f64, limit: f64) -> Vec<String> {
-    row(title, ratio, format!("≤ {limit}"), ratio <= limit)
+    row(title, ratio, format!("≤{limit}"), ratio <= limit)
 }
 
 fn row(title: String, ratio: f64, target: String, is_met: bool) -> Vec<String> {

@@ -1,5 +1,5 @@
-//! Measures acquire latency against offered load, beside rslock, on loopback and at a 1 ms round
-//! trip.
+//! Measures acquire latency against offered load, for quorlock and rslock, on loopback and at a 1
+//! ms round trip.
 //!
 //! Run from the repository root:
 //!
@@ -23,8 +23,9 @@ use crate::{
     client::{Client, Kind},
     relay::{Relay, Route},
     support::{
-        report::{Plot, Section},
-        samples::micros,
+        plot::{Plot, Scale},
+        report::{NO_FIGURE, Section},
+        samples::millis,
     },
 };
 
@@ -35,14 +36,13 @@ const RATES: [u32; 5] = [2_000, 5_000, 10_000, 20_000, 40_000];
 
 fn main() -> Result<()> {
     let samples: u32 = support::numeric_arg(0, 10_000, 200);
-    let command = "cargo run --release --manifest-path benches/peers/Cargo.toml --bin open_loop";
-    let mut section = Section::new("open-loop", "How does latency grow with load?", command);
-    section.paragraph(format!(
-        "Tokio tasks arrive at a fixed rate, whether or not earlier ones have finished. Each acquires and releases its \
-         own resource on five servers that share the cores. The latency runs from the intended arrival to the guard, \
-         so it includes waking the load generator. Each row has at least {samples} samples. A client is overloaded \
-         if it falls a second behind, or if more than one acquire in a thousand fails."
-    ));
+    let mut section = Section::new("open-loop", "Latency under load");
+    section.paragraph(
+        "Tokio tasks arrive at a fixed rate (open loop) and lock distinct resources. Latency runs \
+         from the scheduled arrival to the guard, so it includes waking the load generator. Cells \
+         are p50/p99/p99.9 in milliseconds. A client is overloaded if it falls 1 s behind or more \
+         than 0.1 % of its acquires fail, and is then not run at higher rates.",
+    );
     let servers = Servers::start(5)?;
     measure(&mut section, ("loopback", "open-loop"), &servers.tcp_urls(), samples)?;
     let route = |server: &Server| Route {
@@ -67,30 +67,30 @@ fn measure(
     let mut is_overloaded = [false; Kind::ALL.len()];
     let mut rows = Vec::new();
     for rate in RATES {
+        // Higher rates run for longer than the samples need, so that a backlog can build up.
+        let count = samples.max((u64::from(rate) * u64::from(samples) / 5_000).try_into()?);
+        let mut row = vec![format!("{rate}/s"), count.to_string()];
         for (index, kind) in Kind::ALL.into_iter().enumerate() {
-            // Higher rates run for longer than the samples need, so that a backlog can build up.
-            let count = samples.max((u64::from(rate) * u64::from(samples) / 5_000).try_into()?);
-            let latencies = match is_overloaded[index] {
-                true => None,
-                false => load::offer(&Client::connect(kind, urls)?, rate, count),
-            };
-            let mut row = vec![format!("{rate}/s, {}", kind.name())];
-            match latencies {
-                Some(sorted) => {
-                    row.extend(
-                        [50.0, 99.0, 99.9].map(|at| format!("{:.0} µs", micros(sorted.at(at)))),
-                    );
-                    lines[index].1.push((f64::from(rate), micros(sorted.p99())));
-                }
-                None => {
-                    is_overloaded[index] = true;
-                    row.extend(["overloaded", "", ""].map(String::from));
-                }
+            if is_overloaded[index] {
+                row.push(NO_FIGURE.into());
+            } else if let Some(sorted) = load::offer(&Client::connect(kind, urls)?, rate, count) {
+                let cells = [50.0, 99.0, 99.9].map(|at| format!("{:.2}", millis(sorted.at(at))));
+                row.push(cells.join("/"));
+                lines[index].1.push((f64::from(rate), millis(sorted.p99())));
+            } else {
+                is_overloaded[index] = true;
+                row.push("overloaded".into());
             }
-            rows.push(row);
         }
+        rows.push(row);
     }
-    section.table(&[network, "p50", "p99", "p99.9"], &rows);
-    let title = format!("p99 acquire latency against offered load, {network}");
-    section.plot(plot_name, &Plot { title: &title, x: "locks per second", y: "µs", lines: &lines })
+    section.table(&[&[network, "samples"][..], &Kind::ALL.map(Kind::name)].concat(), &rows);
+    let plot = Plot {
+        title: &format!("Acquire latency under load, {network}"),
+        x: "Offered load (locks per second, log scale)",
+        y: "p99 latency (ms, log scale)",
+        y_scale: Scale::Logarithmic,
+        lines: &lines,
+    };
+    section.plot(plot_name, &plot)
 }

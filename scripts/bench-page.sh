@@ -1,0 +1,91 @@
+#!/usr/bin/env bash
+# Assembles BENCHMARKS.md from the results of the named benchmarks. `scripts/bench.sh page` calls it with all names.
+#
+#   scripts/bench-page.sh NAME...
+#
+# Each benchmark leaves these files in target/bench: NAME.md (its section), NAME.rows and NAME.plots (its part of the
+# summary), and NAME.commit (the commit and date of the run).
+set -euo pipefail
+cd "$(dirname "$0")/.."
+results=target/bench
+if [ ! -e $results/full-run ]; then
+    echo "$results has no full run to assemble; run make bench" >&2
+    exit 1
+fi
+
+measured=()
+missing=()
+for name in "$@"; do
+    if [ -e "$results/$name.md" ]; then measured+=("$results/$name"); else missing+=("$name"); fi
+done
+if [ ${#measured[@]} = 0 ]; then
+    echo "no benchmark produced a result" >&2
+    exit 1
+fi
+# The most common commit goes in the test setup. Sections from another one state theirs.
+commit=$(cat "${measured[@]/%/.commit}" | sort | uniq -c | sort -n | tail -n 1 | sed 's/^ *[0-9]* //')
+
+summary() {
+    cat <<TEXT
+# Benchmarks
+
+\`make bench\` generates this page. Each section starts with the command that repeats it.
+
+## Summary
+
+Each figure is another client's result divided by that of quorlock's \`Locker\`: for latency, more than 1x means that
+quorlock is faster. Clients and servers share $(nproc) cores ([test setup](#test-setup)). The sections have the absolute figures
+and sample counts.
+
+| Measurement | Relative to quorlock |
+| --- | --- |
+$(cat "${measured[@]/%/.rows}")
+
+$(cat "${measured[@]/%/.plots}")
+
+TEXT
+}
+
+setup() {
+    local processor memory
+    processor=$(sed -n '/^model name/ { s/^[^:]*: *//p; q }' /proc/cpuinfo)
+    memory=$(awk '/MemTotal/ { printf "%.0f GiB", $2 / 1048576 }' /proc/meminfo)
+    cat <<TEXT
+## Test setup
+
+| Item | Value |
+| --- | --- |
+| Machine | ${processor:-$(uname -m)}, $(nproc) cores, $memory |
+| System | $(uname -srm) |
+| Server | $("${QUORLOCK_SERVER:-redis-server}" --version | cut -d' ' -f1-3 | sed 's/server v=//'), without persistence |
+| Rust | $(rustc --version), release profile |
+| Commit | $commit |
+
+Everything runs on this machine, so compare figures within a table, not between tables. Network delays are simulated.
+Real networks, several client machines, DNS lookups and other operating systems are not measured.
+
+- Benchmarks use five nodes over loopback TCP unless they state otherwise. \`scripts/bench.sh\` lists their features.
+- Latencies are medians unless labelled. A p99 column has the unit of the column before it.
+- Ratios in parentheses are to the first row unless stated otherwise. The rows of such a table are measured in
+  interleaved rounds, and a "repeat" row shows the noise.
+- The **baseline** is a minimal loop that writes pre-encoded commands to every node and reads until a quorum has replied.
+- A **pair** is one acquire and its release. A **handoff** is the time from the start of a release until the next
+  holder has the lock. Server CPU is per server.
+- A **stopped** node is paused with \`SIGSTOP\`. A node that is **down** refuses connections.
+
+TEXT
+    [ ${#missing[@]} = 0 ] || printf 'These benchmarks failed or were skipped: %s.\n\n' "${missing[*]}"
+}
+
+sections() {
+    local result own
+    for result in "${measured[@]}"; do
+        own=$(cat "$result.commit")
+        # The third line is the section's command.
+        if [ "$own" = "$commit" ]; then cat "$result.md"; else sed "3s/\$/ (commit $own)/" "$result.md"; fi
+    done
+}
+
+page=$(summary && setup && sections)
+printf '%s\n' "$page" >BENCHMARKS.md
+echo "wrote BENCHMARKS.md${missing[*]:+ without: ${missing[*]}}" >&2
