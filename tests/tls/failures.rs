@@ -155,7 +155,7 @@ fn tls_and_plaintext_mismatches_are_explained() {
     let (_server, url) = start(authority.server(&authority.issue(&["127.0.0.1"])));
     eventually_said(
         &url.replace("rediss://", "redis://"),
-        "hung up at HELLO and said nothing: the port may want TLS (rediss://), or a proxy not know that command",
+        "closed the connection at HELLO without a reply; the port may expect TLS (rediss://), or be a proxy that lacks this command",
     );
     let speaker = Speaker::start(b"HTTP/1.1 400 Bad Request\r\n\r\n", false).unwrap();
     eventually_said(

@@ -119,7 +119,10 @@ fn blocking_files_fall_back_to_the_loaded_certificates() {
         locker.lock("r").try_acquire().unwrap().release().unwrap();
         is_ready(&locker)
     });
-    assert_eq!(stale(&locker).as_deref(), Some("its files were not read in time"));
+    assert_eq!(
+        stale(&locker).as_deref(),
+        Some("timed out reading the password or certificate files")
+    );
 }
 
 #[test]
@@ -133,7 +136,7 @@ fn initial_file_read_is_limited_by_the_connect_timeout() {
         builder.clone().connect_local().map(drop).unwrap_err(),
         builder.connect_lazily().map(drop).unwrap_err(),
     ] {
-        assert_eq!(error.to_string(), "tls: its files were not read in time");
+        assert_eq!(error.to_string(), "tls: timed out reading the password or certificate files");
     }
 }
 
