@@ -142,6 +142,7 @@ tools() {
     command -v stunnel >/dev/null || missing+=(stunnel4)
     command -v redis-cli >/dev/null || missing+=(redis-tools)
     command -v openssl >/dev/null || missing+=(openssl)
+    command -v promtool >/dev/null || missing+=(prometheus)
     [ ${#missing[@]} = 0 ] || apt_install "${missing[@]}" ||
         say "tests that want one of these are skipped: ${missing[*]}"
 }
