@@ -3,6 +3,8 @@
 //! The example starts three local servers. Run it with
 //! `cargo run --features testing,metrics --example metrics`. It prints the metrics after five
 //! seconds or, given an address such as `127.0.0.1:9184`, serves them there until interrupted.
+//!
+//! For an exporter that is built on `metrics` 0.24, enable the `metrics-024` feature instead.
 
 use std::{
     error::Error,

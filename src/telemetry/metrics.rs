@@ -1,18 +1,18 @@
 //! Lock and node metrics for the `metrics` crate. [`describe`] lists their names and units.
 //!
 //! Gauges are incremented and decremented instead of set, so the values of all lockers in a process
-//! add up. Recording a lock does not allocate unless a recorder is installed.
+//! add up. Recording a lock does not allocate unless a recorder is installed or the lock has a
+//! `resource` label.
 
-use std::{mem, slice, time::Duration};
+use std::{mem, time::Duration};
 
-use metrics::{
-    Key, Label, LabelSet, Level, Metadata, Recorder, SharedString, Unit, describe_counter,
-    describe_gauge, describe_histogram, labels, with_recorder,
+use metrics::{LabelSet, SharedString, labels};
+
+use super::{
+    labels::ErrorLabel,
+    recorders::{self, Kind, Series, outcome_label},
 };
-
-use super::labels::ErrorLabel;
 use crate::{
-    callbacks::ignore_panic,
     config::Naming,
     error::{AcquireError, Attempt, LostReason},
     types::{NodeStats, Time},
@@ -59,7 +59,7 @@ impl LockMetrics {
         self.count_outcome("acquired");
         self.enter(Some(HELD), WAIT);
         if let Some(queued_at) = self.queued_at {
-            record(&Key::from_parts(QUEUE_WAIT, &self.resource), self.since.since(queued_at));
+            Series::new(QUEUE_WAIT, self.resource.clone()).record(self.since.since(queued_at));
         }
         if is_queue_grant {
             count(QUEUE_GRANTS, self.resource.clone(), 1);
@@ -87,12 +87,7 @@ impl LockMetrics {
 
     /// Increments the counter of finished lock requests, with `outcome` as a label.
     fn count_outcome(&self, outcome: &'static str) {
-        let cached = OUTCOMES.iter().find(|label| label.value() == outcome);
-        let outcome = cached.map_or_else(
-            || labels!("outcome" => outcome),
-            |label| LabelSet::const_slice(slice::from_ref(label)),
-        );
-        count(REQUESTS, self.resource.with_extra_labels(outcome), 1);
+        count(REQUESTS, self.resource.with_extra_labels(outcome_label(outcome)), 1);
     }
 
     /// Records in `histogram` how long the lock was waited for or held. Then moves the lock from
@@ -100,7 +95,7 @@ impl LockMetrics {
     fn enter(&mut self, state: Option<&'static str>, histogram: &'static str) {
         let now = (self.clock)();
         let since = mem::replace(&mut self.since, now);
-        record(&Key::from_parts(histogram, &self.resource), now.since(since));
+        Series::new(histogram, self.resource.clone()).record(now.since(since));
         self.leave();
         self.state = state;
         state.into_iter().for_each(|gauge| add(gauge, &self.resource, 1.0));
@@ -129,8 +124,8 @@ impl Drop for LockMetrics {
 #[derive(Debug)]
 pub(super) struct NodeMetrics {
     name: SharedString,
-    /// Key of the round-trip histogram, cached because every lock records to it.
-    round_trips: Key,
+    /// The round-trip histogram, cached because every lock records to it.
+    round_trips: Series,
     is_down: bool,
     /// Label of the error that ended the last connection. It is kept until the node reconnects, and
     /// then becomes the `reason` label of the reconnect counter.
@@ -147,7 +142,7 @@ impl NodeMetrics {
         let name = SharedString::from_shared(name.into());
         add(NODE_DOWN, &labels!("node" => name.clone()), 1.0);
         Self {
-            round_trips: Key::from_parts(ROUND_TRIP, labels!("node" => name.clone())),
+            round_trips: Series::new(ROUND_TRIP, labels!("node" => name.clone())),
             name,
             is_down: true,
             disconnect_reason: None,
@@ -158,7 +153,7 @@ impl NodeMetrics {
     }
 
     pub(super) fn record_round_trip(&self, elapsed: Duration) {
-        record(&self.round_trips, elapsed);
+        self.round_trips.record(elapsed);
     }
 
     /// Updates the node's gauges and counters after its connection state has changed.
@@ -213,24 +208,29 @@ impl Drop for NodeMetrics {
     }
 }
 
-/// Registers the unit and description of each metric with the currently installed recorder.
+/// Registers the unit and help text of each metric with the currently installed recorders.
 pub(super) fn describe() {
-    describe_gauge!(WAITING, Unit::Count, "Requests that wait for a lock");
-    describe_gauge!(HELD, Unit::Count, "Locks that are held");
-    describe_histogram!(WAIT, Unit::Seconds, "From asking for a lock to having it");
-    describe_histogram!(HOLD, Unit::Seconds, "From having a lock to giving it up or losing it");
-    describe_counter!(REQUESTS, Unit::Count, "Requests that are settled, by their outcome");
-    describe_counter!(LOST, Unit::Count, "Locks that were lost while held, by the reason");
-    describe_counter!(QUEUED, Unit::Count, "Requests that joined a wait queue on the nodes");
-    describe_counter!(QUEUE_GRANTS, Unit::Count, "Locks that a wait queue granted directly");
-    describe_histogram!(QUEUE_WAIT, Unit::Seconds, "From joining a wait queue to having the lock");
-    describe_gauge!(NODE_DOWN, Unit::Count, "Lockers that are not connected to the node");
-    describe_gauge!(NODE_PROBLEMS, Unit::Count, "Lockers that see this problem of the node");
-    describe_counter!(NODE_FAILURES, Unit::Count, "Attempts in which the node gave no vote");
-    describe_histogram!(ROUND_TRIP, Unit::Seconds, "From sending a command to its answer");
-    describe_counter!(RECONNECTS, Unit::Count, "Connections made again, by what ended the last");
-    describe_counter!(RESTARTS, Unit::Count, "Restarts of the node that were seen");
-    describe_counter!(QUARANTINES, Unit::Count, "Times that the restart guard held the node back");
+    use Kind::{Counter, Gauge, Histogram};
+    for (name, kind, help) in [
+        (WAITING, Gauge, "Requests that are waiting for a lock"),
+        (HELD, Gauge, "Locks that are currently held"),
+        (WAIT, Histogram, "Time from requesting a lock to acquiring it"),
+        (HOLD, Histogram, "Time from acquiring a lock to releasing or losing it"),
+        (REQUESTS, Counter, "Finished lock requests, by outcome"),
+        (LOST, Counter, "Locks that were lost while held, by reason"),
+        (QUEUED, Counter, "Requests that joined a wait queue on the nodes"),
+        (QUEUE_GRANTS, Counter, "Locks that a wait queue granted directly"),
+        (QUEUE_WAIT, Histogram, "Time from joining a wait queue to acquiring the lock"),
+        (NODE_DOWN, Gauge, "Lockers that are not connected to the node"),
+        (NODE_PROBLEMS, Gauge, "Lockers that have detected this problem on the node"),
+        (NODE_FAILURES, Counter, "Attempts in which the node did not vote, by reason"),
+        (ROUND_TRIP, Histogram, "Time from sending a command to receiving its reply"),
+        (RECONNECTS, Counter, "Reconnections, by the reason for the disconnect"),
+        (RESTARTS, Counter, "Detected restarts of the node"),
+        (QUARANTINES, Counter, "Times that the restart guard quarantined the node"),
+    ] {
+        recorders::describe(name, kind, help);
+    }
 }
 
 const WAITING: &str = "quorlock_waiting";
@@ -252,35 +252,10 @@ const QUARANTINES: &str = "quorlock_node_held_back_total";
 
 const PROBLEMS: [&str; 4] = ["evicts", "login_refused", "stale_certificates", "unidentified"];
 
-/// Static labels for the frequent outcomes, so that these labels need no allocation.
-static OUTCOMES: [Label; 5] = [
-    Label::from_static_parts("outcome", "acquired"),
-    Label::from_static_parts("outcome", "cancelled"),
-    Label::from_static_parts("outcome", "contended"),
-    Label::from_static_parts("outcome", "no_quorum"),
-    Label::from_static_parts("outcome", "timed_out"),
-];
-
 fn add(gauge: &'static str, labels: &LabelSet, change: f64) {
-    let key = Key::from_parts(gauge, labels);
-    call_recorder(|recorder| recorder.register_gauge(&key, &METADATA).increment(change));
+    Series::new(gauge, labels.clone()).add(change);
 }
 
 fn count(counter: &'static str, labels: LabelSet, increment: u64) {
-    let key = Key::from_parts(counter, labels);
-    call_recorder(|recorder| recorder.register_counter(&key, &METADATA).increment(increment));
+    Series::new(counter, labels).count(increment);
 }
-
-fn record(histogram: &Key, time: Duration) {
-    call_recorder(|recorder| recorder.register_histogram(histogram, &METADATA).record(time));
-}
-
-/// Calls the metrics recorder, and catches and ignores any panic in it.
-///
-/// The call is made at once, even if quorlock holds a mutex, because recorders are designed for hot
-/// paths.
-fn call_recorder(call: impl FnOnce(&dyn Recorder)) {
-    ignore_panic(|| with_recorder(call));
-}
-
-static METADATA: Metadata<'static> = Metadata::new("quorlock", Level::INFO, None);

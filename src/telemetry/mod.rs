@@ -12,6 +12,8 @@ mod metrics;
 mod nodes;
 #[cfg(not(all(feature = "metrics", feature = "tracing")))]
 mod noop;
+#[cfg(feature = "metrics")]
+mod recorders;
 #[cfg(feature = "tracing")]
 mod traces;
 

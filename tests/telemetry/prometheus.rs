@@ -1,4 +1,4 @@
-//! Lock and node metrics, read through the Prometheus exporter.
+//! Lock and node metrics, read through the Prometheus exporters for `metrics` 0.25 and 0.24.
 
 use std::{
     collections::BTreeSet,
@@ -11,6 +11,7 @@ use metrics::{
     with_local_recorder,
 };
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
+use metrics_exporter_prometheus_018 as exporter_024;
 use quorlock::{
     Builder,
     testing::{Data, Servers},
@@ -22,15 +23,27 @@ use crate::support::{
     is_ready, ms, patient_shared, secs, unhurried,
 };
 
-/// Renders the Prometheus page. The first call installs the recorder.
-fn page() -> String {
-    static HANDLE: OnceLock<PrometheusHandle> = OnceLock::new();
-    HANDLE.get_or_init(|| PrometheusBuilder::new().install_recorder().unwrap()).render()
+/// Renders the Prometheus pages for `metrics` 0.25 and 0.24. The first call installs the recorders.
+fn pages() -> [String; 2] {
+    static HANDLES: OnceLock<(PrometheusHandle, exporter_024::PrometheusHandle)> = OnceLock::new();
+    let (new, old) = HANDLES.get_or_init(|| {
+        let new = PrometheusBuilder::new().install_recorder().unwrap();
+        (new, exporter_024::PrometheusBuilder::new().install_recorder().unwrap())
+    });
+    [new.render(), old.render()]
 }
 
-/// Returns the value of the series with exactly these labels.
+/// Returns the value of the series with exactly these labels, once both exporters agree on it.
 fn value(name: &str, labels: &[&str]) -> Option<f64> {
-    let page = page();
+    let mut values = [None; 2];
+    eventually(&format!("both exporters agree on {name} {labels:?}"), || {
+        values = pages().map(|page| value_in(&page, name, labels));
+        values[0] == values[1]
+    });
+    values[0]
+}
+
+fn value_in(page: &str, name: &str, labels: &[&str]) -> Option<f64> {
     let mut lines = page.lines().filter_map(|line| line.rsplit_once(' '));
     let is_meant = |(series, _): &(&str, &str)| {
         let (of, given) = series.split_once('{').unwrap_or((series, ""));
@@ -47,7 +60,7 @@ fn labelled(label: &'static str) -> Builder {
 
 #[test]
 fn requests_and_locks_are_counted() {
-    page();
+    pages();
     let servers = Servers::start(3).unwrap();
     let locker = labelled("counted").nodes(servers.tcp_urls()).connect().unwrap();
     let own = r#"resource="counted""#;
@@ -80,12 +93,39 @@ fn requests_and_locks_are_counted() {
     assert_eq!(value("quorlock_hold_seconds_count", &[own]), Some(5.0));
     assert_eq!(value("quorlock_held", &[own]), Some(0.0));
     assert_eq!(value("quorlock_waiting", &[own]), Some(0.0));
-    assert!(!page().contains("orders/42"), "the resource itself");
+    assert!(!pages().concat().contains("orders/42"), "the resource itself");
+}
+
+/// Uses thread-local recorders, because other tests also update the series without a resource.
+#[test]
+fn each_exporter_works_alone_and_without_a_resource_label() {
+    let servers = Servers::start(1).unwrap();
+    let work = || {
+        let locker = unhurried().nodes(servers.tcp_urls()).connect_local().unwrap();
+        let _guard = locker.lock("r").try_acquire().unwrap();
+        locker.lock("r").try_acquire().unwrap_err();
+        locker.lock("r").try_acquire().unwrap_err();
+    };
+    let new = PrometheusBuilder::new().build_recorder();
+    with_local_recorder(&new, work);
+    let old = exporter_024::PrometheusBuilder::new().build_recorder();
+    metrics_024::with_local_recorder(&old, work);
+    for page in [new.handle().render(), old.handle().render()] {
+        for line in [
+            "# HELP quorlock_held Locks that are currently held",
+            "quorlock_held 0",
+            "quorlock_hold_seconds_count 1",
+            r#"quorlock_requests_total{outcome="acquired"} 1"#,
+            r#"quorlock_requests_total{outcome="contended"} 2"#,
+        ] {
+            assert!(page.lines().any(|found| found == line), "{line}: {page}");
+        }
+    }
 }
 
 #[test]
 fn queued_requests_are_counted_by_both_lockers() {
-    page();
+    pages();
     let servers = Servers::start(1).unwrap();
     let builder = labelled("queued").nodes(servers.tcp_urls()).timeout(secs(3600));
     let (locker, other) = (builder.clone().connect().unwrap(), patient_shared(servers.tcp_urls()));
@@ -126,7 +166,7 @@ fn queued_requests_are_counted_by_both_lockers() {
 /// This includes requests that a closed locker drops.
 #[test]
 fn every_request_is_counted_with_an_outcome() {
-    page();
+    pages();
     let servers = Servers::start(3).unwrap();
     let locker = labelled("settled").nodes(servers.tcp_urls()).connect().unwrap();
     let token = locker.lock("r").try_acquire().unwrap().into_token();
@@ -151,7 +191,7 @@ fn every_request_is_counted_with_an_outcome() {
 
 #[test]
 fn node_restart_and_quarantine_are_counted() {
-    page();
+    pages();
     let mut servers = Servers::start(3).unwrap();
     let locker = labelled("restart").nodes(servers.tcp_urls()).ttl(secs(60)).connect().unwrap();
     eventually("all are there", || is_ready(&locker));
@@ -167,10 +207,9 @@ fn node_restart_and_quarantine_are_counted() {
     servers[0].restart(Data::Wipe).unwrap();
     eventually("it is back", || of("down") == Some(0.0));
     assert_eq!((of("restarts_total"), of("held_back_total")), (Some(1.0), Some(1.0)));
-    let page = page();
     for name in ["reconnects", "failures"] {
         let series = format!("quorlock_node_{name}_total{{{node},reason=\"");
-        assert!(page.contains(&series), "{series}: {page}");
+        eventually(&series, || pages().iter().all(|page| page.contains(&series)));
     }
     // A dropped locker no longer contributes to the gauge.
     drop(labelled("restart").nodes(["redis://127.0.0.1:1"]).connect().unwrap_err());
@@ -178,7 +217,7 @@ fn node_restart_and_quarantine_are_counted() {
     drop(locker);
 }
 
-/// A recorder that collects each described metric as the start of its row in `docs/telemetry.md`.
+/// A recorder that collects each described metric as the start of its row in `docs/monitoring.md`.
 #[derive(Default)]
 struct Descriptions(Mutex<BTreeSet<String>>);
 
@@ -221,7 +260,7 @@ fn docs_and_alerts_match_the_registered_metrics() {
         Builder::new().node("redis://127.0.0.1:1").connect_local().unwrap_err();
     });
     let there = descriptions.0.into_inner().unwrap();
-    let page = include_str!("../../docs/telemetry.md");
+    let page = include_str!("../../docs/monitoring.md");
     let rows = page.lines().filter(|line| line.starts_with("| `quorlock_"));
     let begin = |row: &str| row.split_inclusive('|').take(3).collect::<String>();
     assert_eq!(rows.map(begin).collect::<BTreeSet<_>>(), there);
@@ -231,9 +270,8 @@ fn docs_and_alerts_match_the_registered_metrics() {
     for name in words.filter(|word| word.starts_with("quorlock_")) {
         assert!(there.iter().any(|row| row.contains(&format!("`{name}`"))), "{name}");
     }
-    let operating = include_str!("../../docs/operating.md");
-    let (_, list) =
-        operating.split_once("| field | alert if | because |\n| --- | --- | --- |\n").unwrap();
-    let lines = list.lines().take_while(|line| line.starts_with('|')).count();
-    assert_eq!(alerts.matches("- alert: ").count(), lines, "one for each line");
+    let runbook = include_str!("../../docs/troubleshooting.md").lines();
+    let explained = runbook.filter_map(|row| row.strip_prefix("| `Quorlock")?.split('`').next());
+    let defined = alerts.lines().filter_map(|line| line.trim().strip_prefix("- alert: Quorlock"));
+    assert_eq!(defined.collect::<BTreeSet<_>>(), explained.collect());
 }
