@@ -66,10 +66,11 @@
 //!
 //! - [`manual::faq`] answers common questions about drops, node failures, paused processes and the
 //!   number of nodes.
-//! - [`manual::howto`] has recipes for scheduled jobs, SQL, reader-writer locks, semaphores,
-//!   multi-resource locks, shutdown, async tasks and tests.
+//! - [`manual::lock_types`], [`manual::fencing`], [`manual::waiting`], [`manual::leader_election`]
+//!   and [`manual::testing`] each explain one topic.
+//! - [`manual::howto`] has recipes for scheduled jobs, shutdown and passing a lock on.
 //! - [`manual::guarantees`] states each guarantee and its assumptions.
-//! - [`manual::defaults`] lists every setting with its default and trade-offs.
+//! - [`manual::defaults`] describes the configuration: node URLs, files and every setting.
 //!
 //! [Redlock algorithm]: https://redis.io/docs/latest/develop/clients/patterns/distributed-locks/
 //!
@@ -82,7 +83,7 @@
 #![cfg_attr(docsrs, feature(doc_cfg))] // show required features on docs.rs
 
 #[cfg(not(unix))]
-compile_error!("quorlock is for Unix systems");
+compile_error!("quorlock supports only Unix systems");
 
 mod callbacks;
 mod config;
@@ -133,7 +134,9 @@ pub mod internal {
 pub use config::Settings;
 #[cfg(feature = "tls")]
 pub use config::Tls;
-pub use config::{Builder, FileKind, NodeConfig, RestartGuard, RetryPolicy};
+pub use config::{
+    Builder, FileKind, NodeConfig, ParseDurationError, RestartGuard, RetryPolicy, parse_duration,
+};
 pub use error::{
     AcquireError, Attempt, CloseError, ConfigError, ConnectError, ExtendError, InvalidRequest,
     LostReason, NodeError, ProtocolError, ReleaseError, Vote,

@@ -72,3 +72,13 @@ fn queue() {
 fn status() {
     replay("status", checks::status::check);
 }
+
+#[test]
+fn duration() {
+    replay("duration", checks::duration::check);
+}
+
+#[test]
+fn nodes() {
+    replay("nodes", checks::nodes::check);
+}

@@ -7,10 +7,12 @@
 pub mod bytes;
 pub mod cluster;
 pub mod decode;
+pub mod duration;
 pub mod engine;
 pub mod fencing;
 pub mod ledger;
 pub mod lock_kinds;
+pub mod nodes;
 pub mod notices;
 pub mod queue;
 pub mod round_trip;

@@ -1,5 +1,6 @@
-//! Fuzzes node URL parsing. Parsing must not panic, a node's name must parse back to the same node,
-//! and neither a node nor an error may display a password.
+//! Fuzzes node URL parsing. Parsing must not panic, a node's name and URL must parse back to the
+//! same node, a URL that requests TLS must not yield plain text, and neither a node nor an error may
+//! display a password.
 //!
 //! No connection is ever made, because every builder here also gets an invalid TTL.
 
@@ -13,37 +14,81 @@ pub fn check(data: &[u8]) {
     let mut bytes = Bytes(data);
     let choice = bytes.byte();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    match choice % 4 {
+    match choice % 6 {
         0 | 1 => assert_parsed_or_rejected(&text(bytes.0)),
         2 => {
             let scheme = bytes.pick(SCHEMES);
             let [user, before, after] = [(); 3].map(|()| text(bytes.field(0)));
             let rest = text(bytes.0);
             // Text after `unix:/` is a path, not a user name.
-            if !(scheme.starts_with("unix:") && user.starts_with('/')) {
+            if !(scheme.contains("unix:") && user.starts_with('/')) {
                 assert_hidden(&format!("{scheme}{user}:{before}{SECRET}{after}@{rest}"));
             }
         }
-        _ => {
+        3 => {
             let path = text(bytes.field(0));
             let keys = bytes.pick(&["?", "?db=1&", "?user=u&", "&", "?x&", "?x=y&"]);
             assert_hidden(&format!("unix:/{path}{keys}pass={SECRET}{}", text(bytes.0)));
         }
+        4 => {
+            let (start, option) = (bytes.pick(STARTS), bytes.pick(PASSWORD_OPTIONS));
+            let [before, inside] = [(); 2].map(|()| text(bytes.field(0)));
+            // In a socket path, or in the value of another parameter, the option is ordinary text.
+            if !before.contains(['?', '&']) || option.starts_with('&') {
+                let inside = inside.replace(['&', '?'], "");
+                assert_hidden(&format!("{start}{before}{option}{inside}{SECRET}{}", text(bytes.0)));
+            }
+        }
+        _ => {
+            let mut url = String::from(bytes.pick(STARTS));
+            let mut separator = '?';
+            while !bytes.is_empty() {
+                let (name, value) = (bytes.pick(NAMES), bytes.pick(VALUES));
+                url += &format!("{}{name}={value}", std::mem::replace(&mut separator, '&'));
+            }
+            assert_parsed_or_rejected(&url);
+        }
     }
+}
+
+/// Returns `true` if a rough parse of `url` finds any sign that its author expects TLS.
+fn requests_tls(url: &str) -> bool {
+    let url = url.trim().trim_matches(['"', '\'']).to_ascii_lowercase();
+    let (scheme, _) = url.split_once(':').unwrap_or_default();
+    let (_, query) = url.split_once('?').unwrap_or_default();
+    let is_request = |(name, value): (&str, &str)| match &*name.replace(['-', '_'], "") {
+        "ssl" | "tls" => !["0", "false", "no", "off"].contains(&value),
+        "ca" | "cert" | "key" | "pin" | "servername" | "sni" => true,
+        name => name.starts_with("ssl") || name.starts_with("tls"),
+    };
+    ["rediss", "valkeys", "ssl", "tls"].iter().any(|sign| scheme.contains(sign))
+        || query.split('&').filter_map(|pair| pair.split_once('=')).any(is_request)
+}
+
+/// Asserts that the URL that `node` displays parses to a node that displays the same URL.
+pub fn assert_round_trip(node: &NodeConfig) {
+    let shown = node.to_string();
+    let again: NodeConfig = shown.parse().expect("a node displays a valid URL");
+    assert_eq!((again.to_string(), again.name()), (shown, node.name()));
 }
 
 fn assert_parsed_or_rejected(url: &str) {
     match url.parse::<NodeConfig>() {
         Ok(node) => {
+            assert_round_trip(&node);
+            assert_eq!(node.to_string().starts_with("rediss"), requests_tls(url), "{node}");
             let name = node.name();
+            let (is_cluster, name) =
+                name.strip_prefix("cluster ").map_or((false, name), |it| (true, it));
             assert!(name.is_ascii() && !name.contains(char::is_whitespace), "{name:?}");
             let prefix = match name {
+                _ if is_cluster => "redis+cluster://",
                 _ if name.starts_with("unix:/") => "",
                 _ if name.contains('/') => "redis+sentinel://",
                 _ => "redis://",
             };
             let again: NodeConfig = format!("{prefix}{name}").parse().expect("a name is a URL");
-            assert_eq!(again.name(), name);
+            assert_eq!(again.name(), node.name());
             let twice = Builder::new().nodes([url, &format!("{prefix}{name}")]);
             assert!(
                 matches!(config_error(twice), ConfigError::DuplicateNode(_)),
@@ -66,7 +111,7 @@ fn assert_hidden(url: &str) {
         Ok(_) if is_path(url) => return,
         Ok(node) => {
             let builder = Builder::new().node(url);
-            format!("{node:?} {node:#?} {} {builder:?}", node.name())
+            format!("{node} {node:?} {node:#?} {} {builder:?}", node.name())
         }
         Err(error) => {
             let config_error = config_error(Builder::new().node(url));
@@ -79,7 +124,7 @@ fn assert_hidden(url: &str) {
 /// Returns `true` if a rough parse of `url` finds the secret in its password.
 fn is_password(url: &str) -> bool {
     let (scheme, rest) = url.split_once(':').unwrap_or(("", url));
-    if scheme.eq_ignore_ascii_case("unix") {
+    if is_socket(scheme) {
         let pairs = rest.split(['?', '&']).skip(1);
         return pairs
             .filter_map(|pair| pair.strip_prefix("pass="))
@@ -93,11 +138,19 @@ fn is_password(url: &str) -> bool {
 /// Returns `true` if the secret is part of a Unix socket path, which may be displayed.
 fn is_path(url: &str) -> bool {
     let (path, _) = url.split_once('?').unwrap_or((url, ""));
-    path.to_ascii_lowercase().starts_with("unix:") && path.contains(SECRET)
+    let (scheme, path) = path.split_once(':').unwrap_or_default();
+    let path = path.strip_prefix("//").unwrap_or(path);
+    is_socket(scheme) && path.find('/').is_some_and(|start| path[start..].contains(SECRET))
+        || is_socket(scheme) && path.starts_with('%') && !path.contains("@/")
+}
+
+fn is_socket(scheme: &str) -> bool {
+    let scheme = scheme.to_ascii_lowercase();
+    scheme.ends_with("unix") || scheme.ends_with("socket")
 }
 
 /// Lowercases `text` and decodes its percent escapes, so that any spelling of the secret is found.
-fn normalize(text: &str) -> String {
+pub fn normalize(text: &str) -> String {
     let mut normalize = Vec::new();
     let mut rest = Bytes(text.as_bytes());
     while !rest.is_empty() {
@@ -126,7 +179,7 @@ fn config_error(builder: Builder) -> ConfigError {
     }
 }
 
-const SECRET: &str = "hunter2";
+pub const SECRET: &str = "hunter2";
 
 const SCHEMES: &[&str] = &[
     "redis://",
@@ -140,4 +193,62 @@ const SCHEMES: &[&str] = &[
     "Redis://",
     "",
     "redis+sentinel://",
+    "redis+cluster://",
+    "redis+unix://",
+    "redis-sentinel://",
+    "\"redis://",
+];
+
+/// Connection strings up to the point where options follow.
+const STARTS: &[&str] = &[
+    "redis://a",
+    "rediss://a:1/2",
+    "redis+ssl://a",
+    "valkeys+cluster://a,b",
+    "redis+sentinel://a,b/s",
+    "redis+unix:///a",
+    "a:1",
+];
+
+const PASSWORD_OPTIONS: &[&str] = &[
+    "?password=",
+    "&password=",
+    "&Password=",
+    "&sentinel_password=",
+    ",password=",
+    ";password=",
+    " password=",
+];
+
+const NAMES: &[&str] = &[
+    "ssl",
+    "TLS",
+    "ssl_cert_reqs",
+    "ssl_check_hostname",
+    "skip_verify",
+    "ssl_ca_certs",
+    "ca",
+    "pin",
+    "sni",
+    "protocol",
+    "password",
+    "password_file",
+    "username",
+    "db",
+    "clientName",
+    "node_timeout",
+];
+
+const VALUES: &[&str] = &[
+    "true",
+    "False",
+    "0",
+    "3",
+    "",
+    "required",
+    "none",
+    "1m%2030s",
+    "1.5us",
+    "%26%3F%22",
+    "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef",
 ];

@@ -21,7 +21,7 @@ impl Credentials {
     /// Validates credentials that replace the configured ones at run time.
     pub(crate) fn parse(user: Vec<u8>, password: Vec<u8>) -> Result<Self, ConfigError> {
         if password.is_empty() {
-            return Err(ConfigError::setting("password", "it is empty".into()));
+            return Err(ConfigError::setting("password", "must not be empty".into()));
         }
         Ok(Self { user: Self::user(user), password: Some(Secret::new(password)) })
     }

@@ -36,6 +36,10 @@ pub(crate) use self::{
     naming::Naming,
 };
 pub use self::{
-    builder::Builder, file::FileKind, node::NodeConfig, restart_guard::RestartGuard,
+    builder::Builder,
+    duration::{ParseDurationError, parse_duration},
+    file::FileKind,
+    node::NodeConfig,
+    restart_guard::RestartGuard,
     retry::RetryPolicy,
 };

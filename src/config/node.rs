@@ -37,8 +37,11 @@ use super::{
 ///
 /// Every URL accepts the query parameters `client_name`, `connect_timeout`, `db`, `node_timeout`,
 /// `pass`, `password_file` and `user`. Each corresponds to the method of the same name, and `pass`
-/// to [`password`](Self::password). TLS URLs also accept `ca`, `cert`, `key` and `server_name`.
-/// Durations need a unit, as in `200ms` or `3s`.
+/// to [`password`](Self::password). TLS URLs also accept `ca`, `pin`, `cert`, `key` and
+/// `server_name`. [Durations](crate::parse_duration) need a unit, as in `200ms` or `3s`.
+///
+/// URLs that were written for other Redis clients are accepted if their meaning is unambiguous:
+/// see [`manual::defaults`](crate::manual::defaults#node-urls).
 ///
 /// # Sentinel and Cluster
 ///
@@ -72,12 +75,12 @@ use super::{
 /// let error = NodeConfig::try_from("redis://user:hunter2@lock-1:port").unwrap_err();
 /// assert_eq!(
 ///     error.to_string(),
-///     r#"bad node URL "redis://***@lock-1:***": the port is not a number from 1 to 65535"#
+///     r#"invalid node URL "redis://***@lock-1:***": the port must be a number from 1 to 65535"#
 /// );
 /// # Ok::<(), ConfigError>(())
 /// ```
 #[derive(Clone, Debug)]
-#[must_use = "a node does nothing until a locker is connected to it"]
+#[must_use = "a `NodeConfig` has no effect until it is passed to `Builder::node_config`"]
 #[doc(alias("url", "sentinel"))]
 pub struct NodeConfig {
     name: Box<str>,
@@ -156,8 +159,9 @@ impl NodeConfig {
     /// Sets a file to read the password from, as an alternative to [`password`](Self::password).
     ///
     /// The file is read each time a connection authenticates, so a rotated password, such as a
-    /// mounted secret, takes effect without a restart. A trailing newline is ignored. If reading
-    /// the file blocks, later connection attempts use the password that was last read.
+    /// mounted secret, takes effect without a restart. A byte order mark and trailing line endings
+    /// are ignored: see [`FileKind`](crate::FileKind). If reading the file blocks, later connection
+    /// attempts use the password that was last read.
     ///
     /// By default, no file is used.
     pub fn password_file(mut self, path: impl Into<PathBuf>) -> Self {

@@ -17,8 +17,9 @@ use crate::types::Drift;
 /// Locker settings that can be loaded from a configuration file with serde.
 ///
 /// Every field is optional. Converting to a [`Builder`] applies the builder's default to each
-/// missing field, and unknown fields are rejected. Durations are strings with a unit, such as
-/// `"10s"` or `"200ms"`. Nodes are URLs, and serializing them omits their user and password.
+/// missing field, and unknown fields are rejected. A [duration](crate::parse_duration) is a string
+/// such as `"200ms"` or `"1m30s"`, or a number of seconds. Nodes are URLs, and serializing them
+/// omits their user and password.
 ///
 /// # Examples
 ///
@@ -85,11 +86,16 @@ pub struct Settings {
     #[serde(with = "time")]
     pub linger: Option<Duration>,
     /// The time that a node has to reply. See [`Builder::node_timeout`]. Defaults to one twentieth
-    /// of the TTL, clamped to between 5 ms and 50 ms.
+    /// of the TTL, clamped to between 5 ms and 50 ms, and longer for distant nodes.
     #[serde(with = "time")]
     pub node_timeout: Option<Duration>,
     /// The file that contains the password. See [`Builder::password_file`]. Defaults to none.
     pub password_file: Option<PathBuf>,
+    /// The SHA-256 fingerprints of the accepted server certificates, as one string or a list. See
+    /// [`Tls::pin`]. Defaults to none.
+    #[cfg(feature = "tls")]
+    #[serde(deserialize_with = "pins::deserialize")]
+    pub pin: Option<Vec<String>>,
     /// How often a caller that waits for a lock checks it, in case a notification was missed. See
     /// [`Builder::recheck`]. Defaults to 5 s.
     #[serde(with = "time")]
@@ -194,6 +200,8 @@ impl Settings {
             linger: self.linger.or(others.linger),
             node_timeout: self.node_timeout.or(others.node_timeout),
             password_file: self.password_file.or(others.password_file),
+            #[cfg(feature = "tls")]
+            pin: self.pin.or(others.pin),
             recheck: self.recheck.or(others.recheck),
             repair: self.repair.or(others.repair),
             restart_guard: self.restart_guard.or(others.restart_guard),
@@ -246,11 +254,19 @@ impl From<Settings> for Builder {
             wait_queue: settings.wait_queue.unwrap_or(default.wait_queue),
             ..default
         };
+        #[cfg(feature = "tls")]
+        let tls = Tls::from_files(settings.ca, settings.cert, settings.key, settings.server_name);
+        #[cfg(feature = "tls")]
+        let tls = settings
+            .pin
+            .iter()
+            .flatten()
+            .fold(tls, |tls, pin| Some(tls.unwrap_or_default().pin(pin)));
         let builder = Self {
             nodes: Ok(settings.nodes),
             password_file: settings.password_file,
             #[cfg(feature = "tls")]
-            tls: Tls::from_files(settings.ca, settings.cert, settings.key, settings.server_name),
+            tls,
             ttl_max: settings.ttl_max,
             options,
             ..Self::new()
@@ -266,7 +282,7 @@ impl<'de> Deserialize<'de> for NodeConfig {
             type Value = NodeConfig;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a node's URL")
+                f.write_str("a node URL")
             }
 
             fn visit_str<E: de::Error>(self, url: &str) -> Result<NodeConfig, E> {
@@ -284,19 +300,58 @@ impl Serialize for NodeConfig {
     }
 }
 
-/// Serde adapter for optional durations that are written with a unit, such as `"200ms"`.
+/// Serde adapter for one certificate fingerprint or a list of them.
+#[cfg(feature = "tls")]
+mod pins {
+    use serde::{Deserialize, Deserializer};
+
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected a fingerprint in quotes, or a list of them")]
+    enum Pins {
+        One(String),
+        Several(Vec<String>),
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<Vec<String>>, D::Error> {
+        if !deserializer.is_human_readable() {
+            return Option::deserialize(deserializer);
+        }
+        Ok(Option::deserialize(deserializer)?.map(|pins| match pins {
+            Pins::One(pin) => vec![pin],
+            Pins::Several(pins) => pins,
+        }))
+    }
+}
+
+/// Serde adapter for optional durations, which are strings such as `"200ms"` or numbers of seconds.
 mod time {
     use std::time::Duration;
 
     use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 
-    use crate::config::duration;
+    use crate::config::parse_duration;
+
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected a duration such as \"30s\", or a number of seconds")]
+    enum Written {
+        Text(String),
+        Seconds(f64),
+    }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Option<Duration>, D::Error> {
-        let text = Option::<String>::deserialize(deserializer)?;
-        text.map(|text| duration::parse(&text).map_err(D::Error::custom)).transpose()
+        // A binary format may not record the type of a value, so it always stores a string.
+        let text = match deserializer.is_human_readable() {
+            true => Option::deserialize(deserializer)?.map(|written| match written {
+                Written::Text(text) => text,
+                Written::Seconds(seconds) => seconds.to_string(),
+            }),
+            false => Option::deserialize(deserializer)?,
+        };
+        text.map(|text| parse_duration(&text).map_err(D::Error::custom)).transpose()
     }
 
     #[allow(clippy::ref_option)] // serde requires this signature
@@ -363,6 +418,36 @@ wait_queue = false
             (empty.user.as_deref(), empty.spin),
             (Some("ann"), Some(Duration::from_micros(50)))
         );
+    }
+
+    #[test]
+    fn durations_are_strings_or_numbers_of_seconds() {
+        for value in ["'1m30s'", "'90'", "90", "90.0"] {
+            let settings: Settings = toml::from_str(&format!("ttl = {value}")).unwrap();
+            assert_eq!(settings.ttl, Some(Duration::from_secs(90)), "{value}");
+        }
+        for value in ["-1", "nan", "inf", "true", "[1]"] {
+            let error = toml::from_str::<Settings>(&format!("ttl = {value}")).unwrap_err();
+            assert!(error.message().starts_with("expected a duration"), "{error}");
+        }
+        let json: Settings = serde_json::from_str(r#"{"ttl": 0.5, "spin": null}"#).unwrap();
+        assert_eq!((json.ttl, json.spin), (Some(Duration::from_millis(500)), None));
+    }
+
+    #[test]
+    #[cfg(feature = "tls")]
+    fn pins_reach_the_node() {
+        let [a, b] = ["AA", "BB"].map(|byte| byte.repeat(32));
+        let node = |text: String| {
+            let settings: Settings = toml::from_str(&text).unwrap();
+            let settings = toml::from_str(&toml::to_string(&settings).unwrap()).unwrap();
+            let config = Builder::from(Settings::default().or(settings)).parse().unwrap();
+            config.nodes[0].to_string().to_ascii_uppercase()
+        };
+        let both = format!("REDISS://A:6379?PIN={a}&PIN={b}");
+        assert_eq!(node(format!("nodes = ['rediss://a']\npin = ['{a}', '{b}']")), both);
+        assert_eq!(node(format!("nodes = ['rediss://a']\npin = '{a},{b}'")), both);
+        assert_eq!(node(format!("nodes = ['rediss://a?pin={a}&pin={b}']")), both);
     }
 
     #[test]

@@ -19,7 +19,7 @@ use mio::Waker;
 
 use super::tls::Client;
 use crate::{
-    config::{Config, Credentials, FileKind, NodeConfig, Secret, Tls},
+    config::{Builder, Config, Credentials, FileKind, NodeConfig, Secret, Tls},
     error::{ConfigError, ConnectError, NodeError},
     redlock::util::NodeId,
 };
@@ -72,7 +72,7 @@ impl FileReader {
 /// Returns the error for a connection attempt that timed out while its password or certificate
 /// files were being read.
 pub(super) fn read_timeout_error() -> NodeError {
-    let text = "the files with its password or certificates were not read in time";
+    let text = "timed out reading the password or certificate files";
     io::Error::new(io::ErrorKind::TimedOut, text).into()
 }
 
@@ -89,13 +89,61 @@ pub(super) fn tls_clients(config: &Config) -> Result<Vec<Option<Client>>, Connec
     if !config.nodes.iter().any(has_files) {
         return Ok(load(&config.nodes)?);
     }
-    let (results, loaded) = channel();
     let nodes = config.nodes.clone();
-    let read = move || drop(results.send(load(&nodes)));
+    let late = || {
+        ConfigError::setting("tls", format!("timed out reading the certificate files{SLOW_FILE}"))
+    };
+    Ok(read_in_time(config, move || load(&nodes))?.ok_or_else(late)??)
+}
+
+/// Runs `read` on a new thread. Returns `None` if it exceeds the longest connect timeout.
+fn read_in_time<T: Send + 'static>(
+    config: &Config,
+    read: impl FnOnce() -> T + Send + 'static,
+) -> Result<Option<T>, ConnectError> {
+    let (sender, result) = channel();
+    let read = move || drop(sender.send(read()));
     let thread = thread::Builder::new().name("quorlock-read".into()).spawn(read);
     thread.map_err(|error| ConnectError::Io(error.into()))?;
-    let late = |_| ConfigError::setting("tls", "its files were not read in time".into());
-    Ok(loaded.recv_timeout(config.connect_timeout()).map_err(late)??)
+    Ok(result.recv_timeout(config.connect_timeout()).ok())
+}
+
+impl Builder {
+    /// Checks the settings and the password and certificate files, without contacting any node.
+    ///
+    /// A password file that is a pipe is not checked, because that would consume the password.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ConnectError::Config`] for the first invalid setting or unusable file, and
+    /// [`ConnectError::Io`] if no thread can be started to read the files.
+    ///
+    /// # Blocking
+    ///
+    /// Blocks while the files are read, for at most the [connect timeout](Self::connect_timeout)
+    /// per file.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// let builder = quorlock::Builder::new().node("redis://10.0.0.1");
+    /// assert!(builder.validate().is_ok());
+    /// assert!(builder.password_file("/no/such/file").validate().is_err());
+    /// ```
+    pub fn validate(&self) -> Result<(), ConnectError> {
+        let config = self.clone().parse()?;
+        let sentinels: Vec<_> = config.nodes.iter().flat_map(NodeConfig::sentinels).collect();
+        for file in config.nodes.iter().chain(&sentinels).filter_map(PasswordFile::of) {
+            let late = format!("timed out reading {}{SLOW_FILE}", file.file.display());
+            let check = move || match file.is_pipe() {
+                true => Ok(()),
+                false => file.read().map(drop).map_err(|error| error.to_string()),
+            };
+            let checked = read_in_time(&config, check)?.unwrap_or(Err(late));
+            checked.map_err(|reason| ConfigError::setting("password_file", reason))?;
+        }
+        tls_clients(&config).map(drop)
+    }
 }
 
 /// Returns a node's current credentials, reading its password file if it has one. This can block
@@ -118,19 +166,23 @@ impl PasswordFile {
     }
 
     fn credentials(&self) -> Result<Credentials, NodeError> {
-        let password = FileKind::Password.read(&self.file).map_err(|error| {
-            let is_drained = error.kind() == io::ErrorKind::InvalidData
-                && fs::metadata(&self.file).is_ok_and(|file| file.file_type().is_fifo());
-            let hint = if is_drained { DRAINED_PIPE } else { "" };
-            let path = self.file.display();
-            io::Error::new(
-                error.kind(),
-                format!("cannot read the password file {path}: {error}{hint}"),
-            )
-        })?;
-        Ok(Credentials { user: self.user.clone(), password: Some(Secret::new(password)) })
+        Ok(Credentials { user: self.user.clone(), password: Some(Secret::new(self.read()?)) })
+    }
+
+    fn read(&self) -> io::Result<Vec<u8>> {
+        FileKind::Password.read(&self.file).map_err(|error| {
+            let is_drained = error.kind() == io::ErrorKind::InvalidData && self.is_pipe();
+            let (path, hint) = (self.file.display(), if is_drained { DRAINED_PIPE } else { "" });
+            let message = format!("cannot read the password file {path}: {error}{hint}");
+            io::Error::new(error.kind(), message)
+        })
+    }
+
+    fn is_pipe(&self) -> bool {
+        fs::metadata(&self.file).is_ok_and(|file| file.file_type().is_fifo())
     }
 }
 
+const SLOW_FILE: &str = "; check the file system, or raise connect_timeout";
 const DRAINED_PIPE: &str = "; a pipe delivers the password only once, but every connection reads \
                             it, so use a regular file or set the password directly";

@@ -67,29 +67,29 @@ impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::BadUrl { url, reason } => {
-                write!(f, "bad node URL {:?}: {reason}", truncated(url))
+                write!(f, "invalid node URL {:?}: {reason}", truncated(url))
             }
             Self::DuplicateGroup(group) => {
                 write!(
                     f,
-                    "group {:?} is configured twice: give all its nodes at once",
+                    "group {:?} is configured twice; list all its nodes in one group",
                     truncated(group)
                 )
             }
             Self::DuplicateNode(name) => {
-                write!(f, "{name} is configured twice: a node has one vote")
+                write!(f, "node {name} is configured twice; remove the duplicate")
             }
             Self::Group { group, error } => write!(f, "group {:?}: {error}", truncated(group)),
             Self::Node { node, error } => write!(f, "{node}: {error}"),
-            Self::NoGroups => f.write_str("no group is configured: give each its name and nodes"),
-            Self::NoNodes => f.write_str("no node is configured: give the URL of each"),
+            Self::NoGroups => f.write_str("no node groups are configured; add at least one"),
+            Self::NoNodes => f.write_str("no nodes are configured; add at least one node URL"),
             Self::Setting { name, reason } => write!(f, "{name}: {reason}"),
             Self::SharedNode { node, groups: [first, second] } => {
                 let [first, second] = [first, second].map(|group| truncated(group));
-                write!(f, "{node} is in group {first:?} and in group {second:?}: give it to one")
+                write!(f, "node {node} is in groups {first:?} and {second:?}; remove it from one")
             }
             Self::TooManyNodes(nodes) => {
-                write!(f, "{nodes} nodes are configured (at most {NODES_MAX})")
+                write!(f, "{nodes} nodes are configured, but the limit is {NODES_MAX}")
             }
         }
     }

@@ -20,66 +20,91 @@ fn invalid_url_errors_explain_the_fix() {
         (
             "10.0.0.1",
             "10.0.0.1",
-            "unknown scheme; it must begin with redis://, rediss://, valkey://, redis+sentinel://, redis+cluster:// or unix:",
+            "the scheme is missing; use redis://10.0.0.1, or rediss://10.0.0.1 for TLS",
         ),
-        ("redis://:6379", "redis://:***", "the host is missing, as in redis://HOST:PORT"),
-        ("redis://10.1", "redis://10.1", "write an IPv4 address as four decimal numbers"),
-        ("redis://::1", "redis://:***", "write an IPv6 address in brackets"),
-        ("redis://[::1", "redis://[:***", "brackets go around the IPv6 address and nothing else"),
-        ("redis://[a]", "redis://[a]", "what is in brackets is not an IPv6 address"),
+        (
+            "http://a",
+            "http://a",
+            "the URL must start with redis://, rediss:// (TLS), redis+sentinel://, redis+cluster:// or unix:",
+        ),
+        ("redis://:6379", "redis://:***", "the host is missing; use redis://HOST:PORT"),
+        (
+            "redis://10.1",
+            "redis://10.1",
+            "an IPv4 address must have four decimal parts, as in 10.0.0.1",
+        ),
+        (
+            "redis://::1",
+            "redis://:***",
+            "an IPv6 address must be in brackets, as in redis://[::1]:6379",
+        ),
+        (
+            "redis://[::1",
+            "redis://[:***",
+            "brackets must enclose only the IPv6 address, as in [::1]:6379",
+        ),
+        ("redis://[a]", "redis://[a]", "the text in brackets is not an IPv6 address"),
         (
             "redis://[::1%25lo]",
             "redis://[::1%25lo]",
-            "only a link-local address has a zone, which is written as in [fe80::1%25eth0]",
+            "a zone is allowed only on a link-local address, and follows %25, as in [fe80::1%25eth0]",
         ),
-        ("redis://a:0", "redis://a:0", "the port is not a number from 1 to 65535"),
-        ("redis://a/x", "redis://a/x", "the database is not a number"),
+        ("redis://a:0", "redis://a:0", "the port must be a number from 1 to 65535"),
+        ("redis://a/x", "redis://a/x", "the database must be a number, as in redis://HOST/2"),
         (
             "redis://me@a",
             "redis://***@a",
-            "the password is missing or empty; one without a user is written as :pass@host or ?pass=pass",
+            "the password is missing or empty; use USER:PASSWORD@HOST, or :PASSWORD@HOST for the default user",
         ),
-        ("redis://me:a/b@a", "redis://***@a", "write / as %2F and ? as %3F in a user or password"),
+        (
+            "redis://me:a/b@a",
+            "redis://***@a",
+            "in a user name, password or parameter, write / as %2F, ? as %3F and @ as %40",
+        ),
         (
             "redis://me:a%b@a",
             "redis://***@a",
-            "% must be followed by two hexadecimal digits; write %25 for a percent sign",
+            "% must be followed by two hexadecimal digits; write a percent sign as %25",
         ),
         (
             "redis://a#b",
-            "redis://a#b",
-            "# means nothing in it; write %23 where it is part of a user, password or path",
+            "redis://a***",
+            "fragments are not supported; in a user name, password or path, write # as %23",
         ),
         (
             "redis://a b",
-            "redis://a b",
-            "it has white space or a control character in it; escape it: %20 is a space",
+            "redis://a***",
+            "the URL contains whitespace or a control character; remove it, or write a space as %20",
         ),
         (
             "redis://a:1,redis://b:1",
             "redis://a:***",
-            "there are several URLs in it, with commas between: give each node by itself",
+            "expected one URL but found several; pass each node separately",
         ),
-        ("redis://a?db", "redis://a?***", "a parameter is written as in ?db=2&client_name=me"),
         (
-            "redis://a?databse=2",
+            "redis://a?db",
             "redis://a?***",
-            "unknown parameter; the nearest that there is is db",
+            "a parameter must have the form name=value; in a value, write & as %26",
         ),
+        ("redis://a?databse=2", "redis://a?***", "unknown parameter; did you mean db?"),
         (
             "redis://a?ca=/ca",
-            "redis://a?***",
-            "ca, cert, key and server_name are for TLS: rediss://",
+            "redis://a?ca=***",
+            "this parameter needs TLS; use rediss://, or remove the parameter",
         ),
-        ("unix:run/a.sock", "unix:***", "the path must begin with /, as in unix:/run/redis.sock"),
+        (
+            "unix:run/a.sock",
+            "unix:***",
+            "the socket path must be absolute, as in unix:/run/redis.sock",
+        ),
         (
             &*long,
             &*clipped,
-            "the host is neither a name of ASCII letters, digits, - and _ nor an address",
+            "the host must be an IP address, or a name of ASCII letters, digits, hyphens and underscores",
         ),
     ] {
         let error = url.parse::<NodeConfig>().expect_err(url);
-        assert_eq!(error.to_string(), format!("bad node URL {shown:?}: {said}"));
+        assert_eq!(error.to_string(), format!("invalid node URL {shown:?}: {said}"));
     }
 }
 
@@ -89,11 +114,11 @@ fn invalid_setting_errors_state_the_allowed_values() {
     let node = |url: &str| url.parse::<NodeConfig>().expect(url);
     let many = (0..16).map(|i| format!("redis://10.0.0.{i}"));
     for (builder, said) in [
-        (Builder::new(), "no node is configured: give the URL of each"),
-        (Builder::new().nodes(many), "16 nodes are configured (at most 15)"),
+        (Builder::new(), "no nodes are configured; add at least one node URL"),
+        (Builder::new().nodes(many), "16 nodes are configured, but the limit is 15"),
         (
             one().node("redis://A.:6379/1").node("redis://a.:6379/2"),
-            "a.:6379 is configured twice: a node has one vote",
+            "node a.:6379 is configured twice; remove the duplicate",
         ),
         (one().ttl(ms(9)), "ttl: 9ms is out of range (10 ms to 24 h)"),
         (one().ttl_max(secs(1)), "ttl_max: 1s is less than the ttl, 10s"),
@@ -104,16 +129,13 @@ fn invalid_setting_errors_state_the_allowed_values() {
         ),
         (
             one().node_config(node("redis://b").user("me")),
-            "b:6379: password: it is missing or empty",
+            "b:6379: password: the password is missing or empty",
         ),
         #[cfg(feature = "tls")]
-        (
-            one().node("rediss://b?key=k"),
-            "b:6379: tls: a certificate (cert) and its key (key) are given together",
-        ),
+        (one().node("rediss://b?key=k"), "b:6379: tls: `cert` and `key` must be given together"),
         (
             one().drift(Drift::new(1_000_000, ms(2))),
-            "drift: 1000000 ppm and 2ms leave no validity of a ttl of 10s",
+            "drift: 1000000 ppm plus 2ms uses up the whole ttl of 10s",
         ),
         (
             one().retry(RetryPolicy::jittered(ms(2), ms(1))),
@@ -122,10 +144,10 @@ fn invalid_setting_errors_state_the_allowed_values() {
         (one().recheck(ms(1)), "recheck: 1ms is out of range (10 ms to 1 h)"),
         (one().spin(ms(2)), "spin: 2ms is out of range (0 to 1 ms)"),
         (one().counter_ttl(secs(1)), "counter_ttl: 1s is out of range (1 min to 365 days)"),
-        (one().key_prefix([b'x'; 1025]), "key_prefix: 1025 bytes are too many (at most 1024)"),
+        (one().key_prefix([b'x'; 1025]), "key_prefix: the value is 1025 bytes long (at most 1024)"),
         (one().client_name(""), "client_name: \"\" is empty"),
-        (one().label("a b"), "label: \"a b\" is not printable ASCII without spaces"),
-        (one().label("x".repeat(65)), "label: 65 bytes are too many (at most 64)"),
+        (one().label("a b"), "label: \"a b\" must be printable ASCII without spaces"),
+        (one().label("x".repeat(65)), "label: the value is 65 bytes long (at most 64)"),
     ] {
         assert_eq!(builder.connect_local().unwrap_err().to_string(), said);
     }
@@ -135,28 +157,33 @@ fn invalid_setting_errors_state_the_allowed_values() {
 fn invalid_group_errors_name_the_group() {
     let groups = || ShardedLocker::builder().group("a", ["redis://a"]).group("b", ["redis://b"]);
     let long = "x".repeat(300);
-    let clipped =
-        format!("group \"{}…\" is configured twice: give all its nodes at once", "x".repeat(100));
+    let clipped = format!(
+        "group \"{}…\" is configured twice; list all its nodes in one group",
+        "x".repeat(100)
+    );
     for (builder, said) in [
-        (ShardedBuilder::new(), "no group is configured: give each its name and nodes"),
-        (groups().group("", ["redis://c"]), "group: a name is empty"),
+        (ShardedBuilder::new(), "no node groups are configured; add at least one"),
+        (groups().group("", ["redis://c"]), "group: the group name is empty"),
         (
             groups().group("a", ["redis://c"]),
-            "group \"a\" is configured twice: give all its nodes at once",
+            "group \"a\" is configured twice; list all its nodes in one group",
         ),
         (groups().group(&*long, ["redis://c"]).group(&*long, ["redis://d"]), &*clipped),
-        (groups().group("c", [""; 0]), "group \"c\": no node is configured: give the URL of each"),
+        (
+            groups().group("c", [""; 0]),
+            "group \"c\": no nodes are configured; add at least one node URL",
+        ),
         (
             groups().group("c", ["redis://u:hunter2@c:0"]),
-            "group \"c\": bad node URL \"redis://***@c:0\": the port is not a number from 1 to 65535",
+            "group \"c\": invalid node URL \"redis://***@c:0\": the port must be a number from 1 to 65535",
         ),
         (
             groups().group("c", ["redis://:pass@b/3"]),
-            "b:6379 is in group \"b\" and in group \"c\": give it to one",
+            "node b:6379 is in groups \"b\" and \"c\"; remove it from one",
         ),
         (
             groups().settings(Builder::new().node("redis://c")),
-            "settings: c:6379 is in no group: give it to one",
+            "settings: c:6379 belongs to no group; add it to one",
         ),
         (
             groups().settings(Builder::new().ttl(Duration::ZERO)),
@@ -169,14 +196,14 @@ fn invalid_group_errors_name_the_group() {
 
 #[test]
 fn invalid_request_errors_state_the_allowed_values() {
-    const RESERVED: &str = "the resource ends in \":fencing-counter\", \":somebody-waits\" or \"quorlock:run\", as keys beside locks do";
+    const RESERVED: &str = "the resource name ends in a reserved suffix (\":fencing-counter\", \":somebody-waits\" or \"quorlock:run\"); choose another name";
     type Ask = fn(LockRequest<'_, Locker>) -> LockRequest<'_, Locker>;
     let nodes = ["redis://127.0.0.1:1", "redis://127.0.0.1:2"];
     let locker = Builder::new().nodes(nodes).ttl_max(secs(60)).connect_lazily().unwrap();
     let long = "x".repeat(4097);
     let requests: [(&str, Ask, &str); 9] = [
-        ("", |it| it, "the resource is empty: a name has a byte at least"),
-        (&long, |it| it, "the resource is 4097 bytes long (at most 4096)"),
+        ("", |it| it, "the resource name is empty"),
+        (&long, |it| it, "the resource name is 4097 bytes long (at most 4096)"),
         ("r:fencing-counter", |it| it, RESERVED),
         ("r:somebody-waits", |it| it, RESERVED),
         (
@@ -187,17 +214,17 @@ fn invalid_request_errors_state_the_allowed_values() {
         (
             "r",
             |it| it.ttl(secs(61)),
-            "ttl 61s is longer than the longest that is allowed, 60s (ttl_max)",
+            "ttl 61s exceeds ttl_max, which is 60s; shorten the ttl or raise ttl_max",
         ),
         (
             "r",
             |it| it.min_validity(secs(10)),
-            "a validity of 10s is more than the ttl leaves beside the drift",
+            "the minimum validity 10s exceeds the ttl minus the drift allowance; lower it or raise the ttl",
         ),
         (
             "r",
             |it| it.keep_alive(KeepAlive::default().every(secs(10))),
-            "a keep-alive every 10s does not come before the validity is over: a third of the ttl does",
+            "the keep-alive interval 10s must be above zero and shorter than the lock's validity; use a third of the ttl",
         ),
         (
             "r",
@@ -210,8 +237,12 @@ fn invalid_request_errors_state_the_allowed_values() {
         assert_eq!(ask(locker.lock(resource)).acquire().unwrap_err().to_string(), said);
     }
     for (node, password, said) in [
-        ("127.0.0.1:1", "", "password: it is empty"),
-        ("127.0.0.1:3", "x", "node: there is no 127.0.0.1:3, but 127.0.0.1:1, 127.0.0.1:2"),
+        ("127.0.0.1:1", "", "password: must not be empty"),
+        (
+            "127.0.0.1:3",
+            "x",
+            "node: 127.0.0.1:3 is not configured; the nodes are 127.0.0.1:1, 127.0.0.1:2",
+        ),
     ] {
         let error = locker.set_node_credentials(node, "me", password).unwrap_err();
         assert_eq!(error.to_string(), said);

@@ -1,6 +1,6 @@
 //! Configuration sources and their precedence.
 
-use std::os::unix::fs::PermissionsExt;
+use std::{io::Write, os::unix::fs::PermissionsExt};
 
 use quorlock::ShardedLocker;
 
@@ -108,7 +108,7 @@ fn nested_groups_route_like_a_sharded_locker() {
     let mut both = quorlock(&["run", "-r", "orders/1", "-r", "orders/42", "true"]);
     let refused = output(both.env("QUORLOCK_CONFIG", &path));
     assert_code(&refused, 64);
-    assert!(stderr(&refused).contains("belong to several groups, a and b: "), "{refused:?}");
+    assert!(stderr(&refused).contains("belong to different groups, a and b; "), "{refused:?}");
 }
 
 #[test]
@@ -141,7 +141,9 @@ fn nodes_and_passwords_are_read_from_files_and_variables() {
     }
     fs::set_permissions(&password, fs::Permissions::from_mode(0o644)).unwrap();
     let told = run("QUORLOCK_PASSWORD_FILE", &password);
-    let warning = format!("quorlock: warning: everybody on this machine can read {password}\n");
+    let warning = format!(
+        "quorlock: warning: the password file {password} is readable by all users; restrict it with chmod o-r\n"
+    );
     assert_eq!(stderr(&told), warning);
 }
 
@@ -154,7 +156,7 @@ fn carriage_returns_are_stripped_from_settings() {
         ("GROUP", "billing"),
         ("NODES_FILE", &scratch.text("nodes")),
         ("KEY_PREFIX", "locks/"),
-        ("USER", "ann"),
+        ("CLIENT_NAME", "ann"),
         ("TTL_MAX", "5m"),
         ("LABEL", ""),
         ("PASSWORD", ""),
@@ -206,4 +208,172 @@ fn ignored_config_file_causes_a_warning() {
     }
     assert_eq!(stderr(&output(config().args(["--config", &path, "-g", "other"]))), "");
     assert_eq!(stderr(&output(config().env("XDG_CONFIG_HOME", scratch.path("")))), "");
+}
+
+#[test]
+fn durations_mean_the_same_in_every_source() {
+    const EXPECTED: &str = r#"connect_timeout = "45s" # "#;
+    for time in ["45", "45 s", "45sec", "0.75min", "0m45s", "44s 1000ms"] {
+        let (_scratch, path) = file("durations", &format!("[group.a]\nconnect_timeout = '{time}'"));
+        for command in [
+            &mut quorlock(&["config", "--connect-timeout", time]),
+            quorlock(&["config"]).env("QUORLOCK_CONNECT_TIMEOUT", time),
+            quorlock(&["config"]).env("QUORLOCK_CONNECT_TIMEOUT", format!("\"{time}\"")),
+            &mut quorlock(&["config", "--config", &path]),
+        ] {
+            assert!(shown(command, "connect_timeout").starts_with(EXPECTED), "{command:?}");
+        }
+    }
+    let (_scratch, path) = file("durations", "[group.a]\nconnect_timeout = 45");
+    assert!(
+        shown(&mut quorlock(&["config", "--config", &path]), "connect_timeout")
+            .starts_with(EXPECTED)
+    );
+}
+
+/// Returns `text` as editors save it: with CRLF and a byte order mark, in UTF-8 and in UTF-16.
+fn encodings(text: &str) -> [Vec<u8>; 3] {
+    let text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+    let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
+    [utf16(u16::to_le_bytes), utf16(u16::to_be_bytes), text.clone().into_bytes()]
+}
+
+#[test]
+fn files_are_read_in_common_encodings() {
+    const PASSWORD: &str = " # p\u{e4}ss ";
+    let server = Server::start().unwrap();
+    server.command(&["CONFIG", "SET", "requirepass", PASSWORD]).unwrap();
+    let (scratch, url) = (Scratch::new("encodings"), server.tcp_url());
+    let password = scratch.text("password");
+    let passwords = encodings(&format!("{PASSWORD}\n"));
+    for (variable, text) in [
+        ("QUORLOCK_NODES_FILE", format!("# production\n{url} # first\n#{url}\n")),
+        ("QUORLOCK_CONFIG", format!("[group.a]\nnodes = ['{url}']\n")),
+    ] {
+        for (nodes, secret) in encodings(&text).iter().zip(&passwords) {
+            fs::write(scratch.path("nodes"), nodes).unwrap();
+            fs::write(&password, secret).unwrap();
+            let mut run = quorlock(&["run", "--node-timeout", "10s", "r", "true"]);
+            run.env(variable, scratch.path("nodes")).env("QUORLOCK_PASSWORD_FILE", &password);
+            assert_code(&output(&mut run), 0);
+        }
+    }
+}
+
+#[test]
+fn files_can_be_pipes() {
+    for (variable, text) in [
+        ("QUORLOCK_NODES_FILE", "redis://a"),
+        ("QUORLOCK_CONFIG", "[group.a]\nnodes = ['redis://a']"),
+    ] {
+        let mut command = quorlock(&["config"]);
+        let mut running = start(command.env(variable, "/dev/stdin").stdin(Stdio::piped()));
+        let stdin = running.child.as_mut().unwrap().stdin.take();
+        stdin.unwrap().write_all(text.as_bytes()).unwrap();
+        let output = running.output();
+        assert!(stdout(&output).contains(r#"nodes = ["redis://a:6379"]"#), "{output:?}");
+    }
+    // Checking a password in a pipe would consume it, or block as it would here.
+    let scratch = Scratch::new("pipe");
+    assert!(Command::new("mkfifo").arg(scratch.path("pipe")).status().unwrap().success());
+    let mut config = quorlock(&["config", "-N", "redis://a"]);
+    assert_eq!(stderr(&output(config.env("QUORLOCK_PASSWORD_FILE", scratch.path("pipe")))), "");
+}
+
+#[test]
+fn oversized_files_are_rejected() {
+    let (servers, scratch) = (servers(1), Scratch::new("oversized"));
+    fs::File::create(scratch.path("large")).unwrap().set_len(5 << 20).unwrap();
+    let plain = servers[0].tcp_url();
+    let tls = plain.replace("redis://", "rediss://");
+    for path in [&*scratch.text("large"), "/dev/zero"] {
+        for (variable, nodes, code, limit) in [
+            ("QUORLOCK_CONFIG", "", 64, "1 MiB"),
+            ("QUORLOCK_NODES_FILE", "", 64, "64 KiB"),
+            ("QUORLOCK_PASSWORD_FILE", &plain, 69, "64 KiB"),
+            ("QUORLOCK_CA", &tls, 64, "4 MiB"),
+        ] {
+            let mut run = quorlock(&["run", "-n", "r", "true"]);
+            let output = output(run.env(variable, path).env("QUORLOCK_NODES", nodes));
+            assert_code(&output, code);
+            let expected = format!("larger than {limit}");
+            assert!(stderr(&output).contains(&expected), "{variable}: {output:?}");
+            assert!(stderr(&output).contains(path), "{variable}: {output:?}");
+        }
+    }
+}
+
+#[test]
+fn config_reports_the_values_that_run_rejects() {
+    let servers = servers(1);
+    let plain = servers[0].tcp_url();
+    let tls = plain.replace("redis://", "rediss://");
+    for (nodes, variable, value, expected) in [
+        (&plain, "QUORLOCK_TTL", "5ms", "(set by QUORLOCK_TTL)"),
+        (&plain, "QUORLOCK_TTL_MAX", "1s", "(set by QUORLOCK_TTL_MAX)"),
+        (&plain, "QUORLOCK_LABEL", "a b", "(set by QUORLOCK_LABEL)"),
+        (&plain, "QUORLOCK_RETRY_MIN", "1h", "retry: "),
+        (&plain, "QUORLOCK_USER", "ann", "password: "),
+        (&plain, "QUORLOCK_PASSWORD_FILE", "/dev/null", "the file is empty"),
+        (&plain, "QUORLOCK_PASSWORD_FILE", "/no/such", "No such file"),
+        (&plain, "QUORLOCK_MAX_HOLD", "soon", "--max-hold"),
+        (&plain, "QUORLOCK_NODES", &format!("{plain},{plain}"), "configured twice"),
+        (&tls, "QUORLOCK_CA", "/no/such", "No such file"),
+        (&tls, "QUORLOCK_PIN", "12", "pin"),
+    ] {
+        let [config, run] = [&["config"][..], &["run", "-n", "r", "true"]]
+            .map(|args| output(quorlock(args).env("QUORLOCK_NODES", nodes).env(variable, value)));
+        assert!(matches!(run.status.code(), Some(64 | 69)), "{run:?}");
+        assert_code(&config, 0);
+        assert!(stdout(&config).contains("nodes = "), "{config:?}");
+        let warnings: Vec<_> = stderr(&config).lines().collect();
+        assert!(matches!(*warnings, [only] if only.contains(expected)), "{variable}: {config:?}");
+    }
+}
+
+#[test]
+fn config_reports_each_invalid_value_of_a_file() {
+    for nodes in ["nodes = ['redis://a']", "groups = { a = ['redis://a'], b = ['redis://b'] }"] {
+        let settings = "ttl = '5ms'\nttl_max = '1s'\nspin = '1s'\npassword_file = '/no/such'";
+        let (_scratch, path) = file("invalid", &format!("[group.a]\n{nodes}\n{settings}"));
+        let output = output(&mut quorlock(&["config", "--config", &path]));
+        let names = stderr(&output).lines().map(|line| line.split(": ").nth(2).unwrap());
+        assert_eq!(names.collect::<Vec<_>>(), ["ttl", "spin", "password_file"], "{output:?}");
+    }
+}
+
+#[test]
+fn config_warns_about_tls_settings_without_a_tls_node() {
+    let pin = "ab".repeat(32);
+    let config = |url| output(quorlock(&["config", "-N", url]).env("QUORLOCK_PIN", &pin));
+    assert!(stderr(&config("redis://a")).contains("no node has a rediss:// URL"));
+    let encrypted = config("redis://a?ssl=true");
+    assert!(stdout(&encrypted).contains(&format!("pin = [\"{pin}\"] # QUORLOCK_PIN")));
+    assert_eq!(stderr(&encrypted), "");
+}
+
+#[test]
+fn connection_strings_of_other_clients_work_and_hide_the_password() {
+    let server = Server::start().unwrap();
+    server.command(&["CONFIG", "SET", "requirepass", "hunter2"]).unwrap();
+    let (tcp, unix) = (server.tcp_url(), server.unix_url());
+    let socket = unix.trim_start_matches("unix:");
+    for (url, code) in [
+        (format!("{tcp}?password=hunter2&protocol=3"), 0),
+        (format!("\"{tcp}/0?password=hunter2\""), 0),
+        (format!("redis+unix://:hunter2@{socket}"), 0),
+        // The server has no TLS, and the client must not fall back to plain text.
+        (format!("{tcp}?password=hunter2&ssl=true"), 69),
+        (format!("{tcp}?password=hunter2&timeout=5"), 64),
+        (format!("127.0.0.1:{},password=hunter2", server.port()), 64),
+    ] {
+        let run = || quorlock(&["run", "-v", "-n", "--node-timeout", "10s"]);
+        let by_argument = output(run().args(["-N", &url, "r", "true"]));
+        let by_variable = output(run().args(["r", "true"]).env("QUORLOCK_NODES", &url));
+        assert_code(&by_argument, code);
+        assert_code(&by_variable, code);
+        let config = output(&mut quorlock(&["config", "-N", &url]));
+        let all = format!("{by_argument:?} {by_variable:?} {config:?}");
+        assert!(!all.contains("hunter2"), "{all}");
+    }
 }

@@ -7,94 +7,94 @@ use crate::*;
 
 /// Each case is an environment variable, the arguments and the expected message. `LONG` stands for
 /// 300 letters and `CUT` for their truncated form.
-const MISTAKES: [(&str, &str, &str); 57] = [
+const MISTAKES: &[(&str, &str, &str)] = &[
     // Nodes.
     (
         "",
         "run r true",
-        "no node is given: use --node URL, or set QUORLOCK_NODES, or write a file (quorlock config --help)",
+        "no nodes are configured; pass --node URL, set QUORLOCK_NODES, or create a configuration file (see quorlock config --help)",
     ),
     (
         "",
         "run -N http://a r true",
-        "bad node URL \"http://a\": unknown scheme; it must begin with redis://, rediss://, valkey://, redis+sentinel://, redis+cluster:// or unix:",
+        "invalid node URL \"http://a\": the URL must start with redis://, rediss:// (TLS), redis+sentinel://, redis+cluster:// or unix:",
     ),
     (
         "",
         "run -N redis://:1 r true",
-        "bad node URL \"redis://:***\": the host is missing, as in redis://HOST:PORT",
+        "invalid node URL \"redis://:***\": the host is missing; use redis://HOST:PORT",
     ),
     (
         "",
         "run -N redis://a:99999 r true",
-        "bad node URL \"redis://a:99999\": the port is not a number from 1 to 65535",
+        "invalid node URL \"redis://a:99999\": the port must be a number from 1 to 65535",
     ),
-    ("", "run -N redis://a/x r true", "bad node URL \"redis://a/x\": the database is not a number"),
+    (
+        "",
+        "run -N redis://a/x r true",
+        "invalid node URL \"redis://a/x\": the database must be a number, as in redis://HOST/2",
+    ),
     (
         "",
         "run -N redis://me@a r true",
-        "bad node URL \"redis://***@a\": the password is missing or empty; one without a user is written as :pass@host or ?pass=pass",
+        "invalid node URL \"redis://***@a\": the password is missing or empty; use USER:PASSWORD@HOST, or :PASSWORD@HOST for the default user",
     ),
     (
         "",
         "run -N redis://a?connect_timeout=2 r true",
-        "bad node URL \"redis://a?***\": the unit of a duration is missing: write 10s, or 10ms",
+        "invalid node URL \"redis://a?connect_timeout=***\": a duration in a URL needs a unit, as in 500ms or 5s",
     ),
     (
         "",
         "run -N redis://LONG r true",
-        "bad node URL \"redis://CUT\": the host is neither a name of ASCII letters, digits, - and _ nor an address",
+        "invalid node URL \"redis://CUT\": the host must be an IP address, or a name of ASCII letters, digits, hyphens and underscores",
     ),
     (
         "",
         "run -N redis://a -N redis://a:6379 r true",
-        "a:6379 is configured twice: a node has one vote",
+        "node a:6379 is configured twice; remove the duplicate",
     ),
     (
         "",
         "run -N redis://a?node_timeout=2h r true",
         "a:6379: node_timeout: 7200s is out of range (1 ms to 60 s)",
     ),
-    (
-        "",
-        "run -N rediss://a?cert=c r true",
-        "a:6379: tls: a certificate (cert) and its key (key) are given together",
-    ),
+    ("", "run -N rediss://a?cert=c r true", "a:6379: tls: `cert` and `key` must be given together"),
     (
         "QUORLOCK_NODES=10.0.0.1",
         "run r true",
-        "QUORLOCK_NODES: what stands in place 1 is no URL, as redis://10.0.0.1 is; write a comma in a password as %2C",
+        "QUORLOCK_NODES: invalid node URL \"***\": entry 1 of the list: the scheme is missing; use redis://10.0.0.1, or rediss://10.0.0.1 for TLS",
     ),
     (
         "QUORLOCK_NODES_FILE=/no/such",
         "run r true",
-        "QUORLOCK_NODES_FILE, /no/such: No such file or directory (os error 2)",
+        "cannot read /no/such (QUORLOCK_NODES_FILE): No such file or directory (os error 2)",
     ),
     // Durations.
     (
         "",
         "run -N redis://a -t soon r true",
-        "invalid value 'soon' for '--ttl <DURATION>': not a duration such as 10 (seconds), 0.5, 500ms, 30s, 5m, 1h or 1d[help]",
+        "invalid value 'soon' for '--ttl <DURATION>': expected a duration such as 500ms, 30s, 1m30s or 1.5h[help]",
     ),
     (
         "",
         "run -N redis://a -t LONG r true",
-        "invalid value 'CUT' for '--ttl <DURATION>': not a duration such as 10 (seconds), 0.5, 500ms, 30s, 5m, 1h or 1d[help]",
+        "invalid value 'CUT' for '--ttl <DURATION>': expected a duration such as 500ms, 30s, 1m30s or 1.5h[help]",
     ),
     (
         "",
         "run -N redis://a --ttl=LONG r true",
-        "invalid value 'CUT' for '--ttl <DURATION>': not a duration such as 10 (seconds), 0.5, 500ms, 30s, 5m, 1h or 1d[help]",
+        "invalid value 'CUT' for '--ttl <DURATION>': expected a duration such as 500ms, 30s, 1m30s or 1.5h[help]",
     ),
     (
         "",
         "run -N redis://a -w -5 r true",
-        "invalid value '-5' for '--wait <DURATION>': not a duration such as 10 (seconds), 0.5, 500ms, 30s, 5m, 1h or 1d[help]",
+        "invalid value '-5' for '--wait <DURATION>': expected a duration such as 500ms, 30s, 1m30s or 1.5h[help]",
     ),
     (
         "",
-        "run -N redis://a -w 2min r true",
-        "invalid value '2min' for '--wait <DURATION>': there is no unit \"min\", but ms, s, m, h and d[help]",
+        "run -N redis://a -w 2y r true",
+        "invalid value '2y' for '--wait <DURATION>': unknown time unit; use ns, us, ms, s, m, h, d or w[help]",
     ),
     ("", "run -N redis://a -t 5ms r true", "ttl: 5ms is out of range (10 ms to 24 h)"),
     ("", "run -N redis://a --ttl-max 1s -t 3s r true", "ttl_max: 1s is less than the ttl, 3s"),
@@ -106,17 +106,17 @@ const MISTAKES: [(&str, &str, &str); 57] = [
     (
         "",
         "run -N redis://a --at-least 25h r true",
-        "a lock cannot stay for 90000s: none may live for longer than 24 h, or than ttl_max",
+        "the minimum hold time 90000s exceeds ttl_max or 24 h; shorten it or raise ttl_max",
     ),
     (
         "",
         "run -N redis://a --at-least 2m --ttl-max 1m r true",
-        "a lock cannot stay for 120s: none may live for longer than 24 h, or than ttl_max",
+        "the minimum hold time 120s exceeds ttl_max or 24 h; shorten it or raise ttl_max",
     ),
     (
         "",
         "check -N redis://a --watch 0",
-        "invalid value '0' for '--watch <DURATION>': that is no time at all[help]",
+        "invalid value '0' for '--watch <DURATION>': the duration must be greater than zero[help]",
     ),
     (
         "",
@@ -126,23 +126,28 @@ const MISTAKES: [(&str, &str, &str); 57] = [
     (
         "",
         "run -N redis://a --max-hold 0 r true",
-        "invalid value '0' for '--max-hold <DURATION>': that is no time at all[help]",
+        "invalid value '0' for '--max-hold <DURATION>': the duration must be greater than zero[help]",
     ),
     (
         "QUORLOCK_TTL=-10",
         "run -N redis://a r true",
-        "QUORLOCK_TTL=-10: a duration is written as in 500ms, 0.5s, 30s, 5m, 1h or 1d",
+        "invalid value \"-10\" for QUORLOCK_TTL: expected a duration such as 500ms, 30s, 1m30s or 1.5h",
     ),
     (
         "QUORLOCK_TTL=LONG",
         "run -N redis://a r true",
-        "QUORLOCK_TTL=CUT: a duration is written as in 500ms, 0.5s, 30s, 5m, 1h or 1d",
+        "invalid value \"CUT\" for QUORLOCK_TTL: expected a duration such as 500ms, 30s, 1m30s or 1.5h",
+    ),
+    (
+        "QUORLOCK_TTL=1e3",
+        "run -N redis://a r true",
+        "invalid value \"1e3\" for QUORLOCK_TTL: unknown time unit; use ns, us, ms, s, m, h, d or w",
     ),
     // Choices and numbers.
     (
         "",
         "run -N redis://a -E 256 r true",
-        "invalid value '256' for '--conflict-exit-code <N>': not a number from 0 to 255[help]",
+        "invalid value '256' for '--conflict-exit-code <N>': expected a number from 0 to 255[help]",
     ),
     (
         "",
@@ -152,22 +157,22 @@ const MISTAKES: [(&str, &str, &str); 57] = [
     (
         "QUORLOCK_RESTART_GUARD=on",
         "run -N redis://a r true",
-        "QUORLOCK_RESTART_GUARD=on: write one of off, after-change, always, trust-persisted",
+        "invalid value \"on\" for QUORLOCK_RESTART_GUARD: expected one of off, after-change, always, trust-persisted",
     ),
     (
         "QUORLOCK_REPAIR=maybe",
         "run -N redis://a r true",
-        "QUORLOCK_REPAIR=maybe: write true or false",
+        "invalid value \"maybe\" for QUORLOCK_REPAIR: expected true or false",
     ),
     (
         "QUORLOCK_HAND_OVERS=few",
         "run -N redis://a r true",
-        "QUORLOCK_HAND_OVERS=few: write a number",
+        "invalid value \"few\" for QUORLOCK_HAND_OVERS: expected a whole number from 0 to 4294967295",
     ),
     (
         "",
         "demo --nodes many",
-        "invalid value 'many' for '--nodes <N>': not a number from 3 to 15[help]",
+        "invalid value 'many' for '--nodes <N>': expected a number from 3 to 15[help]",
     ),
     // Names and files.
     (
@@ -199,7 +204,7 @@ const MISTAKES: [(&str, &str, &str); 57] = [
     (
         "",
         "run -N redis://a --permits 0 r true",
-        "invalid value '0' for '--permits <N>': not a number from 1 to 100[help]",
+        "invalid value '0' for '--permits <N>': expected a number from 1 to 100[help]",
     ),
     (
         "",
@@ -211,11 +216,11 @@ const MISTAKES: [(&str, &str, &str); 57] = [
         "run -N redis://a --permits 2 r true",
         "--permits comes without a fencing token (--fencing, QUORLOCK_FENCING): several have a permit at a time, and none is the latest",
     ),
-    ("", "run -N redis://a --label LONG r true", "label: 300 bytes are too many (at most 64)"),
+    ("", "run -N redis://a --label LONG r true", "label: the value is 300 bytes long (at most 64)"),
     (
         "QUORLOCK_LABEL=\u{e9}",
         "run -N redis://a r true",
-        "label: \"\u{e9}\" is not printable ASCII without spaces",
+        "label: \"\u{e9}\" must be printable ASCII without spaces",
     ),
     (
         "",
@@ -227,8 +232,16 @@ const MISTAKES: [(&str, &str, &str); 57] = [
         "run -N redis://a --report /no/such/LONG r true",
         "--report /no/such/CUT: there is no such folder",
     ),
-    ("", "config -g a", "group a: there is no file that could have it; name one by --config"),
-    ("", "config --config /no/such", "/no/such: No such file or directory (os error 2)"),
+    (
+        "",
+        "config -g a",
+        "cannot use group \"a\": no configuration file was found; pass one with --config",
+    ),
+    (
+        "",
+        "config --config /no/such",
+        "cannot read the configuration file /no/such: No such file or directory (os error 2)",
+    ),
     // The command line itself.
     (
         "",
@@ -275,6 +288,7 @@ const HELP: &str = "\n\nFor more information, try '--help'.";
 #[test]
 fn argument_and_variable_errors_explain_the_fix() {
     let long = "x".repeat(300);
+    let mut wrong = Vec::new();
     for (environment, typed, said) in MISTAKES {
         let args = typed.replace("LONG", &long);
         let args: Vec<_> =
@@ -282,16 +296,18 @@ fn argument_and_variable_errors_explain_the_fix() {
         let mut command = quorlock(&args);
         command.envs(environment.replace("LONG", &long).split_once('='));
         let output = output(&mut command);
-        assert_code(&output, 64);
         // The message shows 100 characters, including any prefix.
         let before = ["redis://", "/no/such/"]
             .into_iter()
             .find(|before| said.contains(&format!("{before}CUT")));
         let cut = format!("{}…", "x".repeat(100 - before.map_or(0, str::len)));
         let said = said.replace("CUT", &cut).replace("[usage]", USAGE).replace("[help]", HELP);
-        assert_eq!(stderr(&output), format!("quorlock: {said}\n"), "{environment} {typed}");
-        assert!(output.stdout.is_empty(), "{output:?}");
+        let found = (output.status.code(), stdout(&output), stderr(&output));
+        if found != (Some(64), "", &format!("quorlock: {said}\n")) {
+            wrong.push(format!("{environment} {typed}: {found:?}, expected {said:?}"));
+        }
     }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 /// An error gives the path and, if it applies, the line.
@@ -301,31 +317,67 @@ fn config_file_errors_give_the_location() {
         (
             "[group.a]\nnodes = []\ntttl = '1s'\n",
             "",
-            ":3: unknown key tttl; the nearest that there is is ttl",
-        ),
-        ("defaults = 'a'\n", "", ":1: unknown key defaults; the nearest that there is is default"),
-        (
-            "[group.a]\nttl = 10\n",
-            "",
-            ":2: integer `10` stands where there must be a text in quotes, as \"10s\"",
+            r#":3: unknown key "tttl"; did you mean ttl?"#,
         ),
         (
-            "[group.a]\nttl = '10'\n",
+            "[group.a]\nKey-Prefix = 'a'\n",
             "",
-            ":2: the unit of a duration is missing: write 10s, or 10ms",
+            r#":2: unknown key "Key-Prefix"; did you mean key_prefix?"#,
+        ),
+        ("[group.a]\nwait = '5s'\n", "", r#":2: unknown key "wait"; did you mean timeout?"#),
+        (
+            "[group.a]\nfencing = true\n",
+            "",
+            r#":2: unknown key "fencing"; it cannot be set in the file; use --fencing or QUORLOCK_FENCING"#,
+        ),
+        (
+            "[group.a]\npassword = 'hunter2'\n",
+            "",
+            r#":2: unknown key "password"; use password_file, or set QUORLOCK_PASSWORD"#,
+        ),
+        ("defaults = 'a'\n", "", r#":1: unknown key "defaults"; did you mean default?"#),
+        (
+            "nodes = ['redis://a']\n",
+            "",
+            r#":1: unknown key "nodes"; put nodes in a [group.NAME] table"#,
+        ),
+        ("[redis]\n", "", r#":1: unknown key "redis"; expected default or a [group.NAME] table"#),
+        (
+            "[group.a]\nttl = true\n",
+            "",
+            r#":2: invalid value "true" for ttl: expected a duration such as "30s", or a number of seconds"#,
+        ),
+        (
+            "[group.a]\nttl = '1m30'\n",
+            "",
+            r#":2: invalid value "1m30" for ttl: the last number has no unit; add one, as in 1m30s"#,
+        ),
+        (
+            "[group.a]\nrepair = 'redis://:hunter2@a'\n",
+            "",
+            r#":2: invalid value "***" for repair: expected true or false"#,
         ),
         (
             "[group.a]\nnodes = [\n'redis://:hunter2@a:x']",
             "",
-            ":3: bad node URL \"redis://***@a:***\": the port is not a number from 1 to 65535",
+            r#":3: invalid node URL "redis://***@a:***": the port must be a number from 1 to 65535"#,
         ),
         (
             "[group.a]\nnodes = 'redis://:hunter2@a'\n",
             "",
-            ":2: a text stands where there must be a list in brackets",
+            r#":2: invalid value for "nodes": expected a list of URLs in brackets, as in ["redis://HOST"]"#,
         ),
-        ("[group.a]\n[group.b]\n", "", ": which group is meant? --group takes one of a, b"),
-        ("[group.a]\n[group.b]\n", "c", ": there is no group c, but a, b"),
+        (
+            "",
+            "",
+            r#": the file defines no group; add a [group.NAME] table with nodes = ["redis://HOST"]"#,
+        ),
+        (
+            "[group.a]\n[group.b]\n",
+            "",
+            r#": the file defines several groups ("a", "b"); select one with --group, or set default in the file"#,
+        ),
+        ("[group.a]\n[group.b]\n", "c", r#": group "c" not found; the file defines "a", "b""#),
     ] {
         let scratch = Scratch::new("mistakes");
         fs::write(scratch.path("quorlock.toml"), text).expect("a file");
@@ -337,4 +389,13 @@ fn config_file_errors_give_the_location() {
         assert_code(&output, 64);
         assert_eq!(stderr(&output), format!("quorlock: {path}{said}\n"), "{text}");
     }
+}
+
+#[test]
+fn an_unknown_key_without_a_close_match_gets_no_suggestion() {
+    let scratch = Scratch::new("mistakes");
+    fs::write(scratch.path("quorlock.toml"), "[group.a]\ncolor = true\n").expect("a file");
+    let output = output(&mut quorlock(&["config", "--config", &scratch.text("quorlock.toml")]));
+    assert_code(&output, 64);
+    assert!(stderr(&output).contains(r#""color"; the keys are nodes, groups, ca, "#), "{output:?}");
 }

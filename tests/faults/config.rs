@@ -68,7 +68,7 @@ fn i3_masters_alternating_at_one_address_are_quarantined() {
     servers[1].kill().unwrap();
     eventually("it is noticed", || !locker.stats().unwrap().nodes[1].ready);
     let error = locker.lock("r").try_acquire().unwrap_err();
-    assert!(error.to_string().contains("restarted, asked for no new lock"), "{error}");
+    assert!(error.to_string().contains("quarantined for another"), "{error}");
 }
 
 #[test]
@@ -141,8 +141,14 @@ fn i9_misconfigured_nodes_are_each_reported_with_the_reason() {
     let patient = Builder::new().connect_timeout(secs(60));
     let error = patient.nodes(&urls).connect_local().unwrap_err();
     let ConnectError::NoQuorum(attempt) = &error else { panic!("{error:?}") };
-    assert_eq!(said(attempt)[1..], ["wants a password (NOAUTH)", "refused SELECT 7"]);
-    for (server, reason) in [(&locked, "wants a password"), (&small, "refused SELECT 7")] {
+    assert_eq!(
+        said(attempt)[1..],
+        [
+            "a password is required (NOAUTH)",
+            "the server refused SELECT 7; check the database number"
+        ]
+    );
+    for (server, reason) in [(&locked, "a password is required"), (&small, "refused SELECT 7")] {
         let named = format!("127.0.0.1:{}: {reason}", server.port());
         assert!(error.to_string().contains(&named), "{error}");
     }

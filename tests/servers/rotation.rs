@@ -30,9 +30,12 @@ fn assert_refusals(
     empty: Result<(), ConfigError>,
     unknown: Result<(), ConfigError>,
 ) {
-    assert_eq!(empty.unwrap_err().to_string(), "password: it is empty");
+    assert_eq!(empty.unwrap_err().to_string(), "password: must not be empty");
     let names = [0, 1, 2].map(|node| format!("127.0.0.1:{}", servers[node].port())).join(", ");
-    assert_eq!(unknown.unwrap_err().to_string(), format!("node: there is no a, but {names}"));
+    assert_eq!(
+        unknown.unwrap_err().to_string(),
+        format!("node: a is not configured; the nodes are {names}")
+    );
 }
 
 /// Replaces the password of the user `locks` on every server.

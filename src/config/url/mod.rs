@@ -3,8 +3,12 @@
 //! The parser rejects spellings that could make one server look like two, or that resolvers
 //! interpret inconsistently. Its error messages suggest what to write instead.
 
+mod escape;
+mod list;
+mod names;
 mod parameters;
 mod redacted;
+mod scheme;
 
 use std::{
     ffi::OsString,
@@ -17,10 +21,10 @@ use std::{
 };
 
 use self::{
-    parameters::{
-        NO_PASSWORD, Parameters, Reason, escaped, is_digits, parse_digits, percent_decoded,
-    },
+    escape::{escaped, is_digits, parse_digits, percent_decoded},
+    parameters::{ALWAYS_VERIFIED, Parameters, Reason},
     redacted::{redacted_url, split_before},
+    scheme::{Kind, Scheme},
 };
 use super::{
     address::{Address, Host, Service},
@@ -33,7 +37,11 @@ impl FromStr for NodeConfig {
     type Err = ConfigError;
 
     fn from_str(url: &str) -> Result<Self, ConfigError> {
-        parse(url).map_err(|reason| ConfigError::BadUrl { url: redacted_url(url), reason })
+        let url = unquoted(url.trim());
+        parse(url).map_err(|reason| ConfigError::BadUrl {
+            url: redacted_url(url),
+            reason: if list::has_several_urls(url) { MULTIPLE_URLS.into() } else { reason },
+        })
     }
 }
 
@@ -81,32 +89,28 @@ impl TryFrom<&str> for NodeConfig {
     }
 }
 
+/// Removes a pair of quotes around `text`. Some readers of env files leave them in the value.
+fn unquoted(text: &str) -> &str {
+    QUOTES.iter().find_map(|&quote| text.strip_prefix(quote)?.strip_suffix(quote)).unwrap_or(text)
+}
+
 /// Parses a node URL, or returns the reason why it is invalid.
 fn parse(url: &str) -> Result<NodeConfig, Reason> {
+    let (scheme, rest) = Scheme::split(url).ok_or_else(|| scheme::advice(url))?;
     if url.contains(|c: char| c.is_whitespace() || c.is_control()) {
         return Err(BAD_BLANK.into());
     }
     if url.contains('#') {
-        return Err(BAD_HASH.into());
+        // With this fragment, the redis crate skips certificate verification.
+        return Err(if url.ends_with("#insecure") { ALWAYS_VERIFIED } else { BAD_HASH }.into());
     }
-    let (scheme, rest) = url.split_once(':').ok_or(BAD_SCHEME)?;
-    let scheme = scheme.to_ascii_lowercase();
-    let (base, suffix) = split_before(&scheme, &['+']);
-    let parse_address: AddressParser = match suffix {
-        "" if base == "unix" => return parse_unix(rest),
-        "" => |host, db| Ok((parse_endpoint(host, PORT_DEFAULT)?, db)),
-        "+sentinel" => parse_service,
-        "+cluster" => |seeds, db| {
-            Ok((Address::Cluster(parse_endpoints(seeds, PORT_DEFAULT, DUPLICATE_SEED)?), db))
-        },
-        _ => return Err(BAD_SCHEME.into()),
+    let parse_address: AddressParser = match scheme.kind {
+        Kind::Unix => return parse_unix(rest),
+        Kind::Server => |host, db| Ok((parse_endpoint(host, PORT_DEFAULT)?, db)),
+        Kind::Sentinel => parse_service,
+        Kind::Cluster => parse_cluster,
     };
-    let tls = match base {
-        "redis" | "valkey" => None,
-        "rediss" | "valkeys" => Some(Tls::for_url()?),
-        _ => return Err(BAD_SCHEME.into()),
-    };
-    parse_tcp(rest.strip_prefix("//").ok_or(BAD_SCHEME)?, tls, parse_address)
+    parse_tcp(rest, scheme.is_tls.then(Tls::for_url).transpose()?, parse_address)
 }
 
 /// A function that parses a URL's hosts and path. It returns the address and the part of the path
@@ -130,11 +134,7 @@ fn parse_tcp(
 
     let mut node = NodeConfig::new(address);
     node.tls = tls;
-    let mut parameters = Parameters::new(node);
-    if let Some(user_info) = user_info {
-        let (user, password) = user_info.split_once(':').ok_or(NO_PASSWORD)?;
-        parameters = parameters.set("user", user)?.set("pass", password)?;
-    }
+    let mut parameters = Parameters::new(node).user_info(user_info)?;
     if !db.is_empty() {
         parameters = parameters.set("db", db)?;
     }
@@ -148,11 +148,19 @@ fn parse_service<'a>(hosts: &str, path: &'a str) -> Result<(Address, &'a str), &
     if name.is_empty() || !is_word(name, b"-._") {
         return Err(BAD_SERVICE);
     }
-    let sentinels = parse_endpoints(hosts, SENTINEL_PORT_DEFAULT, DUPLICATE_SENTINEL)?;
-    if sentinels.len() > NODES_MAX {
+    if hosts.split(',').count() > NODES_MAX {
         return Err(BAD_SENTINELS);
     }
+    let sentinels = parse_endpoints(hosts, SENTINEL_PORT_DEFAULT, DUPLICATE_SENTINEL)?;
     Ok((Address::Service(Service { name: name.into(), sentinels }), db))
+}
+
+/// Parses the seed servers of a cluster URL. Returns the cluster's address and the unparsed `db`.
+fn parse_cluster<'a>(seeds: &str, db: &'a str) -> Result<(Address, &'a str), &'static str> {
+    if seeds.split(',').count() > SEEDS_MAX {
+        return Err(BAD_SEEDS);
+    }
+    Ok((Address::Cluster(parse_endpoints(seeds, PORT_DEFAULT, DUPLICATE_SEED)?), db))
 }
 
 /// Parses a comma-separated list of `host[:port]`. Fails with `duplicate_error` if two entries are
@@ -173,11 +181,18 @@ fn parse_endpoints(
     Ok(parsed)
 }
 
-/// Parses the Unix socket form `/path[?parameters]` or `///path[?parameters]`.
+/// Parses the Unix socket form `/path[?parameters]` or `//[user:pass@]/path[?parameters]`.
 fn parse_unix(rest: &str) -> Result<NodeConfig, Reason> {
-    let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
-    let address = Address::Unix(parse_path(path.strip_prefix("//").unwrap_or(path))?);
-    Parameters::new(NodeConfig::new(address)).parse_query(query)
+    let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
+    let (user_info, path) = match location.strip_prefix("//") {
+        Some(location) => match split_before(location, &['/']) {
+            (head, path) if head.ends_with('@') => (head.strip_suffix('@'), path),
+            _ => (None, location),
+        },
+        None => (None, location),
+    };
+    let node = NodeConfig::new(Address::Unix(parse_path(path)?));
+    Parameters::new(node).user_info(user_info)?.parse_query(query)
 }
 
 impl Address {
@@ -204,8 +219,9 @@ fn parse_endpoint(endpoint: &str, port_default: u16) -> Result<Address, &'static
         return Ok(Address::Tcp { host: parse_ipv6(ip)?, port });
     }
     match endpoint.split_once(':') {
-        Some((_, port)) if port.contains(',') => Err(MULTIPLE_URLS),
-        Some((_, port)) if port.contains(':') => Err(NO_BRACKETS),
+        _ if endpoint.contains('=') => Err(OPTIONS_IN_HOST),
+        _ if endpoint.contains([',', ';']) => Err(MULTIPLE_HOSTS),
+        Some((_, port)) if port.contains(':') && is_like_ipv6(endpoint) => Err(NO_BRACKETS),
         Some((host, port)) => Ok(Address::Tcp { host: parse_host(host)?, port: parse_port(port)? }),
         None => Ok(Address::Tcp { host: parse_host(endpoint)?, port: port_default }),
     }
@@ -279,6 +295,11 @@ fn is_number(label: &str) -> bool {
     }
 }
 
+fn is_like_ipv6(text: &str) -> bool {
+    let (address, _zone) = split_before(text, &['%']);
+    address.bytes().all(|byte| byte.is_ascii_hexdigit() || b":.".contains(&byte))
+}
+
 fn is_label(label: &str) -> bool {
     (1..=LABEL_LEN_MAX).contains(&label.len()) && is_word(label, b"-_")
 }
@@ -293,31 +314,41 @@ fn is_word(text: &str, punctuation: &[u8]) -> bool {
 }
 
 const BAD_BLANK: &str =
-    "it has white space or a control character in it; escape it: %20 is a space";
-const BAD_BRACKETS: &str = "brackets go around the IPv6 address and nothing else";
+    "the URL contains whitespace or a control character; remove it, or write a space as %20";
+const BAD_BRACKETS: &str = "brackets must enclose only the IPv6 address, as in [::1]:6379";
 const BAD_HASH: &str =
-    "# means nothing in it; write %23 where it is part of a user, password or path";
+    "fragments are not supported; in a user name, password or path, write # as %23";
 const BAD_HOST: &str =
-    "the host is neither a name of ASCII letters, digits, - and _ nor an address";
-const BAD_IPV4: &str = "write an IPv4 address as four decimal numbers";
-const BAD_IPV6: &str = "what is in brackets is not an IPv6 address";
-const BAD_PATH_DIRECTORY: &str = "the path names a directory, not a socket";
-const BAD_PATH_LENGTH: &str = "the path is longer than 107 bytes";
-const BAD_PATH_NUL: &str = "the path has a NUL in it";
-const BAD_PATH_RELATIVE: &str = "the path must begin with /, as in unix:/run/redis.sock";
-const BAD_PORT: &str = "the port is not a number from 1 to 65535";
-const BAD_SCHEME: &str = "unknown scheme; it must begin with redis://, rediss://, valkey://, redis+sentinel://, redis+cluster:// or unix:";
-const BAD_SENTINELS: &str = "there are more than 15 sentinels";
-const BAD_SERVICE: &str = "the service is missing, or not called as sentinels call one, as in redis+sentinel://HOST,HOST/SERVICE";
-const DUPLICATE_SEED: &str = "a server of the cluster is named twice";
-const DUPLICATE_SENTINEL: &str = "a sentinel is named twice: each has one voice";
-const BAD_USER_INFO: &str = "write / as %2F and ? as %3F in a user or password";
+    "the host must be an IP address, or a name of ASCII letters, digits, hyphens and underscores";
+const BAD_IPV4: &str = "an IPv4 address must have four decimal parts, as in 10.0.0.1";
+const BAD_IPV6: &str = "the text in brackets is not an IPv6 address";
+const BAD_PATH_DIRECTORY: &str = "the path names a directory; add the name of the socket";
+const BAD_PATH_LENGTH: &str = "the socket path is longer than the limit of 107 bytes";
+const BAD_PATH_NUL: &str = "the socket path must not contain a NUL byte";
+const BAD_PATH_RELATIVE: &str = "the socket path must be absolute, as in unix:/run/redis.sock";
+const BAD_PORT: &str = "the port must be a number from 1 to 65535";
+const BAD_SEEDS: &str = "the URL lists more than 1000 cluster servers; a few are enough";
+const BAD_SENTINELS: &str = "the URL lists more than the limit of 15 sentinels";
+const BAD_SERVICE: &str = "the service name is missing or invalid; use redis+sentinel://HOST,HOST/SERVICE, with letters, digits, -, . and _ in the name";
+const BAD_USER_INFO: &str =
+    "in a user name, password or parameter, write / as %2F, ? as %3F and @ as %40";
 const BAD_ZONE: &str =
-    "only a link-local address has a zone, which is written as in [fe80::1%25eth0]";
-const NO_BRACKETS: &str = "write an IPv6 address in brackets";
-const MULTIPLE_URLS: &str =
-    "there are several URLs in it, with commas between: give each node by itself";
-const NO_HOST: &str = "the host is missing, as in redis://HOST:PORT";
+    "a zone is allowed only on a link-local address, and follows %25, as in [fe80::1%25eth0]";
+const DUPLICATE_SEED: &str = "a cluster server is listed twice; remove the duplicate";
+const DUPLICATE_SENTINEL: &str = "a sentinel is listed twice; remove the duplicate";
+const MULTIPLE_HOSTS: &str = "expected one host; give each independent node its own URL, or list the hosts of a redis+sentinel:// or redis+cluster:// URL with commas";
+const MULTIPLE_URLS: &str = "expected one URL but found several; pass each node separately";
+const NO_BRACKETS: &str = "an IPv6 address must be in brackets, as in redis://[::1]:6379";
+const NO_HOST: &str = "the host is missing; use redis://HOST:PORT";
+const OPTIONS_IN_HOST: &str =
+    "parameters must follow a question mark, as in redis://HOST:PORT?db=2&client_name=me";
+
+/// The quotes that may surround a URL or a list of URLs.
+const QUOTES: [char; 2] = ['"', '\''];
+
+/// Maximum number of seed servers, which bounds the quadratic search for duplicates. Redis Cluster
+/// is designed for up to about 1,000 servers.
+const SEEDS_MAX: usize = 1000;
 
 /// The standard Redis port.
 const PORT_DEFAULT: u16 = 6379;

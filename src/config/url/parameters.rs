@@ -1,20 +1,25 @@
-//! The query parameters of node URLs, and percent-encoding.
+//! The query parameters of node URLs, and their effect on a node.
 
-use std::{borrow::Cow, ffi::OsString, os::unix::ffi::OsStringExt, path::PathBuf, str::FromStr};
+use std::{borrow::Cow, ffi::OsString, os::unix::ffi::OsStringExt, path::PathBuf, time::Duration};
 
-use crate::config::{address::Address, duration, node::NodeConfig};
+use super::{
+    escape::{parse_digits, percent_decoded},
+    names,
+};
+use crate::config::{address::Address, duration, node::NodeConfig, tls::Tls};
 
-/// The name and setter of every supported parameter.
-const PARAMETERS: [(&str, Setter); 14] = [
+/// The canonical name and setter of every supported parameter.
+pub(super) const PARAMETERS: &[(&str, Setter)] = &[
     ("ca", |node, value| tls(node, "ca", value)),
     ("cert", |node, value| tls(node, "cert", value)),
     ("client_name", |node, value| Ok(node.client_name(text(value)?))),
-    ("connect_timeout", |node, value| Ok(node.connect_timeout(duration::parse(value)?))),
+    ("connect_timeout", |node, value| Ok(node.connect_timeout(time(value)?))),
     ("db", |node, value| Ok(node.db(parse_digits(value).ok_or(BAD_DB)?))),
     ("key", |node, value| tls(node, "key", value)),
-    ("node_timeout", |node, value| Ok(node.node_timeout(duration::parse(value)?))),
+    ("node_timeout", |node, value| Ok(node.node_timeout(time(value)?))),
     ("pass", |node, value| Ok(node.password(password(value)?))),
     ("password_file", |node, value| Ok(node.password_file(path(value)?))),
+    ("pin", |node, value| tls(node, "pin", value)),
     (
         "sentinel_pass",
         |node, value| Ok(require_sentinel(node)?.sentinel_password(password(value)?)),
@@ -27,10 +32,22 @@ const PARAMETERS: [(&str, Setter); 14] = [
     }),
     ("server_name", |node, value| tls(node, "server_name", value)),
     ("user", |node, value| Ok(node.user(percent_decoded(value)?))),
+    // The remaining parameters exist for URLs that were written for other clients.
+    ("insecure", |node, value| verification(node, boolean(value) == Some(false))),
+    ("protocol", |node, value| match &*value.to_ascii_lowercase() {
+        "2" | "3" | "resp2" | "resp3" => Ok(node),
+        _ => Err(BAD_PROTOCOL),
+    }),
+    ("ssl", ssl),
+    ("ssl_cert_reqs", |node, value| {
+        let required = ["required", "cert_required", "ssl.cert_required", "2", "full", "true"];
+        verification(node, required.contains(&&*value.to_ascii_lowercase()))
+    }),
+    ("ssl_check_hostname", |node, value| verification(node, boolean(value) == Some(true))),
 ];
 
 /// A function that parses a percent-encoded parameter value and applies it to a node.
-type Setter = fn(NodeConfig, &str) -> Result<NodeConfig, &'static str>;
+pub(super) type Setter = fn(NodeConfig, &str) -> Result<NodeConfig, &'static str>;
 
 /// The reason why a URL is invalid.
 pub(super) type Reason = Cow<'static, str>;
@@ -46,29 +63,42 @@ impl Parameters {
         Self { node, seen: Vec::new() }
     }
 
-    /// Applies one URL parameter to the node. The value may come from the URL's query, user info or
-    /// path. Rejects unknown and repeated parameters.
-    pub(super) fn set(mut self, name: &str, value: &str) -> Result<Self, Reason> {
-        let Some((name, set)) = PARAMETERS.iter().find(|(known, _)| *known == name) else {
-            if let Some(reason) = tls_parameter_hint(name) {
-                return Err(reason.into());
-            }
-            // Do not echo the unknown name, because it may be part of a password.
-            let nearest = nearest(name, PARAMETERS.map(|(name, _)| name)).unwrap_or_default();
-            return Err(format!("unknown parameter; the nearest that there is is {nearest}").into());
+    /// Applies the `user:password` part of a URL, if it has one. A user without a colon needs a
+    /// password from the query.
+    pub(super) fn user_info(self, user_info: Option<&str>) -> Result<Self, Reason> {
+        let Some(user_info) = user_info else {
+            return Ok(self);
         };
-        if self.seen.contains(name) {
-            return Err(format!("{name} is given twice").into());
+        match user_info.split_once(':') {
+            Some(("", password)) => self.set("pass", password),
+            Some((user, password)) => self.set("user", user)?.set("pass", password),
+            // An empty value usually comes from an unset variable.
+            None if user_info.is_empty() => Err(NO_PASSWORD.into()),
+            None => self.set("user", user_info),
         }
-        self.seen.push(name);
+    }
+
+    /// Applies one URL parameter to the node. The value may come from the URL's query, user info or
+    /// path. Rejects unknown parameters, and repeated ones except `pin`.
+    pub(super) fn set(mut self, name: &str, value: &str) -> Result<Self, Reason> {
+        let (name, set) = names::find(name).ok_or_else(|| names::advice(name))?;
+        if !self.seen.contains(&name) {
+            self.seen.push(name);
+        } else if name != "pin" {
+            return Err(format!("{name} is set twice; remove one of the values").into());
+        }
         self.node = set(self.node, value)?;
         Ok(self)
     }
 
     /// Applies all parameters in `query`, which may be empty, and returns the finished node.
     pub(super) fn parse_query(mut self, query: &str) -> Result<NodeConfig, Reason> {
-        for pair in query.split('&').filter(|_| !query.is_empty()) {
-            let (name, value) = pair.split_once('=').ok_or(BAD_PAIR)?;
+        let pairs = query.split('&').filter(|pair| !pair.is_empty());
+        let pairs = pairs.map(|pair| pair.split_once('=').ok_or(BAD_PAIR));
+        let mut pairs = pairs.collect::<Result<Vec<_>, _>>()?;
+        // Apply `ssl` first, because it decides whether the other TLS parameters are allowed.
+        pairs.sort_by_cached_key(|(name, _)| names::find(name).is_none_or(|(it, _)| it != "ssl"));
+        for (name, value) in pairs {
             self = self.set(name, value)?;
         }
         let Self { node, .. } = self;
@@ -92,25 +122,37 @@ fn tls(mut node: NodeConfig, name: &str, value: &str) -> Result<NodeConfig, &'st
     Ok(node)
 }
 
-/// Returns an error message that suggests the supported parameter, if `name` is a TLS parameter
-/// from the URLs of another Redis client.
-fn tls_parameter_hint(name: &str) -> Option<&'static str> {
-    Some(match &*name.to_ascii_lowercase().replace('-', "_") {
-        "ssl_ca_certs" | "ssl_ca_path" | "sslrootcert" | "tls_ca" | "cacert" | "ca_cert" => {
-            "unknown parameter; the file with the authorities is called ca"
-        }
-        "ssl_certfile" | "sslcert" | "tls_cert" => {
-            "unknown parameter; the file with our certificate is called cert"
-        }
-        "ssl_keyfile" | "sslkey" | "tls_key" => {
-            "unknown parameter; the file with our certificate's key is called key"
-        }
-        "sni" | "servername" => "unknown parameter; the name to expect is called server_name",
-        "ssl_cert_reqs" | "ssl_check_hostname" | "insecure" => {
-            "certificates are always checked; ca says whom to trust, and server_name what to expect"
-        }
-        _ => return None,
-    })
+/// Applies `ssl=true` or `ssl=false`. The parameter can turn TLS on, but never off.
+fn ssl(mut node: NodeConfig, value: &str) -> Result<NodeConfig, &'static str> {
+    match (boolean(value).ok_or(BAD_SSL)?, &node.tls) {
+        (true, _) if matches!(node.address(), Address::Unix(_)) => return Err(UNIX_TLS),
+        (true, None) => node.tls = Some(Tls::for_url()?),
+        (false, Some(_)) => return Err(SSL_CONFLICT),
+        _ => {}
+    }
+    Ok(node)
+}
+
+/// Accepts a parameter that requests certificate verification, which is always on. On a plain-text
+/// URL it is an error, because the URL's author expects TLS.
+fn verification(node: NodeConfig, is_requested: bool) -> Result<NodeConfig, &'static str> {
+    match (&node.tls, is_requested) {
+        (None, _) => Err(TLS_ONLY),
+        (Some(_), false) => Err(ALWAYS_VERIFIED),
+        (Some(_), true) => Ok(node),
+    }
+}
+
+fn boolean(value: &str) -> Option<bool> {
+    match &*value.to_ascii_lowercase() {
+        "1" | "on" | "true" | "yes" => Some(true),
+        "0" | "off" | "false" | "no" => Some(false),
+        _ => None,
+    }
+}
+
+fn time(value: &str) -> Result<Duration, &'static str> {
+    duration::parse_with_unit(&text(value)?)
 }
 
 fn text(value: &str) -> Result<String, &'static str> {
@@ -126,97 +168,18 @@ fn password(value: &str) -> Result<Vec<u8>, &'static str> {
     if value.is_empty() { Err(NO_PASSWORD) } else { percent_decoded(value) }
 }
 
-pub(super) fn percent_decoded(text: &str) -> Result<Vec<u8>, &'static str> {
-    let mut decoded = Vec::with_capacity(text.len());
-    let mut bytes = text.bytes();
-    while let Some(byte) = bytes.next() {
-        if byte != b'%' {
-            decoded.push(byte);
-            continue;
-        }
-        match (bytes.next().and_then(hex_digit), bytes.next().and_then(hex_digit)) {
-            (Some(high), Some(low)) => decoded.push(high << 4 | low),
-            _ => return Err(BAD_ESCAPE),
-        }
-    }
-    Ok(decoded)
-}
-
-/// Percent-encodes `bytes`. This is the inverse of [`percent_decoded`].
-pub(super) fn escaped(bytes: &[u8]) -> String {
-    let escape = |&byte: &u8| match byte {
-        b'-' | b'.' | b'/' | b'_' | b'~' => char::from(byte).into(),
-        _ if byte.is_ascii_alphanumeric() => char::from(byte).into(),
-        _ => format!("%{byte:02X}"),
-    };
-    bytes.iter().map(escape).collect()
-}
-
-fn hex_digit(byte: u8) -> Option<u8> {
-    char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok())
-}
-
-/// Parses a decimal number. Unlike `str::parse`, this rejects a leading `+`.
-pub(super) fn parse_digits<T: FromStr>(text: &str) -> Option<T> {
-    text.parse().ok().filter(|_| is_digits(text))
-}
-
-pub(super) fn is_digits(text: &str) -> bool {
-    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
-}
-
-pub(super) const BAD_DB: &str = "the database is not a number";
-pub(super) const BAD_ESCAPE: &str =
-    "% must be followed by two hexadecimal digits; write %25 for a percent sign";
-pub(super) const BAD_PAIR: &str = "a parameter is written as in ?db=2&client_name=me";
-const BAD_TEXT: &str = "a name is not UTF-8";
-const NO_SENTINELS: &str = "what begins with sentinel_ is for redis+sentinel://";
-const TLS_ONLY: &str = "ca, cert, key and server_name are for TLS: rediss://";
-pub(super) const NO_PASSWORD: &str =
-    "the password is missing or empty; one without a user is written as :pass@host or ?pass=pass";
-
-/// Returns the best suggestion for a misspelled `name`. Prefers the `known` names that start with
-/// `name`, and then the name with the smallest edit distance.
-fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    let name = &*name.to_ascii_lowercase();
-    known.into_iter().min_by_key(|known| (!known.starts_with(name), edit_distance(name, known)))
-}
-
-/// Returns the Levenshtein distance, using only the first `COMPARED_CHARS_MAX` characters of `one`.
-fn edit_distance(one: &str, other: &str) -> usize {
-    let other: Vec<_> = other.chars().collect();
-    let mut row: Vec<_> = (0..=other.len()).collect();
-    for (i, letter) in one.chars().take(COMPARED_CHARS_MAX).enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
-        for (j, known) in other.iter().enumerate() {
-            let changed = diagonal + usize::from(letter != *known);
-            diagonal = row[j + 1];
-            row[j + 1] = changed.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[other.len()]
-}
-
-const COMPARED_CHARS_MAX: usize = 64;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn edit_distances() {
-        for (one, other, expected) in [
-            ("", "", 0),
-            ("", "ab", 2),
-            ("abc", "ac", 1),
-            ("kitten", "sitting", 3),
-            ("db", "bd", 2),
-        ] {
-            assert_eq!(
-                (edit_distance(one, other), edit_distance(other, one)),
-                (expected, expected),
-                "{one}"
-            );
-        }
-    }
-}
+pub(super) const ALWAYS_VERIFIED: &str = "certificate verification cannot be disabled; remove this option, and use ca=FILE for a private authority or pin=SHA256 for a self-signed certificate";
+pub(super) const BAD_DB: &str = "the database must be a number, as in redis://HOST/2";
+pub(super) const BAD_PAIR: &str =
+    "a parameter must have the form name=value; in a value, write & as %26";
+pub(super) const BAD_PROTOCOL: &str =
+    "protocol must be 2 or 3; it can be removed, because quorlock negotiates the version";
+pub(super) const BAD_SSL: &str = "ssl must be true or false";
+const BAD_TEXT: &str = "the value of a parameter is not valid UTF-8";
+pub(super) const NO_PASSWORD: &str = "the password is missing or empty; use USER:PASSWORD@HOST, or :PASSWORD@HOST for the default user";
+pub(super) const NO_SENTINELS: &str = "the sentinel parameters need a redis+sentinel:// URL";
+pub(super) const SSL_CONFLICT: &str =
+    "ssl=false contradicts the TLS scheme; remove the parameter, or use redis:// for plain text";
+pub(super) const TLS_ONLY: &str =
+    "this parameter needs TLS; use rediss://, or remove the parameter";
+pub(super) const UNIX_TLS: &str = "TLS is not supported on a Unix socket; use rediss://HOST:PORT";

@@ -3,6 +3,12 @@
 //! The structure of an invalid URL can only be guessed, so this module hides too much rather than
 //! risk showing part of a password.
 
+use super::{
+    escape::is_digits,
+    is_word, names,
+    scheme::{Kind, Scheme},
+};
+
 /// Returns `url` with `***` in place of the user, the password and anything that could be part of
 /// them.
 ///
@@ -12,30 +18,40 @@
 pub(super) fn redacted_url(url: &str) -> Box<str> {
     let (scheme, rest) = split_scheme(url);
     let (head, query) = split_before(rest, &['?', '&']);
-    let is_path = scheme.eq_ignore_ascii_case("unix:");
-    if query.contains('@') && !is_path {
+    let is_path = !scheme.is_empty() && !scheme.ends_with('/');
+    let lowercase = head.to_ascii_lowercase();
+    let has_password_option =
+        ["pass=", "password=", "pwd="].iter().any(|it| lowercase.contains(it));
+    // Text without a scheme can be anything, such as a command line.
+    let is_free_text = scheme.is_empty() && !url.chars().all(is_address_char);
+    if query.contains('@') && !is_path || has_password_option || is_free_text {
         return format!("{scheme}***").into();
     }
-    let (hidden, shown) = match head.rfind('@') {
-        Some(at) => ("***", head.split_at(at).1),
-        None => ("", head),
-    };
+    let (hidden, shown) = head.rsplit_once('@').map_or(("", head), |(_, shown)| ("***@", shown));
     let (shown, cut) = if is_path { (shown, "") } else { without_bad_port(shown) };
+    let (shown, cut) = match shown.find(|c| !is_address_char(c)) {
+        Some(end) => (&shown[..end], "***"),
+        None => (shown, cut),
+    };
     let query = redacted_query(query);
     format!("{scheme}{hidden}{shown}{cut}{query}").into()
 }
 
-/// Splits arbitrary text after `scheme://`, or after `unix:` if a path follows.
+/// Returns `true` if `c` is usual in a list of hosts or a path.
+fn is_address_char(c: char) -> bool {
+    c.is_alphanumeric() || "%,-./:[]_".contains(c)
+}
+
+/// Splits arbitrary text after `scheme://`, or after the colon of a Unix socket scheme if a path
+/// follows.
 ///
 /// The first part is empty if the text starts with neither.
 fn split_scheme(url: &str) -> (&str, &str) {
-    let is_scheme =
-        |text: &str| text.bytes().all(|byte| byte == b'+' || byte.is_ascii_alphanumeric());
-    let len = match url.split_once(':') {
-        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("unix") && !is_authority(rest) => {
-            "unix:".len()
+    let len = match (Scheme::split(url), url.split_once(':')) {
+        (Some((Scheme { kind: Kind::Unix, .. }, rest)), _) if !is_authority(rest) => {
+            url.len() - rest.len()
         }
-        Some((scheme, rest)) if is_scheme(scheme) && rest.starts_with("//") => {
+        (_, Some((scheme, rest))) if is_word(scheme, b"+-") && rest.starts_with("//") => {
             scheme.len() + "://".len()
         }
         _ => 0,
@@ -53,7 +69,7 @@ fn is_authority(rest: &str) -> bool {
 ///
 /// Returns the part of `head` to show, and a suffix to append: `***` or an empty string.
 fn without_bad_port(head: &str) -> (&str, &'static str) {
-    let brackets = head.rfind(']').map_or(0, |end| end + 1);
+    let brackets = head.find(']').filter(|_| head.starts_with('[')).map_or(0, |end| end + 1);
     let Some(colon) = head.split_at(brackets).1.find(':') else {
         return (head, "");
     };
@@ -63,7 +79,7 @@ fn without_bad_port(head: &str) -> (&str, &'static str) {
     if is_port && host != ":" { (head, "") } else { (host, "***") }
 }
 
-/// Redacts a query string. Keeps `db` with its value and the names of credential parameters.
+/// Redacts a query string. Keeps the names of known parameters and the number of the database.
 /// Everything else is hidden, because it may be part of a password.
 fn redacted_query(query: &str) -> String {
     query.split_inclusive(['?', '&']).map(redacted_pair).collect()
@@ -73,16 +89,12 @@ fn redacted_query(query: &str) -> String {
 fn redacted_pair(text: &str) -> String {
     let pair = text.trim_end_matches(['?', '&']);
     let separator = text.split_at(pair.len()).1;
-    let shown = match pair.split_once('=') {
-        Some(("db", _)) => pair,
-        Some(("user", _)) => "user=***",
-        Some(("pass", _)) => "pass=***",
-        Some(("sentinel_user", _)) => "sentinel_user=***",
-        Some(("sentinel_pass", _)) => "sentinel_pass=***",
-        None if pair.is_empty() => "",
-        _ => "***",
-    };
-    format!("{shown}{separator}")
+    match pair.split_once('=') {
+        Some(("db", number)) if is_digits(number) => text.into(),
+        Some((name, _)) if names::is_known(name) => format!("{name}=***{separator}"),
+        None if pair.is_empty() => text.into(),
+        _ => format!("***{separator}"),
+    }
 }
 
 /// Splits `text` before the first of `chars`. The second part is empty if none of them occurs.
@@ -117,10 +129,16 @@ mod tests {
             ("redis+sentinel://u:p@a,b", "redis+sentinel://***@a,b"),
             ("redis+sentinel://u:p,q", "redis+sentinel://u:***"),
             ("redis+sentinel://a/b?sentinel_pass=p", "redis+sentinel://a/b?sentinel_pass=***"),
-            ("u:p@a", "***@a"),
+            ("u:p@a", "***"),
+            ("a:1,password=p,ssl=True", "***"),
+            ("redis-cli -a p", "***"),
+            ("redis://a,password=p@q", "redis://***"),
+            ("redis://a;auth=p", "redis://a***"),
+            ("redis://u:p]q", "redis://u:***"),
+            ("redis://a?db=1;p&Password=p&ssl=no", "redis://a?db=***&Password=***&ssl=***"),
             ("unix://u:p@/a", "unix://***@/a"),
             ("unix:/a@b", "unix:***@b"),
-            ("unix:/a:b?db=x&user=u&pass=p@q&r", "unix:/a:b?db=x&user=***&pass=***&***"),
+            ("unix:/a:b?db=x&user=u&pass=p@q&r", "unix:/a:b?db=***&user=***&pass=***&***"),
             ("unix:/a&pass=p", "unix:/a&pass=***"),
         ] {
             assert_eq!(&*redacted_url(url), shown, "{url}");
@@ -150,10 +168,11 @@ mod tests {
 
         #[test]
         fn pass_is_never_shown(
-            before in "(unix:/{0,4}|redis://)[a-z%/@:]{1,3}[?&](db=x&|x&)?",
+            before in "(unix:/{0,4}|redis://)[a-z%/@:]{1,3}[?&,;# ](db=x[&;]|x&)?",
+            name in "pass|password|Password|sentinel_password",
             after in "[a-z0-9%?/@:=&# ]{0,9}",
         ) {
-            assert_hidden(&format!("{before}pass=hunter2{after}"));
+            assert_hidden(&format!("{before}{name}=hunter2{after}"));
         }
     }
 }

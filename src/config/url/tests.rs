@@ -4,10 +4,7 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 
-use super::{
-    parameters::{BAD_DB, BAD_ESCAPE, BAD_PAIR},
-    *,
-};
+use super::{escape::BAD_ESCAPE, names::UNKNOWN, parameters::*, scheme::*, *};
 use crate::config::{Credentials, Secret};
 
 /// Parses `url` and returns its address, user, password and database.
@@ -115,7 +112,7 @@ fn bad_sentinel_urls() {
         ("redis+sentinel://u:1,hunter2", BAD_SERVICE),
         ("redis+sentinel://a/s?sentinel_pass=hunter2&x", BAD_PAIR),
         ("redis+sentinel://a/s?sentinel_user=hunter2", NO_PASSWORD),
-        ("redis://a?sentinel_pass=hunter2", "what begins with sentinel_ is for redis+sentinel://"),
+        ("redis://a?sentinel_pass=hunter2", NO_SENTINELS),
     ]);
 }
 
@@ -140,6 +137,7 @@ fn cluster_urls() {
         ("redis+cluster://", NO_HOST),
         ("redis+cluster://a,,b", NO_HOST),
         ("redis+cluster://a,A.:6379", DUPLICATE_SEED),
+        (&format!("redis+cluster://{}", ["a"; 1001].join(",")), BAD_SEEDS),
         ("redis+cluster://a/x", BAD_DB),
         ("redis+cluster://u:hunter2@a,b:x", BAD_PORT),
     ]);
@@ -183,14 +181,22 @@ fn assert_rejected(table: &[(&str, &str)]) {
 fn bad_schemes() {
     assert_rejected(&[
         ("", BAD_SCHEME),
-        ("10.0.0.1", BAD_SCHEME),
-        ("localhost:6379", BAD_SCHEME),
-        ("/run/a.sock", BAD_SCHEME),
+        ("localhost", BAD_SCHEME),
+        ("10.0.0.1", "the scheme is missing; use redis://10.0.0.1, or rediss://10.0.0.1 for TLS"),
+        ("::1", "the scheme is missing; use redis://[::1], or rediss://[::1] for TLS"),
+        ("a:6380", "the scheme is missing; use redis://a:6380, or rediss://a:6380 for TLS"),
+        ("/run/a.sock", BARE_PATH),
+        ("a:6380,password=hunter2,ssl=True", OPTION_LIST),
+        ("redis-sentinel://hunter2@a,b/0#svc", FOREIGN_SENTINEL),
+        ("tls://a", FOREIGN_TLS),
+        ("redis-cli -h a -a hunter2", BAD_SCHEME),
+        ("REDIS_URL=redis://a?password=hunter2", BAD_SCHEME),
+        ("'redis://:hunter2@a", BAD_SCHEME),
+        ("rediss+unix:///a", BAD_SCHEME),
         ("http://a", BAD_SCHEME),
         ("://a", BAD_SCHEME),
         ("redis:a", BAD_SCHEME),
         ("redis:/a", BAD_SCHEME),
-        ("redis+unix:///a", BAD_SCHEME),
         ("redis:hunter2@a", BAD_SCHEME),
         (":hunter2@a:1", BAD_SCHEME),
         ("u:hunter2@a", BAD_SCHEME),
@@ -224,12 +230,16 @@ fn bad_hosts() {
         ("redis://127..1", BAD_HOST),
         ("redis://\u{fc}", BAD_HOST),
         ("redis://a%20b", BAD_HOST),
-        ("redis://a,b", BAD_HOST),
+        ("redis://a,b", MULTIPLE_HOSTS),
+        ("redis://a:1;b:1", MULTIPLE_HOSTS),
+        ("redis://a:1;redis://b:1", MULTIPLE_URLS),
+        ("redis://a redis://:hunter2@b", MULTIPLE_URLS),
+        ("redis://a:1,password=hunter2", OPTIONS_IN_HOST),
         ("redis://a:1,redis://b:1", MULTIPLE_URLS),
         ("redis://a]", BAD_HOST),
         (&format!("redis://{label}"), BAD_HOST),
         (&format!("redis://{name}"), BAD_HOST),
-        ("redis://a&pass=hunter2", BAD_HOST),
+        ("redis://a&pass=hunter2", OPTIONS_IN_HOST),
     ]);
 }
 
@@ -263,6 +273,7 @@ fn bad_ports_and_databases() {
         ("redis://a:+1", BAD_PORT),
         ("redis://a:-1", BAD_PORT),
         ("redis://a:http", BAD_PORT),
+        ("redis://a:6379:hunter2", BAD_PORT),
         ("redis://u:hunter2", BAD_PORT),
         ("redis://[::1]:x", BAD_PORT),
         ("redis://a/b", BAD_DB),
@@ -304,10 +315,9 @@ fn bad_characters() {
         ("redis://u:hunter2#x@a", BAD_HASH),
         ("redis://u:x#hunter2@a", BAD_HASH),
         ("redis://u:hunter2 @a", BAD_BLANK),
-        ("redis://u:hunter2@a\n", BAD_BLANK),
-        (" redis://u:hunter2@a", BAD_BLANK),
+        ("redis://u:hunter2\n@a", BAD_BLANK),
         ("redis://a\0", BAD_BLANK),
-        ("redis://a\u{a0}", BAD_BLANK),
+        ("redis://a\u{a0}b", BAD_BLANK),
         ("unix:/a\tb", BAD_BLANK),
     ]);
 }
@@ -327,16 +337,100 @@ fn every_parameter() {
 fn bad_parameters() {
     assert_rejected(&[
         ("unix:/a?pass=x&hunter2", BAD_PAIR),
-        ("unix:/a?db=1&", BAD_PAIR),
-        ("redis://a?client=me", "unknown parameter; the nearest that there is is client_name"),
-        ("redis://a/1?passwd=hunter2", "unknown parameter; the nearest that there is is pass"),
-        ("unix:/a?p%61ss=hunter2", "unknown parameter; the nearest that there is is pass"),
-        ("unix:/a?DB=1", "unknown parameter; the nearest that there is is db"),
-        ("unix:/a?pass=hunter2&pass=hunter2", "pass is given twice"),
-        ("redis://:hunter2@a?pass=hunter2", "pass is given twice"),
-        ("redis://a/1?db=1", "db is given twice"),
-        ("redis://a?node_timeout=5", "the unit of a duration is missing: write 10s, or 10ms"),
+        ("redis://a?client=me", "unknown parameter; did you mean client_name?"),
+        ("redis://a/1?passwd=hunter2", "unknown parameter; did you mean pass?"),
+        ("redis://a?databse=1", "unknown parameter; did you mean db?"),
+        ("redis://a?fencing=true", UNKNOWN),
+        ("redis://a?x=1", UNKNOWN),
+        ("unix:/a?pass=x&hunter2=y", UNKNOWN),
+        ("unix:/a?pass=hunter2&pass=hunter2", "pass is set twice; remove one of the values"),
+        ("redis://:hunter2@a?password=hunter2", "pass is set twice; remove one of the values"),
+        ("redis://a/1?db=1", "db is set twice; remove one of the values"),
+        ("redis://a?node_timeout=5", "a duration in a URL needs a unit, as in 500ms or 5s"),
+        ("redis://a?password=hunter2&protocol=4", BAD_PROTOCOL),
+        ("redis://a?password=x@hunter2", BAD_USER_INFO),
+        (
+            "redis://a?socket_timeout=5",
+            "unsupported parameter; use node_timeout with a unit, as in node_timeout=200ms",
+        ),
     ]);
+}
+
+/// Asserts that the URLs in each pair describe the same node, including its credentials.
+fn assert_equivalent(table: &[(&str, &str)]) {
+    let secrets = |url: &str| {
+        let sentinels = url.parse::<NodeConfig>().expect(url).sentinel_credentials;
+        (parts(url), [sentinels.user, sentinels.password].map(|it| Some(it?.as_bytes().to_vec())))
+    };
+    let shown = |url: &str| url.parse::<NodeConfig>().expect(url).to_string();
+    for (foreign, own) in table {
+        assert_eq!((shown(foreign), secrets(foreign)), (shown(own), secrets(own)), "{foreign}");
+    }
+}
+
+#[test]
+fn urls_of_other_clients() {
+    assert_equivalent(&[
+        ("\"redis://:p@a\"", "redis://:p@a"),
+        (" 'redis://a?pass=p'\r\n", "redis://:p@a"),
+        ("redis://a?password=p", "redis://:p@a"),
+        ("redis://u@a?password=p", "redis://u:p@a"),
+        ("redis://:p@a?username=u&database=2&", "redis://u:p@a/2"),
+        ("redis://a?clientName=me&DB=1", "redis://a/1?client_name=me"),
+        ("redis://a?protocol=3&ssl=false", "redis://a"),
+        ("redis://a/?protocol=resp2", "redis://a"),
+        ("redis://a?connect_timeout=1m%2030s", "redis://a?connect_timeout=90s"),
+        ("redis+unix:///a?db=1", "unix:/a?db=1"),
+        ("valkey+unix:/a", "unix:/a"),
+        ("redis+socket:///a?virtual_host=1", "unix:/a?db=1"),
+        ("unix://u:p@/a", "unix:/a?user=u&pass=p"),
+        (
+            "redis+sentinel://a/s?sentinelUsername=u&sentinel_password=p",
+            "redis+sentinel://a/s?sentinel_user=u&sentinel_pass=p",
+        ),
+    ]);
+}
+
+#[test]
+#[cfg(feature = "tls")]
+fn tls_urls_of_other_clients() {
+    assert_equivalent(&[
+        ("redis://a?ssl=True", "rediss://a"),
+        ("rediss://a?tls=1", "rediss://a"),
+        ("redis+ssl://a", "rediss://a"),
+        ("redis+cluster://a,b?ssl=true", "rediss+cluster://a,b"),
+        ("redis+sentinel://a/s?ssl=true", "rediss+sentinel://a/s"),
+        ("redis://a?ssl_ca_certs=/ca&ssl=true", "rediss://a?ca=/ca"),
+        ("rediss://a?ssl_certfile=c&tls-key=k&sni=n", "rediss://a?cert=c&key=k&server_name=n"),
+        ("rediss://a?ssl_cert_reqs=required&ssl_check_hostname=true", "rediss://a"),
+        ("rediss://a/0?ssl_cert_reqs=CERT_REQUIRED&skip_verify=false", "rediss://a"),
+    ]);
+    assert_rejected(&[
+        ("rediss://a?ssl=false", SSL_CONFLICT),
+        ("redis://a?ssl=true&tls=false", "ssl is set twice; remove one of the values"),
+        ("rediss://a?ca=a&cacert=b", "ca is set twice; remove one of the values"),
+        ("rediss://a?ssl_cert_reqs=none", ALWAYS_VERIFIED),
+        ("rediss://a?ssl_cert_reqs=optional", ALWAYS_VERIFIED),
+        ("rediss://a?ssl_check_hostname=false", ALWAYS_VERIFIED),
+        ("rediss://a?skip_verify=true", ALWAYS_VERIFIED),
+        ("rediss://:hunter2@a/#insecure", ALWAYS_VERIFIED),
+    ]);
+    assert!("rediss://a?ca=".parse::<NodeConfig>().is_err());
+}
+
+#[test]
+fn a_request_for_tls_never_yields_plain_text() {
+    assert_rejected(&[
+        ("redis://a?ssl=", BAD_SSL),
+        ("redis://a?ssl=required", BAD_SSL),
+        ("redis://a?ssl", BAD_PAIR),
+        ("redis://a?ssl_cert_reqs=required", TLS_ONLY),
+        ("redis://a?ssl=false&ca=/ca", TLS_ONLY),
+        ("redis://a?pin=00", TLS_ONLY),
+        ("unix:/a?ssl=true", UNIX_TLS),
+    ]);
+    let node = "redis://a?ssl=true".parse::<NodeConfig>();
+    assert_eq!(node.ok().map(|node| node.tls.is_some()), cfg!(feature = "tls").then_some(true));
 }
 
 #[test]
@@ -348,7 +442,7 @@ fn bad_paths() {
         ("unix:a", BAD_PATH_RELATIVE),
         ("unix:./a", BAD_PATH_RELATIVE),
         ("unix://a/b", BAD_PATH_RELATIVE),
-        ("unix://u:hunter2@/a", BAD_PATH_RELATIVE),
+        ("unix://u:hunter2@a", BAD_PATH_RELATIVE),
         ("unix:u:hunter2@/a", BAD_PATH_RELATIVE),
         ("unix:?pass=hunter2", BAD_PATH_RELATIVE),
         ("unix:/", BAD_PATH_DIRECTORY),

@@ -1,7 +1,6 @@
 //! Settings from the environment. Each variable is `QUORLOCK_` plus the setting's name in capitals.
 
 use std::{
-    borrow::Cow,
     env,
     ffi::{OsStr, OsString},
     os::unix::ffi::OsStringExt,
@@ -9,10 +8,8 @@ use std::{
 
 use quorlock::{FileKind, NodeConfig, Settings};
 
-use crate::{
-    exit::Failure,
-    output::{log, truncated},
-};
+use super::explain;
+use crate::{exit::Failure, output::log};
 
 pub(crate) const NODES: &str = "QUORLOCK_NODES";
 const NODES_FILE: &str = "QUORLOCK_NODES_FILE";
@@ -44,8 +41,8 @@ pub(super) fn settings(
         if !value.is_empty() {
             let settings = setting(key, &value);
             let settings = settings.map_err(|error| {
-                let (value, reason) = (truncated(&value), reason(error.message()));
-                Failure::usage(format_args!("{variable}={value}: {reason}"))
+                let (value, reason) = (explain::value(&value), explain::reason(error.message()));
+                Failure::usage(format_args!("invalid value {value} for {variable}: {reason}"))
             })?;
             layers.push((variable, settings));
         }
@@ -106,19 +103,21 @@ pub(super) fn warn_if_prefix_stripped() {
 pub(super) fn text(variable: &str) -> Result<String, Failure> {
     let text = value(variable).unwrap_or_default().into_string();
     text.map_err(|_| {
-        Failure::usage(format_args!("{variable} is not UTF-8: write other bytes as %FF"))
+        Failure::usage(format_args!(
+            "{variable} is not valid UTF-8; in a URL, percent-encode other bytes, as in %FF"
+        ))
     })
 }
 
-/// Parses `value` as the type of setting `key`. A duration without a unit is in seconds, as it is
-/// on the command line.
+/// Parses `value` as the type of setting `key`.
 fn setting(key: &str, value: &str) -> Result<Settings, toml::de::Error> {
     let read = |value| toml::Table::from_iter([(key.into(), value)]).try_into();
-    read(toml::Value::String(value.into())).or_else(|error| {
-        let is_number = value.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-        let seconds = is_number.then(|| format!("{value}s").into());
-        let readings = [value.parse().ok(), seconds, boolean(value).map(Into::into)];
-        readings.into_iter().flatten().find_map(|value| read(value).ok()).ok_or(error)
+    read(toml::Value::String(value.into())).or_else(|error: toml::de::Error| {
+        // A duration may be in quotes, but it does not take TOML's other ways to write a number.
+        let is_other_type = error.message().starts_with("invalid type");
+        let readings = [value.parse().ok(), boolean(value).map(Into::into)].into_iter().flatten();
+        let mut readings = readings.filter(|value: &toml::Value| is_other_type || value.is_str());
+        readings.find_map(|value| read(value).ok()).ok_or(error)
     })
 }
 
@@ -132,28 +131,6 @@ fn boolean(value: &str) -> Option<bool> {
     }
 }
 
-/// If a deserialization error names the expected type, rewrites the error as advice to the user,
-/// such as "write true or false".
-///
-/// Other errors are returned unchanged. They may quote the invalid value, which is safe because
-/// this function is not used for secret settings.
-fn reason(message: &str) -> Cow<'_, str> {
-    let expected =
-        message.rsplit_once(", expected ").map(|(_, expected)| describe_expected(expected));
-    expected.map_or_else(|| message.into(), |expected| format!("write {expected}").into())
-}
-
-/// Translates serde's name for an expected type into plain words.
-pub(super) fn describe_expected(expected: &str) -> String {
-    match expected {
-        "a boolean" => "true or false".into(),
-        "a sequence" => "a list in brackets".into(),
-        "a string" => "a text in quotes, as \"10s\"".into(),
-        "u32" => "a number".into(),
-        _ => expected.replace('`', ""),
-    }
-}
-
 /// Reads the node list from `QUORLOCK_NODES`, or else from the file in `QUORLOCK_NODES_FILE`.
 /// Returns a description of the source with the settings.
 fn nodes() -> Result<Option<(String, Settings)>, Failure> {
@@ -162,49 +139,18 @@ fn nodes() -> Result<Option<(String, Settings)>, Failure> {
     let file = text(NODES_FILE)?;
     if list.trim().is_empty() && !file.is_empty() {
         source = format!("{NODES_FILE}, {file}");
-        list = FileKind::Nodes
-            .read_to_string(&file)
-            .map_err(|error| Failure::usage(format_args!("{source}: {error}")))?;
+        list = FileKind::Nodes.read_to_string(&file).map_err(|error| {
+            Failure::usage(format_args!("cannot read {file} ({NODES_FILE}): {error}"))
+        })?;
     }
-    let urls = urls(&list);
-    // Report only the position, because the text may be part of a password.
-    if let Some(index) = urls.iter().position(|url| !is_url(url)) {
-        let message = format!(
-            "{source}: what stands in place {} is no URL, as redis://10.0.0.1 is; write a comma in a password as %2C",
-            index + 1,
-        );
-        return Err(Failure::usage(message));
-    }
-    let nodes: Result<Vec<NodeConfig>, _> = urls.iter().map(|url| url.parse()).collect();
     let mut settings = Settings::default();
-    settings.nodes = nodes.map_err(Failure::usage)?;
+    settings.nodes = NodeConfig::parse_list(&list)
+        .map_err(|error| Failure::usage(format_args!("{source}: {error}")))?;
     Ok(Some((source, settings)).filter(|(_, settings)| !settings.nodes.is_empty()))
 }
 
-/// Splits a comma- or whitespace-separated list into URLs.
-///
-/// Sentinel and cluster URLs (`redis+...`) use commas between their own hosts, so a piece without a
-/// scheme is appended to a preceding URL of that kind.
-fn urls(list: &str) -> Vec<String> {
-    let has_hosts =
-        |url: &&mut String| url.split_once("://").is_some_and(|(scheme, _)| scheme.contains('+'));
-    let mut urls: Vec<String> = Vec::new();
-    let pieces = list.split(|c: char| c == ',' || c.is_whitespace());
-    for piece in pieces.filter(|piece| !piece.is_empty()) {
-        match urls.last_mut().filter(|url| has_hosts(url) && !is_url(piece)) {
-            Some(url) => *url += &format!(",{piece}"),
-            None => urls.push(piece.into()),
-        }
-    }
-    urls
-}
-
-fn is_url(text: &str) -> bool {
-    text.contains("://") || text.starts_with("unix:")
-}
-
 /// The names of all settings except `nodes` and `groups`.
-const KEYS: [&str; 28] = [
+pub(super) const KEYS: [&str; 29] = [
     "ca",
     "cert",
     "client_name",
@@ -219,6 +165,7 @@ const KEYS: [&str; 28] = [
     "linger",
     "node_timeout",
     "password_file",
+    "pin",
     "recheck",
     "repair",
     "restart_guard",
@@ -238,20 +185,6 @@ const KEYS: [&str; 28] = [
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn commas_separate_urls_and_hosts_within_a_url() {
-        let list = "redis://a,redis+sentinel://b,c:1,d/s\nunix:/e,, redis+sentinel://f/t redis://g";
-        let expected = [
-            "redis://a",
-            "redis+sentinel://b,c:1,d/s",
-            "unix:/e",
-            "redis+sentinel://f/t",
-            "redis://g",
-        ];
-        assert_eq!(urls(list), expected);
-        assert_eq!(urls("redis://a,b"), ["redis://a", "b"]);
-    }
 
     #[test]
     fn every_setting_has_a_variable() {

@@ -6,13 +6,11 @@ use quorlock::{FileKind, Settings};
 use serde::Deserialize;
 
 use super::{
-    environment::{describe_expected, text, value},
+    environment::{text, value},
+    explain,
     nodes::NodeArgs,
 };
-use crate::{
-    exit::Failure,
-    output::{log, truncated},
-};
+use crate::{exit::Failure, output::log};
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -43,8 +41,8 @@ pub(super) fn settings(
     let Some((path, text)) = find(nodes)? else {
         return match named {
             Some(name) => Err(Failure::usage(format_args!(
-                "group {}: there is no file that could have it; name one by --config",
-                truncated(&name)
+                "cannot use group {}: no configuration file was found; pass one with --config",
+                explain::name(&name)
             ))),
             None => Ok(None),
         };
@@ -52,15 +50,23 @@ pub(super) fn settings(
     let path = path.display();
     let File { default, mut group } = toml::from_str(&text).map_err(|error| {
         let line = 1 + error.span().map_or(0, |span| text[..span.start].matches('\n').count());
-        Failure::usage(format_args!("{path}:{line}: {}", explain_error(error.message())))
+        Failure::usage(format_args!("{path}:{line}: {}", explain::file_error(&text, &error)))
     })?;
+    if group.is_empty() {
+        return Err(Failure::usage(format_args!(
+            "{path}: the file defines no group; add a [group.NAME] table with nodes = [\"redis://HOST\"]"
+        )));
+    }
     let only = || group.keys().next().filter(|_| group.len() == 1).cloned();
-    let names = group.keys().cloned().collect::<Vec<_>>().join(", ");
+    let names = group.keys().map(|name| explain::name(name)).collect::<Vec<_>>().join(", ");
     let name = named.or(default).or_else(only).ok_or_else(|| {
-        Failure::usage(format_args!("{path}: which group is meant? --group takes one of {names}"))
+        Failure::usage(format_args!(
+            "{path}: the file defines several groups ({names}); select one with --group, or set default in the file"
+        ))
     })?;
     let settings = group.remove(&name).ok_or_else(|| {
-        Failure::usage(format_args!("{path}: there is no group {}, but {names}", truncated(&name)))
+        let name = explain::name(&name);
+        Failure::usage(format_args!("{path}: group {name} not found; the file defines {names}"))
     })?;
     Ok(Some((format!("{path}, group {name}"), settings)))
 }
@@ -76,7 +82,7 @@ fn warn_if_file_ignored(nodes: &NodeArgs) {
         return;
     };
     let reason = match fs::metadata(&path) {
-        Ok(_) => "the nodes are given elsewhere; add --group NAME to use its other settings".into(),
+        Ok(_) => "the nodes are set by an argument or a variable; add --group NAME to use its other settings".into(),
         Err(error) => error.to_string(),
     };
     log(format_args!("warning: {} is ignored: {reason}", path.display()));
@@ -100,7 +106,10 @@ fn find(nodes: &NodeArgs) -> Result<Option<(PathBuf, String)>, Failure> {
             Ok(text) => return Ok(Some((path, text))),
             Err(error) if is_absent(&error) && !is_named => {}
             Err(error) => {
-                return Err(Failure::usage(format_args!("{}: {error}", path.display())));
+                return Err(Failure::usage(format_args!(
+                    "cannot read the configuration file {}: {error}",
+                    path.display()
+                )));
             }
         }
     }
@@ -111,24 +120,4 @@ fn find(nodes: &NodeArgs) -> Result<Option<(PathBuf, String)>, Failure> {
 /// a service's home directory may be `/dev/null`.
 fn is_absent(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
-}
-
-/// Rewrites a TOML error for users. For an unknown key, suggests the closest valid key instead of
-/// listing all of them.
-fn explain_error(message: &str) -> String {
-    let invalid = message.strip_prefix("invalid type: ");
-    if let Some((given, expected)) = invalid.and_then(|it| it.rsplit_once(", expected ")) {
-        // Do not quote a string value: it may be a URL with a password.
-        let given = if given.starts_with("string") { "a text" } else { given };
-        return format!("{given} stands where there must be {}", describe_expected(expected));
-    }
-    let mut names = message.split('`').skip(1).step_by(2);
-    let unknown = names.next().filter(|_| message.starts_with("unknown field"));
-    let nearest = |unknown| names.min_by_key(|known| strsim::levenshtein(unknown, known));
-    match unknown.and_then(|unknown| Some((unknown, nearest(unknown)?))) {
-        Some((unknown, nearest)) => {
-            format!("unknown key {unknown}; the nearest that there is is {nearest}")
-        }
-        None => message.into(),
-    }
 }

@@ -1,11 +1,13 @@
-//! Layered configuration, and `quorlock config`, which prints each setting with its source.
+//! Layered configuration.
 //!
 //! In order of precedence, a setting comes from the arguments, the environment, the configuration
 //! file or the defaults.
 
 mod environment;
+mod explain;
 mod file;
 mod nodes;
+mod show;
 
 use std::{
     ffi::OsString,
@@ -20,12 +22,9 @@ use quorlock::{Builder, ConfigError, InvalidRequest, NodeStatus, Settings, Shard
 pub(crate) use self::{
     environment::{NODES, SECRETS, normalize_variable},
     nodes::NodeArgs,
+    show::main,
 };
-use crate::{
-    exit::{Exit, Failure},
-    output::{log, print},
-    system::identity,
-};
+use crate::{exit::Failure, output::log, system::identity};
 
 /// The settings from the arguments, the environment, the configuration file and the defaults.
 ///
@@ -83,12 +82,15 @@ impl Config {
 
     /// Returns a builder for the nodes that are responsible for `resource`.
     pub(crate) fn builder(&self, resource: &[u8]) -> Result<Builder, Failure> {
-        let settings = self.settings();
-        let builder = self.base_builder(&settings)?;
+        self.builder_of(&self.settings(), resource)
+    }
+
+    fn builder_of(&self, settings: &Settings, resource: &[u8]) -> Result<Builder, Failure> {
+        let builder = self.base_builder(settings)?;
         if settings.groups.is_empty() {
             return Ok(builder);
         }
-        ShardedBuilder::from(settings)
+        ShardedBuilder::from(settings.clone())
             .settings(builder)
             .builder_of(resource)
             .map_err(Failure::usage)
@@ -131,24 +133,20 @@ impl Config {
                 let thread = thread.map_err(|error| {
                     Failure::system(format_args!("cannot start a thread: {error}"))
                 })?;
-                let result = thread.join().map_err(|_| Failure::system("a thread has panicked"))?;
+                let result = thread
+                    .join()
+                    .map_err(|_| Failure::system("internal error: a query thread panicked"))?;
                 Ok((name, result.map_err(Failure::usage)?))
             });
             results.collect()
         })
     }
 
+    /// Validates the groups of nodes, and returns a builder for each with the group's name.
     fn builders(&self) -> Result<Vec<(Option<String>, Builder)>, Failure> {
         let settings = self.settings();
-        let builder = self.base_builder(&settings)?;
-        if settings.groups.is_empty() {
-            return Ok(vec![(None, builder)]);
-        }
-        drop(self.builder(b"")?); // Validates every group.
-        let groups = settings.groups.into_iter().map(|(name, nodes)| {
-            (Some(name), nodes.into_iter().fold(builder.clone(), Builder::node_config))
-        });
-        Ok(groups.collect())
+        drop(self.builder_of(&settings, b"")?);
+        Ok(group_builders(self.base_builder(&settings)?, &settings))
     }
 
     /// Returns a builder with the settings that are common to all groups of nodes. The builder also
@@ -156,7 +154,7 @@ impl Config {
     fn base_builder(&self, settings: &Settings) -> Result<Builder, Failure> {
         if settings.nodes.is_empty() && settings.groups.is_empty() {
             let message = format!(
-                "no node is given: use --node URL, or set {NODES}, or write a file (quorlock config --help)"
+                "no nodes are configured; pass --node URL, set {NODES}, or create a configuration file (see quorlock config --help)"
             );
             return Err(Failure::usage(message));
         }
@@ -183,38 +181,34 @@ impl Config {
     }
 }
 
+/// Returns a copy of `common` for each group of nodes, with the group's name and nodes. If there
+/// are no groups, returns `common` itself without a name.
+fn group_builders(common: Builder, settings: &Settings) -> Vec<(Option<String>, Builder)> {
+    if settings.groups.is_empty() {
+        return vec![(None, common)];
+    }
+    let groups = settings.groups.clone().into_iter().map(|(name, nodes)| {
+        (Some(name), nodes.into_iter().fold(common.clone(), Builder::node_config))
+    });
+    groups.collect()
+}
+
 /// Warns if the password file is world-readable.
 pub(crate) fn warn_if_password_readable(settings: &Settings) {
     let Some(path) = &settings.password_file else {
         return;
     };
-    if fs::metadata(path).is_ok_and(|file| file.permissions().mode() & OTHERS_READ != 0) {
-        log(format_args!("warning: everybody on this machine can read {}", path.display()));
+    let is_exposed =
+        |file: fs::Metadata| file.is_file() && file.permissions().mode() & OTHERS_READ != 0;
+    if fs::metadata(path).is_ok_and(is_exposed) {
+        log(format_args!(
+            "warning: the password file {} is readable by all users; restrict it with chmod o-r",
+            path.display()
+        ));
     }
 }
 
 const OTHERS_READ: u32 = 0o004;
-
-/// Runs `quorlock config`: prints the effective settings as TOML, each with its source in a
-/// comment.
-pub(crate) fn main(nodes: &NodeArgs) -> Result<Exit, Failure> {
-    let config = Config::load(nodes, Settings::default())?;
-    let mut text = String::new();
-    let settings = toml::Table::try_from(config.settings()).map_err(Failure::system)?;
-    for (key, value) in &settings {
-        let has_key = |settings: &Settings| {
-            toml::Table::try_from(settings).is_ok_and(|table| table.contains_key(key))
-        };
-        let source = config.layers.iter().find(|(_, settings)| has_key(settings));
-        let source = source.map_or("", |(source, _)| source);
-        text += &format!("{key} = {value} # {source}\n");
-    }
-    if config.password.is_some() {
-        text += "# The password is hidden. It comes from QUORLOCK_PASSWORD\n";
-    }
-    print(text)?;
-    Ok(Exit::Code(0))
-}
 
 /// The default lock TTL of the `quorlock` command. It is longer than the library's default. If a
 /// holder crashes, others must wait for the TTL, and shell scripts can afford a longer wait.

@@ -9,29 +9,30 @@ use crate::{exit::Failure, parse};
 
 #[derive(Args, Debug)]
 pub(crate) struct NodeArgs {
-    /// A node: redis://[user:password@]host[:port][/db], by TLS rediss://… (with ?ca=FILE for an authority that the
-    /// system does not know, and cert, key and server_name alike), unix:/path, redis+sentinel://host,host,host/service for
-    /// the master that these sentinels name, or redis+cluster://host,host for a whole cluster. Give each of them, an odd number in all.
-    /// Default: the environment variable QUORLOCK_NODES, URLs with commas or spaces between them (which keeps
-    /// passwords out of the process list; a comma in a password is %2C there).
+    /// URL of a node; repeat the option for each node. Default: QUORLOCK_NODES.
+    ///
+    /// Use redis://[user:password@]host[:port][/db], rediss://... for TLS, unix:/path, redis+sentinel://host,host/service
+    /// or redis+cluster://host,host. A TLS URL accepts ?ca=FILE, pin, cert, key and server_name. Use an odd number of nodes.
+    ///
+    /// QUORLOCK_NODES takes URLs separated by commas or spaces, and keeps passwords out of the process list. In that
+    /// variable, write a comma in a password as %2C.
     #[arg(short = 'N', long = "node", value_name = "URL")]
     urls: Vec<String>,
 
-    /// What the keys on the nodes start with.
+    /// Prefix for all keys on the nodes. Clients with different prefixes do not exclude each other.
     #[arg(long, value_name = "PREFIX")]
     pub(crate) key_prefix: Option<OsString>,
 
-    /// How long connecting to a node may take, from looking up its name to its first answer. For nodes that are far
-    /// away. Default: 1s.
+    /// Time limit for connecting to a node, including the DNS lookup and the handshake. Default: 1s.
     #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration)]
     connect_timeout: Option<Duration>,
 
-    /// A file with groups of nodes and their settings. Default: QUORLOCK_CONFIG, ~/.config/quorlock.toml,
-    /// /etc/quorlock.toml. See quorlock config --help.
+    /// Configuration file (see quorlock config --help). Default: QUORLOCK_CONFIG, then ~/.config/quorlock.toml, then
+    /// /etc/quorlock.toml.
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
 
-    /// The group of that file that is meant. Default: QUORLOCK_GROUP, what the file says, or the only one.
+    /// Group to use from the configuration file. Default: QUORLOCK_GROUP, then the file's default or only group.
     #[arg(short, long, value_name = "NAME")]
     pub(crate) group: Option<String>,
 }

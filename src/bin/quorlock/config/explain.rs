@@ -1,0 +1,107 @@
+//! Error messages for invalid settings in the environment or the configuration file.
+
+use super::environment::KEYS;
+use crate::output::{quoted, truncated};
+
+/// Rewrites an error from parsing the configuration file `text`.
+pub(super) fn file_error(text: &str, error: &toml::de::Error) -> String {
+    let message = error.message();
+    if let Some((key, expected)) =
+        message.strip_prefix("unknown field `").and_then(|rest| rest.rsplit_once("`, expected "))
+    {
+        let known: Vec<_> = expected.split('`').skip(1).step_by(2).collect();
+        return format!("unknown key {}; {}", name(key), key_advice(key, &known));
+    }
+    let assignment = error.span().and_then(|span| {
+        let line = text.get(..span.start)?.rsplit('\n').next()?;
+        let key = line.trim_end().strip_suffix('=')?.trim();
+        Some((key, text.get(span)?.trim_matches(['"', '\''])))
+    });
+    match assignment {
+        Some((key, given)) if KEYS.contains(&key) && !given.is_empty() => {
+            format!("invalid value {} for {key}: {}", value(given), reason(message))
+        }
+        // Any other value may be a URL or a password.
+        Some((key, _)) if message.starts_with("invalid type") => {
+            format!("invalid value for {}: {}", name(key), reason(message))
+        }
+        _ => reason(message),
+    }
+}
+
+/// Rewrites a deserialization error so that it names the expected value in plain words, and omits
+/// the given value. Returns other messages unchanged.
+pub(super) fn reason(message: &str) -> String {
+    let is_from_serde = ["invalid type", "invalid value", "unknown variant"]
+        .iter()
+        .any(|start| message.starts_with(start));
+    let Some((_, expected)) = message.rsplit_once(", expected ").filter(|_| is_from_serde) else {
+        return message.into();
+    };
+    let expected = match expected {
+        "a boolean" => "true or false",
+        "a sequence" => "a list of URLs in brackets, as in [\"redis://HOST\"]",
+        "a string" | "path string" => "a string in quotes",
+        "a map" | "struct Settings" => "a table, as in [group.NAME]",
+        "u32" => "a whole number from 0 to 4294967295",
+        other => other,
+    };
+    format!("expected {}", expected.replace('`', ""))
+}
+
+/// Quotes the value of a setting for a message. Hides a value that may be a misplaced URL.
+pub(super) fn value(text: &str) -> String {
+    name(if text.contains("://") || text.contains(['@', '=']) { "***" } else { text })
+}
+
+/// Quotes the name of a key or group for a message.
+pub(super) fn name(text: &str) -> String {
+    quoted(truncated(text).as_bytes())
+}
+
+/// Returns the remedy for an unknown `key`, in a table that accepts the `known` keys.
+fn key_advice(key: &str, known: &[&str]) -> String {
+    let key = truncated(key).to_ascii_lowercase().replace('-', "_");
+    let is_top_level = !known.contains(&"nodes");
+    let key = match &*key {
+        "wait" => "timeout",
+        "node" | "url" | "urls" | "host" | "hosts" | "servers" => "nodes",
+        "prefix" | "namespace" => "key_prefix",
+        "username" => "user",
+        "lease" | "expire" | "expiry" => "ttl",
+        "cacert" | "ca_cert" | "ca_file" => "ca",
+        "fingerprint" | "pins" => "pin",
+        "sni" => "server_name",
+        "password" | "pass" => return "use password_file, or set QUORLOCK_PASSWORD".into(),
+        "tls" | "ssl" => return "for TLS, use rediss:// URLs in nodes".into(),
+        "db" | "database" | "port" => return "put it in the URL: redis://HOST:PORT/DB".into(),
+        key if COMMAND_OPTIONS.contains(&key) => {
+            let (option, variable) = (key.replace('_', "-"), key.to_ascii_uppercase());
+            return format!("it cannot be set in the file; use --{option} or QUORLOCK_{variable}");
+        }
+        key => key,
+    };
+    if is_top_level && (key == "nodes" || KEYS.contains(&key)) {
+        return format!("put {key} in a [group.NAME] table");
+    }
+    let distances = known.iter().map(|known| (strsim::osa_distance(key, known), *known));
+    match distances.filter(|(distance, known)| *distance <= known.len() / 3).min() {
+        Some((_, closest)) => format!("did you mean {closest}?"),
+        None if is_top_level => "expected default or a [group.NAME] table".into(),
+        None => format!("the keys are nodes, groups, {}", KEYS.join(", ")),
+    }
+}
+
+/// Options of `quorlock run` that have an environment variable but are not settings.
+const COMMAND_OPTIONS: [&str; 10] = [
+    "at_least",
+    "clear_env",
+    "conflict_exit_code",
+    "fencing",
+    "kill_after",
+    "max_hold",
+    "on_lost",
+    "quiet",
+    "report",
+    "verbose",
+];

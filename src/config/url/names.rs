@@ -1,0 +1,136 @@
+//! The names of URL parameters: other clients' spellings, and advice for unsupported names.
+
+use super::parameters::{PARAMETERS, Reason, Setter};
+
+/// Returns the canonical name and the setter of the parameter `name`, if it is supported.
+pub(super) fn find(name: &str) -> Option<(&'static str, Setter)> {
+    let name = normalized(name);
+    let (_, canonical) = spellings().find(|(spelling, _)| normalized(spelling) == name)?;
+    PARAMETERS.iter().copied().find(|(known, _)| *known == canonical)
+}
+
+/// Returns `true` if `name` is a parameter of quorlock or of another client. An error may quote
+/// such a name. Any other name may be part of a password.
+pub(super) fn is_known(name: &str) -> bool {
+    find(name).is_some() || replacement(name).is_some()
+}
+
+/// Returns the error for the unsupported parameter `name`, without quoting the name.
+pub(super) fn advice(name: &str) -> Reason {
+    match (replacement(name), closest(name)) {
+        (Some(advice), _) => format!("unsupported parameter; {advice}").into(),
+        (None, Some(closest)) => format!("unknown parameter; did you mean {closest}?").into(),
+        (None, None) => UNKNOWN.into(),
+    }
+}
+
+/// Returns each accepted spelling of a parameter, with the parameter's canonical name.
+fn spellings() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let aliases =
+        ALIASES.iter().flat_map(|(name, aliases)| aliases.iter().map(|alias| (*alias, *name)));
+    PARAMETERS.iter().map(|(name, _)| (*name, *name)).chain(aliases)
+}
+
+/// Returns the remedy for a parameter of another client that has no exact equivalent.
+fn replacement(name: &str) -> Option<&'static str> {
+    Some(match &*normalized(name) {
+        "timeout" | "sockettimeout" | "readtimeout" | "writetimeout" | "commandtimeout"
+        | "synctimeout" => "use node_timeout with a unit, as in node_timeout=200ms",
+        "socketconnecttimeout" | "dialtimeout" | "connectiontimeout" => {
+            "use connect_timeout with a unit, as in connect_timeout=3s"
+        }
+        "sslcapath" | "capath" => "use ca with a PEM file, as in ca=/etc/redis/ca.pem",
+        "sentinelmasterid" | "mastername" | "servicename" => {
+            "put the service in the path, as in redis+sentinel://HOST,HOST/SERVICE"
+        }
+        "addr" => "list all hosts in the URL, as in redis+cluster://HOST,HOST",
+        "keyprefix" | "prefix" => "remove it, and use the key_prefix setting",
+        "maxconnections"
+        | "poolsize"
+        | "pooltimeout"
+        | "minidleconns"
+        | "decoderesponses"
+        | "encoding"
+        | "healthcheckinterval"
+        | "retryontimeout"
+        | "maxretries"
+        | "socketkeepalive"
+        | "abortconnect"
+        | "family" => "remove it, because quorlock manages its own connections",
+        _ => return None,
+    })
+}
+
+/// Returns the parameter that `name` misspells or abbreviates, if one is close enough.
+fn closest(name: &str) -> Option<&'static str> {
+    let name = normalized(name);
+    let distances = spellings().filter_map(|(spelling, canonical)| {
+        let spelling = normalized(spelling);
+        let distance = edit_distance(&name, &spelling);
+        let is_abbreviation = name.len() >= 4 && spelling.starts_with(&name);
+        (is_abbreviation || distance <= spelling.len() / 4).then_some((distance, canonical))
+    });
+    distances.min().map(|(_, canonical)| canonical)
+}
+
+/// Removes the differences between `client_name`, `client-name` and `clientName`.
+fn normalized(name: &str) -> String {
+    name.to_ascii_lowercase().replace(['_', '-'], "")
+}
+
+/// Returns the Levenshtein distance, using only the first `COMPARED_CHARS_MAX` characters of `one`.
+fn edit_distance(one: &str, other: &str) -> usize {
+    let other: Vec<_> = other.chars().collect();
+    let mut row: Vec<_> = (0..=other.len()).collect();
+    for (i, letter) in one.chars().take(COMPARED_CHARS_MAX).enumerate() {
+        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
+        for (j, known) in other.iter().enumerate() {
+            let changed = diagonal + usize::from(letter != *known);
+            diagonal = row[j + 1];
+            row[j + 1] = changed.min(diagonal + 1).min(row[j] + 1);
+        }
+    }
+    row[other.len()]
+}
+
+const COMPARED_CHARS_MAX: usize = 64;
+
+/// Canonical parameter names, each with the names that have the same meaning in other clients.
+const ALIASES: &[(&str, &[&str])] = &[
+    ("ca", &["ssl_ca_certs", "sslrootcert", "tls_ca", "cacert"]),
+    ("cert", &["ssl_certfile", "sslcert", "tls_cert"]),
+    ("db", &["database", "virtual_host"]),
+    ("insecure", &["skip_verify", "insecure_skip_verify"]),
+    ("key", &["ssl_keyfile", "sslkey", "tls_key"]),
+    ("pass", &["password"]),
+    ("sentinel_pass", &["sentinel_password"]),
+    ("sentinel_user", &["sentinel_username"]),
+    ("server_name", &["sni"]),
+    ("ssl", &["tls"]),
+    ("ssl_cert_reqs", &["verify_peer", "reject_unauthorized"]),
+    ("user", &["username"]),
+];
+
+pub(super) const UNKNOWN: &str = "unknown parameter; remove it, or use db, user, pass, password_file, client_name, connect_timeout, node_timeout, ca, pin, cert, key, server_name, sentinel_user, sentinel_pass or sentinel_password_file";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn edit_distances() {
+        for (one, other, expected) in [
+            ("", "", 0),
+            ("", "ab", 2),
+            ("abc", "ac", 1),
+            ("kitten", "sitting", 3),
+            ("db", "bd", 2),
+        ] {
+            assert_eq!(
+                (edit_distance(one, other), edit_distance(other, one)),
+                (expected, expected),
+                "{one}"
+            );
+        }
+    }
+}
