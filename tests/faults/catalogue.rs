@@ -7,7 +7,7 @@ use crate::support::files::sources;
 
 /// The prefix and number of the fault IDs in each group.
 const GROUPS: [(char, usize); 7] =
-    [('T', 20), ('R', 11), ('S', 28), ('C', 9), ('P', 16), ('I', 9), ('L', 22)];
+    [('T', 20), ('R', 11), ('S', 28), ('C', 9), ('P', 16), ('I', 9), ('L', 23)];
 
 /// An entry of `catalogue.txt`.
 struct Fault {
