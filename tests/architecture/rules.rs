@@ -105,7 +105,11 @@ const FORBIDDEN: [(&str, &[&str], &str); 7] = [
         "the core takes the time as an argument",
     ),
     ("redlock/", &SYNC_PRIMITIVES, "the core shares no mutable state between threads"),
-    ("redlock/", &["metrics", "tracing"], "the core returns events, and higher layers record them"),
+    (
+        "redlock/",
+        &["metrics", "metrics_024", "tracing"],
+        "the core returns events, and higher layers record them",
+    ),
 ];
 
 const SYNC_PRIMITIVES: [&str; 10] = [
