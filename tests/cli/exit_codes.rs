@@ -94,10 +94,10 @@ fn held_lock_exits_with_the_conflict_code() {
         (&["-E", "2", "-n", "r", "--", "true"], 2),
         (&["-E", "200", "-w", "2", "r", "--", "true"], 200),
     ] {
-        let refused = output(&mut run(&servers, args));
+        let refused = output(run(&servers, args).env("QUORLOCK_VERBOSE", "1"));
         assert_code(&refused, expected);
         let message = stderr(&refused);
-        assert!(message.starts_with("quorlock: cannot lock \"r\": "), "{message}");
+        assert!(message.starts_with("quorlock: cannot lock \"r\""), "{message}");
         assert!(message.contains("0 of 3 nodes granted, 2 refused (need 2)"), "{message}");
         assert_eq!(message.lines().count(), 1, "{message}");
     }
@@ -164,7 +164,7 @@ fn missing_quorum_exits_with_69() {
     }
 }
 
-/// A silent node takes longer to detect than a refusal, but must not prolong the wait.
+/// A silent node is detected after the connect timeout, and is not tried again after the wait.
 #[test]
 fn a_wait_for_silent_nodes_is_bounded() {
     let servers = servers(3);
@@ -175,15 +175,15 @@ fn a_wait_for_silent_nodes_is_bounded() {
     assert!(stderr(&output).contains("timed out"), "{output:?}");
 }
 
-/// The node's URL sets a connect timeout that is longer than the wait.
+/// The connect timeout in the node's URL makes the second attempt outlast the wait.
 #[test]
-fn wait_limit_overrides_a_longer_connect_timeout() {
+fn wait_limit_cuts_short_a_repeated_attempt_to_connect() {
     let servers = servers(1);
     servers[0].pause().unwrap();
-    let url = format!("{}?connect_timeout=60s", servers[0].tcp_url());
-    let output = output(&mut quorlock(&["run", "--node", &url, "-w", "1", "r", "--", "true"]));
+    let url = format!("{}?connect_timeout=4s", servers[0].tcp_url());
+    let output = output(&mut quorlock(&["run", "--node", &url, "-w", "6", "r", "--", "true"]));
     assert_code(&output, 69);
-    assert!(stderr(&output).contains("the wait is over"), "{output:?}");
+    assert!(stderr(&output).contains("--wait expired while still connecting"), "{output:?}");
 }
 
 #[test]
@@ -240,7 +240,7 @@ fn wait_reports_quarantined_nodes_once() {
     let scratch = Scratch::new("young");
     let args = ["--restart-guard", "always", "-t", "1h", "r", "--", "true"];
     let waiter = start_telling(&mut run(&servers, &args), &scratch);
-    scratch.wait_until_told("restarted, asked for no new lock");
+    scratch.wait_until_told("quarantined for another");
     waiter.signal(Signal::TERM);
     assert_ended_by(&waiter.output(), Signal::TERM);
     assert_eq!(scratch.told().matches("trying again").count(), 1, "{}", scratch.told());
@@ -264,7 +264,7 @@ fn restart_guard_always_quarantines_new_nodes() {
     let args = ["--restart-guard", "always", "-t", "1h", "--no-wait", "r", "--", "true"];
     let first = output(&mut run(&servers, &args));
     assert_code(&first, 69);
-    assert!(stderr(&first).contains("restarted, asked for no new lock"), "{first:?}");
+    assert!(stderr(&first).contains("quarantined for another"), "{first:?}");
     // The quarantine ends after the longest TTL.
     let args = ["--restart-guard", "always", "-t", "3s", "--wait", "600", "r", "--", "true"];
     assert_code(&output(&mut run(&servers, &args)), 0);
@@ -288,7 +288,7 @@ fn node_that_denies_info_causes_one_warning() {
     assert_eq!(
         stderr(&said),
         format!(
-            "quorlock: {name} does not say when it was started (INFO is refused): a restart of it goes unnoticed\n"
+            "quorlock: warning: {name} rejects INFO, so quorlock cannot detect its restarts; grant +info to the ACL user\n"
         )
     );
 }
@@ -306,8 +306,8 @@ fn node_that_evicts_keys_causes_one_warning() {
     assert_eq!(
         stderr(&said),
         format!(
-            "quorlock: {name} throws keys away when its memory is full (maxmemory-policy): \
-             a lock that is held may be among them\n"
+            "quorlock: warning: {name} evicts keys when its memory is full, which can delete a held \
+             lock; set maxmemory-policy to noeviction\n"
         )
     );
 }

@@ -73,7 +73,7 @@ fn max_hold_terminates_the_command() {
     assert_eq!(stdout(&ended), "told\n");
     assert_eq!(
         stderr(&ended),
-        "quorlock: the lock was held for as long as --max-hold allows, ending the command\n"
+        "quorlock: the --max-hold limit was reached; terminating the command\n"
     );
     assert_eq!(keys(&servers), 0);
 }
@@ -86,7 +86,7 @@ fn max_hold_with_on_lost_ignore_lets_the_command_finish() {
     let line = format!("{}; exit 5", scratch.until_end());
     let args = ["-t", "1", "--max-hold", "0.5", "--on-lost", "ignore", "r", "-c", &line];
     let running = start_telling(&mut run(&servers, &args), &scratch);
-    scratch.wait_until_told("as --max-hold allows, and the command runs on without it");
+    scratch.wait_until_told("the --max-hold limit was reached; the command keeps running");
     wait_until("the lock's end", || keys(&servers) == 0);
     scratch.end();
     assert_code(&running.output(), 5);
@@ -117,15 +117,15 @@ fn nested_run_does_not_wait_for_an_enclosing_lock() {
     assert_eq!(stdout(&nested), "1\n");
     assert_eq!(
         stderr(&nested),
-        "quorlock: cannot lock \"r\": this runs under that lock, and would wait for itself; \
-         to wait in the background, pass --wait or unset QUORLOCK_TOKEN\n"
+        "quorlock: cannot lock \"r\": this command runs under that lock, so waiting without a time \
+         limit could deadlock; to wait in the background, pass --wait or unset QUORLOCK_TOKEN\n"
     );
     // The enclosing lock may be several levels up.
     let line =
         format!("{quorlock} run s -- {quorlock} run t -- {quorlock} run -E 9 r -- echo never");
     let nested = output(&mut run(&servers, &["r", "-c", &line]));
     assert_code(&nested, 9);
-    assert!(stderr(&nested).contains("this runs under that lock"), "{nested:?}");
+    assert!(stderr(&nested).contains("this command runs under that lock"), "{nested:?}");
     // A different prefix makes it a different lock.
     let line = format!("{quorlock} run --key-prefix other/ r -- echo nested");
     assert_eq!(stdout(&output(&mut run(&servers, &["r", "-c", &line]))), "nested\n");

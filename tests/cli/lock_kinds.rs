@@ -7,14 +7,6 @@ use crate::{
     *,
 };
 
-/// Returns a `quorlock` command for these servers, with timeouts that suit a busy machine.
-fn on(servers: &Servers, args: &[&str]) -> Command {
-    let mut command = quorlock(args);
-    command.env("QUORLOCK_NODES", servers.tcp_urls().join(","));
-    command.env("QUORLOCK_NODE_TIMEOUT", "10s").env("QUORLOCK_CONNECT_TIMEOUT", "10s");
-    command
-}
-
 /// Starts a holder that keeps the lock until the test ends.
 #[track_caller]
 fn holder(servers: &Servers, scratch: &Scratch, label: &str, args: &[&str]) -> Running {
@@ -27,7 +19,7 @@ fn holder(servers: &Servers, scratch: &Scratch, label: &str, args: &[&str]) -> R
 
 #[track_caller]
 fn status(servers: &Servers, args: &[&str], code: i32) -> String {
-    let output = output(&mut on(servers, &[&["status"], args].concat()));
+    let output = output(&mut quorlock_on(servers, &[&["status"], args].concat()));
     assert_code(&output, code);
     stdout(&output).into()
 }
@@ -40,8 +32,7 @@ fn several_resources_are_locked_together_or_not_at_all() {
     let _both = holder(&servers, &scratch, "both", &["-r", "a", "-r", "b"]);
     let taken = output(&mut run(&servers, &["-n", "-r", "b", "-r", "c", "--", "true"]));
     assert_code(&taken, 1);
-    assert!(stderr(&taken).starts_with("quorlock: cannot lock \"b\", \"c\": contended: "));
-    assert!(stderr(&taken).contains(" refused for \"b\" (need 2)"), "{taken:?}");
+    assert!(stderr(&taken).starts_with("quorlock: cannot lock \"b\", \"c\": "), "{taken:?}");
     assert_code(&output(&mut run(&servers, &["-n", "c", "true"])), 0);
     assert_code(&output(&mut run(&servers, &["-n", "a", "true"])), 1);
 }
@@ -107,7 +98,7 @@ fn permits_limit_the_number_of_holders() {
 #[test]
 fn extend_and_release_accept_handles_of_every_kind() {
     let servers = servers(3);
-    let step = |args: &[&str]| output(&mut on(&servers, args));
+    let step = |args: &[&str]| output(&mut quorlock_on(&servers, args));
     let acquire = |args: &[&str]| {
         let acquired = step(&[&["acquire", "-n"], args].concat());
         assert_code(&acquired, 0);
@@ -145,7 +136,7 @@ fn nested_shared_run_does_not_wait_for_the_enclosing_lock() {
     let line = format!("{} run -s b -- echo never", env!("CARGO_BIN_EXE_quorlock"));
     let nested = output(&mut run(&servers, &["-s", "b", "-c", &line]));
     assert_code(&nested, 1);
-    assert!(stderr(&nested).contains("this runs under that lock"), "{nested:?}");
+    assert!(stderr(&nested).contains("this command runs under that lock"), "{nested:?}");
     let nested = output(&mut run(&servers, &["-r", "a", "-r", "b", "-c", &line]));
     assert_code(&nested, 1);
 }
@@ -157,18 +148,18 @@ fn status_tolerates_malformed_holder_lists() {
     let token = "0a".repeat(20);
     let far = "9".repeat(30);
     for (list, shown) in [
-        ("shared:1\n".into(), "taken by a list with nobody in it"),
-        (format!("shared:1\nr 17{token}"), "taken by a list with nobody in it"),
-        (format!("permits:1\nr -5 0 {token}\n"), "taken by a list with nobody in it"),
+        ("shared:1\n".into(), "blocked by an empty holder list"),
+        (format!("shared:1\nr 17{token}"), "blocked by an empty holder list"),
+        (format!("permits:1\nr -5 0 {token}\n"), "blocked by an empty holder list"),
         (format!("shared:1\nr {far} 0 {token} ann\nr 5 \u{1b}\n"), "shared by 1"),
         (format!("permits:1\np 9 0 {token}\n").repeat(9), "1 permit is taken"),
-        (format!("shared:1\nw 9 0 {token}\n"), "kept for one who waits"),
+        (format!("shared:1\nw 9 0 {token}\n"), "reserved for a waiter"),
         ("shared:1".into(), "held by shared:1, expires in "),
     ] {
         for server in &*servers {
             server.command(&["SET", "r", &list, "PX", "600000"]).expect("an answer");
         }
-        let told = output(&mut on(&servers, &["status", "r"]));
+        let told = output(&mut quorlock_on(&servers, &["status", "r"]));
         let is_shown =
             |line: &str| line.split_once("  ").is_some_and(|(_, it)| it.starts_with(shown));
         assert_eq!(
@@ -177,7 +168,7 @@ fn status_tolerates_malformed_holder_lists() {
             "{told:?}"
         );
         assert!(!stdout(&told).contains('\u{1b}') && stderr(&told).is_empty(), "{told:?}");
-        let json = output(&mut on(&servers, &["status", "--json", "--all"]));
+        let json = output(&mut quorlock_on(&servers, &["status", "--json", "--all"]));
         let is_found = !shown.starts_with("held");
         assert_eq!(lines(&json).len(), usize::from(is_found), "{json:?}");
     }
@@ -186,7 +177,7 @@ fn status_tolerates_malformed_holder_lists() {
 #[test]
 fn extend_needs_the_number_of_permits_only_if_no_node_lists_all_holders() {
     let servers = servers(3);
-    let step = |args: &[&str]| output(&mut on(&servers, args));
+    let step = |args: &[&str]| output(&mut quorlock_on(&servers, args));
     let acquire =
         || stdout(&step(&["acquire", "-t", "10m", "--permits", "3", "r"])).trim_end().to_owned();
     let handles = [acquire(), acquire(), acquire()];
@@ -211,7 +202,7 @@ fn different_number_of_permits_causes_a_warning() {
     let (servers, scratch) = (servers(3), Scratch::new("mismatch"));
     let _ann = holder(&servers, &scratch, "ann", &["--permits", "2", "r"]);
     let warnings = |args: &[&str], code| {
-        let output = output(on(&servers, args).stdin(Stdio::piped()));
+        let output = output(quorlock_on(&servers, args).stdin(Stdio::piped()));
         assert_code(&output, code);
         stderr(&output).matches("warning: a holder of \"r\" uses ").count()
     };
@@ -222,7 +213,8 @@ fn different_number_of_permits_causes_a_warning() {
     assert_eq!(warnings(&["hold", "--permits", "5", "r"], 0), 1);
     assert!(!status(&servers, &["r"], 0).contains("--permits"));
 
-    let bob = output(&mut on(&servers, &["acquire", "--label", "bob", "--permits", "5", "r"]));
+    let bob =
+        output(&mut quorlock_on(&servers, &["acquire", "--label", "bob", "--permits", "5", "r"]));
     assert!(stderr(&bob).contains("--permits 2, but this command uses --permits 5"), "{bob:?}");
     let shown = status(&servers, &["r"], 0);
     assert!(shown.contains("uses --permits 2") && shown.contains("uses --permits 5"), "{shown}");

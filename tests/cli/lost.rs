@@ -23,8 +23,8 @@ fn lost_lock_terminates_the_command() {
     let output = running.output();
     assert_code(&output, 75);
     assert_eq!(scratch.line("term"), "term");
-    assert!(stderr(&output).contains("cannot extend the lock, trying again: it is valid for "));
-    assert!(stderr(&output).contains("the lock cannot be extended, ending the command: "));
+    assert!(stderr(&output).contains("cannot extend the lock, which expires in "));
+    assert!(stderr(&output).contains("terminating the command, because the lock cannot be "));
     servers[0].resume().unwrap();
 }
 
@@ -127,7 +127,7 @@ fn command_is_dead_before_the_next_holder_starts() {
     for holder in holders {
         let output = holder.output();
         assert_code(&output, 75);
-        assert!(stderr(&output).contains("the lock cannot be extended, ending the command"));
+        assert!(stderr(&output).contains("terminating the command, because the lock cannot be "));
     }
 }
 
@@ -203,10 +203,10 @@ fn command_that_cannot_be_signalled_is_reported_immediately() {
     let said = |text: &str| {
         wait_until(text, || fs::read_to_string(scratch.path("errors")).unwrap().contains(text));
     };
-    said("the command runs as another user: we cannot end it, nor pass signals on");
+    said("the command runs as another user, so quorlock cannot signal or terminate it");
     scratch.line("ready");
     servers[0].command(&["DEL", "r"]).unwrap();
-    said("the lock is lost, ending the command");
+    said("; terminating the command");
     // The command waits for this removal, and quorlock waits for the command.
     fs::remove_file(scratch.path("ready")).unwrap();
     assert_eq!(quorlock.wait().unwrap().code(), Some(75));
@@ -261,7 +261,7 @@ fn on_lost_ignore_lets_the_command_finish() {
     wait_until_held(&servers);
     servers[0].kill().unwrap();
     servers[1].kill().unwrap();
-    let words = "the command runs on without it";
+    let words = "the command keeps running";
     scratch.wait_until_told(words);
     scratch.end();
     let output = running.output();
@@ -334,7 +334,7 @@ fn lock_survives_a_short_outage() {
     scratch.wait_until_told("cannot extend the lock");
     servers[0].resume().unwrap();
     servers[1].resume().unwrap();
-    scratch.wait_until_told("the lock is extended again");
+    scratch.wait_until_told("extending the lock works again");
     scratch.end();
     assert_code(&running.output(), 8);
 }
@@ -368,7 +368,7 @@ fn lock_that_expires_while_stopped_is_lost() {
     let output = running.output();
     assert_code(&output, 75);
     assert_eq!(scratch.line("term"), "term");
-    assert!(stderr(&output).contains("its validity is over"), "{output:?}");
+    assert!(stderr(&output).contains("its validity has ended"), "{output:?}");
 }
 
 /// On resume, the extension is overdue but not yet attempted. The test uses many holders, because

@@ -7,12 +7,15 @@
 mod authority;
 mod check;
 mod child;
+mod command_line;
 mod config;
+mod conflicts;
 mod demo;
 mod exclusion;
 mod exit_codes;
 #[path = "../support/features.rs"]
 mod features;
+mod flock;
 mod hold_limits;
 mod invalid_input;
 mod json_examples;
@@ -32,6 +35,7 @@ mod terminal;
 mod tls;
 mod upgrades;
 mod usage;
+mod user_text;
 mod watch;
 
 use std::{
@@ -66,6 +70,30 @@ fn run(servers: &Servers, args: &[&str]) -> Command {
 fn run_giving(servers: &Servers, node_timeout: &str, args: &[&str]) -> Command {
     let mut command = quorlock(&["run", "--node-timeout", node_timeout]);
     command.env("QUORLOCK_NODES", servers.tcp_urls().join(",")).args(args);
+    command
+}
+
+/// Returns a `quorlock` command for these servers, with timeouts that suit a busy machine.
+fn quorlock_on(servers: &Servers, args: &[&str]) -> Command {
+    with_nodes(servers, quorlock(args))
+}
+
+/// Returns a command that runs `script` in `scratch`, with `quorlock` and the programs in `scratch`
+/// on the `PATH`.
+fn shell(servers: &Servers, scratch: &Scratch, script: &str) -> Command {
+    let ours = Path::new(env!("CARGO_BIN_EXE_quorlock")).parent().expect("a folder");
+    let path = std::env::var("PATH").expect("a path");
+    let mut shell = with_nodes(servers, Command::new("sh"));
+    shell.env("PATH", format!("{}:{}:{path}", ours.display(), scratch.text("")));
+    shell.env("XDG_CONFIG_HOME", "/no/such/folder").current_dir(scratch.path(""));
+    shell.args(["-c", script]).stdin(Stdio::null());
+    shell
+}
+
+/// Sets the nodes of `command`, with timeouts that suit a busy machine.
+fn with_nodes(servers: &Servers, mut command: Command) -> Command {
+    command.env("QUORLOCK_NODES", servers.tcp_urls().join(","));
+    command.env("QUORLOCK_NODE_TIMEOUT", "10s").env("QUORLOCK_CONNECT_TIMEOUT", "10s");
     command
 }
 

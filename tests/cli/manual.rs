@@ -46,5 +46,8 @@ fn each_subcommand_has_a_man_page() {
     assert!(page("quorlock-status").contains(".nf\nExit codes:\n  0    "));
     let refused = output(&mut quorlock(&["man", "/dev/null/man1"]));
     assert_code(&refused, 71);
-    assert!(stderr(&refused).starts_with("quorlock: /dev/null/man1: "), "{refused:?}");
+    assert!(
+        stderr(&refused).starts_with("quorlock: cannot write the man pages to /dev/null/man1: "),
+        "{refused:?}"
+    );
 }

@@ -43,13 +43,13 @@ fn waiters_are_listed_in_order() {
     let expected = [
         "  waiter 1: exclusive (ann) for 0.0ns on 2 of 3 nodes",
         "  waiter 2: shared for 0.0ns on 1 of 3 nodes",
-        r#"  waiter 3: permit (\"\x1b[2J) for 0.0ns on 2 of 3 nodes"#,
+        r#"  waiter 3: permit ("\x1b[2J) for 0.0ns on 2 of 3 nodes"#,
         "  waiter 4: exclusive (eve) for 0.0ns on 2 of 3 nodes",
     ];
     assert_eq!(stdout(&shown).lines().skip(4).collect::<Vec<_>>(), expected);
 
     let all = status(&servers, &["--all"]);
-    let summary = r#"; 4 queued: exclusive (ann) for 0.0ns, shared for 0.0ns, permit (\"\x1b[2J) for 0.0ns, …"#;
+    let summary = r#"; 4 queued: exclusive (ann) for 0.0ns, shared for 0.0ns, permit ("\x1b[2J) for 0.0ns, …"#;
     let [line] = stdout(&all).lines().collect::<Vec<_>>()[..] else { panic!("{all:?}") };
     assert!(line.starts_with("\"r\": held by") && line.ends_with(summary), "{line}");
 
@@ -58,7 +58,7 @@ fn waiters_are_listed_in_order() {
     let second =
         json!({"ticket": ticket, "mode": "shared", "label": null, "waited_secs": 0.0, "votes": 1});
     assert_eq!(line["queue"][1], second);
-    assert_eq!(line["queue"][2]["label"], r#"\"\x1b[2J"#);
+    assert_eq!(line["queue"][2]["label"], "\"\u{1b}[2J");
     assert_eq!([0, 1, 2].map(|node| line["nodes"][node]["queued"].clone()), [3, 3, 1]);
     assert_eq!((&line["waiting"], &line["reserved"]), (&json!([]), &json!(false)));
 }

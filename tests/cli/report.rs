@@ -101,6 +101,6 @@ fn unusable_report_path_is_a_usage_error() {
         assert_code(&Running { child: Some(child) }.output(), 64);
     }
     let told = fs::read_to_string(&log).expect("text");
-    assert_eq!(told.matches("it is no file that could be replaced").count(), 3, "{told}");
+    assert_eq!(told.matches("must be a regular file").count(), 3, "{told}");
     assert!(!told.contains("ran"), "{told}");
 }

@@ -72,7 +72,9 @@ fn holders_without_a_quorum_are_shown_as_split() {
     set(&servers, 1, &["bbbb", "PX", "60000"]);
     let output = status(&servers, &["r"]);
     assert_code(&output, 1);
-    assert!(stdout(&output).ends_with("\"r\": split: nobody holds it on a quorum of 2 nodes\n"));
+    assert!(
+        stdout(&output).ends_with("\"r\": split: no client holds it on a quorum (2 of 3 nodes)\n")
+    );
     set(&servers, 2, &["bbbb", "PX", "60000"]);
     let output = status(&servers, &["r"]);
     assert_code(&output, 0);
@@ -90,8 +92,8 @@ fn foreign_values_are_escaped_and_other_key_types_flagged() {
     let output = status(&servers, &["r"]);
     assert_code(&output, 1);
     let lines: Vec<_> = stdout(&output).lines().collect();
-    assert!(lines[0].contains(r"held by a\x1b[31…, never expires"), "{lines:?}");
-    assert!(lines[1].ends_with("taken by a key that is no lock"), "{lines:?}");
+    assert!(lines[0].contains(r"held by a\x1b[31m, never expires"), "{lines:?}");
+    assert!(lines[1].ends_with("not a lock: the key holds another Redis data type"), "{lines:?}");
 }
 
 #[test]
@@ -185,10 +187,23 @@ fn all_warns_if_the_list_is_incomplete() {
     let shown = stdout(&output).lines().count();
     assert!((10_000..11_000).contains(&shown), "{shown} locks");
     assert!(
-        stderr(&output).contains(": not searched to the end: it has 10000 locks"),
+        stderr(&output).contains(": the scan is incomplete: it stopped at 10000 locks"),
         "{output:?}"
     );
-    assert!(stderr(&output).contains("there may be other locks"), "{output:?}");
+    assert!(stderr(&output).contains("the list may be incomplete"), "{output:?}");
+}
+
+#[test]
+fn all_does_not_claim_that_there_are_no_locks_without_a_quorum() {
+    let mut servers = servers(3);
+    for node in 0..3 {
+        servers[node].kill().unwrap();
+        let output = status(&servers, &["--connect-timeout", "10s", "--all"]);
+        let (code, expected) = if node == 0 { (0, "no locks found\n") } else { (69, "") };
+        assert_code(&output, code);
+        assert_eq!(stdout(&output), expected);
+        assert_eq!(stderr(&output).matches("cannot scan ").count(), node + 1, "{output:?}");
+    }
 }
 
 #[test]

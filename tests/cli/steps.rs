@@ -6,22 +6,10 @@ use serde_json::Value;
 
 use crate::{json_examples::is_like, *};
 
-/// Returns a `quorlock` command with these arguments for these servers.
-fn step(servers: &Servers, args: &[&str]) -> Command {
-    on(servers, quorlock(args))
-}
-
-/// Sets the nodes of `command`, with timeouts that suit a busy machine.
-fn on(servers: &Servers, mut command: Command) -> Command {
-    command.env("QUORLOCK_NODES", servers.tcp_urls().join(","));
-    command.env("QUORLOCK_NODE_TIMEOUT", "10s").env("QUORLOCK_CONNECT_TIMEOUT", "10s");
-    command
-}
-
 /// Acquires a lock and returns its handle.
 #[track_caller]
 fn acquire(servers: &Servers, args: &[&str]) -> String {
-    let acquired = output(&mut step(servers, &[&["acquire"], args].concat()));
+    let acquired = output(&mut quorlock_on(servers, &[&["acquire"], args].concat()));
     assert_code(&acquired, 0);
     stdout(&acquired).strip_suffix('\n').expect("a line").into()
 }
@@ -48,11 +36,7 @@ fn help_example_script_holds_the_lock_across_steps() {
          done
          {script} && echo \"$lock\""
     );
-    let ours = Path::new(env!("CARGO_BIN_EXE_quorlock")).parent().expect("a folder");
-    let path = format!("{}:{}", ours.display(), std::env::var("PATH").expect("a path"));
-    let mut shell = on(&servers, Command::new("sh"));
-    shell.args(["-c", &script]).env("PATH", path).current_dir(scratch.path(""));
-    let ended = output(shell.env("XDG_CONFIG_HOME", "/no/such/folder"));
+    let ended = output(&mut shell(&servers, &scratch, &script));
     assert_code(&ended, 0);
     assert_eq!(stderr(&ended), "");
     let handle = stdout(&ended).lines().last().expect("a handle");
@@ -70,11 +54,11 @@ fn extend_defaults_to_the_original_ttl() {
     let value = servers[0].get("a b\n*").expect("an answer").expect("a lock");
     assert!(value.ends_with(&format!(":{}", std::process::id())), "{value}");
     for (args, least) in [(&["-t", "20m"][..], 1100), (&[], 500)] {
-        assert_code(&output(&mut step(&servers, &[&["extend", &handle], args].concat())), 0);
+        assert_code(&output(&mut quorlock_on(&servers, &[&["extend", &handle], args].concat())), 0);
         let remaining = remaining(&servers, "a b\n*");
         assert!(remaining.iter().all(|secs| (least..least + 101).contains(secs)), "{remaining:?}");
     }
-    assert_code(&output(&mut step(&servers, &["release", &handle])), 0);
+    assert_code(&output(&mut quorlock_on(&servers, &["release", &handle])), 0);
     assert_eq!(keys(&servers), 0);
 }
 
@@ -82,19 +66,22 @@ fn extend_defaults_to_the_original_ttl() {
 fn stale_handle_neither_extends_nor_releases() {
     let servers = servers(3);
     let handle = acquire(&servers, &["r"]);
-    let refused = output(&mut step(&servers, &["acquire", "-nq", "-E", "9", "r"]));
+    let refused = output(&mut quorlock_on(&servers, &["acquire", "-nq", "-E", "9", "r"]));
     assert_code(&refused, 9);
     assert_eq!(stderr(&refused), "");
-    assert_code(&output(&mut step(&servers, &["release", &handle])), 0);
+    assert_code(&output(&mut quorlock_on(&servers, &["release", &handle])), 0);
     for verb in ["extend", "release"] {
-        let late = output(&mut step(&servers, &[verb, &handle]));
+        let late = output(&mut quorlock_on(&servers, &[verb, &handle]));
         assert_code(&late, 75);
-        assert_eq!(stderr(&late), "quorlock: the lock on \"r\" is lost: free on 3 of 3 nodes\n");
+        assert_eq!(
+            stderr(&late),
+            "quorlock: the lock on \"r\" has expired or was released; current state: free on 3 of 3 nodes\n"
+        );
     }
     let other = acquire(&servers, &["--label", "bob@web-1", "r"]);
     let held = format!("held by {}… (bob@web-1) on 3 of 3 nodes, expires in ", &other[..8]);
     for verb in ["extend", "release"] {
-        let late = output(&mut step(&servers, &[verb, &handle]));
+        let late = output(&mut quorlock_on(&servers, &[verb, &handle]));
         assert_code(&late, 75);
         assert!(stderr(&late).contains(&held), "{late:?}");
     }
@@ -106,11 +93,11 @@ fn malformed_handle_is_a_usage_error() {
     for args in [&["extend", ""][..], &["release", ""], &["release", "nightly-report"]] {
         let refused = output(quorlock(args).env("QUORLOCK_NODES", "redis://192.0.2.1"));
         assert_code(&refused, 64);
-        assert!(stderr(&refused).contains("is no handle: quorlock acquire writes one"));
+        assert!(stderr(&refused).contains("is not a lock handle; pass the output of"));
     }
     let token = output(&mut quorlock(&["release", "--token", "6d1bdd7b", "r"]));
     assert_code(&token, 64);
-    assert!(stderr(&token).contains("the token is not 40 hex digits"), "{token:?}");
+    assert!(stderr(&token).contains("the token must be 40 lowercase hex digits"), "{token:?}");
 }
 
 #[test]
@@ -119,21 +106,21 @@ fn steps_without_a_quorum_leave_the_lock_intact() {
     let handle = acquire(&servers, &["r"]);
     (0..2).for_each(|node| servers[node].pause().expect("it stops"));
     for verb in ["extend", "release"] {
-        let mut step = step(&servers, &[verb, &handle]);
+        let mut step = quorlock_on(&servers, &[verb, &handle]);
         assert_code(&output(step.env("QUORLOCK_CONNECT_TIMEOUT", "300ms")), 69);
     }
     (0..2).for_each(|node| servers[node].resume().expect("it goes on"));
-    assert_code(&output(&mut step(&servers, &["release", &handle])), 0);
+    assert_code(&output(&mut quorlock_on(&servers, &["release", &handle])), 0);
 }
 
 #[test]
 fn release_accepts_the_token_from_status() {
     let servers = servers(3);
     let handle = acquire(&servers, &["r"]);
-    let shown = output(&mut step(&servers, &["status", "--full-token", "r"]));
+    let shown = output(&mut quorlock_on(&servers, &["status", "--full-token", "r"]));
     let token = &handle[..40];
     assert!(stdout(&shown).contains(token), "{shown:?}");
-    assert_code(&output(&mut step(&servers, &["release", "--token", token, "r"])), 0);
+    assert_code(&output(&mut quorlock_on(&servers, &["release", "--token", token, "r"])), 0);
     assert_eq!(keys(&servers), 0);
 }
 
@@ -141,7 +128,7 @@ fn release_accepts_the_token_from_status() {
 fn forced_release_shows_the_holder_and_needs_confirmation() {
     let servers = servers(3);
     let force = |args: &[&str]| {
-        output(&mut step(&servers, &[&["release", "--force"], args, &["r"]].concat()))
+        output(&mut quorlock_on(&servers, &[&["release", "--force"], args, &["r"]].concat()))
     };
     assert_code(&force(&[]), 0);
     let handle = acquire(&servers, &["--label", "ann@web-2", "r"]);
@@ -149,7 +136,7 @@ fn forced_release_shows_the_holder_and_needs_confirmation() {
     assert_code(&asked, 64);
     let held = format!("\"r\": held by {}… (ann@web-2) on 3 of 3 nodes, expires in", &handle[..8]);
     assert!(stderr(&asked).contains(&held), "{asked:?}");
-    assert!(stderr(&asked).ends_with("nobody is there to be asked: --yes releases it\n"));
+    assert!(stderr(&asked).ends_with("without a terminal; pass --yes to release the lock\n"));
     assert_eq!(keys(&servers), 3);
     assert_code(&force(&["--yes"]), 0);
     assert_eq!(keys(&servers), 0);
@@ -161,15 +148,15 @@ fn forced_release_refuses_a_foreign_key() {
     for server in &*servers {
         server.command(&["SET", "r", "somebody else's"]).expect("an answer");
     }
-    let refused = output(&mut step(&servers, &["release", "--force", "--yes", "r"]));
+    let refused = output(&mut quorlock_on(&servers, &["release", "--force", "--yes", "r"]));
     assert_code(&refused, 1);
-    assert!(stderr(&refused).contains("that is no lock of quorlock's"), "{refused:?}");
+    assert!(stderr(&refused).contains("does not hold a quorlock lock"), "{refused:?}");
     assert_eq!(keys(&servers), 3);
 }
 
 /// Starts `quorlock hold`, waits until it has the lock, and returns it with its stdin.
 fn hold(servers: &Servers, args: &[&str]) -> (std::process::ChildStdin, Running) {
-    let mut command = step(servers, &[&["hold"], args].concat());
+    let mut command = quorlock_on(servers, &[&["hold"], args].concat());
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("quorlock starts");
     let mut line = String::new();
@@ -202,17 +189,17 @@ fn hold_ends_on_a_signal() {
 fn hold_ends_when_the_lock_is_lost() {
     let servers = servers(3);
     let (_input, holder) = hold(&servers, &["-t", "2", "r"]);
-    assert_code(&output(&mut step(&servers, &["release", "--force", "--yes", "r"])), 0);
+    assert_code(&output(&mut quorlock_on(&servers, &["release", "--force", "--yes", "r"])), 0);
     let lost = holder.output();
     assert_code(&lost, 75);
-    assert!(stderr(&lost).contains("the lock is lost: a quorum of nodes does not hold it"));
+    assert!(stderr(&lost).contains("the lock was lost: a quorum of nodes does not hold it"));
 }
 
 /// A shell script gives its background jobs `/dev/null` as stdin.
 #[test]
 fn hold_continues_if_stdin_is_dev_null() {
     let servers = servers(3);
-    let holder = start(&mut step(&servers, &["hold", "-t", "2", "r"]));
+    let holder = start(&mut quorlock_on(&servers, &["hold", "-t", "2", "r"]));
     wait_until_held(&servers);
     wait_until_extended(&servers, 2);
     holder.signal(Signal::INT);
@@ -224,7 +211,7 @@ fn json_and_fencing_output_match_the_help() {
     let servers = servers(3);
     let example = json_examples::example("acquire");
     let told = |args: &[&str]| -> Value {
-        let told = output(&mut step(&servers, args));
+        let told = output(&mut quorlock_on(&servers, args));
         let told = serde_json::from_str(stdout(&told)).expect("JSON");
         assert!(is_like(&told, &example), "{told:#}");
         told
@@ -234,7 +221,7 @@ fn json_and_fencing_output_match_the_help() {
     let handle = taken["handle"].as_str().expect("a text");
     let extended = told(&["extend", "--json", "-t", "100s", handle]);
     assert!(extended["validity_secs"].as_f64().expect("a number") > 90.0, "{extended}");
-    assert_code(&output(&mut step(&servers, &["release", handle])), 0);
+    assert_code(&output(&mut quorlock_on(&servers, &["release", handle])), 0);
     let line = acquire(&servers, &["--fencing", "r"]);
     let (_, number) = line.split_once(' ').expect("two words");
     assert!(
@@ -242,7 +229,7 @@ fn json_and_fencing_output_match_the_help() {
     );
     // A script may pass the handle and the fencing token as one argument.
     for verb in ["extend", "release"] {
-        assert_code(&output(&mut step(&servers, &[verb, &line])), 0);
+        assert_code(&output(&mut quorlock_on(&servers, &[verb, &line])), 0);
     }
-    assert_code(&output(&mut step(&servers, &["acquire", "-n", "r"])), 0);
+    assert_code(&output(&mut quorlock_on(&servers, &["acquire", "-n", "r"])), 0);
 }

@@ -111,7 +111,7 @@ fn nested_run_that_times_out_names_the_enclosing_lock() {
     let args = ["-t", "1h", "r", quorlock, "run", "-w", "10", "-E", "9", "r", "true"];
     let output = output(&mut patient_run(&servers, &args));
     assert_code(&output, 9);
-    assert!(stderr(&output).contains("this runs under that lock"), "{output:?}");
+    assert!(stderr(&output).contains("this command runs under that lock"), "{output:?}");
 }
 
 #[test]

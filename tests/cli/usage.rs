@@ -56,7 +56,7 @@ fn stdout_write_error_exits_with_71() {
     assert_code(&ended, 71);
     assert_eq!(
         stderr(&ended),
-        "quorlock: cannot write what was asked for: No space left on device (os error 28)\n"
+        "quorlock: cannot write to standard output: No space left on device (os error 28)\n"
     );
 }
 
@@ -100,9 +100,11 @@ fn password_with_a_comma_is_not_leaked() {
         let mut command = quorlock(&["run", "-v", "r", "--", "true"]);
         let output = output(command.env("QUORLOCK_NODES", url));
         assert_code(&output, 64);
-        assert_eq!(
-            stderr(&output),
-            "quorlock: QUORLOCK_NODES: what stands in place 2 is no URL, as redis://10.0.0.1 is; write a comma in a password as %2C\n"
+        let message = stderr(&output);
+        assert!(message.contains("entry 2") && message.contains("comma as %2C"), "{message}");
+        assert!(
+            ["hun", "ter2", "te:", "r2"].iter().all(|part| !message.contains(part)),
+            "{message}"
         );
     }
     let servers = servers(1);
@@ -120,7 +122,7 @@ fn non_utf8_nodes_variable_has_its_own_error() {
     assert_code(&output, 64);
     assert_eq!(
         stderr(&output),
-        "quorlock: QUORLOCK_NODES is not UTF-8: write other bytes as %FF\n"
+        "quorlock: QUORLOCK_NODES is not valid UTF-8; in a URL, percent-encode other bytes, as in %FF\n"
     );
 }
 
@@ -131,7 +133,7 @@ fn even_number_of_nodes_causes_a_warning() {
     assert_code(&output, 0);
     assert_eq!(
         stderr(&output),
-        "quorlock: warning: 2 nodes outlive 0 failed, no more than 1 do: use an odd number\n"
+        "quorlock: warning: 2 nodes tolerate no more failures than 1 would; use an odd number of nodes\n"
     );
 }
 

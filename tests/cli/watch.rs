@@ -128,7 +128,7 @@ fn watch_polls_without_tracking() {
     let mut command = quorlock(&["watch", "r"]);
     command.env("QUORLOCK_NODES", servers.tcp_urls().join(",")).env("QUORLOCK_TRACKING", "false");
     let _running = start_telling(&mut command, &scratch);
-    scratch.wait_until_told("does not tell of changes: it is asked once a second");
+    scratch.wait_until_told("does not send change notifications; polling it once a second");
     let looks = || calls(&servers[0], &["get"]);
     let before = looks();
     wait_until("more looks", || looks() > before + 1);

@@ -5,18 +5,21 @@
 
 use std::{ffi::OsString, os::unix::ffi::OsStrExt};
 
-use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind};
+use clap::{
+    ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind,
+};
 
 use crate::{
     check,
     config::{NodeArgs, normalize_variable},
+    escape::printable,
     exit::Failure,
     manual,
     output::{redact_urls, truncated},
     parse, run, status, steps,
 };
 
-/// Distributed locks over N independent Redis or Valkey masters.
+/// Distributed locks on one or more independent Redis or Valkey servers.
 #[derive(Debug, Parser)]
 #[command(name = "quorlock", version)]
 pub(crate) struct Cli {
@@ -27,45 +30,46 @@ pub(crate) struct Cli {
 #[derive(Debug, Subcommand)]
 #[allow(clippy::large_enum_variant)] // Only one value is ever created.
 pub(crate) enum Command {
-    /// Hold a lock while a command runs: flock(1) across machines.
+    /// Run a command while holding a lock, like flock(1) across machines.
     #[command(override_usage = run::options::USAGE, after_help = run::options::help())]
+    #[command(args_override_self = true, version)]
     Run(run::Options),
-    /// Take a lock and leave it to other commands, for scripts whose steps are separate processes.
-    #[command(after_help = steps::help())]
+    /// Acquire a lock, print its handle and exit without releasing it.
+    #[command(after_help = steps::help(), args_override_self = true)]
     Acquire(steps::AcquireOptions),
-    /// Extend a lock that `acquire` took.
+    /// Extend a lock, given the handle that `acquire` printed.
     #[command(after_help = steps::help())]
     Extend(steps::extend::Options),
-    /// Release a lock that `acquire` took, or take it away from whoever has it.
+    /// Release a lock by handle, by token or by force.
     #[command(override_usage = steps::release::USAGE, after_help = steps::help())]
     Release(steps::release::Options),
-    /// Hold a lock until standard input ends, or a signal comes.
-    #[command(after_help = steps::help())]
+    /// Hold a lock until standard input closes or a signal arrives.
+    #[command(after_help = steps::help(), args_override_self = true)]
     Hold(steps::AcquireOptions),
-    /// Show who holds a lock, node by node.
+    /// Show the holders and waiters of a lock on each node.
     #[command(after_help = status::help())]
     Status(status::Options),
-    /// Show how a lock changes hands, as the nodes tell it.
+    /// Print the state of a lock whenever it changes.
     #[command(after_help = status::watch::help())]
     Watch(status::watch::Options),
-    /// Ask every node what it is, and say what is wrong and what to do.
+    /// Check the nodes for problems and suggest fixes.
     #[command(after_help = check::help())]
     Check(check::Options),
-    /// Show the settings that hold, and where each comes from.
+    /// Print the effective settings and the source of each.
     #[command(after_help = CONFIG_HELP)]
     Config(NodeArgs),
-    /// Start servers on this machine and show what the lock does when they fail.
+    /// Start local servers and show how locking behaves when they fail.
     Demo(Demo),
-    /// Print what a shell needs to complete what is typed.
+    /// Print a shell completion script.
     #[command(after_help = manual::COMPLETIONS_HELP)]
     Completions(manual::Completions),
-    /// Write the man pages into a folder.
+    /// Write the man pages to a directory.
     Man(manual::Pages),
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Demo {
-    /// How many servers to start.
+    /// The number of servers to start (3 to 15).
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = parse::number::<3, 15>)]
     pub(crate) nodes: u8,
 }
@@ -81,15 +85,30 @@ pub(crate) enum Parsed {
 
 impl Cli {
     pub(crate) fn parse_args(args: &[OsString]) -> Result<Parsed, Failure> {
-        let parsed = definition(args).try_get_matches_from(args);
+        let mut definition = Self::command().mut_subcommands(|it| it.mut_args(normalize_variable));
+        let partial = parse_run_leniently(definition.clone(), args);
+        if partial.as_ref().is_some_and(has_resource_option) {
+            // Turn the positional resource into a hidden option to free its position.
+            definition = definition.mut_subcommand("run", |run| {
+                run.mut_arg("resource", |resource| resource.long("resource-behind").hide(true))
+            });
+        }
+        let parsed = definition.try_get_matches_from(args);
+        let run = match &parsed {
+            Ok(found) => found.subcommand_matches("run"),
+            Err(error) => {
+                partial.as_ref().filter(|_| error.kind() == ErrorKind::MissingRequiredArgument)
+            }
+        };
+        run.map_or(Ok(()), run::flock::reject_unsupported)?;
         let error = match parsed.and_then(|found| Self::from_arg_matches(&found)) {
             Ok(cli) => return Ok(Parsed::Command(cli.command)),
             Err(error) => error,
         };
         match error.kind() {
-            ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {
-                Ok(Parsed::Message(error.to_string()))
-            }
+            ErrorKind::DisplayHelp => Ok(Parsed::Message(error.to_string())),
+            // For `run -V`, clap would name the program `quorlock-run`.
+            ErrorKind::DisplayVersion => Ok(Parsed::Message(Self::command().render_version())),
             _ => {
                 let message = truncate_args(redact_urls(error.to_string(), args), args);
                 Err(Failure::usage(message.trim_start_matches("error: ")))
@@ -98,56 +117,72 @@ impl Cli {
     }
 }
 
-/// Returns the clap definition to use for `args`.
-///
-/// The first positional argument of `quorlock run` is normally the resource, but it is the command
-/// to execute if `-r` names the resources. To detect that case, `args` is first parsed with errors
-/// ignored.
-fn definition(args: &[OsString]) -> clap::Command {
-    let definition = Cli::command().mut_subcommands(|it| it.mut_args(normalize_variable));
-    let lenient = definition.clone().ignore_errors(true);
-    let has_resource_option = lenient.try_get_matches_from(args).is_ok_and(|found| {
-        let run = found.subcommand_matches("run");
-        let index = |id| run.filter(|run| run.contains_id(id))?.index_of(id);
-        index("resources").is_some_and(|first| index("resource").is_none_or(|other| first < other))
-    });
-    match has_resource_option {
-        // Turn the positional resource into a hidden option to free its position.
-        true => definition.mut_subcommand("run", |run| {
-            run.mut_arg("resource", |resource| resource.long("resource-behind").hide(true))
-        }),
-        false => definition,
-    }
+/// Parses the arguments of `quorlock run` up to the first error. Returns `None` for other
+/// subcommands.
+fn parse_run_leniently(definition: clap::Command, args: &[OsString]) -> Option<ArgMatches> {
+    // In `run -r a df -h`, this pass takes `df` for the resource and must not act on `-h`.
+    let definition = definition
+        .mut_subcommand("run", |run| run.disable_help_flag(true).disable_version_flag(true));
+    let found = definition.ignore_errors(true).try_get_matches_from(args).ok()?;
+    found.subcommand_matches("run").cloned()
 }
 
-/// Shortens any very long command-line argument that appears in the error `message`.
+/// Returns `true` if `-r` names the resources of `quorlock run`. The first positional argument is
+/// then the command to execute instead of the resource.
+fn has_resource_option(run: &ArgMatches) -> bool {
+    let index = |id| run.contains_id(id).then(|| run.index_of(id)).flatten();
+    index("resources").is_some_and(|first| index("resource").is_none_or(|other| first < other))
+}
+
+/// Shortens and escapes the command-line arguments that clap quotes in the error `message`.
 fn truncate_args(message: String, args: &[OsString]) -> String {
     args.iter().fold(message, |message, arg| {
         let arg = String::from_utf8_lossy(arg.as_bytes());
         // The value may be attached to its option: --ttl=VALUE, -tVALUE.
-        let value = arg.split_once('=').map_or(&*arg, |(_, value)| value);
-        [&*arg, value, arg.get(2..).unwrap_or_default()]
-            .into_iter()
-            .filter(|text| truncated(text).len() < text.len())
-            .fold(message, |message, text| message.replace(text, &truncated(text)))
+        let (name, value) = arg.split_once('=').unwrap_or((&arg, &arg));
+        [&*arg, name, value, arg.get(2..).unwrap_or_default()].into_iter().fold(
+            message,
+            |message, text| {
+                // The closing quote tells an argument from clap's own line breaks.
+                message.replace(&format!("{text}'"), &format!("{}'", printable(&*truncated(text))))
+            },
+        )
     })
 }
 
-const CONFIG_HELP: &str = r#"A setting is what an argument says, else the environment, else the file, else its
-default. Each has a variable: QUORLOCK_ and its name in capitals, as QUORLOCK_TTL;
---wait is called timeout. A variable is ignored if it is empty or an argument
-overrides it. In a variable, a duration without a unit is in seconds, and a
-boolean may also be 1, 0, yes, no, on or off. In the file, durations need a unit
-("30s") and booleans are true or false. Options of a single command (--fencing,
---on-lost, ...) have a variable but cannot be set in the file.
-QUORLOCK_NODES is a list of URLs, and QUORLOCK_NODES_FILE a file with one;
-QUORLOCK_USER and QUORLOCK_PASSWORD are for nodes whose URL has none. Where --node
-or QUORLOCK_NODES gives the nodes, the file counts only if its group is named
-(--group, QUORLOCK_GROUP), and then for all but the nodes. Beside QUORLOCK_NODES,
-the arguments --group and --config mean the file's nodes. A file that is named but
-ignored causes a warning. A carriage return at the end of a variable is ignored.
+const CONFIG_HELP: &str = r#"`config` warns on stderr about values that `run` would reject, but still exits
+with 0.
 
-A file:
+Precedence:
+  An argument overrides the environment, which overrides the configuration file,
+  which overrides the default.
+
+Environment:
+  Each setting has a variable, which is QUORLOCK_ followed by its name in
+  capitals, such as QUORLOCK_TTL. The setting for --wait is named timeout. An
+  empty variable is ignored, and so is a trailing carriage return. A boolean may
+  also be 1, 0, yes, no, on or off. Options of a single subcommand, such as
+  --fencing and --on-lost, have a variable but cannot be set in the file.
+
+  QUORLOCK_NODES       node URLs, separated by commas or white space
+  QUORLOCK_NODES_FILE  a file that contains such a list; # starts a comment
+  QUORLOCK_USER        the user for nodes whose URL has none
+  QUORLOCK_PASSWORD    the password for nodes whose URL has none
+  QUORLOCK_CA          a file of CA certificates to trust for rediss:// nodes
+  QUORLOCK_PIN         SHA-256 fingerprints of server certificates to trust
+  QUORLOCK_CONFIG      the configuration file, like --config
+  QUORLOCK_GROUP       the group in that file, like --group
+
+Durations:
+  Write 500ms, 30s, 1m30s, 90 sec, 1.5h or 1d. A number without a unit is in
+  seconds, except in a node URL, which requires the unit.
+
+Configuration file:
+  If --node or QUORLOCK_NODES lists the nodes, the file is used only if --group
+  or QUORLOCK_GROUP selects a group, which then supplies the other settings.
+  However, the arguments --group and --config replace QUORLOCK_NODES with the
+  file's nodes. quorlock warns if it ignores a file that you named.
+
   default = "billing"
 
   [group.billing]
@@ -155,7 +190,7 @@ A file:
   password_file = "/run/secrets/redis"
   ttl = "1m"
 
-  [group.orders.groups]   # each resource belongs to one of them
+  [group.orders.groups]   # sharding: each resource belongs to one of these
   a = ["redis://10.0.1.1", "redis://10.0.1.2", "redis://10.0.1.3"]
   b = ["redis://10.0.2.1", "redis://10.0.2.2", "redis://10.0.2.3"]"#;
 
@@ -180,7 +215,7 @@ mod tests {
             &["run", "r"][..],
             &["run", "--", "x"],
             &["run", "r", "-c", "x", "--", "y"],
-            &["run", "-n", "-w", "1", "r", "--", "x"],
+            &["run", "-x", "--permits", "2", "r", "--", "x"],
             &["run", "-t", "soon", "r", "--", "x"],
             &["run", "-E", "256", "r", "--", "x"],
             &["run", "--on-lost", "panic", "r", "--", "x"],

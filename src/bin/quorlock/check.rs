@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use crate::{
     config::{Config, NodeArgs},
+    escape::printable,
     exit::{self, Failure},
     output::print,
     parse,
@@ -22,11 +23,11 @@ pub(crate) struct Options {
     #[command(flatten)]
     nodes: NodeArgs,
 
-    /// For programs: a line of JSON for each report.
+    /// Print one line of JSON for each group of nodes.
     #[arg(long)]
     json: bool,
 
-    /// Check again and again, after a pause of so long, until a signal ends it.
+    /// Repeat the check at this interval until interrupted.
     #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::nonzero_duration)]
     watch: Option<Duration>,
 }
@@ -55,7 +56,7 @@ pub(crate) fn main(options: &Options) -> Result<u8, Failure> {
                 let line = serde_json::to_string(&JsonLine { group, report });
                 text += &(line.map_err(Failure::system)? + "\n");
             } else {
-                text += &group.as_ref().map(|name| format!("group {name}\n")).unwrap_or_default();
+                text.extend(group.iter().map(|name| format!("group {}\n", printable(name))));
                 text += &render(report);
             }
         }
@@ -79,20 +80,23 @@ fn exit_code(report: &Report) -> u8 {
 
 fn render(report: &Report) -> String {
     let width = report.nodes.iter().map(|node| node.name.len()).max().unwrap_or(0);
-    let mut text = String::new();
+    let mut lines = Vec::new();
     for node in &report.nodes {
         let vote = if node.has_vote { "votes" } else { "no vote" };
-        text += &format!("{:width$}  {vote:7}  {}\n", node.name, describe_node(node));
+        lines.push(format!("{:width$}  {vote:7}  {}", node.name, describe_node(node)));
     }
     for finding in &report.findings {
         let (severity, kind) = (name(finding.severity), name(finding.kind));
         let colon = if finding.nodes.is_empty() { "" } else { ": " };
         let nodes = finding.nodes.join(", ") + colon;
-        text += &format!("\n{severity} [{kind}] {nodes}{}\n", finding.what);
-        text += &format!("  {}\n  {}\n", finding.means, finding.remedy);
+        lines.extend([String::new(), format!("{severity} [{kind}] {nodes}{}", finding.what)]);
+        lines.extend([format!("  {}", finding.means), format!("  {}", finding.remedy)]);
     }
     let Report { votes, quorum, nodes, .. } = report;
-    text + &format!("\n{votes} of {} nodes have a vote (need {quorum})\n", nodes.len())
+    lines.push(String::new());
+    lines.push(format!("{votes} of {} nodes have a vote (need {quorum})", nodes.len()));
+    // Versions and certificate issuers come from the servers and may contain any characters.
+    lines.into_iter().map(|line| printable(line) + "\n").collect()
 }
 
 /// Returns the name that `--json` uses for an enum variant.
@@ -149,9 +153,8 @@ fn coarse_duration(time: Duration) -> String {
 /// Escape sequence that clears the screen and moves the cursor to the top, as `watch(1)` does.
 const CLEAR: &str = "\x1b[H\x1b[2J";
 
-const JSON_HELP: &str = r#"What --json says, in one line for each group of nodes. Times are in seconds. What
-a node does not say is null, and so is `tls` where there is none. So is `master`,
-but for a node whose sentinels say where that is:
+const JSON_HELP: &str = r#"JSON format (--json), written on one line for each group of nodes, with times in
+seconds. A value that a node does not report is null:
   {
     "group": "a",
     "votes": 2,
@@ -161,8 +164,8 @@ but for a node whose sentinels say where that is:
       "kind": "unreachable",
       "nodes": ["10.0.0.3:6379"],
       "what": "Connection refused (os error 111)",
-      "means": "Without its vote fewer of the others may fail.",
-      "remedy": "See that the server runs and is not stopped, ..."
+      "means": "The node cannot vote, so locks tolerate one failure less.",
+      "remedy": "Check that the server is running, and ..."
     }],
     "nodes": [{
       "name": "10.0.0.1:6379",
@@ -198,6 +201,11 @@ but for a node whose sentinels say where that is:
       "missing_rights": ["+time"]
     }]
   }
-`group` is there only where there are groups. `severity` is fault, warning or
-remark. `reached` is how far one comes: nothing (its name is not known), address,
-port (no TLS), channel (no answer), server."#;
+  group     present only if resources are sharded over groups
+  severity  fault, warning or remark
+  master    the current master's address, or null for a single server
+  reached   how far the connection got: nothing (the name did not resolve),
+            address, port (TLS failed), channel (no reply) or server
+  tls       null if the connection does not use TLS
+  tells     whether the node sends invalidation notifications
+  stays_away_secs  the remaining quarantine after a restart or failover"#;

@@ -64,7 +64,7 @@ impl Scenario {
 
     fn run(mut self) -> Step {
         let nodes = self.servers.len();
-        self.line(format_args!("{nodes} servers are up, each a master of its own"))?;
+        self.line(format_args!("started {nodes} independent servers"))?;
         let healthy = self.healthy_nodes()?;
         self.contention()?;
         let stopped = self.minority_failure(healthy)?;
@@ -73,25 +73,25 @@ impl Scenario {
     }
 
     fn healthy_nodes(&self) -> Step<Duration> {
-        self.title("All nodes answer")?;
+        self.title("All nodes are healthy")?;
         // A node that is slow to connect only votes in a later round.
         drop(self.settle(|attempt| attempt.failed() == 0)?);
         let guard = self.acquire()?;
         self.attempt("acquired", guard.attempt())?;
         guard.release().map_err(unexpected)?;
-        self.line("released: a majority confirmed it")?;
+        self.line("released, confirmed by a quorum")?;
         let (healthy, _) = self.measure()?;
         self.line(format_args!(
-            "typical of {ROUNDS} rounds: acquire {}, which is one round trip to all at once",
+            "median of {ROUNDS} acquires: {}, one round trip to all nodes in parallel",
             ms(healthy)
         ))?;
         Ok(healthy)
     }
 
     fn contention(&self) -> Step {
-        self.title("Two clients want one lock")?;
+        self.title("Two clients compete for one lock")?;
         let ours = self.acquire()?;
-        self.line("A has it")?;
+        self.line("client A acquired the lock")?;
         let urls = self.servers.tcp_urls();
         let (sender, receiver) = channel();
         // Client B has its own locker and connections, and shares no state with A.
@@ -107,17 +107,23 @@ impl Scenario {
         });
         let refusal = receiver.recv_timeout(STEP_TIMEOUT).map_err(unexpected)?;
         match refusal {
-            Err(error) if error.is_contended() => self.line(format_args!("B is told: {error}"))?,
+            Err(error) if error.is_contended() => {
+                self.line(format_args!("client B was refused: {error}"))?
+            }
             Err(error) => return Err(unexpected(error)),
-            Ok(()) => return Err(unexpected("B has it too")),
+            Ok(()) => return Err(unexpected("both clients hold the lock")),
         }
-        self.line("B waits …")?;
+        self.line("client B is waiting")?;
         thread::sleep(Duration::from_millis(300));
         let released = Instant::now();
         ours.release().map_err(unexpected)?;
-        self.line("A releases it, and the nodes tell B")?;
-        let acquired = other.join().map_err(|_| unexpected("B panicked"))?.map_err(unexpected)?;
-        self.line(format_args!("B had it {} later, and gave it back", ms(acquired - released)))
+        self.line("client A released the lock, and the nodes notify B")?;
+        let acquired =
+            other.join().map_err(|_| unexpected("client B panicked"))?.map_err(unexpected)?;
+        self.line(format_args!(
+            "client B acquired it {} later, then released it",
+            ms(acquired - released)
+        ))
     }
 
     /// Kills one node and pauses as many more as the quorum allows, then checks that locking stays
@@ -127,11 +133,11 @@ impl Scenario {
         let spare = (nodes - 1) / 2;
         self.title(format_args!("A minority fails: {spare} of {nodes}"))?;
         self.servers[0].kill().map_err(unexpected)?;
-        self.line(format_args!("{} is killed (kill -9)", self.name(0)))?;
+        self.line(format_args!("killed {} (kill -9)", self.name(0)))?;
         for node in 1..spare {
             self.servers[node].pause().map_err(unexpected)?;
             self.line(format_args!(
-                "{} is paused (kill -STOP): it is there and silent",
+                "paused {} (kill -STOP): it stays connected but does not reply",
                 self.name(node)
             ))?;
         }
@@ -140,46 +146,53 @@ impl Scenario {
         let extended = guard.extend(TTL).map_err(unexpected)?;
         self.line(format_args!("extended: valid for {extended:.2?}"))?;
         guard.release().map_err(unexpected)?;
-        self.line("released: a majority confirmed it")?;
+        self.line("released, confirmed by a quorum")?;
         let (typical, slowest) = self.measure()?;
         let ratio = typical.as_secs_f64() / healthy.as_secs_f64();
         self.line(format_args!(
-            "typical of {ROUNDS} rounds: acquire {}, {ratio:.1} times the healthy {} (slowest {})",
+            "median of {ROUNDS} acquires: {}, {ratio:.1} times the healthy {} (slowest {})",
             ms(typical),
             ms(healthy),
             ms(slowest)
         ))?;
         // Acquires that waited for a paused node would take the whole node timeout.
         if typical > SLOW_THRESHOLD {
-            return Err(unexpected("a minority of failed nodes is felt"));
+            return Err(unexpected("a minority of failed nodes slowed down the acquires"));
         }
         Ok(spare)
     }
 
     fn majority_failure(&self, stopped: usize) -> Step {
         let nodes = self.servers.len();
-        self.title(format_args!("One more, and no majority is left: {} of {nodes}", stopped + 1))?;
+        self.title(format_args!(
+            "One more node fails, so no quorum is left: {} of {nodes}",
+            stopped + 1
+        ))?;
         self.servers[stopped].pause().map_err(unexpected)?;
-        self.line(format_args!("{} is paused", self.name(stopped)))?;
+        self.line(format_args!("paused {}", self.name(stopped)))?;
         match self.locker.lock(RESOURCE).ttl(TTL).try_acquire() {
-            Err(AcquireError::NoQuorum(attempt)) => self.attempt("refused: no quorum", &attempt),
+            Err(AcquireError::NoQuorum(attempt)) => {
+                self.attempt("failed without a quorum", &attempt)
+            }
             Err(error) => Err(unexpected(error)),
-            Ok(_) => Err(unexpected("a lock without a majority")),
+            Ok(_) => Err(unexpected("the lock was acquired without a quorum")),
         }
     }
 
     fn recovery(&mut self, healthy: Duration) -> Step {
-        self.title("The nodes come back")?;
+        self.title("The nodes recover")?;
         for node in 1..self.servers.len() {
             self.servers[node].resume().map_err(unexpected)?;
         }
         self.servers[0].restart(Data::Wipe).map_err(unexpected)?;
         let guard =
             self.settle(|attempt| attempt.failed() == 1 && has_quarantined_node(attempt))?;
-        self.line("one has forgotten what it held, and has no vote until every old lock is over")?;
+        self.line(
+            "the restarted node lost its keys, so it cannot vote until earlier locks expire",
+        )?;
         self.votes(guard.attempt())?;
         guard.release().map_err(unexpected)?;
-        self.line("a client that starts now has seen no restart, and takes the nodes as they are")?;
+        self.line("a new client did not see the restart, so by default it lets every node vote")?;
         self.locker.flush(STEP_TIMEOUT);
         self.locker = connect(&self.servers.tcp_urls())?;
         drop(self.settle(|attempt| attempt.failed() == 0)?);
@@ -187,13 +200,17 @@ impl Scenario {
         self.attempt("acquired", guard.attempt())?;
         guard.release().map_err(unexpected)?;
         let (typical, _) = self.measure()?;
-        self.line(format_args!("typical again: {}, was {}", ms(typical), ms(healthy)))?;
+        self.line(format_args!(
+            "median acquire: {}, compared with {} at the start",
+            ms(typical),
+            ms(healthy)
+        ))?;
         self.locker.flush(STEP_TIMEOUT);
         let left = self.keys_left()?;
         if left > 0 {
             return Err(unexpected(format_args!("{left} keys were left behind")));
         }
-        self.line("no key is left on any server: every release arrived, late ones too")
+        self.line("no key is left on any server: every release arrived, including the delayed ones")
     }
 }
 
@@ -218,7 +235,7 @@ impl Scenario {
             }
             guard.release().map_err(unexpected)?;
             if Instant::now() > deadline {
-                return Err(unexpected("a node does not come back"));
+                return Err(unexpected("a node did not reconnect in time"));
             }
             thread::sleep(Duration::from_millis(20));
         }
@@ -242,7 +259,9 @@ impl Scenario {
         for server in self.servers.iter() {
             match server.command(&["DBSIZE"]).map_err(unexpected)? {
                 Answer::Integer(keys) => left += keys,
-                reply => return Err(unexpected(format_args!("DBSIZE: {reply:?}"))),
+                reply => {
+                    return Err(unexpected(format_args!("unexpected reply to DBSIZE: {reply:?}")));
+                }
             }
         }
         Ok(left)
@@ -254,7 +273,7 @@ impl Scenario {
 
     fn check_interrupted(&self) -> Step {
         if self.signal.load(Ordering::Relaxed) != 0 {
-            return Err(unexpected("it was interrupted"));
+            return Err(unexpected("interrupted by a signal"));
         }
         Ok(())
     }
@@ -285,7 +304,7 @@ impl Scenario {
     fn votes(&self, attempt: &Attempt) -> Step {
         for (node, vote) in attempt.votes() {
             let vote = match vote {
-                Vote::Pending => "not waited for: the majority was there",
+                Vote::Pending => "not waited for: the outcome was already decided",
                 vote => &vote.to_string(),
             };
             print(format!("             {node}  {vote}\n"))?;
@@ -307,7 +326,7 @@ fn ms(duration: Duration) -> String {
 }
 
 fn unexpected(what: impl fmt::Display) -> Failure {
-    Failure::new(FAILED, format_args!("the demo went wrong: {what}"))
+    Failure::new(FAILED, format_args!("the demo failed: {what}"))
 }
 
 const RESOURCE: &str = "demo";
@@ -318,8 +337,8 @@ const TTL: Duration = Duration::from_secs(10);
 /// The number of latency samples, enough for a stable median on a busy machine.
 const ROUNDS: usize = 101;
 
-/// The node timeout: ten times the default, because servers and clients share one machine that may
-/// be busy.
+/// The node timeout. It is generous, because servers and clients share one machine that may be
+/// busy.
 const NODE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The limit on the median acquire latency, half of [`NODE_TIMEOUT`]. Above it, the demo concludes

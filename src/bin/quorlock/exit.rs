@@ -113,66 +113,74 @@ pub(crate) fn run_help() -> String {
     format!(
         "\
 Exit codes:
-  N    the command's own
-  {CONFLICT:<3}  the lock is taken: at once, or when the wait was over (see -E)
-  {USAGE:<3}  usage: a mistake in the arguments, the environment or the file
-  {NO_QUORUM:<3}  no quorum: too few nodes answered
-  {SYSTEM:<3}  the system refused something, such as a process or a socket
-  {LOST:<3}  the lock was lost while the command ran (see --on-lost), or --max-hold
-       was over
+  N    the command's exit code
+  {CONFLICT:<3}  another client holds the lock, and --no-wait or --wait applied (see -E)
+  {USAGE:<3}  invalid argument, environment variable or configuration file
+  {NO_QUORUM:<3}  no quorum: too few nodes could vote
+  {SYSTEM:<3}  operating system error, such as a failure to start a process
+  {LOST:<3}  the lock was lost or --max-hold was reached (see --on-lost)
   {NOT_EXECUTABLE:<3}  the command cannot be executed
-  {NOT_FOUND:<3}  the command is not found
-If signal N has ended the command, or the wait for the lock, it ends quorlock
-too, when all is cleaned up: shells show 128 + N. (The first process of a
-container cannot end so, and returns 128 + N.)
+  {NOT_FOUND:<3}  the command was not found
+If signal N terminates the command or interrupts the wait, quorlock cleans up
+and terminates with the same signal, which shells report as 128 + N. As PID 1 in
+a container, it exits with 128 + N instead.
 
 Environment of the command:
-  QUORLOCK_RESOURCE       the resource; of several (-r) each in a line
-  QUORLOCK_TOKEN          the lock's token; its keys hold that, and a label
-  QUORLOCK_OUTER_TOKENS   those of the locks that quorlock itself runs under
-  QUORLOCK_FENCING_TOKEN  with --fencing: a number above any earlier holder's
-  QUORLOCK_DEADLINE       with --max-hold: its end, in seconds since 1970
-  QUORLOCK_NODES          as it was, unless --clear-env takes it out
+  QUORLOCK_RESOURCE       the resource name; with several -r, one per line
+  QUORLOCK_TOKEN          the lock's token
+  QUORLOCK_OUTER_TOKENS   the tokens of enclosing `quorlock run` commands
+  QUORLOCK_FENCING_TOKEN  with --fencing, the fencing token
+  QUORLOCK_DEADLINE       with --max-hold, the Unix time at which it is reached
+  QUORLOCK_NODES          inherited, unless --clear-env removes it
 
-The lock is held until the command has ended. What the command leaves behind
-in the background runs on without it. A nested quorlock that requests the same
-lock fails at once, because it could wait for itself. With a time limit (--wait
-or QUORLOCK_TIMEOUT) it waits, so a background job can queue behind its parent.
-
-The command is in the same process group, as with flock(1). What a terminal
-sends reaches it without quorlock; what is sent to quorlock is passed on to it
-and all that it has started, also where the whole group has got it. Both are
-suspended together (Ctrl-Z). Nothing extends the lock then: after its ttl
-others can have it, and the command is ended when it is continued.
-
---on-lost kill ends the command and all that it has started, but for what has
-made a session of its own (setsid). Where extending fails, it is dead before the
-lock runs out. Where the lock is gone at once (its keys were deleted, the machine
-was suspended), it has the time of --kill-after, at most a quarter of the ttl, and
-others may have the lock meanwhile. A command that runs as another user (sudo)
-cannot be ended without permission to signal it; quorlock warns if that happens.
-
-If quorlock is killed (kill -9), the system kills the command too (Linux), but
-not the command's own children, nor a command with the set-user-ID bit. While
-quorlock alone is stopped (kill -STOP), nothing extends the lock."
+{RUN_NOTES}"
     )
 }
+
+const RUN_NOTES: &str = "\
+Differences from flock(1):
+  The resource is a name, not a file. -F, -u and file descriptors are not
+  supported; use `quorlock acquire` and `quorlock release`. The lock is released
+  when the command exits, even if it leaves processes in the background.
+
+Nested locks:
+  A nested quorlock that requests the same resource needs --no-wait, --wait or
+  QUORLOCK_TIMEOUT. Otherwise it fails at once, because it could deadlock. With
+  a time limit, a nested reader or permit holder is admitted as usual, and a
+  background job can queue behind its parent.
+
+Signals:
+  The command stays in quorlock's process group and receives terminal signals
+  directly. quorlock forwards other signals to the command and its descendants,
+  even if they were sent to the whole group. Ctrl-Z suspends both. The lock is
+  not extended while quorlock is suspended or stopped. If it expires meanwhile,
+  --on-lost applies when the job resumes.
+
+  If quorlock is killed with KILL, Linux kills the command too, unless it is a
+  set-user-ID program. The command's own children keep running.
+
+Losing the lock:
+  With --on-lost kill, quorlock terminates the command and its descendants,
+  except those that started their own session (setsid). If extensions fail, they
+  are killed before the lock expires. If the lock is lost without warning (its
+  keys were deleted, or the machine was suspended), they get the --kill-after
+  time, during which another client may hold the lock. quorlock warns if it may
+  not signal the command, for example because the command uses sudo.";
 
 /// Returns the help text on the exit codes of `quorlock acquire`, `extend`, `release` and `hold`.
 pub(crate) fn steps_help() -> String {
     format!(
         "\
 Exit codes:
-  0    done
-  {CONFLICT:<3}  the lock is taken: at once, or when the wait was over (see -E); or --force
-       has released nothing
-  {USAGE:<3}  usage: a mistake in the arguments, the environment or the file
-  {NO_QUORUM:<3}  no quorum: too few nodes answered
-  {SYSTEM:<3}  the system refused something, such as a socket or the output
-  {LOST:<3}  the lock is lost: it has expired, was released, or is somebody else's
-A signal that ends `hold`, or the wait for a lock, ends quorlock by that signal
-when the lock is released. The input that ends `hold` is a pipe or a terminal: of a
-file, or of /dev/null, it does not wait for the end."
+  0    success
+  {CONFLICT:<3}  another client holds the lock (see -E), or --force released nothing
+  {USAGE:<3}  invalid argument, environment variable or configuration file
+  {NO_QUORUM:<3}  no quorum: too few nodes could vote
+  {SYSTEM:<3}  operating system error, such as a failure to write the output
+  {LOST:<3}  the lock is no longer held: it expired or was released
+If a signal interrupts `hold` or the wait for a lock, quorlock releases the lock
+and terminates with that signal. `hold` watches standard input only if it is a
+pipe, socket or terminal. With a file or /dev/null, it waits for a signal."
     )
 }
 
@@ -181,15 +189,14 @@ pub(crate) fn status_help() -> String {
     format!(
         "\
 Exit codes:
-  0    somebody has a quorum of the nodes, alone or with others; with --all: these
-       are all locks
-  {CONFLICT:<3}  nobody has: the lock is free, or the nodes are split
-  {USAGE:<3}  usage: a mistake in the arguments, the environment or the file
-  {NO_QUORUM:<3}  too few nodes answered to say; with --all: there may be others
-  {SYSTEM:<3}  the system refused something, such as the output
+  0    the lock is held on a quorum; with --all, the list is complete
+  {CONFLICT:<3}  no client holds the lock on a quorum
+  {USAGE:<3}  invalid argument, environment variable or configuration file
+  {NO_QUORUM:<3}  too few nodes replied; with --all, the list may be incomplete
+  {SYSTEM:<3}  operating system error, such as a failure to write the output
 
---all looks through the keys of each node, for five seconds or 10000 locks, and
-finds locks of quorlock only. Nothing is changed."
+--all scans each node for up to five seconds or 10000 locks, and lists only
+quorlock's locks. `status` changes nothing on the nodes."
     )
 }
 
@@ -198,13 +205,13 @@ pub(crate) fn check_help() -> String {
     format!(
         "\
 Exit codes:
-  0    all is well, but for remarks
-  {FINDINGS:<3}  locks work, and there is something to see to
-  {USAGE:<3}  usage: a mistake in the arguments, the environment or the file
-  {NO_QUORUM:<3}  too few nodes have a vote: no lock can be had
-  {SYSTEM:<3}  the system refused something, such as the output
+  0    no warnings or faults; there may be remarks
+  {FINDINGS:<3}  locking works, but there are warnings or faults
+  {USAGE:<3}  invalid argument, environment variable or configuration file
+  {NO_QUORUM:<3}  no quorum: too few nodes can vote, so locking does not work
+  {SYSTEM:<3}  operating system error, such as a failure to write the output
 
-Nothing is changed on the nodes. What the user may do is tried on a key with a
-random name, which is deleted again."
+`check` tests the ACL user's permissions on a key with a random name, and then
+deletes that key. It changes nothing else on the nodes."
     )
 }

@@ -9,6 +9,7 @@ mod args;
 mod check;
 mod config;
 mod demo;
+mod escape;
 mod exit;
 mod manual;
 mod output;
@@ -34,8 +35,7 @@ fn main() -> ExitCode {
     let args: Vec<_> = std::env::args_os().collect();
     let end = dispatch(&args).unwrap_or_else(|failure| {
         let log = if failure.is_invocation_error() { log_always } else { log };
-        // With `-E 0` a taken lock is not a failure. Print nothing, so that cron sends no mail.
-        if !failure.message.is_empty() && !matches!(failure.end, Exit::Code(0)) {
+        if !failure.message.is_empty() {
             log(failure.message.trim_end());
         }
         failure.end

@@ -1,32 +1,33 @@
 //! `quorlock completions` and `quorlock man`: shell completions and man pages, generated from the
 //! clap definition.
 
-use std::{fs, io, iter, path::PathBuf};
+use std::{fs, io, iter, os::unix::ffi::OsStrExt, path::PathBuf};
 
 use clap::{Args, Command};
 use clap_complete::Shell;
 use clap_mangen::Man;
 
-use crate::{exit::Failure, output::print};
+use crate::{escape::printable, exit::Failure, output::print};
 
 #[derive(Args, Debug)]
 pub(crate) struct Completions {
-    /// The shell that reads them.
+    /// The shell to generate completions for.
     #[arg(value_enum)]
     shell: Shell,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Pages {
-    /// Where to: ~/.cargo/share/man/man1 is where `man` looks if ~/.cargo/bin is on the PATH. It is made if it is not there.
+    /// The directory to write to, which is created if necessary. If ~/.cargo/bin is on the PATH,
+    /// `man` searches ~/.cargo/share/man/man1.
     #[arg(value_name = "DIRECTORY")]
     directory: PathBuf,
 }
 
 pub(crate) const COMPLETIONS_HELP: &str = "\
-To have them in each new shell:
+To enable completions in every new shell:
   echo 'source <(quorlock completions bash)' >>~/.bashrc
-  echo 'source <(quorlock completions zsh)' >>~/.zshrc    # below compinit
+  echo 'source <(quorlock completions zsh)' >>~/.zshrc    # after compinit
   quorlock completions fish >~/.config/fish/completions/quorlock.fish";
 
 pub(crate) fn complete(options: &Completions, mut command: Command) -> Result<u8, Failure> {
@@ -37,8 +38,9 @@ pub(crate) fn complete(options: &Completions, mut command: Command) -> Result<u8
 }
 
 pub(crate) fn write_pages(options: &Pages, command: Command) -> Result<u8, Failure> {
-    let directory = options.directory.display();
-    let failed = |error| Failure::system(format_args!("{directory}: {error}"));
+    let directory = printable(options.directory.as_os_str().as_bytes());
+    let failed =
+        |error| Failure::system(format_args!("cannot write the man pages to {directory}: {error}"));
     write(options, command).map_err(failed)?;
     Ok(0)
 }

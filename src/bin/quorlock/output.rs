@@ -5,7 +5,7 @@
 
 use std::{
     borrow::Cow,
-    ffi::{OsStr, OsString},
+    ffi::OsString,
     fmt,
     io::{self, Write, stderr, stdout},
     os::{fd::AsFd, unix::ffi::OsStrExt},
@@ -17,7 +17,8 @@ use rustix::{
     process::Signal,
 };
 
-use crate::{exit::Failure, system::terminal};
+pub(crate) use crate::escape::quoted;
+use crate::{escape::printable, exit::Failure, system::terminal};
 
 /// Whether `--quiet` is in effect. It suppresses all diagnostics except two kinds: usage errors,
 /// and failures to execute the child command.
@@ -34,7 +35,8 @@ pub(crate) fn log(message: impl fmt::Display) {
     }
 }
 
-/// Writes a diagnostic to stderr, even with `--quiet`.
+/// Writes a diagnostic to stderr, even with `--quiet`. Control characters other than line feeds are
+/// escaped.
 ///
 /// The message is dropped if stderr is closed or stays unwritable for 100 ms. It is also dropped if
 /// the write would raise `SIGTTOU`, as it does in a background job under `stty tostop`.
@@ -43,8 +45,9 @@ pub(crate) fn log_always(message: impl fmt::Display) {
     if terminal::would_stop_on_write(&stderr) || is_full(&stderr) {
         return;
     }
+    let lines: Vec<_> = message.to_string().split('\n').map(printable).collect();
     // Use a single write, so that lines from several processes do not interleave.
-    let line = format!("quorlock: {message}\n");
+    let line = format!("quorlock: {}\n", lines.join("\n"));
     let _ = stderr.write_all(line.as_bytes());
 }
 
@@ -55,7 +58,7 @@ pub(crate) fn print(text: impl AsRef<[u8]>) -> Result<(), Failure> {
     let written = stdout.write_all(text.as_ref()).and_then(|()| stdout.flush());
     written.map_err(|error| match error.kind() {
         io::ErrorKind::BrokenPipe => Failure::signalled(Signal::PIPE.as_raw(), ""),
-        _ => Failure::system(format_args!("cannot write what was asked for: {error}")),
+        _ => Failure::system(format_args!("cannot write to standard output: {error}")),
     })
 }
 
@@ -91,35 +94,14 @@ pub(crate) fn redact_urls(message: String, args: &[OsString]) -> String {
     })
 }
 
-/// Quotes a resource name for display, escaping unprintable bytes.
-pub(crate) fn quoted(resource: &[u8]) -> String {
-    format!("{:?}", OsStr::from_bytes(resource))
-}
-
 /// Returns the first eight characters of a lock token, or the whole token if `in_full` is set.
 /// Eight characters are enough to distinguish holders but not to release the lock.
-pub(crate) fn token_prefix(token: &str, in_full: bool) -> &str {
+///
+/// Other libraries may store any bytes as a token. An invalid byte counts as one character.
+pub(crate) fn token_prefix(token: &[u8], in_full: bool) -> &[u8] {
     const PREFIX_LEN: usize = 8;
-    match token.char_indices().nth(PREFIX_LEN) {
-        Some((end, _)) if !in_full => &token[..end],
-        _ => token,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn quoting_escapes_only_unprintable_bytes_and_quotes() {
-        for (resource, expected) in [
-            (&b"it's"[..], r#""it's""#),
-            ("b\u{fc}cher/4 2".as_bytes(), "\"b\u{fc}cher/4 2\""),
-            (b"a\n\x1b\xff", r#""a\n\u{1b}\xFF""#),
-            // An unescaped quote would end the string.
-            (b"a\"b", r#""a\"b""#),
-        ] {
-            assert_eq!(quoted(resource), expected);
-        }
-    }
+    let lengths = token.utf8_chunks().flat_map(|chunk| {
+        chunk.valid().chars().map(char::len_utf8).chain(chunk.invalid().iter().map(|_| 1))
+    });
+    if in_full { token } else { &token[..lengths.take(PREFIX_LEN).sum()] }
 }

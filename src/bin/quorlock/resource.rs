@@ -5,7 +5,7 @@ use std::{ffi::OsString, os::unix::ffi::OsStrExt};
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use quorlock::{LockRequest, Locker};
 
-use crate::output::quoted;
+use crate::escape::quoted;
 
 /// The resources to lock and the mode to lock them in.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -56,7 +56,7 @@ pub(crate) fn parse(resource: OsString) -> Result<OsString, String> {
         0 => Err(String::from("a resource cannot be empty")),
         _ if RESERVED_SUFFIXES.iter().any(|end| resource.as_bytes().ends_with(end)) => {
             Err(String::from(
-                "a resource cannot end in \":fencing-counter\" or \":somebody-waits\", as keys beside locks do",
+                "a resource cannot end in \":fencing-counter\" or \":somebody-waits\", because quorlock uses these suffixes for its own keys",
             ))
         }
         1..=LEN_MAX => Ok(resource),

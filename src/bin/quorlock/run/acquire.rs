@@ -1,24 +1,21 @@
 //! Connecting to the nodes and acquiring the lock, until the wait times out or a signal arrives.
 
-use std::{
-    collections::BTreeSet, env, ffi::OsStr, os::unix::ffi::OsStrExt, pin::pin, time::Duration,
-};
+use std::{collections::BTreeSet, pin::pin, time::Duration};
 
 use quorlock::{
-    AcquireError, Attempt, Builder, ConnectError, Fencing, Holder, KeepAlive, LockGuard,
-    LockRequest, Locker, NodeError,
+    AcquireError, Attempt, Builder, ConnectError, Fencing, KeepAlive, LockGuard, LockRequest,
+    Locker, NodeError,
 };
 use rustix::process::Signal;
 
 use super::{
-    child::{OUTER_TOKENS, RESOURCE, TOKEN, enclosing_tokens},
     lock_args::LockArgs,
     report::RunRecord,
     wait::{Backoff, CHECK_INTERVAL, Wait},
 };
 use crate::{
     exit::{self, Failure},
-    output::{log, quoted},
+    output::log,
     resource::{Mode, Target},
 };
 
@@ -34,8 +31,8 @@ pub(super) fn connect(
 ) -> Result<Locker, Failure> {
     let mut has_logged = false;
     loop {
-        // With a wait of zero, the single attempt still gets the full connect timeout.
-        let remaining = wait.remaining().filter(|remaining| has_logged || !remaining.is_zero());
+        // The first attempt gets the full connect timeout, however short the wait is.
+        let remaining = wait.remaining().filter(|_| has_logged);
         let timeout = remaining.unwrap_or(Duration::MAX).max(CONNECT_MIN).min(connect_timeout);
         let connecting = builder.clone().connect_timeout(timeout).connect_async();
         let outcome = match remaining {
@@ -68,6 +65,8 @@ pub(super) fn connect(
 }
 
 /// Acquires the lock, waiting until `wait` times out. A signal cancels the pending request.
+///
+/// Returns `Ok(Err(_))` if another client holds the lock.
 pub(super) fn acquire(
     locker: &Locker,
     lock_args: &LockArgs,
@@ -75,7 +74,7 @@ pub(super) fn acquire(
     keep_alive: Option<KeepAlive>,
     wait: &Wait,
     record: &mut RunRecord,
-) -> Result<LockGuard, Failure> {
+) -> Result<Result<LockGuard, AcquireError>, Failure> {
     let fencing = if lock_args.fencing { Fencing::Confirmed } else { Fencing::Off };
     let mut request = target.request(locker).fencing(fencing);
     if let Some(keep_alive) = keep_alive {
@@ -86,20 +85,22 @@ pub(super) fn acquire(
         has_warned = has_warned || warn_about_permits(locker, target, attempt);
     };
     let result =
-        wait_for_lock(locker, &request, wait, || check_permits(None)).map_err(interrupted)?;
+        try_then_wait(locker, &request, wait, || check_permits(None)).map_err(interrupted)?;
     let attempt = result.as_ref().map_or_else(AcquireError::attempt, |guard| Some(guard.attempt()));
     check_permits(attempt);
     attempt.into_iter().for_each(|attempt| record.record_votes(attempt));
     match result {
         // If a signal arrived during the last attempt, drop the guard, which releases the lock.
-        Ok(guard) => wait.signalled().map_or(Ok(guard), |signal| Err(interrupted(signal))),
+        Ok(guard) => wait.signalled().map_or(Ok(Ok(guard)), |signal| Err(interrupted(signal))),
         Err(AcquireError::InvalidRequest(error)) => Err(Failure::usage(error)),
+        Err(error) if error.is_contended() => {
+            record.is_taken = true;
+            Ok(Err(error))
+        }
         Err(error) => {
-            record.is_taken = error.is_contended();
-            let code =
-                if error.is_contended() { lock_args.conflict_exit_code } else { exit::NO_QUORUM };
             let hint = quarantine_hint(&error).unwrap_or_default();
-            Err(Failure::new(code, format_args!("cannot lock {}: {error}{hint}", target.quoted())))
+            let message = format!("cannot lock {}: {error}{hint}", target.quoted());
+            Err(Failure::new(exit::NO_QUORUM, message))
         }
     }
 }
@@ -128,70 +129,50 @@ fn warn_about_permits(locker: &Locker, target: &Target, last: Option<&Attempt>) 
 /// Returns a hint that suggests a `--wait` long enough to outlast a node's quarantine. A quarantine
 /// is the time after a restart or failover in which a node may not vote.
 ///
-/// Returns `None` if no node was quarantined, or if the acquire failed because of contention.
+/// Returns `None` if no node was quarantined.
 fn quarantine_hint(error: &AcquireError) -> Option<String> {
-    let votes = error.attempt().filter(|_| !error.is_contended())?.votes();
+    let votes = error.attempt()?.votes();
     let remaining = votes.filter_map(|(_, vote)| match vote.error()? {
         NodeError::Restarted { stays_away } => Some(stays_away.as_secs() + 1),
         _ => None,
     });
     Some(format!(
-        "; a node is quarantined for the longest ttl after a restart, and 5s longer after a failover, \
-         which may be counted from the first client to connect: retry with --wait {}s",
+        "; a node is quarantined for ttl_max after a restart, and for 5s longer after a failover, \
+         where the time may start when the first client connects; retry with --wait {}s",
         remaining.max()?
     ))
 }
 
-/// Fails if this process runs under a `quorlock run` that holds one of the requested resources,
-/// because waiting for that resource could deadlock. This applies to shared locks too: a writer
-/// that waits for the outer reader would block the inner reader.
-pub(super) fn reject_nested_lock(
-    builder: &Builder,
-    lock_args: &LockArgs,
-    target: &Target,
-    record: &mut RunRecord,
-) -> Result<(), Failure> {
-    let Some(resource) = enclosing_lock(builder, target)? else {
-        return Ok(());
-    };
-    record.is_taken = true;
-    let resource = quoted(resource.as_bytes());
-    let message = format!(
-        "cannot lock {resource}: this runs under that lock, and would wait for itself; to wait in the background, pass --wait or unset {TOKEN}"
-    );
-    Err(Failure::new(lock_args.conflict_exit_code, message))
-}
-
-/// Returns the first resource of `target` that an enclosing `quorlock run` holds.
+/// Acquires the lock within the wait's time limit, if it has one.
 ///
-/// Looks for the enclosing commands' lock tokens on the nodes. Comparing node URLs would not be
-/// enough, because two commands may name the same nodes differently.
-pub(super) fn enclosing_lock<'a>(
-    builder: &Builder,
-    target: &'a Target,
-) -> Result<Option<&'a OsStr>, Failure> {
-    let Some(tokens) = enclosing_tokens() else {
-        return Ok(None);
-    };
-    let is_ours = |holder: &Holder| tokens.split(' ').any(|ours| *ours == *holder.token);
-    for resource in target.resources.iter().filter(|resource| may_be_enclosing(resource)) {
-        let nodes = builder.clone().status(resource.as_bytes()).map_err(Failure::usage)?;
-        if nodes.iter().flat_map(|node| node.state().holders()).any(|holder| is_ours(&holder)) {
-            return Ok(Some(resource));
-        }
+/// A request's deadline also cuts its attempts short, so a short wait could miss a free lock on
+/// slow nodes. A limited wait therefore starts with the same complete attempt as `--no-wait`.
+fn try_then_wait(
+    locker: &Locker,
+    request: &LockRequest<'_, Locker>,
+    wait: &Wait,
+    on_check: impl FnMut(),
+) -> Result<Result<LockGuard, AcquireError>, Signal> {
+    if wait.limit.is_none() {
+        return wait_for_lock(locker, request, wait, on_check);
     }
-    Ok(None)
-}
-
-/// Returns `true` if this process runs under a `quorlock run` that may hold `resource`.
-///
-/// Such commands can be nested, and `QUORLOCK_RESOURCE` names only the resources of the innermost
-/// one. If this process runs under several, the result is therefore `true` for any resource.
-fn may_be_enclosing(resource: &OsStr) -> bool {
-    let held = env::var_os(RESOURCE).unwrap_or_default();
-    let mut lines = held.as_bytes().split(|byte| *byte == b'\n');
-    let is_held = held == resource || lines.any(|line| line == resource.as_bytes());
-    is_held || env::var_os(OUTER_TOKENS).is_some()
+    let first = match wait.block_on(request.clone().try_acquire_async())? {
+        Err(error) if error.attempt().is_some() && wait.remaining() != Some(Duration::ZERO) => {
+            error
+        }
+        result => return Ok(result),
+    };
+    let result = wait_for_lock(locker, request, wait, on_check)?;
+    // If the deadline cut the only further attempt short, the first one shows the real cause.
+    Ok(result.map_err(|last| {
+        let has_retried = last.attempt().is_some_and(|attempt| attempt.number() > 1);
+        let timed_out = matches!(last, AcquireError::DeadlineExceeded(_));
+        let is_silent = |attempt: &Attempt| {
+            attempt.votes().any(|(_, vote)| matches!(vote.error(), Some(NodeError::Timeout)))
+        };
+        let was_cut_short = timed_out && !has_retried && last.attempt().is_none_or(is_silent);
+        if was_cut_short && !last.is_contended() { first } else { last }
+    }))
 }
 
 /// Waits for the lock, and logs each new cause that it finds for a missing quorum. Returns `Err` if
@@ -202,11 +183,8 @@ fn wait_for_lock(
     wait: &Wait,
     mut on_check: impl FnMut(),
 ) -> Result<Result<LockGuard, AcquireError>, Signal> {
-    let acquire = match wait.remaining() {
-        Some(Duration::ZERO) => request.clone().try_acquire_async(),
-        remaining => request.clone().timeout(remaining.unwrap_or(Duration::MAX)).acquire_async(),
-    };
-    let mut acquire = pin!(acquire);
+    let timeout = wait.remaining().unwrap_or(Duration::MAX);
+    let mut acquire = pin!(request.clone().timeout(timeout).acquire_async());
     let mut failures = FailureTracker::default();
     loop {
         if let Some(result) = wait.block_on_timeout(acquire.as_mut(), CHECK_INTERVAL)? {
@@ -289,7 +267,10 @@ fn is_permanent_failure(attempt: &Attempt) -> bool {
 
 fn interrupted(signal: Signal) -> Failure {
     let signal = signal.as_raw();
-    Failure::signalled(signal, format_args!("gave up waiting for the lock: signal {signal}"))
+    Failure::signalled(
+        signal,
+        format_args!("interrupted by signal {signal} while waiting for the lock"),
+    )
 }
 
 /// The lower bound of the connect timeout, used when the wait has almost expired.
@@ -300,5 +281,4 @@ const CONNECT_MIN: Duration = Duration::from_millis(1);
 /// time.
 const GRACE: Duration = Duration::from_millis(200);
 
-const STILL_CONNECTING: &str =
-    "no quorum: the wait is over, and nodes that may take longer are still being connected to";
+const STILL_CONNECTING: &str = "no quorum: --wait expired while still connecting to the nodes; run `quorlock check` to test them";

@@ -7,12 +7,13 @@
 use std::{
     ffi::{OsStr, OsString},
     io,
-    os::unix::process::CommandExt,
+    os::unix::{ffi::OsStrExt, process::CommandExt},
     path::Path,
     process::Command,
 };
 
 use crate::{
+    escape::quoted,
     exit::{self, Exit, Failure},
     output::redact_urls,
 };
@@ -40,9 +41,14 @@ pub(crate) fn bound_to_parent(command: &[OsString]) -> Command {
 /// then executes the user's command. Returns only on an error, or if the parent has already exited.
 pub(crate) fn main(args: &[OsString]) -> Result<Exit, Failure> {
     let [parent, command @ ..] = args else {
-        return Err(Failure::usage(format_args!("{SUBCOMMAND} is not for use by hand")));
+        return Err(Failure::usage(format_args!(
+            "{SUBCOMMAND} is an internal subcommand; use `quorlock run`"
+        )));
     };
-    if !die_with_parent(parent).map_err(Failure::system)? {
+    let is_parent_alive = die_with_parent(parent).map_err(|error| {
+        Failure::system(format_args!("cannot set the parent-death signal: {error}"))
+    })?;
+    if !is_parent_alive {
         return Ok(Exit::Signal(rustix::process::Signal::KILL.as_raw()));
     }
     let error = plain(command).exec();
@@ -54,10 +60,11 @@ pub(crate) fn cannot_execute(command: &[OsString], error: &io::Error) -> Failure
         io::ErrorKind::NotFound => exit::NOT_FOUND,
         _ => exit::NOT_EXECUTABLE,
     };
-    let name = command.first().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+    let name = command.first().map(OsString::as_os_str).unwrap_or_default();
     // The name may be a node URL that was given without `--node`.
-    let name = redact_urls(name, command);
-    Failure::new(code, format_args!("cannot execute {name:?}: {error}"))
+    let redacted = redact_urls(name.to_string_lossy().into_owned(), command);
+    let name = if redacted == name.to_string_lossy() { name } else { redacted.as_ref() };
+    Failure::new(code, format_args!("cannot execute {}: {error}", quoted(name.as_bytes())))
 }
 
 fn plain(command: &[OsString]) -> Command {

@@ -17,78 +17,86 @@ pub(crate) struct LockArgs {
     #[command(flatten)]
     pub(crate) nodes: NodeArgs,
 
-    /// A resource, in place of <RESOURCE>. Of several (-r a -r b) all are locked or none, and in which order they are given makes no
-    /// difference.
+    /// Lock this resource instead of <RESOURCE>. Repeat the option (-r a -r b) to lock all of the
+    /// resources or none. Their order does not matter.
     #[arg(short, long = "resource", value_name = "RESOURCE", value_parser = resource::parser())]
     resources: Vec<OsString>,
 
-    /// Take the lock for reading, as flock -s: together with all others who do. Nobody has it alone meanwhile; who waits for that
-    /// keeps new readers out until he had it.
-    #[arg(short, long)]
+    /// Take a shared (read) lock. Readers block writers, and a waiting writer blocks new readers.
+    #[arg(short, long, overrides_with = "exclusive")]
     shared: bool,
+
+    /// Take an exclusive (write) lock. This is the default. If both -s and -x are given, the last
+    /// one applies.
+    #[arg(short = 'x', visible_short_alias = 'e', long, conflicts_with = "permits")]
+    exclusive: bool,
 
     /// Take one of N semaphore permits (1 to 100). All clients of the resource must use the same N;
     /// quorlock warns if a holder uses another.
     #[arg(long, value_name = "N", value_parser = parse::number::<1, 100>, conflicts_with = "shared")]
     permits: Option<u8>,
 
-    /// For how long the lock is taken: in seconds, or with a unit, as all durations (500ms, 30s, 5m, 1h, 1d). It is
-    /// extended every third of this while a command runs, or `hold` does; if this machine dies, the others wait for so
-    /// long. Default: 30s.
+    /// The lock's time to live, in seconds or with a unit (500ms, 30s, 5m, 1h, 1d). `run` and
+    /// `hold` extend the lock every third of the TTL. If this machine fails, other clients wait up
+    /// to one TTL. Default: 30s.
     #[arg(short, long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration)]
     ttl: Option<Duration>,
 
-    /// Wait no longer than this for the lock; 0 is --no-wait. Default: wait for ever.
-    #[arg(short, long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration)]
+    /// Fail if the lock is not acquired within this time. As with --no-wait, the first attempt gets
+    /// the full connect and node timeouts; 0 makes only that attempt. Default: wait indefinitely.
+    #[arg(short, long, visible_alias = "timeout", value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration)]
     wait: Option<Duration>,
 
-    /// Do not wait: one attempt.
-    #[arg(short, long, conflicts_with = "wait")]
+    /// Make one attempt and fail if the lock is held. Overrides --wait.
+    #[arg(short, long, visible_aliases = ["nb", "nonblock"], alias = "nonblocking")]
     pub(super) no_wait: bool,
 
-    /// The exit code for a lock that is taken. With 0 nothing is said of it either.
+    /// The exit code if another client holds the lock. With 0, the conflict is reported only with
+    /// --verbose.
     #[arg(short = 'E', long, value_name = "N", default_value_t = exit::CONFLICT, value_parser = parse::number::<0, 255>, env = "QUORLOCK_CONFLICT_EXIT_CODE", hide_env = true)]
     pub(crate) conflict_exit_code: u8,
 
-    /// How long a node may take to answer before it counts as failed. Default: a twentieth of the ttl, within
-    /// 5 to 50 ms.
+    /// How long to wait for a reply before a node counts as failed. Default: derived from the
+    /// measured round trip.
     #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration)]
     node_timeout: Option<Duration>,
 
-    /// What to do about nodes that were restarted and may have forgotten who holds what. As this command does not live
-    /// long enough to see much of them, `always` is what protects: a node that is up for less than --ttl-max has no
-    /// vote.
+    /// When to quarantine a node that may have lost its locks in a restart. A short-lived command
+    /// rarely sees a restart happen, so only `always` protects it: a node cannot vote until its
+    /// uptime reaches --ttl-max. Default: after-change.
     #[arg(long, value_enum, value_name = "WHEN")]
     restart_guard: Option<RestartGuardArg>,
 
-    /// The longest ttl, or --at-least, that anybody uses with these nodes: how long a restarted node has no vote. Default: the ttl.
+    /// The longest --ttl or --at-least that any client uses on these nodes. A restarted node is
+    /// quarantined for this long. Default: the TTL.
     #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration)]
     ttl_max: Option<Duration>,
 
-    /// Take the lock with a number that is higher than any earlier holder's, for a store that refuses what is stale. `run`
-    /// gives it to the command in QUORLOCK_FENCING_TOKEN, others write it. Costs a second round trip; all who use the lock
-    /// must ask for it.
+    /// Get a fencing token: a number higher than any earlier holder's, with which a store can
+    /// reject stale writes. `run` exports it as QUORLOCK_FENCING_TOKEN; `acquire` and `hold` print
+    /// it. It costs a second round trip, and all clients of the resource must use it.
     #[arg(long, env = "QUORLOCK_FENCING", hide_env = true, value_parser = FalseyValueParser::new())]
     pub(crate) fencing: bool,
 
-    /// What others see of who holds the lock (quorlock status), without spaces. Default: USER@HOST:PID.
+    /// The holder's name in `quorlock status` and in conflict messages: up to 64 printable ASCII
+    /// characters without spaces. Default: USER@HOST:PID.
     #[arg(long, value_name = "TEXT")]
     label: Option<String>,
 
-    /// Do not say who holds the lock.
+    /// Do not store a label with the lock.
     #[arg(long, conflicts_with = "label")]
     no_label: bool,
 
-    /// Say how long it took to get the lock and what each node voted.
+    /// Report how long it took to acquire the lock, or why that failed, with the nodes' votes.
     #[arg(short, long, env = "QUORLOCK_VERBOSE", hide_env = true, value_parser = FalseyValueParser::new())]
     pub(crate) verbose: bool,
 
-    /// Say nothing but what is wrong with the command line: a mistake in it, or a command that is not there.
+    /// Print only usage errors and failures to execute the command.
     #[arg(short, long, env = "QUORLOCK_QUIET", hide_env = true, value_parser = FalseyValueParser::new())]
     pub(super) quiet: bool,
 
-    /// What to lock: any name. All who use it with the same nodes and key prefix exclude one another. One that begins
-    /// with a dash goes behind two of their own: quorlock run -- -x true.
+    /// The name to lock. Clients that use the same name, nodes and key prefix exclude each other.
+    /// Put -- before a name that starts with a dash: quorlock run -- -x true.
     #[arg(
         value_name = "RESOURCE",
         required_unless_present = "resources",
@@ -100,13 +108,13 @@ pub(crate) struct LockArgs {
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum RestartGuardArg {
-    /// Let every node vote.
+    /// Never quarantine a node.
     Off,
-    /// Hold a node back once it was seen to be restarted.
+    /// Quarantine a node after this process has seen it restart.
     AfterChange,
-    /// Hold back every node that is young.
+    /// Quarantine every node whose uptime is below --ttl-max.
     Always,
-    /// As always, but trust nodes with an append-only file.
+    /// Like always, but exempt nodes that have an append-only file.
     TrustPersisted,
 }
 
@@ -119,10 +127,12 @@ impl LockArgs {
             None => Mode::Exclusive,
         };
         let resources: Vec<_> = self.resource.iter().chain(&self.resources).cloned().collect();
+        let too_many =
+            |option| format!("{option} takes one resource, but {} were given", resources.len());
         let message = match (mode, resources.len()) {
             (Mode::Permits(_), _) if self.fencing => String::from(FENCED_PERMIT),
-            (Mode::Permits(_), 2..) => format!("--permits {SINGLE_RESOURCE} {}", resources.len()),
-            (Mode::Shared, 2..) => format!("--shared {SINGLE_RESOURCE} {}", resources.len()),
+            (Mode::Permits(_), 2..) => too_many("--permits"),
+            (Mode::Shared, 2..) => too_many("--shared"),
             _ => return Ok(Target { resources, mode }),
         };
         Err(Failure::usage(message))
@@ -152,6 +162,4 @@ impl RestartGuardArg {
     }
 }
 
-const FENCED_PERMIT: &str = "--permits comes without a fencing token (--fencing, QUORLOCK_FENCING): several have a permit at a time, and none is the latest";
-
-const SINGLE_RESOURCE: &str = "takes one resource, and here are";
+const FENCED_PERMIT: &str = "--permits cannot be used with --fencing (or QUORLOCK_FENCING), because semaphore permits have no fencing tokens";

@@ -3,7 +3,9 @@
 
 mod acquire;
 mod child;
+mod conflict;
 pub(crate) mod exec;
+pub(crate) mod flock;
 pub(crate) mod lock_args;
 pub(crate) mod options;
 mod policy;
@@ -11,15 +13,22 @@ pub(crate) mod report;
 mod supervise;
 pub(crate) mod wait;
 
-use std::{future::Future, pin::pin, sync::mpsc::channel, task::Context, time::Duration};
+use std::{
+    future::Future,
+    pin::pin,
+    sync::mpsc::channel,
+    task::Context,
+    time::{Duration, Instant},
+};
 
 use quorlock::{
     KeepAlive, LockGuard, Locker, NodeError, NodeStats, ReleaseError, RestartGuard, Vote,
 };
 
 use self::{
-    acquire::{acquire, connect, enclosing_lock, reject_nested_lock},
+    acquire::{acquire, connect},
     child::Child,
+    conflict::{Conflict, find_deadlock},
     policy::{HoldPolicy, OnLost},
     report::Loss,
     supervise::Supervisor,
@@ -73,45 +82,57 @@ pub(crate) fn with_lock(
     let builder = config.builder_for_all(&target.resources)?;
     let settings = config.settings();
     warn_if_password_readable(&settings);
-    // A bounded wait cannot deadlock, and lets a background job queue behind its parent's lock.
-    let has_bounded_wait = settings.timeout.is_some_and(|timeout| !timeout.is_zero());
-    if !has_bounded_wait {
-        reject_nested_lock(&builder, lock_args, &target, record)?;
+    // A limited wait cannot deadlock. It admits a nested reader or permit holder, and lets a
+    // background job queue behind its parent's lock.
+    if settings.timeout.is_none() {
+        if let Some(failure) = find_deadlock(&builder, lock_args, &target)? {
+            record.is_taken = true;
+            return Err(failure);
+        }
     }
     let (sender, events) = channel();
-    signals::listen(sender.clone())
-        .map_err(|error| Failure::system(format_args!("cannot listen for signals: {error}")))?;
+    signals::listen(sender.clone()).map_err(|error| {
+        Failure::system(format_args!("cannot install signal handlers: {error}"))
+    })?;
     let mut wait = Wait::new(settings.timeout, sender, events);
     let connect_timeout = settings.connect_timeout.unwrap_or_default();
+    let started = Instant::now();
     let locker = connect(&builder, connect_timeout, &mut wait, record)?;
+    let connecting = started.elapsed();
     if let Some(nodes) = config.group_sizes().into_iter().find(|nodes| nodes % 2 == 0) {
         warn_about_even_count(nodes);
     }
     warn_about_nodes(&locker, settings.restart_guard.unwrap_or_default());
-    let mut guard = acquire(&locker, lock_args, &target, keep_alive, &wait, record);
-    if let Err(failure) = &mut guard {
-        let timed_out = has_bounded_wait && record.is_taken;
-        if timed_out && matches!(enclosing_lock(&builder, &target), Ok(Some(_))) {
-            failure.message +=
-                "; this runs under that lock, which the enclosing command still holds";
-        }
-    }
-    let result = guard.and_then(|guard| {
-        let waited = record.acquired();
-        if lock_args.verbose {
-            log(format_args!("locked in {waited:.1?}"));
-            for (node, vote) in guard.attempt().votes() {
-                log(format_args!("  {node}: {vote}"));
+    let result = match acquire(&locker, lock_args, &target, keep_alive, &wait, record) {
+        Ok(Ok(guard)) => {
+            let waited = record.acquired();
+            if lock_args.verbose {
+                log(format_args!("locked in {waited:.1?}"));
+                for (node, vote) in guard.attempt().votes() {
+                    log(format_args!("  {node}: {vote}"));
+                }
             }
+            work(&locker, guard, &wait, record)
         }
-        work(&locker, guard, &wait, record)
-    });
-    // Wait for the replies to releases. The kernel may discard unsent data when the sockets close.
+        Ok(Err(error)) => {
+            let conflict = Conflict::new(error, &locker, connecting, connect_timeout);
+            // Close first, so that the nodes no longer list the failed attempt as a holder.
+            close(locker, lock_args);
+            return Err(conflict.into_failure(&builder, lock_args, &target, &wait));
+        }
+        Err(failure) => Err(failure),
+    };
+    close(locker, lock_args);
+    result
+}
+
+/// Waits for the replies to releases and closes the locker. The kernel may discard unsent data when
+/// the sockets close.
+fn close(locker: Locker, lock_args: &LockArgs) {
     match locker.close(CLOSE_TIMEOUT) {
         Err(error) if lock_args.verbose => log(error),
         _ => {}
     }
-    result
 }
 
 /// Logs a warning for each node whose setup puts locks at risk. For example, the node may evict
@@ -120,7 +141,7 @@ fn warn_about_nodes(locker: &Locker, guard: RestartGuard) {
     let nodes = locker.stats().unwrap_or_default().nodes;
     for node in nodes.iter().filter(|node| node.ready && node.evicts) {
         log(format_args!(
-            "{} throws keys away when its memory is full (maxmemory-policy): a lock that is held may be among them",
+            "warning: {} evicts keys when its memory is full, which can delete a held lock; set maxmemory-policy to noeviction",
             node.name
         ));
     }
@@ -134,14 +155,14 @@ fn warn_about_nodes(locker: &Locker, guard: RestartGuard) {
     }
     for node in nodes.iter().filter(|node| node.missing_rights.contains(&"+asking".into())) {
         log(format_args!(
-            "{}: the user lacks +asking, so the lock can be lost while its slot migrates",
+            "warning: {}: the ACL user lacks +asking, so the lock can be lost while its slot migrates; grant that permission",
             node.name
         ));
     }
     let unknown = |node: &&NodeStats| node.ready && !node.identified && guard != RestartGuard::Off;
     for node in nodes.iter().filter(unknown) {
         log(format_args!(
-            "{} does not say when it was started (INFO is refused): a restart of it goes unnoticed",
+            "warning: {} rejects INFO, so quorlock cannot detect its restarts; grant +info to the ACL user",
             node.name
         ));
     }
@@ -201,9 +222,8 @@ pub(crate) fn release(locker: &Locker, guard: LockGuard) -> Result<(), ReleaseEr
 const RESEND_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn warn_about_even_count(nodes: usize) {
-    let failures = (nodes - 1) / 2;
     log(format_args!(
-        "warning: {nodes} nodes outlive {failures} failed, no more than {} do: use an odd number",
+        "warning: {nodes} nodes tolerate no more failures than {} would; use an odd number of nodes",
         nodes - 1
     ));
 }

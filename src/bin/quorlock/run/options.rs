@@ -3,9 +3,10 @@
 use std::{ffi::OsString, path::PathBuf, time::Duration};
 
 use clap::{Args, builder::FalseyValueParser};
-use quorlock::{InvalidRequest, KeepAlive, Settings};
+use quorlock::{KeepAlive, Settings};
 
 use super::{
+    flock::DescriptorArgs,
     lock_args::LockArgs,
     policy::{HoldPolicy, OnLost, after},
     report,
@@ -17,23 +18,23 @@ pub(crate) struct Options {
     #[command(flatten)]
     pub(crate) lock_args: LockArgs,
 
-    /// Keep others from the lock until so long after it was taken, though the command ends sooner: for what is to run once,
-    /// on one of several machines whose clocks differ. Nobody waits for that here. If there is no such command (126, 127),
-    /// the lock is free at once.
+    /// Keep the lock for at least this long after acquiring it, even if the command exits sooner.
+    /// Use it to run a job once on machines whose clocks differ. quorlock itself exits without
+    /// waiting. If the command cannot be executed (126, 127), the lock is released at once.
     #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration, env = "QUORLOCK_AT_LEAST", hide_env = true)]
     pub(crate) at_least: Option<Duration>,
 
-    /// End the command when it has had the lock for so long, as if the lock were lost (see --on-lost).
+    /// Treat the lock as lost after holding it for this long (see --on-lost).
     #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::nonzero_duration, env = "QUORLOCK_MAX_HOLD", hide_env = true)]
     max_hold: Option<Duration>,
 
-    /// What becomes of the command when the lock is lost under it.
+    /// What to do with the command if the lock is lost.
     #[arg(long, value_enum, default_value_t = OnLost::Kill, env = "QUORLOCK_ON_LOST", hide_env = true)]
     pub(crate) on_lost: OnLost,
 
-    /// With --on-lost kill: how long the command has from TERM to KILL, and a quarter of the ttl at most.
-    /// Where the lock can no longer be extended it begins so long before the end that the command is dead before
-    /// anybody else can have the lock.
+    /// With --on-lost kill, the time between TERM and KILL, limited to a quarter of the TTL. If the
+    /// lock cannot be extended, TERM is sent early enough for KILL to arrive before the lock
+    /// expires.
     #[arg(long, value_name = "DURATION", default_value = "5s", allow_negative_numbers = true, value_parser = parse::duration, env = "QUORLOCK_KILL_AFTER", hide_env = true)]
     pub(crate) kill_after: Duration,
 
@@ -42,20 +43,23 @@ pub(crate) struct Options {
     #[arg(long)]
     repair: bool,
 
-    /// Take QUORLOCK_NODES and QUORLOCK_PASSWORD out of the command's environment, and the passwords in them. A quorlock that the command calls
-    /// has to be given its nodes then.
+    /// Remove QUORLOCK_NODES and QUORLOCK_PASSWORD, which can contain passwords, from the command's
+    /// environment. A nested quorlock then needs another source for its nodes.
     #[arg(long, env = "QUORLOCK_CLEAR_ENV", hide_env = true, value_parser = FalseyValueParser::new())]
     pub(crate) clear_env: bool,
 
-    /// Write what became of it to this file, when all is over: an object of JSON, as below.
+    /// Write the outcome to FILE as JSON before exiting. The format is described below.
     #[arg(long, value_name = "FILE", env = "QUORLOCK_REPORT", hide_env = true)]
     pub(crate) report: Option<PathBuf>,
 
-    /// A shell line, run by `/bin/sh -c`, in place of a command.
-    #[arg(short = 'c', value_name = "STRING")]
+    /// Run STRING with `/bin/sh -c` instead of a command. Unlike flock(1), quorlock ignores $SHELL.
+    #[arg(short = 'c', visible_alias = "command", value_name = "STRING")]
     shell: Option<OsString>,
 
-    /// The command and its arguments. All that follows it is its own.
+    #[command(flatten)]
+    _descriptor_args: DescriptorArgs,
+
+    /// The command to run. All later arguments are passed to it.
     #[arg(
         trailing_var_arg = true,
         value_name = "COMMAND",
@@ -81,11 +85,16 @@ impl Options {
     /// Checks `--at-least` against the library's limit, so that an invalid value is reported before
     /// waiting for the lock.
     pub(crate) fn check(&self, settings: &Settings) -> Result<(), Failure> {
-        let max = settings.ttl_max.unwrap_or(TTL_MAX);
-        match self.at_least.filter(|hold| *hold > max) {
-            Some(hold) => Err(Failure::usage(InvalidRequest::AtLeast(hold))),
-            None => Ok(()),
-        }
+        let message = match (self.at_least, settings.ttl_max) {
+            (Some(hold), _) if hold > TTL_MAX => {
+                format!("--at-least {hold:?} exceeds the limit of 24h")
+            }
+            (Some(hold), Some(max)) if hold > max => format!(
+                "--at-least {hold:?} exceeds ttl_max ({max:?}); shorten it, or raise --ttl-max for all clients"
+            ),
+            _ => return Ok(()),
+        };
+        Err(Failure::usage(message))
     }
 
     /// Returns the settings that determine when and how the child command is terminated. Call this
@@ -150,6 +159,10 @@ mod tests {
             (&["--", "-x", "--", "echo", "--", "y"], "-x", &["echo", "--", "y"]),
             (&["-r", "r", "-rs", "--", "echo", "-n", "--", "x"], "r s", &["echo", "-n", "--", "x"]),
             (&["-r", "r", "echo", "-n", "-r", "--", "x"], "r", &["echo", "-n", "-r", "--", "x"]),
+            (&["-r", "r", "sort", "-u", "-F"], "r", &["sort", "-u", "-F"]),
+            (&["-r", "r", "sort", "-V"], "r", &["sort", "-V"]),
+            (&["-r", "r", "df", "-h"], "r", &["df", "-h"]),
+            (&["-r", "r", "9"], "r", &["9"]),
             (&["--resource=r", "-c", "a && b", "-r", "s"], "r s", &["/bin/sh", "-c", "a && b"]),
         ] {
             let given = run(&[&["run", "-N", "redis://a"], args].concat());

@@ -16,9 +16,9 @@ pub(crate) struct HoldPolicy {
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum OnLost {
-    /// End it and all that it has started: TERM, then KILL.
+    /// Terminate the command and its descendants: TERM, then KILL.
     Kill,
-    /// Let it run on.
+    /// Let the command keep running without the lock.
     Ignore,
 }
 

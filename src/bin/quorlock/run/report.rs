@@ -7,7 +7,10 @@ use std::{
     fmt,
     fs::{self, File},
     io::{self, stderr, stdout},
-    os::{fd::AsFd, unix::fs::MetadataExt},
+    os::{
+        fd::AsFd,
+        unix::{ffi::OsStrExt, fs::MetadataExt},
+    },
     path::{Path, PathBuf},
     process,
     time::{Duration, Instant},
@@ -17,6 +20,7 @@ use quorlock::{Attempt, LostReason, Vote};
 use serde::Serialize;
 
 use crate::{
+    escape::{JsonText, hex, printable},
     exit::{self, Exit, Failure},
     output::truncated,
 };
@@ -45,7 +49,11 @@ struct NodeVote {
 #[derive(Serialize)]
 struct Report<'a> {
     resource: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    resource_hex: Option<String>,
     resources: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    resources_hex: Option<Vec<String>>,
     outcome: Outcome,
     exit_code: Option<u8>,
     signal: Option<i32>,
@@ -143,10 +151,14 @@ impl RunRecord {
                 Exit::Code(code) => (Some(code), None),
                 Exit::Signal(signal) => (None, Some(signal)),
             };
-        let names = resources.iter().map(|resource| resource.to_string_lossy().into_owned());
+        let names = resources.iter().map(|resource| resource.as_bytes());
+        let first = JsonText::new(names.clone().next().unwrap_or_default());
+        let needs_hex = resources.iter().any(|resource| resource.to_str().is_none());
         let report = Report {
-            resource: names.clone().next().unwrap_or_default(),
-            resources: names.collect(),
+            resource: first.text,
+            resource_hex: first.hex,
+            resources: names.clone().map(|name| JsonText::new(name).text).collect(),
+            resources_hex: needs_hex.then(|| names.map(hex).collect()),
             outcome: self.outcome(result),
             exit_code,
             signal,
@@ -192,7 +204,7 @@ const PENDING: &str = "pending";
 /// would replace `log` and lose the command's output.
 pub(crate) fn resolve_path(file: &Path) -> Result<PathBuf, Failure> {
     let invalid = |what: &dyn fmt::Display| {
-        let file = file.to_string_lossy();
+        let file = printable(file.as_os_str().as_bytes());
         Err(Failure::usage(format_args!("--report {}: {what}", truncated(&file))))
     };
     let path = match (fs::canonicalize(file), file.file_name()) {
@@ -201,11 +213,11 @@ pub(crate) fn resolve_path(file: &Path) -> Result<PathBuf, Failure> {
             let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty());
             match fs::canonicalize(folder.unwrap_or_else(|| Path::new("."))) {
                 Ok(folder) => folder.join(name),
-                Err(_) => return invalid(&"there is no such folder"),
+                Err(_) => return invalid(&"the directory does not exist"),
             }
         }
         (Err(error), _) => return invalid(&error),
-        (Ok(_), _) => return invalid(&"it is no file that could be replaced"),
+        (Ok(_), _) => return invalid(&NOT_REPLACEABLE),
     };
     let temp_path = temp_path(&path);
     match fs::write(&temp_path, "").and_then(|()| fs::remove_file(&temp_path)) {
@@ -214,6 +226,8 @@ pub(crate) fn resolve_path(file: &Path) -> Result<PathBuf, Failure> {
         _ => Ok(path),
     }
 }
+
+const NOT_REPLACEABLE: &str = "the report must be a regular file other than stdout or stderr";
 
 fn is_own_output(file: &Path) -> bool {
     let identity = |file: &fs::Metadata| (file.dev(), file.ino());
@@ -240,7 +254,7 @@ fn replace(file: &Path, text: &str) -> io::Result<()> {
 }
 
 /// The help text that describes the report's format.
-pub(crate) const HELP: &str = r#"What --report writes, in one line. Times are in seconds:
+pub(crate) const HELP: &str = r#"Report format (--report), written on one line, with times in seconds:
   {
     "resource": "nightly-report",
     "resources": ["nightly-report"],
@@ -256,10 +270,11 @@ pub(crate) const HELP: &str = r#"What --report writes, in one line. Times are in
       "error": "Connection refused (os error 111)"
     }]
   }
-`outcome` is ended (the command, by itself), lost (the lock, before that), taken
-(by somebody else), no-quorum, interrupted (by a signal, while it waited) or
-failed. quorlock ended with `exit_code` or by `signal`: the other is null. Without
-a lock `held_secs` is null. `lost` says why it was: expired, refused (by a quorum),
-not-extended, max-hold or failed. `votes` are those that gave the lock, or
-refused it at last: granted, refused, failed, not-sent, unknown (no answer) or
-pending (not waited for)."#;
+  outcome    ended (the command exited), lost, taken (by another client),
+             no-quorum, interrupted (by a signal while waiting) or failed
+  exit_code  quorlock's exit code, or null if `signal` terminated it
+  held_secs  null if the lock was not acquired
+  lost       expired, refused (by a quorum), not-extended, max-hold or failed
+  votes      each node's vote in the last attempt: granted, refused, failed,
+             not-sent, unknown (no reply) or pending (not waited for)
+If a name is not UTF-8, `resource_hex` and `resources_hex` give the exact bytes."#;

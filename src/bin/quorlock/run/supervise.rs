@@ -134,7 +134,7 @@ impl<'a> Supervisor<'a> {
             }
         };
         if let (None, Some(reason)) = (self.loss, self.lost.reason()) {
-            log("the lock was lost before the command ended");
+            log(format_args!("the lock was lost before the command exited: {reason}"));
             self.loss = Some(reason.into());
         }
         (end, self.loss)
@@ -171,10 +171,10 @@ impl<'a> Supervisor<'a> {
         match self.phase {
             Phase::Holding => match lost {
                 Some(reason) => {
-                    self.on_lost(reason.into(), "the lock is lost", &format!(": {reason}"))
+                    self.on_lost(reason.into(), &format!("the lock was lost: {reason}"))
                 }
                 None if self.policy.hold_remaining().is_zero() => {
-                    self.on_lost(Loss::MaxHold, MAX_HOLD_REACHED, "")
+                    self.on_lost(Loss::MaxHold, MAX_HOLD_REACHED)
                 }
                 None if self.must_terminate() => self.on_not_extended(),
                 None => {
@@ -187,7 +187,7 @@ impl<'a> Supervisor<'a> {
             {
                 let is_running = self.child.try_wait().is_none();
                 if self.child.signal(Signal::KILL) && is_running {
-                    log("the command was still running: killed it");
+                    log("the command did not exit after TERM; sent KILL");
                 }
                 Phase::Killing
             }
@@ -260,11 +260,11 @@ impl<'a> Supervisor<'a> {
             self.outage.is_logged = true;
             let (validity, disconnected) = (self.guard.validity(), describe_disconnected(&stats));
             log(format_args!(
-                "cannot extend the lock, trying again: it is valid for {validity:.1?}{disconnected}"
+                "cannot extend the lock, which expires in {validity:.1?}{disconnected}; trying again"
             ));
         } else if succeeding && !failing && self.outage.is_logged {
             self.outage.is_logged = false;
-            log("the lock is extended again");
+            log("extending the lock works again");
         }
         self.outage.extended = stats.extended;
         self.outage.not_extended = stats.not_extended;
@@ -278,7 +278,7 @@ impl<'a> Supervisor<'a> {
         let grace = self.policy.grace().min(validity.saturating_sub(self.policy.margin()));
         let phase = self.terminate(grace, true);
         log(format_args!(
-            "the lock cannot be extended, ending the command: it is valid for {validity:.1?}; \
+            "terminating the command, because the lock cannot be extended and expires in {validity:.1?}; \
              raise --ttl to survive an outage or failover longer than about {:.1?}",
             self.policy.tolerated_outage()
         ));
@@ -286,18 +286,17 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Terminates the child command or lets it run on, as `--on-lost` specifies, after the lock was
-    /// lost or `--max-hold` was reached. Logs one line that consists of `cause`, the action taken
-    /// and `detail`.
-    fn on_lost(&mut self, loss: Loss, cause: &str, detail: &str) -> Phase {
+    /// lost or `--max-hold` was reached. Logs `cause` and the action taken.
+    fn on_lost(&mut self, loss: Loss, cause: &str) -> Phase {
         self.loss = Some(loss);
         let is_still_valid = loss == Loss::MaxHold;
         let (phase, action) = match self.policy.on_lost {
-            OnLost::Ignore => (Phase::Ignoring, "and the command runs on without it"),
+            OnLost::Ignore => (Phase::Ignoring, "the command keeps running (--on-lost ignore)"),
             OnLost::Kill => {
-                (self.terminate(self.policy.grace(), is_still_valid), "ending the command")
+                (self.terminate(self.policy.grace(), is_still_valid), "terminating the command")
             }
         };
-        log(format_args!("{cause}, {action}{detail}"));
+        log(format_args!("{cause}; {action}"));
         phase
     }
 
@@ -361,7 +360,9 @@ impl<'a> Supervisor<'a> {
         self.stop_pending = false;
         let validity = self.guard.validity();
         if !validity.is_zero() {
-            log(format_args!("suspended: the lock is kept for no more than {validity:.1?}"));
+            log(format_args!(
+                "suspended; the lock expires in {validity:.1?} unless the job is resumed"
+            ));
         }
         self.child.stop(Signal::STOP);
         terminal::stop_self();
@@ -373,7 +374,9 @@ impl<'a> Supervisor<'a> {
     fn warn_cannot_signal(&mut self) {
         if !self.warned_cannot_signal {
             self.warned_cannot_signal = true;
-            log("the command runs as another user: we cannot end it, nor pass signals on");
+            log(
+                "warning: the command runs as another user, so quorlock cannot signal or terminate it; run quorlock as that user",
+            );
         }
     }
 }
@@ -386,7 +389,7 @@ fn describe_disconnected(stats: &Stats) -> String {
         .collect()
 }
 
-const MAX_HOLD_REACHED: &str = "the lock was held for as long as --max-hold allows";
+const MAX_HOLD_REACHED: &str = "the --max-hold limit was reached";
 
 /// Limits how often the supervisor retries an extension just before it terminates the child
 /// command. Two attempts start at least [`HoldPolicy::margin`] / `FINAL_ATTEMPTS` apart.

@@ -22,6 +22,8 @@ pub(crate) struct Wait {
     /// A waker that sends [`Event::Woken`] to `events`.
     pub(crate) waker: Waker,
     pub(crate) events: Receiver<Event>,
+    /// The length of the wait, or `None` if it has no limit.
+    pub(crate) limit: Option<Duration>,
     /// The time at which the wait ends, or `None` to wait indefinitely.
     deadline: Option<Instant>,
     /// The upper bound of the next backoff delay.
@@ -48,7 +50,8 @@ impl Wait {
     ) -> Self {
         // A deadline that overflows the clock is treated as no deadline.
         let deadline = wait.and_then(|wait| Instant::now().checked_add(wait));
-        Self { waker: signals::waker(sender), events, deadline, delay_max: BACKOFF_INITIAL }
+        let waker = signals::waker(sender);
+        Self { waker, events, limit: wait, deadline, delay_max: BACKOFF_INITIAL }
     }
 
     /// Returns the time until the deadline, or `None` if there is no deadline.

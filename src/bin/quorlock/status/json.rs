@@ -8,17 +8,23 @@ use serde::Serialize;
 use super::outcome::{
     Outcome, WaiterVotes, holders, mode_name, queue, queue_error, quorum, reserved, waiting,
 };
-use crate::{exit::Failure, output::token_prefix};
+use crate::{
+    escape::{JsonText, unescape},
+    exit::Failure,
+    output::token_prefix,
+};
 
 /// One line of output: the state of a lock, overall and on each node.
 #[derive(Serialize)]
 struct Lock<'a> {
     time: f64,
-    resource: &'a str,
+    resource: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    resource_hex: Option<String>,
     outcome: &'static str,
-    holder: Option<Holder<'a>>,
-    holders: Vec<VotedHolder<'a>>,
-    waiting: Vec<Holder<'a>>,
+    holder: Option<Holder>,
+    holders: Vec<VotedHolder>,
+    waiting: Vec<Holder>,
     queue: Vec<Waiter>,
     reserved: bool,
     votes: usize,
@@ -27,16 +33,26 @@ struct Lock<'a> {
 }
 
 #[derive(Serialize)]
-struct Holder<'a> {
-    token: &'a str,
-    label: Option<&'a str>,
+struct Holder {
+    token: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token_hex: Option<String>,
+    #[serde(flatten)]
+    label: Label,
     remaining_secs: Option<f64>,
 }
 
 #[derive(Serialize)]
-struct VotedHolder<'a> {
+struct Label {
+    label: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    label_hex: Option<String>,
+}
+
+#[derive(Serialize)]
+struct VotedHolder {
     #[serde(flatten)]
-    holder: Holder<'a>,
+    holder: Holder,
     votes: usize,
     permits: Option<u32>,
 }
@@ -45,7 +61,8 @@ struct VotedHolder<'a> {
 struct Waiter {
     ticket: Box<str>,
     mode: &'static str,
-    label: Option<Box<str>>,
+    #[serde(flatten)]
+    label: Label,
     waited_secs: f64,
     votes: usize,
 }
@@ -55,7 +72,7 @@ struct Node<'a> {
     name: &'a str,
     master: Option<&'a str>,
     state: &'static str,
-    holder: Option<Holder<'a>>,
+    holder: Option<Holder>,
     error: Option<String>,
     tells: Option<bool>,
     reserved: bool,
@@ -87,9 +104,11 @@ pub(crate) fn line(
         votes: it.votes,
         permits: it.holder.permits,
     });
+    let resource = JsonText::new(resource);
     let lock = Lock {
         time: secs(time.unwrap_or_default()),
-        resource: &String::from_utf8_lossy(resource),
+        resource: resource.text,
+        resource_hex: resource.hex,
         outcome,
         holder: state.and_then(|state| holder(state, full_token)),
         holders: holders.collect(),
@@ -125,21 +144,31 @@ fn convert_node(node: &NodeStatus, full_token: bool) -> Node<'_> {
     }
 }
 
-fn holder(state: &KeyState, full_token: bool) -> Option<Holder<'_>> {
-    let KeyState::Held { token, label, remaining } = state else { return None };
-    let remaining_secs = remaining.map(secs);
-    Some(Holder { token: token_prefix(token, full_token), label: label.as_deref(), remaining_secs })
+fn holder(state: &KeyState, full_token: bool) -> Option<Holder> {
+    let KeyState::Held { .. } = state else { return None };
+    state.holders().first().map(|holder| convert_holder(holder, full_token))
 }
 
-fn convert_holder(holder: &quorlock::Holder, full_token: bool) -> Holder<'_> {
-    let quorlock::Holder { token, label, remaining, .. } = holder;
-    let remaining_secs = remaining.map(secs);
-    Holder { token: token_prefix(token, full_token), label: label.as_deref(), remaining_secs }
+fn convert_holder(holder: &quorlock::Holder, full_token: bool) -> Holder {
+    let token = JsonText::new(token_prefix(&unescape(&holder.token), full_token));
+    Holder {
+        token: token.text,
+        token_hex: token.hex,
+        label: convert_label(holder.label.as_deref()),
+        remaining_secs: holder.remaining.map(secs),
+    }
 }
 
 fn convert_waiter(WaiterVotes { waiter, votes }: WaiterVotes) -> Waiter {
     let quorlock::Waiter { ticket, mode, label, waited, .. } = waiter;
+    let label = convert_label(label.as_deref());
     Waiter { ticket, mode: mode_name(mode), label, waited_secs: secs(waited), votes }
+}
+
+fn convert_label(label: Option<&str>) -> Label {
+    let label = label.map(|label| JsonText::new(&unescape(label)));
+    let (label, hex) = label.map(|label| (label.text, label.hex)).unzip();
+    Label { label, label_hex: hex.flatten() }
 }
 
 /// Converts a duration to seconds, rounded to the millisecond precision of the nodes.
@@ -148,8 +177,8 @@ fn secs(time: Duration) -> f64 {
 }
 
 /// The help text that describes the JSON format.
-pub(crate) const JSON_HELP: &str = r#"What --json says of a lock, in one line. Times are in seconds, and `time` since 1970.
-What there is not, or is not known, is null:
+pub(crate) const JSON_HELP: &str = r#"JSON format (--json), written on one line for each lock. Durations are in
+seconds, `time` is a Unix time, and absent or unknown values are null:
   {
     "time": 1767225600.0,
     "resource": "nightly-report",
@@ -179,18 +208,25 @@ What there is not, or is not known, is null:
       "queue_error": null
     }]
   }
-`outcome` is held, shared (for reading), permits (some are taken), free, split (no
-quorum says the same) or unknown (too few nodes answer); `votes` is how many nodes say
-so. `holder` has the lock alone. `holders` are all who are on any node, each with on how
-many; who has a quorum there holds the lock. `waiting` lists the waiters whose
-reservations block new holders. `token` is its start, if --full-token is not given.
-`state` is held, shared, permits, free, no-lock or unknown. `error` is why a node does
-not answer, or has no vote. `master` is where the server is that has answered, if
-sentinels know that. `tells` is whether it tells `watch` of changes. `permits` is the
-number that a semaphore's holder passed to --permits.
-`queue` lists the waiters in the order in which they are served, each with the number
-of nodes that list it. `mode` is exclusive, shared or permit. `reserved` is true while
-the queue keeps other clients out, on a quorum or on that node. A node that stores only
-this reservation has the `state` shared or permits, and a quorum of such nodes has the
-`outcome` split. `queued` is the length of a node's queue, and `queue_error` is why the
-queue could not be read although the lock could."#;
+  outcome   held, shared, permits, free, split (none of these on a quorum, which
+            includes a reserved key or one of another type) or unknown (too few
+            nodes replied)
+  votes     the number of nodes that agree with the outcome, or that list a
+            holder or waiter
+  holder    the exclusive holder
+  holders   every holder that any node lists; it needs a quorum of votes to hold
+            the lock
+  token     the first eight characters, unless --full-token is given
+  permits   the number that a permit holder passed to --permits
+  waiting   the waiters whose reservations block new holders
+  queue     all waiters, in the order in which they are served
+  mode      exclusive, shared or permit
+  reserved  whether the queue keeps other clients out, on a quorum or that node
+  master    the address of the server that replied, for Sentinel and Cluster
+  state     held, shared, permits, free, no-lock (another data type) or unknown;
+            a node that stores only a reservation reports shared or permits
+  error     why the node did not reply or cannot vote
+  tells     whether the node notifies `watch` of changes
+  queued    the length of the node's queue, or null with a `queue_error`
+If a resource, token or label is not UTF-8, an additional field `resource_hex`,
+`token_hex` or `label_hex` gives its exact bytes in hexadecimal."#;

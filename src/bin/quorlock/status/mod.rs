@@ -16,8 +16,9 @@ use quorlock::{NodeStatus, Settings};
 use self::{outcome::Outcome, text::Renderer};
 use crate::{
     config::{Config, NodeArgs},
+    escape::{printable, quoted},
     exit::{self, Failure},
-    output::{log, print, quoted},
+    output::{log, print},
     resource,
 };
 
@@ -26,14 +27,15 @@ pub(crate) struct Options {
     #[command(flatten)]
     nodes: NodeArgs,
 
-    /// All locks whose names begin so, or all that there are, in a line each. It names the nodes that say something else.
+    /// List all locks, or those whose names start with PREFIX, one per line. Nodes that report a
+    /// different state are named.
     #[arg(long, value_name = "PREFIX", num_args = 0..=1, default_missing_value = "")]
     all: Option<OsString>,
 
     #[command(flatten)]
     format: Format,
 
-    /// The lock to look at.
+    /// The name of the lock.
     #[arg(
         value_name = "RESOURCE",
         required_unless_present = "all",
@@ -46,11 +48,11 @@ pub(crate) struct Options {
 /// The output options shared by `status` and `watch`.
 #[derive(Args, Clone, Copy, Debug)]
 struct Format {
-    /// For programs: JSON, in a line for each lock.
+    /// Print one line of JSON for each lock.
     #[arg(long)]
     json: bool,
 
-    /// Show tokens in full. Whoever has the token can release the lock.
+    /// Show whole tokens. Anyone who has a token can release its lock.
     #[arg(long)]
     full_token: bool,
 }
@@ -93,7 +95,7 @@ fn render_nodes(resource: &[u8], nodes: &[NodeStatus], text: Renderer) -> String
 /// replied.
 fn node_label(node: &NodeStatus) -> String {
     let master = node.master().map(|master| format!(" (master {master})"));
-    node.name().to_owned() + &master.unwrap_or_default()
+    printable(node.name().to_owned() + &master.unwrap_or_default())
 }
 
 fn show_all(config: &Config, prefix: &OsStr, format: Format) -> Result<u8, Failure> {
@@ -102,17 +104,18 @@ fn show_all(config: &Config, prefix: &OsStr, format: Format) -> Result<u8, Failu
     let found = groups.iter().flat_map(|locks| &locks.found);
     let lines = found.map(|(resource, nodes)| line(resource, nodes, format));
     let mut text = lines.collect::<Result<String, _>>()?;
-    if text.is_empty() && !format.json {
+    let is_complete = groups.iter().all(|locks| locks.is_complete);
+    if text.is_empty() && is_complete && !format.json {
         text = "no locks found\n".into();
     }
     print(text)?;
     for (node, error) in groups.iter().flat_map(|locks| &locks.unsearched) {
-        log(format_args!("{node}: {error}"));
+        log(format_args!("cannot scan {node}: {error}"));
     }
-    if groups.iter().all(|locks| locks.is_complete) {
+    if is_complete {
         return Ok(0);
     }
-    log("there may be other locks: too few nodes were searched to the end");
+    log("the list may be incomplete, because too few nodes were scanned completely");
     Ok(exit::NO_QUORUM)
 }
 

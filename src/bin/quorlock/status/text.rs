@@ -8,7 +8,10 @@ use super::outcome::{
     HolderVotes, Outcome, WaiterVotes, has_holder_list, holders, mode_name, queue, queue_error,
     quorum, reserved, waiting,
 };
-use crate::output::token_prefix;
+use crate::{
+    escape::{printable, unescape},
+    output::token_prefix,
+};
 
 /// Formats node states as text.
 #[derive(Clone, Copy, Debug)]
@@ -38,11 +41,27 @@ impl Renderer {
             if participants.is_empty() { participants } else { format!(": {participants}") };
         let others = nodes.iter().filter(|node| !outcome.agrees_with(node.state()));
         let others = others.map(|node| match node.state() {
-            KeyState::Unknown(_) => format!("; {}: no answer", node.name()),
-            _ => format!("; {}: {}", node.name(), self.node(node)),
+            KeyState::Unknown(_) => format!("; {}: no answer", printable(node.name())),
+            _ => format!("; {}: {}", printable(node.name()), self.node(node)),
         });
         let queue = self.queue_summary(nodes);
         self.outcome(nodes) + &participants + &queue + &others.collect::<String>()
+    }
+
+    /// Describes what keeps a new client from acquiring the lock, naming the first few holders.
+    /// Returns `None` if a quorum of nodes does not agree on a cause.
+    pub(crate) fn obstacle(self, nodes: &[NodeStatus]) -> Option<String> {
+        let holders = match Outcome::of(nodes) {
+            Outcome::Held { .. } => String::new(),
+            Outcome::Shared(_) | Outcome::Permits(_) => {
+                let holders = NodeStatus::holders(nodes);
+                let names = holders.iter().map(|it| self.name(&it.token, it.label.as_deref()));
+                format!(": {}", front(names))
+            }
+            Outcome::Split if blocked(nodes).is_some() => String::new(),
+            Outcome::Free(_) | Outcome::Split | Outcome::Unknown(_) => return None,
+        };
+        Some(self.outcome(nodes) + &holders + &self.queue_summary(nodes))
     }
 
     /// Describes the first waiters in the queue for [`line`](Self::line).
@@ -51,9 +70,7 @@ impl Renderer {
         if waiters.is_empty() {
             return String::new();
         }
-        let front: Vec<_> = waiters.iter().take(FRONT_LEN).map(|it| self.waiter(it)).collect();
-        let more = if waiters.len() > FRONT_LEN { ", …" } else { "" };
-        format!("; {} queued: {}{more}", waiters.len(), front.join(", "))
+        format!("; {} queued: {}", waiters.len(), front(waiters.iter().map(|it| self.waiter(it))))
     }
 
     /// Describes each waiter in the queue, in the order in which they are served.
@@ -65,7 +82,7 @@ impl Renderer {
     }
 
     fn waiter(self, waiter: &Waiter) -> String {
-        let label = waiter.label.as_ref().map(|label| format!(" ({label})")).unwrap_or_default();
+        let label = label_suffix(waiter.label.as_deref());
         let waited = waiter.waited.saturating_add(self.age);
         format!("{}{label} for {waited:.1?}", mode_name(waiter.mode))
     }
@@ -99,10 +116,9 @@ impl Renderer {
             Outcome::Shared(holders) => shared(holders),
             Outcome::Permits(holders) => permits(holders),
             Outcome::Free(free) => format!("free on {free} of {total} nodes"),
-            Outcome::Split if reserved(nodes) >= quorum => {
-                format!("{RESERVED} on {} of {total} nodes", reserved(nodes))
-            }
-            Outcome::Split => format!("split: nobody holds it on a quorum of {quorum} nodes"),
+            Outcome::Split => blocked(nodes).unwrap_or_else(|| {
+                format!("split: no client holds it on a quorum ({quorum} of {total} nodes)")
+            }),
             Outcome::Unknown(answered) => {
                 format!("unknown: {answered} of {total} nodes answered (need {quorum})")
             }
@@ -132,38 +148,67 @@ impl Renderer {
                 if holders.is_empty() =>
             {
                 match waiting.is_empty() {
-                    true => "taken by a list with nobody in it".into(),
-                    false => "kept for one who waits".into(),
+                    true => "blocked by an empty holder list".into(),
+                    false => "reserved for a waiter".into(),
                 }
             }
             KeyState::Shared { holders, .. } => shared(holders.len()),
             KeyState::Permits { holders, .. } => permits(holders.len()),
-            KeyState::NotALock => "taken by a key that is no lock".into(),
+            KeyState::NotALock => NOT_A_LOCK.into(),
             KeyState::Unknown(error) => format!("no answer: {error}"),
-            _ => "something that this version does not know".into(),
+            _ => "unknown state; upgrade quorlock".into(),
         }
     }
 
     /// Formats a holder as its lock token, shortened unless `--full-token` is set, and its label.
     fn name(self, token: &str, label: Option<&str>) -> String {
-        let start = token_prefix(token, self.full_token);
+        let token = unescape(token);
+        let start = token_prefix(&token, self.full_token);
         let dots = if start.len() < token.len() { "…" } else { "" };
-        let label = label.map(|label| format!(" ({label})")).unwrap_or_default();
-        format!("{start}{dots}{label}")
+        format!("{}{dots}{}", printable(start), label_suffix(label))
     }
 
     fn expires(self, remaining: Option<Duration>) -> String {
         match remaining {
             Some(left) => format!("expires in {:.1?}", left.saturating_sub(self.age)),
-            None => "never expires: no lock is written like this".into(),
+            None => "never expires (the key has no TTL)".into(),
         }
     }
 }
 
-/// The number of waiters that a one-line summary names.
+/// The number of holders or waiters that a one-line summary names.
 const FRONT_LEN: usize = 3;
 
 const RESERVED: &str = "reserved for the wait queue";
+
+const NOT_A_LOCK: &str = "not a lock: the key holds another Redis data type";
+
+/// Describes why a lock without a holder cannot be acquired. Returns `None` unless the wait queue
+/// has reserved it or its key holds other data.
+fn blocked(nodes: &[NodeStatus]) -> Option<String> {
+    let (total, quorum) = (nodes.len(), quorum(nodes));
+    let others = nodes.iter().filter(|node| matches!(node.state(), KeyState::NotALock)).count();
+    match reserved(nodes) {
+        reserved if reserved >= quorum => {
+            Some(format!("{RESERVED} on {reserved} of {total} nodes"))
+        }
+        _ if others > total - quorum => Some(format!(
+            "{NOT_A_LOCK} on {others} of {total} nodes; use another name or a --key-prefix"
+        )),
+        _ => None,
+    }
+}
+
+/// Joins the first [`FRONT_LEN`] items, and appends an ellipsis if there are more.
+fn front(items: impl ExactSizeIterator<Item = String>) -> String {
+    let more = if items.len() > FRONT_LEN { ", …" } else { "" };
+    items.take(FRONT_LEN).collect::<Vec<_>>().join(", ") + more
+}
+
+/// Formats a label, as the library reports it, for appending to a holder or waiter.
+fn label_suffix(label: Option<&str>) -> String {
+    label.map(|label| format!(" ({})", printable(unescape(label)))).unwrap_or_default()
+}
 
 fn shared(holders: usize) -> String {
     format!("shared by {holders}")

@@ -31,7 +31,7 @@ pub(crate) struct Options {
     #[command(flatten)]
     format: Format,
 
-    /// The lock to watch.
+    /// The name of the lock.
     #[arg(value_name = "RESOURCE", value_parser = resource::parser())]
     resource: OsString,
 }
@@ -40,9 +40,9 @@ pub(crate) struct Options {
 pub(crate) fn help() -> String {
     format!(
         "\
-It ends by a signal, or when nobody reads its output any more. Nothing is changed on
-the nodes. Where a lock goes from one caller to the next within a process, no node
-hears of it.
+`watch` runs until it is interrupted or its output is closed, and changes nothing
+on the nodes. It cannot show a handoff between callers in one process, because
+that does not involve the nodes.
 
 {JSON_HELP}"
     )
@@ -53,7 +53,10 @@ pub(crate) fn main(options: &Options) -> Result<u8, Failure> {
     let config = Config::load(&options.nodes, Settings::default())?;
     let watch = config.builder(resource)?.watch(resource).map_err(Failure::usage)?;
     for node in watch.nodes().iter().filter(|node| node.tells() == Some(false)) {
-        log(format_args!("{} does not tell of changes: it is asked once a second", node.name()));
+        log(format_args!(
+            "{} does not send change notifications; polling it once a second",
+            node.name()
+        ));
     }
     show(watch, resource, options.format)
 }

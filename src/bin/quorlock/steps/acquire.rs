@@ -66,7 +66,8 @@ fn hold_until_eof(locker: &Locker, guard: LockGuard, wait: &Wait) -> Result<Exit
         has_ended.store(true, Ordering::SeqCst);
         waker.wake();
     };
-    terminal::on_stdin_eof(notify).map_err(Failure::system)?;
+    terminal::on_stdin_eof(notify)
+        .map_err(|error| Failure::system(format_args!("cannot watch standard input: {error}")))?;
     let mut lost = pin!(guard.lost_signal().lost());
     let done = poll_fn(|context| match lost.as_mut().poll(context) {
         Poll::Ready(reason) => Poll::Ready(Some(reason)),
@@ -75,7 +76,7 @@ fn hold_until_eof(locker: &Locker, guard: LockGuard, wait: &Wait) -> Result<Exit
     });
     let end = match wait.block_on(done) {
         Ok(Some(reason)) => {
-            return Err(Failure::new(exit::LOST, format_args!("the lock is lost: {reason}")));
+            return Err(Failure::new(exit::LOST, format_args!("the lock was lost: {reason}")));
         }
         Ok(None) => Exit::Code(0),
         Err(signal) => Exit::Signal(signal.as_raw()),

@@ -19,20 +19,20 @@ pub(crate) struct Options {
     #[command(flatten)]
     nodes: NodeArgs,
 
-    /// How long the lock is to live from now on. Default: what it was taken for.
+    /// The lock's new time to live, counted from now. Default: the TTL in the handle.
     #[arg(short, long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration)]
     ttl: Option<Duration>,
 
-    /// The semaphore's number of permits, if the handle is of a permit. Without it, extending fails
-    /// unless some node lists all of the holders.
+    /// The semaphore's number of permits, if the handle refers to a permit. Without it, extending
+    /// fails unless some node lists all of the holders.
     #[arg(long, value_name = "N", value_parser = parse::number::<1, 100>)]
     permits: Option<u8>,
 
-    /// For programs: the handle, and how long the lock is valid, in an object of JSON.
+    /// Print the handle and the new validity as JSON.
     #[arg(long)]
     json: bool,
 
-    /// What `quorlock acquire` has written.
+    /// The handle that `quorlock acquire` printed.
     #[arg(value_name = "HANDLE")]
     handle: OsString,
 }
@@ -41,7 +41,7 @@ pub(crate) fn main(options: &Options) -> Result<Exit, Failure> {
     let Handle { token, ttl, mut target } = Handle::parse(&options.handle)?;
     match (&mut target.mode, options.permits) {
         (Mode::Permits(count), Some(permits)) => *count = permits.into(),
-        (_, Some(_)) => return Err(Failure::usage("--permits needs the handle of a permit")),
+        (_, Some(_)) => return Err(Failure::usage(NOT_A_PERMIT)),
         (_, None) => {}
     }
     let ttl = options.ttl.unwrap_or(ttl);
@@ -68,5 +68,7 @@ pub(crate) fn main(options: &Options) -> Result<Exit, Failure> {
     let _ = locker.close(CLOSE_TIMEOUT);
     Ok(Exit::Code(0))
 }
+
+const NOT_A_PERMIT: &str = "the handle does not refer to a semaphore permit; omit --permits";
 
 const PERMITS_HINT: &str = "; the nodes list different holders, so pass --permits N";

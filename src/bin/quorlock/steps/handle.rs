@@ -17,8 +17,9 @@ use std::{
 use quorlock::Token;
 
 use crate::{
+    escape::quoted,
     exit::Failure,
-    output::token_prefix,
+    output::{token_prefix, truncated},
     parse,
     resource::{self, Mode, Target},
 };
@@ -33,12 +34,10 @@ pub(crate) struct Handle {
 
 impl Handle {
     pub(crate) fn parse(text: &OsStr) -> Result<Self, Failure> {
-        let text = text.to_string_lossy();
-        Self::read(&text).ok_or_else(|| {
-            let dots = if token_prefix(&text, false).len() < text.len() { "…" } else { "" };
+        text.to_str().and_then(Self::read).ok_or_else(|| {
             Failure::usage(format_args!(
-                "\"{}{dots}\" is no handle: quorlock acquire writes one",
-                token_prefix(&text, false).escape_debug()
+                "{} is not a lock handle; pass the output of `quorlock acquire`",
+                quoted_without_token(text.as_bytes())
             ))
         })
     }
@@ -82,6 +81,16 @@ impl fmt::Display for Handle {
         let names =
             resources.iter().map(|resource| percent_encode(resource.as_bytes(), kind != ALL));
         f.write_str(&names.collect::<Vec<_>>().join(","))
+    }
+}
+
+/// Quotes an invalid handle. Shows only the start if it may contain a lock token.
+fn quoted_without_token(text: &[u8]) -> String {
+    let start = token_prefix(text, false);
+    let mut hex_runs = text.split(|byte| !byte.is_ascii_hexdigit());
+    match hex_runs.any(|digits| digits.len() > start.len()) {
+        true => quoted(&[start, "…".as_bytes()].concat()),
+        false => truncated(&quoted(text)).into(),
     }
 }
 
@@ -159,7 +168,7 @@ mod tests {
             &format!("{}:30s:r", &TOKEN[1..]),
         ] {
             let message = Handle::parse(OsStr::new(text)).map(drop).unwrap_err().message;
-            assert!(message.ends_with("is no handle: quorlock acquire writes one"));
+            assert!(message.contains("is not a lock handle"), "{message}");
             assert!(!message.contains(&TOKEN[1..10]), "{message}");
         }
     }

@@ -15,8 +15,9 @@ use serde::Serialize;
 use self::handle::Handle;
 use crate::{
     config::Config,
+    escape::quoted,
     exit::{self, Failure},
-    output::{print, quoted},
+    output::print,
     resource::Target,
     run::LockArgs,
     status::text::Renderer,
@@ -28,7 +29,7 @@ pub(crate) struct AcquireOptions {
     #[command(flatten)]
     lock_args: LockArgs,
 
-    /// For programs: the handle in an object of JSON.
+    /// Print the handle, fencing token and validity as JSON.
     #[arg(long)]
     json: bool,
 }
@@ -80,7 +81,11 @@ fn lost_error(config: &Config, target: &Target) -> Result<Failure, Failure> {
             _ => format!("{}: {state}", quoted(resource)),
         });
     }
-    let message = format!("the lock on {} is lost: {}", target.quoted(), states.join("; "));
+    let message = format!(
+        "the lock on {} has expired or was released; current state: {}",
+        target.quoted(),
+        states.join("; ")
+    );
     Ok(Failure::new(exit::LOST, message))
 }
 
@@ -91,21 +96,23 @@ pub(crate) fn help() -> String {
 
 const STEPS_HELP: &str = r#"A script whose steps are separate processes:
   lock=$(quorlock acquire -t 5m nightly-report) || exit
-  trap 'quorlock release "$lock"' EXIT   # also where a step fails
+  trap 'quorlock release "$lock"' EXIT   # also runs if a step fails
   ./first-step
   quorlock extend "$lock" || exit
   ./second-step
 
-Nobody extends the lock in between: a step that takes longer than the ttl may not
-be alone. Where it is not known how long they take, let `quorlock run` have the
-whole script, or hold the lock beside it:
+Nothing extends the lock between these commands, so it expires during a step that
+takes longer than the TTL. If the steps can take any time, run the whole script
+under `quorlock run`, or keep the lock alive with `hold` (in bash):
   coproc quorlock hold nightly-report; read -r lock <&"${COPROC[0]}" || exit
 
-The handle is one word: token, ttl and names. Whoever has it can extend and release
-the lock, of whatever kind (--shared, --permits, several -r). With --fencing a number stands behind it, which `extend` and `release` pass
-over: lock=$(...); number=${lock#* }.
+The handle is one word that contains the token, TTL, lock kind and resource
+names. Anyone who has it can extend or release the lock. With --fencing, a space
+and the fencing token follow it, which `extend` and `release` ignore:
+  lock=$(quorlock acquire --fencing nightly-report); fencing_token=${lock#* }
 
-What --json says instead, in one line. Without --fencing `fencing_token` is null:
+JSON format (--json), written on one line. `fencing_token` is null without
+--fencing:
   {
     "handle": "6d1bdd7b0f8e4c6a91d2b3c4d5e6f708192a3b4c:300000ms:nightly-report",
     "fencing_token": 1767225600000001,

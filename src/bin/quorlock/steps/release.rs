@@ -14,8 +14,9 @@ use quorlock::{NodeStatus, ReleaseError, Settings, Token};
 use super::{connect, handle::Handle, lost_error};
 use crate::{
     config::{Config, NodeArgs},
+    escape::quoted,
     exit::{self, Exit, Failure},
-    output::{log, quoted},
+    output::log,
     resource::{self, Mode, Target},
     run::CLOSE_TIMEOUT,
     status::{
@@ -29,19 +30,19 @@ pub(crate) struct Options {
     #[command(flatten)]
     nodes: NodeArgs,
 
-    /// Release the lock that has this token (quorlock status --full-token), and none that came after it.
+    /// Release the lock only if it is held with this token (see `quorlock status --full-token`).
     #[arg(long, value_name = "TOKEN", conflicts_with = "force")]
     token: Option<String>,
 
-    /// Take the lock away from whoever has it. Says who that is and asks first.
+    /// Release the lock regardless of its holder. Shows the holder and asks for confirmation first.
     #[arg(long)]
     force: bool,
 
-    /// With --force: do not ask.
+    /// With --force, do not ask for confirmation.
     #[arg(short, long, requires = "force")]
     yes: bool,
 
-    /// What `quorlock acquire` has written; with --token or --force the lock's name.
+    /// The handle that `quorlock acquire` printed or, with --token or --force, the resource name.
     #[arg(value_name = "HANDLE")]
     lock: OsString,
 }
@@ -64,7 +65,10 @@ pub(crate) fn main(options: &Options) -> Result<Exit, Failure> {
         return release(&config()?, &token, &kinds);
     }
     let Handle { token, target, .. } = Handle::parse(&options.lock).map_err(|failure| {
-        Failure::usage(format_args!("{}, and --force takes a name", failure.message))
+        Failure::usage(format_args!(
+            "{}, or use --force to release a lock by name",
+            failure.message
+        ))
     })?;
     release(&config()?, &token, &[target])
 }
@@ -102,7 +106,7 @@ fn force(config: &Config, resource: &OsStr, is_confirmed: bool) -> Result<Exit, 
     if !tokens.is_empty() {
         log(FORCE_WARNING);
         if !is_confirmed && !confirm()? {
-            return Err(not_released("as you wish"));
+            return Err(not_released("cancelled"));
         }
         // The release script for shared locks also works on exclusive ones, but needs more ACL
         // permissions.
@@ -122,7 +126,7 @@ fn tokens(nodes: &[NodeStatus]) -> Result<Vec<Token>, Failure> {
     let held: BTreeSet<_> = held.map(|holder| holder.token).collect();
     match Outcome::of(nodes) {
         Outcome::Unknown(_) if held.is_empty() => {
-            Err(Failure::new(exit::NO_QUORUM, "nothing is released: too few nodes answer"))
+            Err(Failure::new(exit::NO_QUORUM, TOO_FEW_REPLIES))
         }
         Outcome::Split if held.is_empty() => Err(not_released(NOT_A_QUORLOCK_KEY)),
         _ => held
@@ -135,11 +139,12 @@ fn tokens(nodes: &[NodeStatus]) -> Result<Vec<Token>, Failure> {
 /// Prompts for confirmation. Fails if stdin or stderr is not a terminal.
 fn confirm() -> Result<bool, Failure> {
     if !stdin().is_terminal() || !stderr().is_terminal() {
-        return Err(Failure::usage("nobody is there to be asked: --yes releases it"));
+        return Err(Failure::usage(NO_TERMINAL));
     }
     let mut reply = String::new();
-    write!(stderr(), "Release it? [y/N] ").map_err(Failure::system)?;
-    stdin().read_line(&mut reply).map_err(Failure::system)?;
+    write!(stderr(), "Release the lock? [y/N] ")
+        .and_then(|()| stdin().read_line(&mut reply))
+        .map_err(|error| Failure::system(format_args!("cannot ask for confirmation: {error}")))?;
     Ok(matches!(reply.trim(), "y" | "Y" | "yes"))
 }
 
@@ -158,17 +163,22 @@ fn release_tokens(config: &Config, target: &Target, tokens: &[Token]) -> Result<
         }
     }
     match is_released {
-        true => log("it is released"),
-        false => return Err(not_released("it has changed hands meanwhile")),
+        true => log("released the lock"),
+        false => return Err(not_released("that holder no longer has the lock")),
     }
     Ok(())
 }
 
 fn not_released(reason: &str) -> Failure {
-    Failure::new(exit::CONFLICT, format_args!("nothing is released: {reason}"))
+    Failure::new(exit::CONFLICT, format_args!("nothing was released: {reason}"))
 }
 
-const FORCE_WARNING: &str =
-    "whoever has it may be at work, and notices when it is extended next: until then two may run";
+const FORCE_WARNING: &str = "warning: the holder keeps working until it next extends the lock, so two clients may run at once";
 
-const NOT_A_QUORLOCK_KEY: &str = "that is no lock of quorlock's. If nobody needs it, delete its key on each node (redis-cli DEL)";
+const NO_TERMINAL: &str =
+    "cannot ask for confirmation without a terminal; pass --yes to release the lock";
+
+const TOO_FEW_REPLIES: &str =
+    "nothing was released: too few nodes replied; run `quorlock check` to test them";
+
+const NOT_A_QUORLOCK_KEY: &str = "the key does not hold a quorlock lock; if it is unused, delete it on each node with redis-cli DEL";

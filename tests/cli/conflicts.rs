@@ -1,0 +1,78 @@
+//! The message that explains why a lock could not be acquired.
+
+use crate::*;
+
+/// Runs `quorlock run` with `args`, expects a conflict, and returns the message.
+#[track_caller]
+fn conflict(servers: &Servers, args: &[&str]) -> String {
+    let refused = output(quorlock_on(servers, &["run"]).args(args).arg("true"));
+    assert_code(&refused, 1);
+    stderr(&refused).into()
+}
+
+/// Acquires a lock as `label` and returns how messages name that holder.
+#[track_caller]
+fn hold(servers: &Servers, label: &str, args: &[&str]) -> String {
+    let acquired =
+        output(quorlock_on(servers, &["acquire", "-t", "10m", "--label", label]).args(args));
+    assert_code(&acquired, 0);
+    format!("{}… ({label})", &stdout(&acquired)[..8])
+}
+
+#[test]
+fn conflict_names_the_holders_of_every_lock_kind() {
+    let servers = servers(1);
+    let ann = hold(&servers, "ann", &["plain"]);
+    let bob = hold(&servers, "bob", &["-s", "read"]);
+    let eve = hold(&servers, "eve", &["--permits", "1", "permit"]);
+    let held = format!("held by {ann} on 1 of 1 nodes, expires in ");
+    for (args, expected) in [
+        (&["-n", "plain"][..], format!("\"plain\": {held}")),
+        (&["-n", "-s", "plain"], format!("\"plain\": {held}")),
+        (&["-n", "-r", "a", "-r", "plain"], format!("\"a\", \"plain\": \"plain\": {held}")),
+        (&["-w", "0.2", "plain"], format!("\"plain\" within 200ms: {held}")),
+        (&["-n", "read"], format!("\"read\": shared by 1: {bob}\n")),
+        (&["-n", "--permits", "1", "permit"], format!("\"permit\": 1 permit is taken: {eve}\n")),
+    ] {
+        let message = conflict(&servers, args);
+        assert!(message.starts_with(&format!("quorlock: cannot lock {expected}")), "{message}");
+    }
+}
+
+#[test]
+fn verbose_reports_a_conflict_even_with_exit_code_zero() {
+    let servers = servers(1);
+    let ann = hold(&servers, "ann", &["r"]);
+    let skipped = output(&mut quorlock_on(&servers, &["run", "-vnE0", "r", "true"]));
+    assert_code(&skipped, 0);
+    assert!(
+        stderr(&skipped).contains(&ann) && stderr(&skipped).contains("1 refused"),
+        "{skipped:?}"
+    );
+}
+
+/// With this connect timeout, waiting for the silent node would take a minute.
+#[test]
+fn conflict_does_not_wait_for_a_silent_node() {
+    let servers = servers(3);
+    hold(&servers, "ann", &["r"]);
+    servers[2].pause().unwrap();
+    let mut urls = servers.tcp_urls();
+    urls[2] += "?connect_timeout=60s";
+    let mut command = quorlock_on(&servers, &["run", "-n", "r", "true"]);
+    let started = Instant::now();
+    assert_code(&output(command.env("QUORLOCK_NODES", urls.join(","))), 1);
+    assert!(started.elapsed() < Duration::from_secs(60), "it waited for the silent node");
+}
+
+#[test]
+fn key_of_another_type_is_named_as_the_cause() {
+    let servers = servers(1);
+    servers[0].command(&["LPUSH", "r", "x"]).unwrap();
+    let cause = "\"r\": not a lock: the key holds another Redis data type on 1 of 1 nodes; \
+                 use another name or a --key-prefix\n";
+    assert_eq!(conflict(&servers, &["-n", "r"]), format!("quorlock: cannot lock {cause}"));
+    let status = output(&mut quorlock_on(&servers, &["status", "r"]));
+    assert_code(&status, 1);
+    assert!(stdout(&status).ends_with(cause), "{status:?}");
+}
