@@ -15,6 +15,9 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 /// The name of a line and its points.
 pub type Line = (String, Vec<(f64, f64)>);
 
+/// A colour, and whether the line is dashed. Dashes keep a line visible under one that overlaps it.
+type Pen = (RGBColor, bool);
+
 /// A line chart with a logarithmic x axis.
 #[derive(Debug)]
 pub struct Plot<'a> {
@@ -67,13 +70,18 @@ impl<'a> Plot<'a> {
         let (mut ours, mut others) = (OURS.iter().cycle(), OTHERS.iter().cycle());
         for (row, (name, line)) in self.lines.iter().enumerate() {
             let is_ours = name.contains("quorlock") || name.contains("Locker");
-            let color = if is_ours { ours.next() } else { others.next() }.unwrap_or(&BLACK);
-            let style = color.stroke_width(2);
-            chart.draw_series(LineSeries::new(line.iter().copied(), style))?;
+            let pens = if is_ours { &mut ours } else { &mut others };
+            let &(color, is_dashed) = pens.next().ok_or("no colours")?;
+            let (points, style) = (line.iter().copied(), color.stroke_width(2));
+            if is_dashed {
+                chart.draw_series(DashedLineSeries::new(points, 7, 6, style))?;
+            } else {
+                chart.draw_series(LineSeries::new(points, style))?;
+            }
             if line.len() <= MARKERS_MAX {
                 chart.draw_series(line.iter().map(|at| Circle::new(*at, 3, color.filled())))?;
             }
-            draw_legend_entry(&legend, row, name, color)?;
+            draw_legend_entry(&legend, row, name, (color, is_dashed))?;
         }
         Ok(image.present()?)
     }
@@ -83,10 +91,13 @@ fn draw_legend_entry(
     legend: &DrawingArea<SVGBackend<'_>, Shift>,
     row: usize,
     name: &str,
-    color: &RGBColor,
+    (color, is_dashed): Pen,
 ) -> Result<()> {
     let top = 16 + 24 * row as i32;
-    legend.draw(&Rectangle::new([(0, top + 3), (22, top + 8)], color.filled()))?;
+    let segments: &[_] = if is_dashed { &[(0, 8), (14, 22)] } else { &[(0, 22)] };
+    for &(from, to) in segments {
+        legend.draw(&Rectangle::new([(from, top + 3), (to, top + 8)], color.filled()))?;
+    }
     Ok(legend.draw(&Text::new(name, (30, top), (FONT, 17)))?)
 }
 
@@ -162,14 +173,18 @@ const TICKS_MAX: usize = 9;
 /// Lines with more points than this are curves, and get no markers.
 const MARKERS_MAX: usize = 10;
 /// Shades of blue for quorlock's lines.
-const OURS: [RGBColor; 4] =
-    [RGBColor(0, 90, 220), RGBColor(86, 180, 233), RGBColor(10, 25, 80), RGBColor(140, 110, 240)];
+const OURS: [Pen; 4] = [
+    (RGBColor(0, 90, 220), false),
+    (RGBColor(86, 180, 233), false),
+    (RGBColor(10, 25, 80), false),
+    (RGBColor(140, 110, 240), false),
+];
 /// Colours for other lines, all dark enough for a white background.
-const OTHERS: [RGBColor; 6] = [
-    RGBColor(213, 60, 0),
-    RGBColor(0, 158, 115),
-    RGBColor(230, 159, 0),
-    RGBColor(215, 100, 170),
-    RGBColor(130, 130, 130),
-    RGBColor(120, 70, 30),
+const OTHERS: [Pen; 6] = [
+    (RGBColor(213, 60, 0), false),
+    (RGBColor(0, 158, 115), true),
+    (RGBColor(230, 159, 0), false),
+    (RGBColor(215, 100, 170), true),
+    (RGBColor(130, 130, 130), false),
+    (RGBColor(120, 70, 30), true),
 ];

@@ -43,7 +43,7 @@ pub fn measure(scale: u32) -> Result<()> {
     section.paragraph(format!(
         "One caller makes single attempts with each library's default settings. Each client runs in \
          its own process and gets an equal share of {:.1} s per table, so slow clients have few \
-         samples. A p99 needs 100.",
+         samples. The p99 is omitted below 100 samples.",
         time.as_secs_f64()
     ));
     section.paragraph(

@@ -41,7 +41,8 @@ fn main() -> Result<()> {
         "Tokio tasks arrive at a fixed rate (open loop) and lock distinct resources. Latency runs \
          from the scheduled arrival to the guard, so it includes waking the load generator. Cells \
          are p50/p99/p99.9 in milliseconds. A client is overloaded if it falls 1 s behind or more \
-         than 0.1 % of its acquires fail, and is then not run at higher rates.",
+         than 0.1 % of its acquires fail, and is then not run at higher rates. quorlock's node \
+         timeout is 500 ms, so that delays count as latency.",
     );
     let servers = Servers::start(5)?;
     measure(&mut section, ("loopback", "open-loop"), &servers.tcp_urls(), samples)?;
