@@ -123,7 +123,7 @@ impl LockTrace {
                         "quorlock.resource" = resource,
                         "error.type" = reason.label(),
                     },
-                    "a lock is lost: {reason}"
+                    "lock lost: {reason}"
                 );
             });
         }
@@ -212,7 +212,7 @@ pub(super) fn node_down(node: &NodeStats) {
                 "error.type" = error.as_ref().map(ErrorLabel::label),
                 "error.message" = error.as_ref().map(field::display),
             },
-            "a node is away"
+            "node is down"
         );
     });
 }
@@ -231,7 +231,7 @@ pub(super) fn node_up(node: &NodeStats) {
                 "server.port" = port,
                 "quorlock.no_vote_seconds" = quarantine.map(|time| time.as_secs_f64()),
             },
-            "a node is back"
+            "node is up again"
         );
     });
 }
@@ -267,7 +267,7 @@ fn log_attempt(span: &Span, attempt: &Attempt) {
             "quorlock.votes" = %Votes(attempt),
             "quorlock.elapsed_seconds" = attempt.elapsed().as_secs_f64(),
         },
-        "asked for a lock"
+        "acquire attempt finished"
     );
 }
 
