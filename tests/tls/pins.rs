@@ -191,11 +191,11 @@ fn cluster_node_needs_a_pin_for_each_server() {
     let url = format!("rediss+cluster://127.0.0.1:{}", cluster.servers[0].port());
     let locker = unhurried().node(&url).tls(pinning([&seed, &second])).connect_local().unwrap();
     for master in 0..2 {
-        locker.lock(&cluster.name_at(master)).try_acquire().unwrap().release().unwrap();
+        locker.lock(cluster.name_at(master)).try_acquire().unwrap().release().unwrap();
     }
     let locker = unhurried().node(&url).tls(pinning([&seed])).connect_lazily().unwrap();
     eventually("the second master is refused", || {
-        let error = locker.lock(&cluster.name_at(1)).try_acquire().unwrap_err();
+        let error = locker.lock(cluster.name_at(1)).try_acquire().unwrap_err();
         error.to_string().contains(&not_pinned(&second))
     });
 }
