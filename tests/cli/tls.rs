@@ -24,3 +24,49 @@ fn url_parameters_configure_mutual_tls() {
     assert_code(&strange, 69);
     assert!(stderr(&strange).contains("but not for 127.0.0.1; set `server_name`"), "{strange:?}");
 }
+
+/// Runs the commands in `docs/tls.md`, then passes the same pin in the other ways.
+#[test]
+fn pin_works_in_the_url_the_environment_and_the_file() {
+    let authority = Authority::new();
+    let issued = authority.issue(&["other.example"]);
+    let server = authority.server(&issued).start().expect("the server starts");
+    let page = include_str!("../../docs/tls.md");
+    let commands: Vec<_> = page.lines().filter_map(|line| line.strip_prefix("$ ")).collect();
+    let [print, run] = commands[..] else { panic!("{commands:?}") };
+
+    let print = print.replace("/etc/redis/tls/node.pem", &issued.cert.to_string_lossy());
+    let printed = output(Command::new("sh").args(["-c", &print]));
+    if printed.status.code() == Some(127) {
+        return println!("skipped: there is no `openssl`");
+    }
+    let (_, pin) = stdout(&printed).trim().split_once('=').expect("a fingerprint");
+    let run = run.replace("rediss://10.0.0.1", &server.tcp_url()).replace("5F:1C:…:4E:8F", pin);
+    let run = run.replace('\'', "");
+    let patient = |args: &[&str]| {
+        let mut command = quorlock(args);
+        command.env("QUORLOCK_NODE_TIMEOUT", "10s").env("QUORLOCK_CONNECT_TIMEOUT", "20s");
+        command
+    };
+    assert_code(&output(&mut patient(&run.split(' ').skip(1).collect::<Vec<_>>())), 0);
+
+    let job = |query: &str| {
+        let mut command = patient(&["run", "r", "--", "true"]);
+        command.env("QUORLOCK_NODES", server.tcp_url() + query);
+        command
+    };
+    let (other, file) = ("0".repeat(64), issued.cert.with_file_name("config.toml"));
+    for (pin, code) in [(pin, 0), (&*"1".repeat(64), 69)] {
+        std::fs::write(&file, format!("pin = [{other:?}, {pin:?}]")).expect("a file");
+        for command in [
+            &mut job(&format!("?pin={other}&pin={pin}")),
+            &mut job(&format!("?pin={other},{pin}")),
+            job("").env("QUORLOCK_PIN", format!("{other},{pin}")),
+            job("").env("QUORLOCK_CONFIG", &file),
+        ] {
+            let output = output(command);
+            assert_code(&output, code);
+            assert_eq!(stderr(&output).contains("matches no `pin`"), code == 69, "{output:?}");
+        }
+    }
+}
