@@ -136,7 +136,11 @@ fn initial_file_read_is_limited_by_the_connect_timeout() {
         builder.clone().connect_local().map(drop).unwrap_err(),
         builder.connect_lazily().map(drop).unwrap_err(),
     ] {
-        assert_eq!(error.to_string(), "tls: timed out reading the password or certificate files");
+        assert_eq!(
+            error.to_string(),
+            "tls: timed out reading the certificate files; check the file system, or raise \
+             connect_timeout"
+        );
     }
 }
 
