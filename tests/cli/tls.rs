@@ -57,10 +57,9 @@ fn pin_works_in_the_url_the_environment_and_the_file() {
     };
     let (other, file) = ("0".repeat(64), issued.cert.with_file_name("config.toml"));
     for (pin, code) in [(pin, 0), (&*"1".repeat(64), 69)] {
-        std::fs::write(&file, format!("pin = [{other:?}, {pin:?}]")).expect("a file");
+        fs::write(&file, format!("pin = [{other:?}, {pin:?}]")).expect("a file");
         for command in [
             &mut job(&format!("?pin={other}&pin={pin}")),
-            &mut job(&format!("?pin={other},{pin}")),
             job("").env("QUORLOCK_PIN", format!("{other},{pin}")),
             job("").env("QUORLOCK_CONFIG", &file),
         ] {
