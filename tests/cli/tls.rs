@@ -57,11 +57,15 @@ fn pin_works_in_the_url_the_environment_and_the_file() {
     };
     let (other, file) = ("0".repeat(64), issued.cert.with_file_name("config.toml"));
     for (pin, code) in [(pin, 0), (&*"1".repeat(64), 69)] {
-        fs::write(&file, format!("pin = [{other:?}, {pin:?}]")).expect("a file");
+        let config = format!(
+            "[group.default]\nnodes = [{:?}]\npin = [{other:?}, {pin:?}]",
+            server.tcp_url()
+        );
+        fs::write(&file, config).expect("a file");
         for command in [
             &mut job(&format!("?pin={other}&pin={pin}")),
             job("").env("QUORLOCK_PIN", format!("{other},{pin}")),
-            job("").env("QUORLOCK_CONFIG", &file),
+            job("").env_remove("QUORLOCK_NODES").env("QUORLOCK_CONFIG", &file),
         ] {
             let output = output(command);
             assert_code(&output, code);
