@@ -37,10 +37,11 @@ longest() {
 }
 
 run() { # target
-    local scratch=fuzz/scratch/$1 log=fuzz/scratch/$1.log executions
+    local scratch=fuzz/scratch/$1 log=fuzz/scratch/$1.log executions dictionary=()
+    case $1 in url | duration | nodes) dictionary=(-dict=fuzz/input.dict) ;; esac
     mkdir -p "$scratch"
     printf '\n== %s for %s s\n' "$1" "$seconds"
-    if ! "${fuzz[@]}" run "${options[@]}" "$1" "$scratch" "fuzz/corpus/$1" -- \
+    if ! "${fuzz[@]}" run "${options[@]}" "$1" "$scratch" "fuzz/corpus/$1" -- "${dictionary[@]}" \
         -max_len="$(longest "$1")" -max_total_time="$seconds" -timeout=60 -print_final_stats=1 >"$log" 2>&1; then
         tail -n 60 "$log"
         return 1

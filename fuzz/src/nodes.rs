@@ -45,7 +45,7 @@ fn plain_list(list: &str) -> Option<Vec<NodeConfig>> {
             continue;
         }
         let url = urls.last_mut()?;
-        let (scheme, _) = url.split_once("://")?;
+        let (scheme, _) = url.split_once(':')?;
         let lowercase = piece.to_ascii_lowercase();
         let is_socket = lowercase.contains("unix:") || lowercase.contains("socket:");
         if is_socket || !scheme.ends_with("+sentinel") && !scheme.ends_with("+cluster") {

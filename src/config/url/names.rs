@@ -4,8 +4,7 @@ use super::parameters::{PARAMETERS, Reason, Setter};
 
 /// Returns the canonical name and the setter of the parameter `name`, if it is supported.
 pub(super) fn find(name: &str) -> Option<(&'static str, Setter)> {
-    let name = normalized(name);
-    let (_, canonical) = spellings().find(|(spelling, _)| normalized(spelling) == name)?;
+    let (_, canonical) = spellings().find(|(spelling, _)| letters(spelling).eq(letters(name)))?;
     PARAMETERS.iter().copied().find(|(known, _)| *known == canonical)
 }
 
@@ -73,9 +72,13 @@ fn closest(name: &str) -> Option<&'static str> {
     distances.min().map(|(_, canonical)| canonical)
 }
 
-/// Removes the differences between `client_name`, `client-name` and `clientName`.
 fn normalized(name: &str) -> String {
-    name.to_ascii_lowercase().replace(['_', '-'], "")
+    letters(name).collect()
+}
+
+/// Removes the differences between `client_name`, `client-name` and `clientName`.
+fn letters(name: &str) -> impl Iterator<Item = char> {
+    name.chars().filter(|c| !matches!(c, '_' | '-')).map(|c| c.to_ascii_lowercase())
 }
 
 /// Returns the Levenshtein distance, using only the first `COMPARED_CHARS_MAX` characters of `one`.
