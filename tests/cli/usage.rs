@@ -76,6 +76,7 @@ fn passwords_are_never_printed() {
         (&["run", &typo, "r", "--", "true"], 64),
         (&["run", "r", &wrong], 64),
         (&["status", "-N", &wrong, "r"], 69),
+        (&["release", &wrong], 64),
     ] {
         let output = output(&mut quorlock(args));
         assert_code(&output, expected);

@@ -234,6 +234,8 @@ mod tests {
             &["run", "--nodes=redis://:hunter2@a", "r"],
             &["run", "-n=redis://:hunter2@a", "r"],
             &["redis://:hunter2@a"],
+            &["status", "r", "ann:hunter2@a:6379"],
+            &["status", "r", "a:6379?password=hunter2"],
             &["status", "r", "unix:/a?pass=hunter2"],
             &["run", "-t", "redis://:hunter2@a", "r"],
             &["run", "-tredis://:hunter2@a", "r"],

@@ -82,16 +82,29 @@ pub(crate) fn truncated(text: &str) -> Cow<'_, str> {
 const DISPLAY_MAX: usize = 100;
 
 /// Hides node URLs in `message`, because they may contain passwords. Wherever the message quotes a
-/// URL from `args`, everything after the scheme is replaced with `***`.
+/// URL from `args`, everything after the scheme is replaced with `***`. In an address without a
+/// scheme, the credentials and the query are replaced.
 pub(crate) fn redact_urls(message: String, args: &[OsString]) -> String {
     args.iter().fold(message, |message, arg| {
         let arg = String::from_utf8_lossy(arg.as_bytes());
         let marks = ["://", "unix:"].into_iter();
         match marks.filter_map(|mark| Some((arg.find(mark)?, mark))).min() {
             Some((start, mark)) => message.replace(&arg[start..], &format!("{mark}***")),
-            None => message,
+            None => redact_address(message, &arg),
         }
     })
+}
+
+/// Hides the secrets of `arg` if it has the form `user:password@host` or `host?name=value`.
+fn redact_address(mut message: String, arg: &str) -> String {
+    let password = arg.rfind('@').and_then(|end| arg.get(arg.find(':')?..=end));
+    if let Some(password) = password {
+        message = message.replace(password, ":***@");
+    }
+    match arg.find('?').map(|start| &arg[start..]).filter(|query| query.contains('=')) {
+        Some(query) => message.replace(query, "?***"),
+        None => message,
+    }
 }
 
 /// Returns the first eight characters of a lock token, or the whole token if `in_full` is set.

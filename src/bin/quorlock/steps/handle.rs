@@ -84,11 +84,14 @@ impl fmt::Display for Handle {
     }
 }
 
-/// Quotes an invalid handle. Shows only the start if it may contain a lock token.
+/// Quotes an invalid handle. Shows only the start if it may contain a lock token or be a node URL
+/// with a password.
 fn quoted_without_token(text: &[u8]) -> String {
     let start = token_prefix(text, false);
     let mut hex_runs = text.split(|byte| !byte.is_ascii_hexdigit());
-    match hex_runs.any(|digits| digits.len() > start.len()) {
+    let may_be_secret = text.iter().any(|byte| b":@=".contains(byte))
+        || hex_runs.any(|digits| digits.len() > start.len());
+    match may_be_secret && start != text {
         true => quoted(&[start, "…".as_bytes()].concat()),
         false => truncated(&quoted(text)).into(),
     }
