@@ -138,7 +138,9 @@ Environment of the command:
 }
 
 const RUN_NOTES: &str = "\
-Differences from flock(1):
+Compatibility with flock(1):
+  The spellings -e (for -x), --nb and --nonblock (-n), --command (-c) and --timeout
+  (-w) are accepted. If a single-valued option is repeated, the last one applies.
   The resource is a name, not a file. -F, -u and file descriptors are not
   supported; use `quorlock acquire` and `quorlock release`. The lock is released
   when the command exits, even if it leaves processes in the background.
@@ -154,7 +156,7 @@ Signals:
   directly. quorlock forwards other signals to the command and its descendants,
   even if they were sent to the whole group. Ctrl-Z suspends both. The lock is
   not extended while quorlock is suspended or stopped. If it expires meanwhile,
-  --on-lost applies when the job resumes.
+  quorlock applies --on-lost when the job resumes.
 
   If quorlock is killed with KILL, Linux kills the command too, unless it is a
   set-user-ID program. The command's own children keep running.
