@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.."
 results=target/test-all
 
 # Scripts that predate shellcheck are not listed.
-checked_scripts=(scripts/{bench-contention,compat,install-check,results,test,test-all}.sh)
+checked_scripts=(scripts/{bench-contention,bench-page,compat,install-check,results,test,test-all}.sh)
 
 dependency_budget() {
     local crates

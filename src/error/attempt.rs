@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
 
 use super::{Votes, node::NodeError};
+use crate::types::text::quoted;
 
 /// The resource that was already locked on each refusing node, as `(node index, resource name)`.
 type ContendedResources = Arc<Vec<(usize, Box<[u8]>)>>;
@@ -124,7 +125,7 @@ impl fmt::Display for Attempt {
         let taken: BTreeSet<_> = self.taken().map(|(_, resource)| resource).collect();
         for (index, resource) in taken.into_iter().enumerate() {
             let separator = if index == 0 { " for" } else { "," };
-            write!(f, "{separator} \"{}\"", resource.escape_ascii())?;
+            write!(f, "{separator} {}", quoted(resource))?;
         }
         if self.failed() > 0 {
             write!(f, ", {} failed", self.failed())?;

@@ -26,7 +26,7 @@ use crate::{
 /// let error = builder.connect().unwrap_err();
 /// assert_eq!(
 ///     error.to_string(),
-///     r#"10.0.0.1:6379 is in group "a" and in group "b": give it to one"#,
+///     r#"node 10.0.0.1:6379 is in groups "a" and "b"; remove it from one"#,
 /// );
 /// ```
 #[derive(Clone, Debug)]

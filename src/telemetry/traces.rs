@@ -16,7 +16,7 @@ use crate::{
     callbacks::call_deferred,
     config::Naming,
     error::{AcquireError, Attempt, LostReason},
-    types::NodeStats,
+    types::{NodeStats, text::readable},
 };
 
 /// Creates an acquire span as a child of `parent`, or of the current span if none is given.
@@ -244,7 +244,7 @@ fn resource_name(naming: &Naming, resource: &[u8]) -> Option<String> {
     }
     match &naming.in_traces {
         Some(namer) => namer.name(resource),
-        None => Some(resource.escape_ascii().to_string()),
+        None => Some(readable(resource)),
     }
 }
 

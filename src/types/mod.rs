@@ -12,6 +12,7 @@ pub(crate) mod resource;
 #[cfg(feature = "serde")]
 mod serialize;
 pub(crate) mod stats;
+pub(crate) mod text;
 pub mod time;
 pub mod token;
 pub mod ttl;

@@ -53,6 +53,6 @@ impl AsRef<[u8]> for Resource<'_> {
 
 impl fmt::Debug for Resource<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "\"{}\"", self.0.escape_ascii())
+        f.write_str(&super::text::quoted(&self.0))
     }
 }

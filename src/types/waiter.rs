@@ -17,7 +17,8 @@ pub struct Waiter {
     pub ticket: Box<str>,
     /// The kind of access that the waiter has requested.
     pub mode: WaitMode,
-    /// The [label](crate::Builder::label) of the waiter's locker, escaped like a Rust string.
+    /// The [label](crate::Builder::label) of the waiter's locker. See
+    /// [`Holder::label`](crate::Holder::label).
     pub label: Option<Box<str>>,
     /// The time since the request began to wait, by the node's clock. The local clock is used if
     /// the node rejects `TIME`.

@@ -41,6 +41,19 @@ fn hung_node_is_reported_as_unreachable() {
 }
 
 #[test]
+fn status_returns_labels_unchanged_for_every_lock_kind() {
+    let (servers, label) = (good(1), r#"o'brien"CORP\ann"#);
+    let builder = unhurried().nodes(servers.tcp_urls()).label(label);
+    let locker = builder.clone().connect().unwrap();
+    for request in [locker.lock("r"), locker.lock("r").shared(), locker.semaphore("r", 2)] {
+        let guard = request.acquire().unwrap();
+        let status = builder.clone().status("r").unwrap();
+        assert_eq!(status[0].state().holders()[0].label.as_deref(), Some(label));
+        guard.release().unwrap();
+    }
+}
+
+#[test]
 fn inspect_uses_the_latest_credentials() {
     let servers = good(3);
     let locker = patient_shared(servers.tcp_urls());

@@ -47,7 +47,7 @@ fn values_of_other_clients_are_exact_in_json_and_harmless_in_text() {
         (
             &format!(r"{ours} \27\255"),
             r"0a0a0a0a… (\x1b\xff)",
-            json!({"token": "0a0a0a0a", "label": "\u{1b}\u{fffd}", "label_hex": "1bff"}),
+            json!({"token": "0a0a0a0a", "label": r"\x1b\xff"}),
         ),
     ] {
         let script = format!("redis.call('SET', 'r', '{value}') return 1");

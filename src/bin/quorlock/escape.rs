@@ -36,7 +36,7 @@ pub(crate) fn printable(text: impl AsRef<[u8]>) -> String {
     shown
 }
 
-/// Returns the stored bytes of a token or label, which the library reports in the form of
+/// Returns the stored bytes of a token, which the library reports in the form of
 /// `escape_ascii`.
 pub(crate) fn unescape(escaped: &str) -> Vec<u8> {
     let mut bytes = Vec::new();

@@ -25,7 +25,7 @@ use crate::{
             server_error::strip_script_wrapper,
         },
     },
-    types::Time,
+    types::{Time, text::quoted},
 };
 
 /// A Redis Cluster server's response to a forwarded command: a redirection or an ordinary reply.
@@ -436,7 +436,7 @@ pub(super) fn unavailable(reason: String) -> NodeError {
 fn cross_slot_error(command: &[u8]) -> NodeError {
     let parsed = ParsedCommand::read(command);
     let keys = parsed.iter().flat_map(|parsed| parsed.keys());
-    let keys: Vec<_> = keys.map(|key| format!("\"{}\"", key.escape_ascii())).collect();
+    let keys: Vec<_> = keys.map(|key| quoted(key)).collect();
     let text = format!("{} are in different slots of the cluster", keys.join(" and "));
     NodeError::Config(text.into())
 }

@@ -10,7 +10,7 @@ use crate::{
         util::{LeaseId, NodeId, NodeSet},
         wire::{acl::Permission, ballot::Ballot, command::Invocation, server_error::ServerError},
     },
-    types::Time,
+    types::{Time, text::quoted},
 };
 
 // Sending.
@@ -364,7 +364,7 @@ impl Engine {
         };
         let in_slots = lease.counter_key_in_slots(session);
         let counters = in_slots.as_deref().unwrap_or_else(|| lease.counter_key());
-        let keys = || quoted(lease.keys().chain(lease.kind().split(counters)));
+        let keys = || list_keys(lease.keys().chain(lease.kind().split(counters)));
         let is_outside_prefix =
             in_slots.iter().any(|it| !lease.kind().first(it).starts_with(prefix));
         let config = |detail: &str| NodeError::Config(format!("{error}: {detail}").into());
@@ -380,7 +380,7 @@ impl Engine {
                 NodeError::Config(NO_RUN_ID.into())
             }
             (Some(ServerError::BadCounter), _) => {
-                let counters = quoted(lease.kind().split(counters));
+                let counters = list_keys(lease.kind().split(counters));
                 let text = format!(
                     "FENCING the counter {counters} is not a number from 0 to 2^53; delete it to \
                      restart it from the server's clock"
@@ -421,6 +421,6 @@ fn record_delivery(lease: &mut Lease, node: NodeId, command: Command, delivery: 
 }
 
 /// Formats a list of keys for an error message.
-fn quoted<'a>(keys: impl Iterator<Item = &'a [u8]>) -> String {
-    keys.map(|key| format!("\"{}\"", key.escape_ascii())).collect::<Vec<_>>().join(", ")
+fn list_keys<'a>(keys: impl Iterator<Item = &'a [u8]>) -> String {
+    keys.map(quoted).collect::<Vec<_>>().join(", ")
 }

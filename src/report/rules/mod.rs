@@ -229,14 +229,16 @@ fn memory(node: &NodeReport) -> Option<Finding> {
 fn certificate(node: &NodeReport) -> Option<Finding> {
     let tls = node.tls.as_ref().filter(|tls| tls.left < DAY * 14 && tls.left < tls.lifetime / 5)?;
     let left = match tls.left.as_secs() / DAY.as_secs() {
-        0 => "within a day".into(),
-        days => format!("in {days} days"),
+        // Only a pinned certificate is accepted after its expiry.
+        _ if tls.left.is_zero() => "has expired".into(),
+        0 => "expires within a day".into(),
+        days => format!("expires in {days} days"),
     };
     Some(finding(
         Severity::Warning,
         Kind::Certificate,
-        format!("the certificate expires {left}"),
-        "New connections will fail. Open connections keep working.",
+        format!("the certificate {left}"),
+        "After the expiry, new connections fail unless the certificate is pinned. Open connections keep working.",
         "Renew the certificate and reload it on the server.",
     ))
 }

@@ -17,10 +17,12 @@ fn metrics_are_preserved() {
     }
 }
 
-/// Reads the metrics and their labels from the table in a release's `docs/telemetry.md`.
+/// Reads the metrics and their labels from the table in a release's monitoring page.
 fn documented(release: &Build) -> Facts {
     let mut facts = Facts::new();
-    let page = release.source("docs/telemetry.md").replace('`', "");
+    let is_present = |page: &&str| release.path("source").join(page).exists();
+    let page = ["docs/monitoring.md", "docs/telemetry.md"].into_iter().find(is_present);
+    let page = release.source(page.expect("a monitoring page")).replace('`', "");
     for row in page.lines().filter(|line| line.starts_with("| quorlock_")) {
         let cells: Vec<_> = row.split('|').map(str::trim).collect();
         let (name, kind, labels) = (cells[1], cells[2], cells[4]);

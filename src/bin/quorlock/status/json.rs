@@ -37,16 +37,8 @@ struct Holder {
     token: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     token_hex: Option<String>,
-    #[serde(flatten)]
-    label: Label,
+    label: Option<Box<str>>,
     remaining_secs: Option<f64>,
-}
-
-#[derive(Serialize)]
-struct Label {
-    label: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    label_hex: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -61,8 +53,7 @@ struct VotedHolder {
 struct Waiter {
     ticket: Box<str>,
     mode: &'static str,
-    #[serde(flatten)]
-    label: Label,
+    label: Option<Box<str>>,
     waited_secs: f64,
     votes: usize,
 }
@@ -154,21 +145,14 @@ fn convert_holder(holder: &quorlock::Holder, full_token: bool) -> Holder {
     Holder {
         token: token.text,
         token_hex: token.hex,
-        label: convert_label(holder.label.as_deref()),
+        label: holder.label.clone(),
         remaining_secs: holder.remaining.map(secs),
     }
 }
 
 fn convert_waiter(WaiterVotes { waiter, votes }: WaiterVotes) -> Waiter {
     let quorlock::Waiter { ticket, mode, label, waited, .. } = waiter;
-    let label = convert_label(label.as_deref());
     Waiter { ticket, mode: mode_name(mode), label, waited_secs: secs(waited), votes }
-}
-
-fn convert_label(label: Option<&str>) -> Label {
-    let label = label.map(|label| JsonText::new(&unescape(label)));
-    let (label, hex) = label.map(|label| (label.text, label.hex)).unzip();
-    Label { label, label_hex: hex.flatten() }
 }
 
 /// Converts a duration to seconds, rounded to the millisecond precision of the nodes.
@@ -228,5 +212,5 @@ seconds, `time` is a Unix time, and absent or unknown values are null:
   error     why the node did not reply or cannot vote
   tells     whether the node notifies `watch` of changes
   queued    the length of the node's queue, or null with a `queue_error`
-If a resource, token or label is not UTF-8, an additional field `resource_hex`,
-`token_hex` or `label_hex` gives its exact bytes in hexadecimal."#;
+If a resource or token is not UTF-8, an additional field `resource_hex` or
+`token_hex` gives its exact bytes in hexadecimal."#;

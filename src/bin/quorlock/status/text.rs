@@ -205,9 +205,9 @@ fn front(items: impl ExactSizeIterator<Item = String>) -> String {
     items.take(FRONT_LEN).collect::<Vec<_>>().join(", ") + more
 }
 
-/// Formats a label, as the library reports it, for appending to a holder or waiter.
+/// Formats a label for appending to a holder or waiter.
 fn label_suffix(label: Option<&str>) -> String {
-    label.map(|label| format!(" ({})", printable(unescape(label)))).unwrap_or_default()
+    label.map(|label| format!(" ({})", printable(label))).unwrap_or_default()
 }
 
 fn shared(holders: usize) -> String {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::{
     redlock::kind::semaphore::split_limit,
-    types::{Holder, KeyState},
+    types::{Holder, KeyState, text::readable},
 };
 
 /// First line of the holder list of a shared lock.
@@ -102,8 +102,8 @@ impl Entry {
         let kind = fields.next().filter(|kind| matches!(kind, [b'a'..=b'z']))?;
         let (expires_at, since) = (number(fields.next()?)?, number(fields.next()?)?);
         let token = fields.next().filter(|token| !token.is_empty())?;
-        let escaped = |text: &[u8]| text.escape_ascii().to_string().into();
-        let (token, label) = (escaped(token), fields.next().map(escaped));
+        let token = token.escape_ascii().to_string().into();
+        let label = fields.next().map(|label| readable(label).into());
         Some(Self { is_waiter: kind == b"w", expires_at, since, token, label, permits })
     }
 }

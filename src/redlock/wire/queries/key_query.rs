@@ -14,7 +14,7 @@ use crate::{
         },
         server_error::{ServerError, sanitize},
     },
-    types::{Holder, KeyState, Token, Waiter},
+    types::{Holder, KeyState, Token, Waiter, text::readable},
 };
 
 /// Appends `GET` and `PTTL` for `key`. Parse their replies with [`parse_value`] and [`parse_pttl`],
@@ -32,8 +32,7 @@ pub(crate) enum Value {
     /// The holder list of a shared lock or a semaphore.
     List(HolderList),
     /// A string that is not a list of holders, and is therefore taken as a lock token.
-    /// Non-printable bytes are escaped.
-    Token(Box<str>),
+    Token(Box<[u8]>),
     /// A value of another Redis type, such as a hash.
     NotAString,
 }
@@ -44,7 +43,7 @@ pub(crate) fn parse_value(reply: Reply<'_>) -> Result<Value, NodeError> {
         ReplyKind::Null => Ok(Value::None),
         ReplyKind::Bulk(value) => Ok(match HolderList::parse(value) {
             Some(list) => Value::List(list),
-            None => Value::Token(value.escape_ascii().to_string().into()),
+            None => Value::Token(value.into()),
         }),
         ReplyKind::Error(text) | ReplyKind::BulkError(text)
             if ServerError::classify(text) == ServerError::NotALock =>
@@ -123,7 +122,8 @@ fn state(value: Value, pttl: i64) -> KeyState {
         Value::List(list) => list.state(remaining),
         Value::Token(value) => {
             let (token, label) = split_label(&value);
-            KeyState::Held { token: token.into(), label: label.map(Into::into), remaining }
+            let token = token.escape_ascii().to_string().into();
+            KeyState::Held { token, label: label.map(|label| readable(label).into()), remaining }
         }
         Value::NotAString => KeyState::NotALock,
     }
@@ -131,9 +131,11 @@ fn state(value: Value, pttl: i64) -> KeyState {
 
 /// Splits a key's value into a lock token and an optional label. A value that does not start with a
 /// token in quorlock's format is treated as a token without a label.
-fn split_label(value: &str) -> (&str, Option<&str>) {
-    let parts = value.split_once(' ').filter(|(token, _)| is_quorlock_token(token.as_bytes()));
-    parts.map_or((value, None), |(token, label)| (token, Some(label)))
+fn split_label(value: &[u8]) -> (&[u8], Option<&[u8]>) {
+    match value.split_at_checked(Token::LEN) {
+        Some((token, [b' ', label @ ..])) if is_quorlock_token(token) => (token, Some(label)),
+        _ => (value, None),
+    }
 }
 
 /// Returns `true` if `token` has the format of the lock tokens that quorlock generates.
@@ -159,7 +161,7 @@ mod tests {
     use super::*;
 
     fn token() -> Value {
-        Value::Token("a".into())
+        Value::Token((*b"a").into())
     }
 
     #[test]
@@ -174,12 +176,12 @@ mod tests {
     #[test]
     fn label_is_split_only_from_a_quorlock_token() {
         let ours = "0a".repeat(20);
-        for (value, expected) in [
+        for (value, (token, label)) in [
             (format!("{ours} me@here:1"), (&*ours, Some("me@here:1"))),
             (ours.clone(), (&*ours, None)),
             (String::from("host 7"), ("host 7", None)),
         ] {
-            assert_eq!(split_label(&value), expected);
+            assert_eq!(split_label(value.as_bytes()), (token.as_bytes(), label.map(str::as_bytes)));
         }
     }
 

@@ -19,7 +19,7 @@ use crate::{
         },
         server_error::ServerError,
     },
-    types::{WaitMode, Waiter},
+    types::{WaitMode, Waiter, text::readable},
 };
 
 /// The start of a queue's first line.
@@ -83,7 +83,7 @@ impl Entry {
             _ => return None,
         };
         let label = fields.nth(5)?;
-        let label = (!label.is_empty()).then(|| label.escape_ascii().to_string().into());
+        let label = (!label.is_empty()).then(|| readable(label).into());
         Some(Self { ticket, mode, label })
     }
 
