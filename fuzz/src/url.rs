@@ -35,7 +35,8 @@ pub fn check(data: &[u8]) {
             let [before, inside] = [(); 2].map(|()| text(bytes.field(0)));
             // In a socket path, or in the value of another parameter, the option is ordinary text.
             if !before.contains(['?', '&']) || option.starts_with('&') {
-                let inside = inside.replace(['&', '?'], "");
+                // After `&` or `?` another parameter starts, and after `@` the host.
+                let inside = inside.replace(['&', '?', '@'], "");
                 assert_hidden(&format!("{start}{before}{option}{inside}{SECRET}{}", text(bytes.0)));
             }
         }

@@ -309,9 +309,9 @@ fn config_reports_the_values_that_run_rejects() {
     let plain = servers[0].tcp_url();
     let tls = plain.replace("redis://", "rediss://");
     for (nodes, variable, value, expected) in [
-        (&plain, "QUORLOCK_TTL", "5ms", "(set by QUORLOCK_TTL)"),
-        (&plain, "QUORLOCK_TTL_MAX", "1s", "(set by QUORLOCK_TTL_MAX)"),
-        (&plain, "QUORLOCK_LABEL", "a b", "(set by QUORLOCK_LABEL)"),
+        (&plain, "QUORLOCK_TTL", "5ms", "set by QUORLOCK_TTL"),
+        (&plain, "QUORLOCK_TTL_MAX", "1s", "set by QUORLOCK_TTL_MAX"),
+        (&plain, "QUORLOCK_LABEL", "a b", "set by QUORLOCK_LABEL"),
         (&plain, "QUORLOCK_RETRY_MIN", "1h", "retry: "),
         (&plain, "QUORLOCK_USER", "ann", "password: "),
         (&plain, "QUORLOCK_PASSWORD_FILE", "/dev/null", "the file is empty"),
@@ -376,4 +376,11 @@ fn connection_strings_of_other_clients_work_and_hide_the_password() {
         let all = format!("{by_argument:?} {by_variable:?} {config:?}");
         assert!(!all.contains("hunter2"), "{all}");
     }
+}
+
+#[test]
+fn a_line_break_in_a_group_name_stays_in_the_comment() {
+    let (_scratch, path) = file("comment", "[group.\"a\\nb\"]\nnodes = ['redis://a']");
+    let line = shown(&mut quorlock(&["config", "--config", &path]), "nodes");
+    assert!(line.ends_with(r"group a\nb"), "{line}");
 }

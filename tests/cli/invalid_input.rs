@@ -103,15 +103,11 @@ const MISTAKES: &[(&str, &str, &str)] = &[
         "run -N redis://a --connect-timeout 0 r true",
         "connect_timeout: 0ns is out of range (1 ms to 60 s)",
     ),
-    (
-        "",
-        "run -N redis://a --at-least 25h r true",
-        "the minimum hold time 90000s exceeds ttl_max or 24 h; shorten it or raise ttl_max",
-    ),
+    ("", "run -N redis://a --at-least 25h r true", "--at-least 90000s exceeds the limit of 24h"),
     (
         "",
         "run -N redis://a --at-least 2m --ttl-max 1m r true",
-        "the minimum hold time 120s exceeds ttl_max or 24 h; shorten it or raise ttl_max",
+        "--at-least 120s exceeds ttl_max (60s); shorten it, or raise --ttl-max for all clients",
     ),
     (
         "",
@@ -121,7 +117,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "",
         "release -N redis://a nightly-report",
-        "\"nightly-…\" is no handle: quorlock acquire writes one, and --force takes a name",
+        "\"nightly-report\" is not a lock handle; pass the output of `quorlock acquire`, or use --force to release a lock by name",
     ),
     (
         "",
@@ -183,7 +179,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "",
         "run -N redis://a r:fencing-counter true",
-        "invalid value 'r:fencing-counter' for '[RESOURCE]': a resource cannot end in \":fencing-counter\" or \":somebody-waits\", as keys beside locks do[help]",
+        "invalid value 'r:fencing-counter' for '[RESOURCE]': a resource cannot end in \":fencing-counter\" or \":somebody-waits\", because quorlock uses these suffixes for its own keys[help]",
     ),
     (
         "",
@@ -200,7 +196,11 @@ const MISTAKES: &[(&str, &str, &str)] = &[
         "run -N redis://a -r a",
         "the following required arguments were not provided:\n  <COMMAND>...[usage]",
     ),
-    ("", "run -N redis://a --shared -r a -r b true", "--shared takes one resource, and here are 2"),
+    (
+        "",
+        "run -N redis://a --shared -r a -r b true",
+        "--shared takes one resource, but 2 were given",
+    ),
     (
         "",
         "run -N redis://a --permits 0 r true",
@@ -214,7 +214,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "QUORLOCK_FENCING=1",
         "run -N redis://a --permits 2 r true",
-        "--permits comes without a fencing token (--fencing, QUORLOCK_FENCING): several have a permit at a time, and none is the latest",
+        "--permits cannot be used with --fencing (or QUORLOCK_FENCING), because semaphore permits have no fencing tokens",
     ),
     ("", "run -N redis://a --label LONG r true", "label: the value is 300 bytes long (at most 64)"),
     (
@@ -225,12 +225,12 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "",
         "run -N redis://a --report /dev/null r true",
-        "--report /dev/null: it is no file that could be replaced",
+        "--report /dev/null: the report must be a regular file other than stdout or stderr",
     ),
     (
         "",
         "run -N redis://a --report /no/such/LONG r true",
-        "--report /no/such/CUT: there is no such folder",
+        "--report /no/such/CUT: the directory does not exist",
     ),
     (
         "",
@@ -255,13 +255,13 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     ),
     (
         "",
-        "run -N redis://a -n -w 1 r true",
-        "the argument '--no-wait' cannot be used with '--wait <DURATION>'[usage]",
+        "run -N redis://a -x --permits 2 r true",
+        "the argument '--exclusive' cannot be used with '--permits <N>'[usage]",
     ),
     (
         "",
-        "run -N redis://a -x true",
-        "unexpected argument '-x' found\n\n  tip: to pass '-x' as a value, use '-- -x'[usage]",
+        "run -N redis://a -z true",
+        "unexpected argument '-z' found\n\n  tip: to pass '-z' as a value, use '-- -z'[usage]",
     ),
     (
         "",
@@ -310,75 +310,80 @@ fn argument_and_variable_errors_explain_the_fix() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
+/// Each case is a configuration file, the selected group and the expected message after the path.
+const FILE_MISTAKES: &[(&str, &str, &str)] = &[
+    ("[group.a]\nnodes = []\ntttl = '1s'\n", "", r#":3: unknown key "tttl"; did you mean ttl?"#),
+    (
+        "[group.a]\nKey-Prefix = 'a'\n",
+        "",
+        r#":2: unknown key "Key-Prefix"; did you mean key_prefix?"#,
+    ),
+    ("[group.a]\nwait = '5s'\n", "", r#":2: unknown key "wait"; did you mean timeout?"#),
+    (
+        "[group.a]\nfencing = true\n",
+        "",
+        r#":2: unknown key "fencing"; it cannot be set in the file; use --fencing or QUORLOCK_FENCING"#,
+    ),
+    (
+        "[group.a]\npassword = 'hunter2'\n",
+        "",
+        r#":2: unknown key "password"; use password_file, or set QUORLOCK_PASSWORD"#,
+    ),
+    ("defaults = 'a'\n", "", r#":1: unknown key "defaults"; did you mean default?"#),
+    (
+        "nodes = ['redis://a']\n",
+        "",
+        r#":1: unknown key "nodes"; put nodes in a [group.NAME] table"#,
+    ),
+    ("[redis]\n", "", r#":1: unknown key "redis"; expected default or a [group.NAME] table"#),
+    (
+        "[group.a]\nttl = true\n",
+        "",
+        r#":2: invalid value "true" for ttl: expected a duration such as "30s", or a number of seconds"#,
+    ),
+    (
+        "[group.a]\nttl = '1m30'\n",
+        "",
+        r#":2: invalid value "1m30" for ttl: the last number has no unit; add one, as in 1m30s"#,
+    ),
+    (
+        "[group.a]\nrepair = 'redis://:hunter2@a'\n",
+        "",
+        r#":2: invalid value "***" for repair: expected true or false"#,
+    ),
+    (
+        "[group.a]\nnodes = [\n'redis://:hunter2@a:x']",
+        "",
+        r#":3: invalid node URL "redis://***@a:***": the port must be a number from 1 to 65535"#,
+    ),
+    (
+        "[group.a]\nnodes = 'redis://:hunter2@a'\n",
+        "",
+        r#":2: invalid value for "nodes": expected a list of URLs in brackets, as in ["redis://HOST"]"#,
+    ),
+    (
+        "",
+        "",
+        r#": the file defines no group; add a [group.NAME] table with nodes = ["redis://HOST"]"#,
+    ),
+    (
+        "[group.a]\n[group.b]\n",
+        "",
+        r#": the file defines several groups ("a", "b"); select one with --group, or set default in the file"#,
+    ),
+    ("[group.a]\n[group.b]\n", "c", r#": group "c" not found; the file defines "a", "b""#),
+    ("[group.a]\nttl = 30s\n", "", r#":2: invalid value "30s" for ttl: put the value in quotes"#),
+    (
+        "[group.a]\nrestart_guard = true\n",
+        "",
+        r#":2: invalid value "true" for restart_guard: expected a string in quotes"#,
+    ),
+];
+
 /// An error gives the path and, if it applies, the line.
 #[test]
 fn config_file_errors_give_the_location() {
-    for (text, args, said) in [
-        (
-            "[group.a]\nnodes = []\ntttl = '1s'\n",
-            "",
-            r#":3: unknown key "tttl"; did you mean ttl?"#,
-        ),
-        (
-            "[group.a]\nKey-Prefix = 'a'\n",
-            "",
-            r#":2: unknown key "Key-Prefix"; did you mean key_prefix?"#,
-        ),
-        ("[group.a]\nwait = '5s'\n", "", r#":2: unknown key "wait"; did you mean timeout?"#),
-        (
-            "[group.a]\nfencing = true\n",
-            "",
-            r#":2: unknown key "fencing"; it cannot be set in the file; use --fencing or QUORLOCK_FENCING"#,
-        ),
-        (
-            "[group.a]\npassword = 'hunter2'\n",
-            "",
-            r#":2: unknown key "password"; use password_file, or set QUORLOCK_PASSWORD"#,
-        ),
-        ("defaults = 'a'\n", "", r#":1: unknown key "defaults"; did you mean default?"#),
-        (
-            "nodes = ['redis://a']\n",
-            "",
-            r#":1: unknown key "nodes"; put nodes in a [group.NAME] table"#,
-        ),
-        ("[redis]\n", "", r#":1: unknown key "redis"; expected default or a [group.NAME] table"#),
-        (
-            "[group.a]\nttl = true\n",
-            "",
-            r#":2: invalid value "true" for ttl: expected a duration such as "30s", or a number of seconds"#,
-        ),
-        (
-            "[group.a]\nttl = '1m30'\n",
-            "",
-            r#":2: invalid value "1m30" for ttl: the last number has no unit; add one, as in 1m30s"#,
-        ),
-        (
-            "[group.a]\nrepair = 'redis://:hunter2@a'\n",
-            "",
-            r#":2: invalid value "***" for repair: expected true or false"#,
-        ),
-        (
-            "[group.a]\nnodes = [\n'redis://:hunter2@a:x']",
-            "",
-            r#":3: invalid node URL "redis://***@a:***": the port must be a number from 1 to 65535"#,
-        ),
-        (
-            "[group.a]\nnodes = 'redis://:hunter2@a'\n",
-            "",
-            r#":2: invalid value for "nodes": expected a list of URLs in brackets, as in ["redis://HOST"]"#,
-        ),
-        (
-            "",
-            "",
-            r#": the file defines no group; add a [group.NAME] table with nodes = ["redis://HOST"]"#,
-        ),
-        (
-            "[group.a]\n[group.b]\n",
-            "",
-            r#": the file defines several groups ("a", "b"); select one with --group, or set default in the file"#,
-        ),
-        ("[group.a]\n[group.b]\n", "c", r#": group "c" not found; the file defines "a", "b""#),
-    ] {
+    for &(text, args, said) in FILE_MISTAKES {
         let scratch = Scratch::new("mistakes");
         fs::write(scratch.path("quorlock.toml"), text).expect("a file");
         let path = scratch.text("quorlock.toml");

@@ -29,7 +29,7 @@ fn i2_address_repointed_to_another_node_loses_its_vote() {
     eventually("all are connected", || is_ready(&locker));
     address.lead_to(&servers[1]);
     servers[0].kill().unwrap();
-    let twin = format!("the same server as 127.0.0.1:{}", servers[1].port());
+    let twin = format!("the same server as 127.0.0.1:{}; list each server once", servers[1].port());
     eventually("it is refused", || {
         let error = locker.stats().unwrap().nodes[0].last_error.clone();
         matches!(error, Some(NodeError::Config(words)) if *words == *twin)
@@ -148,7 +148,9 @@ fn i9_misconfigured_nodes_are_each_reported_with_the_reason() {
             "the server refused SELECT 7; check the database number"
         ]
     );
-    for (server, reason) in [(&locked, "a password is required"), (&small, "refused SELECT 7")] {
+    for (server, reason) in
+        [(&locked, "a password is required"), (&small, "the server refused SELECT 7")]
+    {
         let named = format!("127.0.0.1:{}: {reason}", server.port());
         assert!(error.to_string().contains(&named), "{error}");
     }

@@ -17,7 +17,6 @@ use rustix::{
     process::Signal,
 };
 
-pub(crate) use crate::escape::quoted;
 use crate::{escape::printable, exit::Failure, system::terminal};
 
 /// Whether `--quiet` is in effect. It suppresses all diagnostics except two kinds: usage errors,

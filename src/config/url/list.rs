@@ -38,7 +38,7 @@ impl NodeConfig {
         let first =
             || scheme::specific_advice(list).or_else(|| scheme::specific_advice(&entries[0]));
         let reason = match index {
-            0 => format!("entry 1 of the list: {}", first().unwrap_or(BAD_SCHEME.into())),
+            0 => format!("entry 1 of the list: {}", first().unwrap_or_else(|| BAD_SCHEME.into())),
             _ => format!("entry {} of the list: {BAD_SCHEME}; {SPLIT_PASSWORD}", index + 1),
         };
         Err(hidden_url(reason))

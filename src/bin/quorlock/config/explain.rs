@@ -1,7 +1,7 @@
 //! Error messages for invalid settings in the environment or the configuration file.
 
 use super::environment::KEYS;
-use crate::output::{quoted, truncated};
+use crate::{escape::quoted, output::truncated};
 
 /// Rewrites an error from parsing the configuration file `text`.
 pub(super) fn file_error(text: &str, error: &toml::de::Error) -> String {
@@ -30,13 +30,18 @@ pub(super) fn file_error(text: &str, error: &toml::de::Error) -> String {
 }
 
 /// Rewrites a deserialization error so that it names the expected value in plain words, and omits
-/// the given value. Returns other messages unchanged.
+/// the given value. Returns an unrecognized message unchanged.
 pub(super) fn reason(message: &str) -> String {
     let is_from_serde = ["invalid type", "invalid value", "unknown variant"]
         .iter()
         .any(|start| message.starts_with(start));
     let Some((_, expected)) = message.rsplit_once(", expected ").filter(|_| is_from_serde) else {
-        return message.into();
+        return match message {
+            _ if message.starts_with("string values must be quoted") => "put the value in quotes",
+            "wanted string or table" => "expected a string in quotes",
+            _ => message,
+        }
+        .into();
     };
     let expected = match expected {
         "a boolean" => "true or false",

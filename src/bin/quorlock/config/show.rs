@@ -7,6 +7,7 @@ use quorlock::{ConfigError, ConnectError, Settings};
 use super::{Config, NodeArgs, group_builders};
 use crate::{
     args::Cli,
+    escape::{printable, quoted},
     exit::{Exit, Failure},
     output::{log, print},
 };
@@ -21,11 +22,14 @@ pub(crate) fn main(nodes: &NodeArgs) -> Result<Exit, Failure> {
     let settings = toml::Table::try_from(config.settings()).map_err(Failure::system)?;
     for (key, value) in &settings {
         // A line break in a path or group name would end the comment.
-        let source = config.source(key).unwrap_or_default().replace(char::is_control, "\u{fffd}");
+        let source = printable(config.source(key).unwrap_or_default());
         text += &format!("{key} = {value} # {source}\n");
     }
     if config.password.is_some() {
         text += "# The password is hidden. It comes from QUORLOCK_PASSWORD\n";
+    }
+    if let Some(prefix) = config.key_prefix.as_ref().filter(|it| std::str::from_utf8(it).is_err()) {
+        text += &format!("# TOML cannot hold the exact key prefix, which is {}\n", quoted(prefix));
     }
     print(text)?;
     let others = [unused_tls_settings(&config.settings()), invalid_option_variable()];
@@ -56,7 +60,7 @@ impl Config {
                 Err(problem) => problem,
             };
             let source = name.and_then(|name| self.source(name)).filter(|it| *it != "default");
-            let source = source.map(|source| format!(" (set by {source})")).unwrap_or_default();
+            let source = source.map(|source| format!("; set by {source}")).unwrap_or_default();
             let problem = format!("{message}{source}");
             if problems.contains(&problem) {
                 return problems;
@@ -123,5 +127,5 @@ fn unused_tls_settings(settings: &Settings) -> Option<String> {
 fn invalid_option_variable() -> Option<String> {
     let failure = Cli::parse_args(&["quorlock", "run", "r", "true"].map(OsString::from)).err()?;
     let error = failure.message.lines().next()?;
-    Some(format!("{error} (set by the option's QUORLOCK_ variable)"))
+    Some(format!("{error}; set by the option's QUORLOCK_ variable"))
 }
