@@ -12,97 +12,96 @@ use quorlock::{
 
 use crate::support::{ms, secs};
 
+/// Each case is a URL, its redacted form and the reason why it is invalid.
+const INVALID_URLS: &[(&str, &str, &str)] = &[
+    (
+        "10.0.0.1",
+        "10.0.0.1",
+        "the scheme is missing; use redis://10.0.0.1, or rediss://10.0.0.1 for TLS",
+    ),
+    (
+        "http://a",
+        "http://a",
+        "the URL must start with redis://, rediss:// (TLS), redis+sentinel://, redis+cluster:// or unix:",
+    ),
+    ("redis://:6379", "redis://:***", "the host is missing; use redis://HOST:PORT"),
+    (
+        "redis://10.1",
+        "redis://10.1",
+        "an IPv4 address must have four decimal parts, as in 10.0.0.1",
+    ),
+    (
+        "redis://::1",
+        "redis://:***",
+        "an IPv6 address must be in brackets, as in redis://[::1]:6379",
+    ),
+    (
+        "redis://[::1",
+        "redis://[:***",
+        "brackets must enclose only the IPv6 address, as in [::1]:6379",
+    ),
+    ("redis://[a]", "redis://[a]", "the text in brackets is not an IPv6 address"),
+    (
+        "redis://[::1%25lo]",
+        "redis://[::1%25lo]",
+        "a zone is allowed only on a link-local address, and follows %25, as in [fe80::1%25eth0]",
+    ),
+    ("redis://a:0", "redis://a:0", "the port must be a number from 1 to 65535"),
+    ("redis://a/x", "redis://a/x", "the database must be a number, as in redis://HOST/2"),
+    (
+        "redis://me@a",
+        "redis://***@a",
+        "the password is missing or empty; use USER:PASSWORD@HOST, or :PASSWORD@HOST for the default user",
+    ),
+    (
+        "redis://me:a/b@a",
+        "redis://***@a",
+        "in a user name, password or parameter, write / as %2F, ? as %3F and @ as %40",
+    ),
+    (
+        "redis://me:a%b@a",
+        "redis://***@a",
+        "% must be followed by two hexadecimal digits; write a percent sign as %25",
+    ),
+    (
+        "redis://a#b",
+        "redis://a***",
+        "fragments are not supported; in a user name, password or path, write # as %23",
+    ),
+    (
+        "redis://a b",
+        "redis://a***",
+        "the URL contains whitespace or a control character; remove it, or write a space as %20",
+    ),
+    (
+        "redis://a:1,redis://b:1",
+        "redis://a:***",
+        "expected one URL but found several; pass each node separately",
+    ),
+    (
+        "redis://a?db",
+        "redis://a?***",
+        "a parameter must have the form name=value; in a value, write & as %26",
+    ),
+    ("redis://a?databse=2", "redis://a?***", "unknown parameter; did you mean db?"),
+    (
+        "redis://a?ca=/ca",
+        "redis://a?ca=***",
+        "this parameter needs TLS; use rediss://, or remove the parameter",
+    ),
+    ("unix:run/a.sock", "unix:***", "the socket path must be absolute, as in unix:/run/redis.sock"),
+];
+
 #[test]
 fn invalid_url_errors_explain_the_fix() {
     let long = format!("redis://{}", "x".repeat(300));
     let clipped = format!("redis://{}…", "x".repeat(92));
-    for (url, shown, said) in [
-        (
-            "10.0.0.1",
-            "10.0.0.1",
-            "the scheme is missing; use redis://10.0.0.1, or rediss://10.0.0.1 for TLS",
-        ),
-        (
-            "http://a",
-            "http://a",
-            "the URL must start with redis://, rediss:// (TLS), redis+sentinel://, redis+cluster:// or unix:",
-        ),
-        ("redis://:6379", "redis://:***", "the host is missing; use redis://HOST:PORT"),
-        (
-            "redis://10.1",
-            "redis://10.1",
-            "an IPv4 address must have four decimal parts, as in 10.0.0.1",
-        ),
-        (
-            "redis://::1",
-            "redis://:***",
-            "an IPv6 address must be in brackets, as in redis://[::1]:6379",
-        ),
-        (
-            "redis://[::1",
-            "redis://[:***",
-            "brackets must enclose only the IPv6 address, as in [::1]:6379",
-        ),
-        ("redis://[a]", "redis://[a]", "the text in brackets is not an IPv6 address"),
-        (
-            "redis://[::1%25lo]",
-            "redis://[::1%25lo]",
-            "a zone is allowed only on a link-local address, and follows %25, as in [fe80::1%25eth0]",
-        ),
-        ("redis://a:0", "redis://a:0", "the port must be a number from 1 to 65535"),
-        ("redis://a/x", "redis://a/x", "the database must be a number, as in redis://HOST/2"),
-        (
-            "redis://me@a",
-            "redis://***@a",
-            "the password is missing or empty; use USER:PASSWORD@HOST, or :PASSWORD@HOST for the default user",
-        ),
-        (
-            "redis://me:a/b@a",
-            "redis://***@a",
-            "in a user name, password or parameter, write / as %2F, ? as %3F and @ as %40",
-        ),
-        (
-            "redis://me:a%b@a",
-            "redis://***@a",
-            "% must be followed by two hexadecimal digits; write a percent sign as %25",
-        ),
-        (
-            "redis://a#b",
-            "redis://a***",
-            "fragments are not supported; in a user name, password or path, write # as %23",
-        ),
-        (
-            "redis://a b",
-            "redis://a***",
-            "the URL contains whitespace or a control character; remove it, or write a space as %20",
-        ),
-        (
-            "redis://a:1,redis://b:1",
-            "redis://a:***",
-            "expected one URL but found several; pass each node separately",
-        ),
-        (
-            "redis://a?db",
-            "redis://a?***",
-            "a parameter must have the form name=value; in a value, write & as %26",
-        ),
-        ("redis://a?databse=2", "redis://a?***", "unknown parameter; did you mean db?"),
-        (
-            "redis://a?ca=/ca",
-            "redis://a?ca=***",
-            "this parameter needs TLS; use rediss://, or remove the parameter",
-        ),
-        (
-            "unix:run/a.sock",
-            "unix:***",
-            "the socket path must be absolute, as in unix:/run/redis.sock",
-        ),
-        (
-            &*long,
-            &*clipped,
-            "the host must be an IP address, or a name of ASCII letters, digits, hyphens and underscores",
-        ),
-    ] {
+    let too_long = (
+        &*long,
+        &*clipped,
+        "the host must be an IP address, or a name of ASCII letters, digits, hyphens and underscores",
+    );
+    for &(url, shown, said) in INVALID_URLS.iter().chain([&too_long]) {
         let error = url.parse::<NodeConfig>().expect_err(url);
         assert_eq!(error.to_string(), format!("invalid node URL {shown:?}: {said}"));
     }
