@@ -103,6 +103,7 @@ mod status;
 mod telemetry;
 #[cfg(feature = "testing")]
 pub mod testing;
+mod text;
 mod types;
 
 /// Internals exported for this crate's tests, benchmarks and fuzz targets. Not a stable API.

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
 
 use super::{Votes, node::NodeError};
-use crate::types::text::quoted;
+use crate::text::quoted;
 
 /// The resource that was already locked on each refusing node, as `(node index, resource name)`.
 type ContendedResources = Arc<Vec<(usize, Box<[u8]>)>>;

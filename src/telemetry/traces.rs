@@ -16,7 +16,8 @@ use crate::{
     callbacks::call_deferred,
     config::Naming,
     error::{AcquireError, Attempt, LostReason},
-    types::{NodeStats, text::readable},
+    text::readable,
+    types::NodeStats,
 };
 
 /// Creates an acquire span as a child of `parent`, or of the current span if none is given.

@@ -12,7 +12,6 @@ pub(crate) mod resource;
 #[cfg(feature = "serde")]
 mod serialize;
 pub(crate) mod stats;
-pub(crate) mod text;
 pub mod time;
 pub mod token;
 pub mod ttl;

@@ -53,6 +53,6 @@ impl AsRef<[u8]> for Resource<'_> {
 
 impl fmt::Debug for Resource<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&super::text::quoted(&self.0))
+        f.write_str(&crate::text::quoted(&self.0))
     }
 }

@@ -100,7 +100,7 @@ fn campaign_reports_invalid_requests_and_permission_errors() {
     for _ in 0..2 {
         let error = leader.elected(secs(60)).unwrap_err();
         // The script fails first; after that the probe refuses the request.
-        let messages = ["it takes +del +exists +hmget +hset", "the user lacks +hset"];
+        let messages = ["the script needs +del +exists +hmget +hset", "the user lacks +hset"];
         assert!(messages.iter().any(|text| error.to_string().contains(text)), "{error}");
     }
     on_all(&servers, &["ACL", "SETUSER", "default", "+hset"]);

@@ -53,6 +53,7 @@ const LAYERS: &[&str] = &[
     "config/",
     "types/",
     "error/",
+    "text.rs",
 ];
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");

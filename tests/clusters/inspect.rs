@@ -76,7 +76,7 @@ fn status_all_reports_an_incomplete_scan_during_a_migration() {
     cluster.move_keys(slots[0], 0, 1);
     let locks = Builder::new().node(cluster.url()).status_all("").unwrap();
     assert!(locks.found.contains_key(names[1].as_bytes()), "{locks:?}");
-    assert!(locks.unsearched[0].1.to_string().contains("moved"), "{locks:?}");
+    assert!(locks.unsearched[0].1.to_string().contains("migrated"), "{locks:?}");
     cluster.end_move(&slots, 0, 1);
     let locks = Builder::new().node(cluster.url()).status_all("").unwrap();
     assert!(locks.found.len() == 2 && locks.is_complete, "{locks:?}");

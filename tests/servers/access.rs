@@ -30,7 +30,11 @@ fn urls_set_the_password_user_and_database() {
     drop((in_three, in_zero));
 
     let knows_users = can(&Server::start().unwrap(), ACL);
-    let wrong = if knows_users { "wrong user or password (WRONGPASS)" } else { "refused AUTH" };
+    let wrong = if knows_users {
+        "wrong user or password (WRONGPASS)"
+    } else {
+        "the server refused AUTH; check that it expects this user and password"
+    };
     for (url, expected) in [
         (format!("redis://{at}"), "a password is required (NOAUTH)"),
         (format!("redis://:wr0ng@{at}"), wrong),

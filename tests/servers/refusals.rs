@@ -260,7 +260,8 @@ fn fencing_fails_if_info_is_disabled() {
     locker.lock("r").try_acquire().unwrap().release().unwrap();
     let fenced = locker.lock("r").fencing(Fencing::Confirmed).timeout(secs(600)).acquire();
     let attempt = no_quorum(fenced.unwrap_err());
-    let named = said(&attempt).iter().filter(|said| said.contains("it takes +del +exists")).count();
+    let named =
+        said(&attempt).iter().filter(|said| said.contains("the script needs +del +exists")).count();
     assert!(named >= 2, "{attempt}");
 }
 
@@ -318,7 +319,8 @@ fn node_that_denies_a_release_has_no_vote_until_permission_returns() {
         all_have(&servers, "held");
         on_all(&servers, &["ACL", "SETUSER", "default", &format!("-{right}")]);
         let ReleaseError::NoQuorum(attempt) = guard.release().unwrap_err() else { panic!() };
-        let expected = if right == "del" { "it takes +del +get +pexpire" } else { "NOPERM" };
+        let expected =
+            if right == "del" { "the script needs +del +get +pexpire" } else { "NOPERM" };
         let said = said(&attempt);
         assert!(said.iter().any(|said| said.contains(expected)), "{said:?}");
         eventually("they are out, with the reason", || {

@@ -131,7 +131,11 @@ fn wrong_and_missing_passwords_have_different_errors() {
         assert_eq!(refused(format!("redis://127.0.0.1:{port}")), "a password is required (NOAUTH)");
         let wrong = refused(format!("redis://:wrong@127.0.0.1:{port}"));
         assert!(
-            ["wrong user or password (WRONGPASS)", "refused AUTH"].contains(&wrong.as_str()),
+            [
+                "wrong user or password (WRONGPASS)",
+                "the server refused AUTH; check that it expects this user and password"
+            ]
+            .contains(&wrong.as_str()),
             "{wrong}"
         );
     }

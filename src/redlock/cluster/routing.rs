@@ -25,7 +25,8 @@ use crate::{
             server_error::strip_script_wrapper,
         },
     },
-    types::{Time, text::quoted},
+    text::quoted,
+    types::Time,
 };
 
 /// A Redis Cluster server's response to a forwarded command: a redirection or an ordinary reply.

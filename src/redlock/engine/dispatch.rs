@@ -10,7 +10,8 @@ use crate::{
         util::{LeaseId, NodeId, NodeSet},
         wire::{acl::Permission, ballot::Ballot, command::Invocation, server_error::ServerError},
     },
-    types::{Time, text::quoted},
+    text::quoted,
+    types::Time,
 };
 
 // Sending.

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use crate::{
     redlock::kind::semaphore::split_limit,
-    types::{Holder, KeyState, text::readable},
+    text::readable,
+    types::{Holder, KeyState},
 };
 
 /// First line of the holder list of a shared lock.
@@ -161,7 +162,7 @@ mod tests {
             ("r 95x0 2 bb\nr -1 2 bb\nr  2 bb\nR 9500 2 bb\n", "; "),
             ("r 9500 2 \nr 9500 2\nrr 9500 2 bb\n", "; "),
             ("r 9500 2 bb\nr 9500 3 bb\n", "bb/ 1s; "),
-            ("r 99999999999999999999999999 2 b\x1bb \u{e4}\n", r"b\x1bb/\xc3\xa4 1s; "),
+            ("r 99999999999999999999999999 2 b\x1bb \u{e4}\n", r"b\x1bb/ä 1s; "),
         ] {
             let value = format!("permits:1\n{lines}");
             assert_eq!(shown(&value, Some(1001)).as_deref(), Some(expected), "{lines:?}");

@@ -14,7 +14,8 @@ use crate::{
         },
         server_error::{ServerError, sanitize},
     },
-    types::{Holder, KeyState, Token, Waiter, text::readable},
+    text::readable,
+    types::{Holder, KeyState, Token, Waiter},
 };
 
 /// Appends `GET` and `PTTL` for `key`. Parse their replies with [`parse_value`] and [`parse_pttl`],

@@ -19,7 +19,8 @@ use crate::{
         },
         server_error::ServerError,
     },
-    types::{WaitMode, Waiter, text::readable},
+    text::readable,
+    types::{WaitMode, Waiter},
 };
 
 /// The start of a queue's first line.

@@ -1,16 +1,21 @@
 //! Converts names and labels, which may be arbitrary bytes, to text.
 
-/// Returns `bytes` unchanged if they are printable text. Otherwise escapes them like a Rust byte
-/// string, so that the result is always safe to print.
+/// Escapes unprintable characters and invalid UTF-8, so that the result is always safe to print.
+/// Printable text is unchanged, including quotes and backslashes.
 pub(crate) fn readable(bytes: &[u8]) -> String {
-    // `str::escape_debug` escapes quotes, backslashes and unprintable characters. It keeps a
-    // combining mark unless that is the first character.
-    let is_printable = |text: &&str| {
-        let plain = format!(" {}", text.replace(['\'', '"', '\\'], ""));
-        plain.escape_debug().eq(plain.chars())
-    };
-    let text = std::str::from_utf8(bytes).ok().filter(is_printable);
-    text.map_or_else(|| bytes.escape_ascii().to_string(), String::from)
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        for c in chunk.valid().chars() {
+            match u8::try_from(c) {
+                Ok(b' '..=b'~') => text.push(c),
+                Ok(byte) if byte.is_ascii() => text.extend(byte.escape_ascii().map(char::from)),
+                // `str::escape_debug` keeps a combining mark unless it is the first character.
+                _ => text.extend(format!(" {c}").escape_debug().skip(1)),
+            }
+        }
+        text.extend(chunk.invalid().escape_ascii().map(char::from));
+    }
+    text
 }
 
 /// Quotes a name for a message. Escapes unprintable bytes, double quotes and backslashes.
@@ -31,7 +36,7 @@ mod tests {
             assert_eq!(readable(text.as_bytes()), text);
         }
         assert_eq!(readable(b"a\n\x1b\xff"), r"a\n\x1b\xff");
-        assert_eq!(readable("\u{202e}".as_bytes()), r"\xe2\x80\xae");
+        assert_eq!(readable("\u{202e}".as_bytes()), r"\u{202e}");
         assert_eq!(quoted("it's b\u{fc}cher\n".as_bytes()), "\"it's b\u{fc}cher\\n\"");
     }
 }
