@@ -13,7 +13,7 @@ use crate::{
     config::RetryPolicy,
     error::{AcquireError, Attempt, NodeError, Vote},
     redlock::{quorum::Verdict, rules::Supervision, util::LeaseId},
-    types::{Fencing, Time, Token, Ttl},
+    types::{Fencing, Time, Token, Ttl, node_timeout::widen},
 };
 
 /// The validated parameters of a lock request.
@@ -71,6 +71,8 @@ pub struct Request {
     /// The caller's parameters. Their `resource` is left empty, because the `key` field stores the
     /// name instead.
     spec: Spec<'static>,
+    /// The caller's node timeout, before it was adapted to the nodes' distance.
+    base_node_timeout: Duration,
     key: Vec<u8>,
     slots: SlotCursor,
     requested_at: Time,
@@ -95,6 +97,7 @@ impl Request {
     /// Resets the request for `spec`, reusing the key buffer.
     pub fn begin(&mut self, prefix: &[u8], spec: Spec<'_>, now: Time) {
         self.spec = Spec { resource: b"", ..spec };
+        self.base_node_timeout = spec.node_timeout;
         spec.kind.write_keys(&mut self.key, prefix, spec.resource, b"");
         self.slots = SlotCursor::new(spec.kind, spec.resource);
         (self.requested_at, self.final_deadline) = (now, spec.final_deadline(now));
@@ -106,8 +109,9 @@ impl Request {
         &self.spec
     }
 
-    pub fn set_node_timeout(&mut self, timeout: Duration) {
-        self.spec.node_timeout = timeout;
+    /// Sets the node timeout of the next attempt for nodes that are `distance` away.
+    pub fn adapt_node_timeout(&mut self, distance: Duration) {
+        self.spec.node_timeout = widen(self.base_node_timeout, distance, self.spec.ttl.duration());
     }
 
     pub fn kind(&self) -> LockKind {

@@ -26,11 +26,13 @@ pub(crate) fn widen(timeout: Duration, distance: Duration, ttl: Duration) -> Dur
 /// The distance to a server, measured as the shortest recent round trip.
 ///
 /// A minimum ignores pauses and queueing, which must not make a nearby server look distant. It
-/// expires after [`MINIMUM_LIFETIME`], so that a change to a longer route is noticed.
+/// expires after [`MINIMUM_LIFETIME`], so that a change to a longer route is noticed. Even then it
+/// takes two long round trips in a row to raise the estimate.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Distance {
     shortest: Duration,
     expires_at: Time,
+    previous: Option<Duration>,
 }
 
 impl Distance {
@@ -42,9 +44,15 @@ impl Distance {
     /// Records a round trip that ended at `now`. Returns `true` if it is the new estimate.
     #[inline]
     pub(crate) fn record(&mut self, now: Time, round_trip: Duration) -> bool {
+        let shortest =
+            self.previous.replace(round_trip).map_or(round_trip, |it| it.min(round_trip));
         let is_new = round_trip < self.shortest || now >= self.expires_at;
         if is_new {
-            *self = Self { shortest: round_trip, expires_at: now.after(MINIMUM_LIFETIME) };
+            self.shortest = shortest;
+        }
+        // If the previous round trip has overruled this one, the next may still raise the estimate.
+        if is_new && round_trip <= shortest.saturating_mul(2) {
+            self.expires_at = now.after(MINIMUM_LIFETIME);
         }
         is_new
     }
@@ -52,7 +60,7 @@ impl Distance {
     /// Records that a round trip took at least `elapsed`. This stands in for the estimate until a
     /// whole round trip has been measured.
     pub(crate) fn record_lower_bound(&mut self, elapsed: Duration) {
-        if self.expires_at == Time::default() {
+        if self.previous.is_none() {
             self.shortest = self.shortest.max(elapsed);
         }
     }
@@ -97,9 +105,17 @@ mod tests {
     #[test]
     fn distance_ignores_a_pause_and_follows_a_longer_route() {
         let mut distance = Distance::default();
-        for (now, sample, expected) in
-            [(1, 9, 9), (1, 2, 2), (2, 800, 2), (3, 150, 150), (3, 160, 150), (4, 2, 2)]
-        {
+        for (now, sample, expected) in [
+            (1, 9, 9),
+            (1, 2, 2),
+            (2, 800, 2),
+            (2, 2, 2),
+            (9, 800, 2),
+            (9, 2, 2),
+            (12, 150, 2),
+            (12, 160, 150),
+            (13, 2, 2),
+        ] {
             distance.record(at(now), ms(sample));
             assert_eq!(distance.get(), ms(expected), "at {now} s");
         }

@@ -89,6 +89,7 @@ fn extension_waits_for_distant_nodes() {
 #[test]
 fn pause_of_a_nearby_node_does_not_raise_the_timeout() {
     let mut world = connected(&[0, 1, 2], &[0, 1, 2]);
+    world.live(secs(3));
     world.acquire(spec("a"));
     world.live_on(&[0, 1], ms(800));
     world.granted();
@@ -100,12 +101,14 @@ fn pause_of_a_nearby_node_does_not_raise_the_timeout() {
 fn reply_that_waited_unread_is_not_measured() {
     let mut world = connected(&[0, 1, 2], &[0, 1, 2]);
     world.live(secs(3));
-    world.acquire(spec("a"));
-    (0..2).for_each(|node| world.answer(node));
-    world.granted();
-    let polled_at = world.now;
-    world.now = world.now.after(ms(800));
-    world.engine.interrupt_measurements(polled_at);
-    world.settle();
+    for resource in ["a", "b"] {
+        world.acquire(spec(resource));
+        (0..2).for_each(|node| world.answer(node));
+        world.granted();
+        let polled_at = world.now;
+        world.now = world.now.after(ms(800));
+        world.engine.interrupt_measurements(polled_at);
+        world.settle();
+    }
     assert_eq!(timeout(&mut world, spec("r")), NODE_TIMEOUT);
 }

@@ -6,7 +6,7 @@ use crate::{
     redlock::{
         kind::{LockKind, Verb},
         quorum::Verdict,
-        request::{Request, Spec},
+        request::Spec,
         util::{LeaseId, NodeSet, RequestId},
         wait::Step,
     },
@@ -18,6 +18,7 @@ impl Engine {
     /// [`Event::NotAcquired`].
     pub fn acquire(&mut self, now: Time, spec: Spec<'_>) -> RequestId {
         self.quarantines.record_acquire(spec.ttl);
+        self.offers.record_node_timeout(spec.node_timeout);
         let (id, request) = self.requests.claim();
         request.begin(&self.settings.key_prefix, spec, now);
         let step = self.waiting().request_started(now, id);
@@ -64,12 +65,9 @@ impl Engine {
 
     pub(super) fn take_step(&mut self, now: Time, id: RequestId, step: Step) {
         // A request can start before the nodes are connected and their distance is known.
-        if let Some(&Spec { node_timeout, ttl, .. }) = self.requests.get(id).map(Request::spec) {
-            let node_timeout = self.node_timeout(node_timeout, ttl.duration());
-            self.offers.record_node_timeout(node_timeout);
-            if let Some(request) = self.requests.get_mut(id) {
-                request.set_node_timeout(node_timeout);
-            }
+        let distance = self.distance();
+        if let Some(request) = self.requests.get_mut(id) {
+            request.adapt_node_timeout(distance);
         }
         match step {
             Step::Wait => {}

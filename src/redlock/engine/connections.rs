@@ -16,7 +16,7 @@ use crate::{
             queue::{Answer, Notice},
         },
     },
-    types::{Time, node_timeout::widen},
+    types::Time,
 };
 
 impl Engine {
@@ -43,13 +43,12 @@ impl Engine {
         self.sessions.iter_mut().for_each(|session| session.interrupt_measurement(polled_at));
     }
 
-    /// Returns the node timeout for an operation on a lock with this `ttl`: `base`, or more if a
-    /// node is too distant for that.
+    /// Returns the round-trip time from which the default node timeout is derived.
     ///
     /// The farthest node decides, because a quorum needs it as soon as a closer one fails.
-    pub(super) fn node_timeout(&self, base: Duration, ttl: Duration) -> Duration {
+    pub(super) fn distance(&self) -> Duration {
         let distances = self.adaptive_nodes.map(|node| self.sessions[node.index()].distance());
-        widen(base, distances.max().unwrap_or_default(), ttl)
+        distances.max().unwrap_or_default()
     }
 
     /// Replaces a node's credentials. If they include a password, an open connection logs in again

@@ -11,7 +11,7 @@ use crate::{
         quorum::Verdict,
         util::{LeaseId, NodeSet},
     },
-    types::{Time, Ttl},
+    types::{Time, Ttl, node_timeout::widen},
 };
 
 impl Engine {
@@ -28,7 +28,7 @@ impl Engine {
         node_timeout: Duration,
     ) -> Result<(), ExtendError> {
         self.quarantines.record_extension(now, ttl);
-        let node_timeout = self.node_timeout(node_timeout, ttl.duration());
+        let node_timeout = widen(node_timeout, self.distance(), ttl.duration());
         let lease = self.leases.get_mut(id).ok_or(ExtendError::Expired)?;
         lease.request_extension(now, ttl, node_timeout)?;
         if lease.phase() == Phase::Held {

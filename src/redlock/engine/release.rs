@@ -11,7 +11,7 @@ use crate::{
         util::{LeaseId, NodeSet, RequestId},
         wait::Succession,
     },
-    types::Time,
+    types::{Time, node_timeout::widen},
 };
 
 impl Engine {
@@ -55,7 +55,7 @@ impl Engine {
     /// Creates a lease for a lock that the engine does not know, so that it can be released.
     pub fn recover(&mut self, now: Time, owner: Ownership<'_>) -> LeaseId {
         // A release has no validity to protect, so no TTL limits its timeout.
-        let node_timeout = self.node_timeout(owner.node_timeout, Duration::MAX);
+        let node_timeout = widen(owner.node_timeout, self.distance(), Duration::MAX);
         let (id, lease) = self.leases.claim();
         lease.recover(now, Ownership { node_timeout, ..owner }, &self.settings);
         id

@@ -56,8 +56,8 @@ pub(crate) struct LockArgs {
     #[arg(short = 'E', long, value_name = "N", default_value_t = exit::CONFLICT, value_parser = parse::number::<0, 255>, env = "QUORLOCK_CONFLICT_EXIT_CODE", hide_env = true)]
     pub(crate) conflict_exit_code: u8,
 
-    /// How long to wait for a reply before a node counts as failed. Default: derived from the
-    /// measured round trip.
+    /// How long to wait for a reply before a node counts as failed. Default: a twentieth of the TTL,
+    /// from 5ms to 50ms, and more if the measured round trip needs it.
     #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration)]
     node_timeout: Option<Duration>,
 
