@@ -54,6 +54,15 @@ fn rules_of_the_previous_release_keep_working_with_a_warning() {
 }
 
 #[test]
+fn prefix_outside_the_key_patterns_is_not_blamed_on_scripts() {
+    with_node(|node, _| {
+        node.grant_all_except("+asking");
+        let error = node.builder().key_prefix("other/").connect().unwrap_err().to_string();
+        assert!(error.contains("lacks a key pattern") && !error.contains("EVAL"), "{error}");
+    });
+}
+
+#[test]
 fn lock_in_a_migrating_slot_needs_asking() {
     with_node(|node, cluster| {
         node.grant_all_except("+asking");

@@ -299,9 +299,10 @@ impl Handshake {
         let error = ServerError::classify(text);
         let is_missing = match step {
             Step::Delete | Step::Expire | Step::Read => rejects_command(text, step.command()),
-            // `NOSCRIPT` shows that the user may call `EVALSHA`.
+            // `NOSCRIPT` or a denied key shows that the user may call the command.
             Step::Load | Step::RunDigest | Step::RunSource => {
-                !error.is_transient() && error != ServerError::NoScript
+                !error.is_transient()
+                    && !matches!(error, ServerError::NoScript | ServerError::KeyDenied)
             }
             Step::Info => error == ServerError::Denied,
             _ => false,
