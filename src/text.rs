@@ -2,18 +2,30 @@
 
 /// Escapes unprintable characters and invalid UTF-8, so that the result is always safe to print.
 /// Printable text is unchanged, including quotes and backslashes.
+#[cfg(any(feature = "tracing", test))]
 pub(crate) fn readable(bytes: &[u8]) -> String {
     let mut text = String::new();
     for chunk in bytes.utf8_chunks() {
         for c in chunk.valid().chars() {
             match u8::try_from(c) {
-                Ok(b' '..=b'~') => text.push(c),
-                Ok(byte) if byte.is_ascii() => text.extend(byte.escape_ascii().map(char::from)),
+                Ok(byte) if byte.is_ascii() => text += &ascii(&[byte]),
                 // `str::escape_debug` keeps a combining mark unless it is the first character.
                 _ => text.extend(format!(" {c}").escape_debug().skip(1)),
             }
         }
-        text.extend(chunk.invalid().escape_ascii().map(char::from));
+        text += &ascii(chunk.invalid());
+    }
+    text
+}
+
+/// Escapes every byte that is not printable ASCII. A valid label is therefore unchanged.
+pub(crate) fn ascii(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for byte in bytes {
+        match byte {
+            b' '..=b'~' => text.push(char::from(*byte)),
+            _ => text.extend(byte.escape_ascii().map(char::from)),
+        }
     }
     text
 }

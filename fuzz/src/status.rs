@@ -64,7 +64,11 @@ fn entries(value: &[u8]) -> BTreeMap<&[u8], (WaitMode, String, Duration)> {
         };
         if let Some(ticket) = notices::ticket(digits).filter(|_| !label.is_empty()) {
             let waited = SERVER_TIME.saturating_sub(Duration::from_micros(ticket.micros));
-            let label = label.join(&b' ').escape_ascii().to_string();
+            let shown = |byte: u8| match byte {
+                b'"' | b'\'' | b'\\' => char::from(byte).to_string(),
+                _ => byte.escape_ascii().to_string(),
+            };
+            let label = label.join(&b' ').into_iter().map(shown).collect();
             entries.entry(*digits).or_insert((mode, label, waited));
         }
     }

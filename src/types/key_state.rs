@@ -69,8 +69,8 @@ pub struct Holder {
     /// eight characters.
     #[cfg_attr(feature = "serde", serde(serialize_with = "serialize_prefix"))]
     pub token: Box<str>,
-    /// The [label](crate::Builder::label) of the client's locker. Unprintable bytes, which
-    /// quorlock never stores in a label, are escaped.
+    /// The [label](crate::Builder::label) of the client's locker. Bytes other than printable
+    /// ASCII, which quorlock never stores in a label, are escaped.
     pub label: Option<Box<str>>,
     /// The time until this client's entry in the key expires, or `None` if the key never expires.
     #[cfg_attr(

@@ -58,7 +58,7 @@ fn waiters_are_listed_in_order() {
     let second =
         json!({"ticket": ticket, "mode": "shared", "label": null, "waited_secs": 0.0, "votes": 1});
     assert_eq!(line["queue"][1], second);
-    assert_eq!(line["queue"][2]["label"], "\"\u{1b}[2J");
+    assert_eq!(line["queue"][2]["label"], r#""\x1b[2J"#);
     assert_eq!([0, 1, 2].map(|node| line["nodes"][node]["queued"].clone()), [3, 3, 1]);
     assert_eq!((&line["waiting"], &line["reserved"]), (&json!([]), &json!(false)));
 }

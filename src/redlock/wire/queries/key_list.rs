@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::{
     redlock::kind::semaphore::split_limit,
-    text::readable,
+    text::ascii,
     types::{Holder, KeyState},
 };
 
@@ -104,7 +104,7 @@ impl Entry {
         let (expires_at, since) = (number(fields.next()?)?, number(fields.next()?)?);
         let token = fields.next().filter(|token| !token.is_empty())?;
         let token = token.escape_ascii().to_string().into();
-        let label = fields.next().map(|label| readable(label).into());
+        let label = fields.next().map(|label| ascii(label).into());
         Some(Self { is_waiter: kind == b"w", expires_at, since, token, label, permits })
     }
 }
@@ -162,7 +162,7 @@ mod tests {
             ("r 95x0 2 bb\nr -1 2 bb\nr  2 bb\nR 9500 2 bb\n", "; "),
             ("r 9500 2 \nr 9500 2\nrr 9500 2 bb\n", "; "),
             ("r 9500 2 bb\nr 9500 3 bb\n", "bb/ 1s; "),
-            ("r 99999999999999999999999999 2 b\x1bb \u{e4}\n", r"b\x1bb/ä 1s; "),
+            ("r 99999999999999999999999999 2 b\x1bb \u{e4}\n", r"b\x1bb/\xc3\xa4 1s; "),
         ] {
             let value = format!("permits:1\n{lines}");
             assert_eq!(shown(&value, Some(1001)).as_deref(), Some(expected), "{lines:?}");

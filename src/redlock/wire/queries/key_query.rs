@@ -14,7 +14,7 @@ use crate::{
         },
         server_error::{ServerError, sanitize},
     },
-    text::readable,
+    text::ascii,
     types::{Holder, KeyState, Token, Waiter},
 };
 
@@ -124,7 +124,7 @@ fn state(value: Value, pttl: i64) -> KeyState {
         Value::Token(value) => {
             let (token, label) = split_label(&value);
             let token = token.escape_ascii().to_string().into();
-            KeyState::Held { token, label: label.map(|label| readable(label).into()), remaining }
+            KeyState::Held { token, label: label.map(|label| ascii(label).into()), remaining }
         }
         Value::NotAString => KeyState::NotALock,
     }

@@ -19,7 +19,7 @@ use crate::{
         },
         server_error::ServerError,
     },
-    text::readable,
+    text::ascii,
     types::{WaitMode, Waiter},
 };
 
@@ -84,7 +84,7 @@ impl Entry {
             _ => return None,
         };
         let label = fields.nth(5)?;
-        let label = (!label.is_empty()).then(|| readable(label).into());
+        let label = (!label.is_empty()).then(|| ascii(label).into());
         Some(Self { ticket, mode, label })
     }
 
