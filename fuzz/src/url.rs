@@ -64,6 +64,7 @@ fn requests_tls(url: &str) -> bool {
     };
     ["rediss", "valkeys", "ssl", "tls"].iter().any(|sign| scheme.contains(sign))
         || query.split('&').filter_map(|pair| pair.split_once('=')).any(is_request)
+        || [";ssl=true", "?ssl=true", ",ssl=true"].iter().any(|it| query.contains(it))
 }
 
 /// Asserts that the URL that `node` displays parses to a node that displays the same URL.

@@ -257,11 +257,11 @@ impl From<Settings> for Builder {
         #[cfg(feature = "tls")]
         let tls = Tls::from_files(settings.ca, settings.cert, settings.key, settings.server_name);
         #[cfg(feature = "tls")]
-        let tls = settings
-            .pin
-            .iter()
-            .flatten()
-            .fold(tls, |tls, pin| Some(tls.unwrap_or_default().pin(pin)));
+        let tls = match settings.pin {
+            // An empty list becomes an empty pin, which is an error, instead of turning pinning off.
+            Some(pins) => Some(tls.unwrap_or_default().pin(pins.join(","))),
+            None => tls,
+        };
         let builder = Self {
             nodes: Ok(settings.nodes),
             password_file: settings.password_file,

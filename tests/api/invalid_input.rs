@@ -93,6 +93,28 @@ const INVALID_URLS: &[(&str, &str, &str)] = &[
 ];
 
 #[test]
+fn security_parameter_after_a_wrong_separator_is_refused() {
+    for url in [
+        "redis://a?password=hunter2;ssl=true",
+        "redis://a?pass=hunter2?tls=1",
+        "redis://a:6379&pass=x@hunter2",
+        "redis://a:6379,ssl=true,password=x@hunter2",
+        "redis+cluster://a?password=hunter2,ssl=true",
+        "redis://a?client_name=a;password=hunter2",
+        "redis+sentinel://a/svc?client_name=a,sentinel_pass=hunter2",
+    ] {
+        let error = url.parse::<NodeConfig>().unwrap_err().to_string();
+        assert!(
+            error.contains("separate parameters with &") && !error.contains("hunter2"),
+            "{error}"
+        );
+    }
+    for url in ["redis://a?pass=a;b=c,db=1", "redis://a?pass=x;ssl%3Dtrue", "redis://:x;ssl=1@a"] {
+        assert_eq!(url.parse::<NodeConfig>().unwrap().name(), "a:6379");
+    }
+}
+
+#[test]
 fn invalid_url_errors_explain_the_fix() {
     let long = format!("redis://{}", "x".repeat(300));
     let clipped = format!("redis://{}…", "x".repeat(92));

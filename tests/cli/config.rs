@@ -346,10 +346,36 @@ fn config_reports_each_invalid_value_of_a_file() {
 fn config_warns_about_tls_settings_without_a_tls_node() {
     let pin = "ab".repeat(32);
     let config = |url| output(quorlock(&["config", "-N", url]).env("QUORLOCK_PIN", &pin));
-    assert!(stderr(&config("redis://a")).contains("no node has a rediss:// URL"));
+    assert!(stderr(&config("redis://a")).contains("pin: no node uses TLS"));
+    let with_ca = output(quorlock(&["config", "-N", "redis://a"]).env("QUORLOCK_CA", "/dev/null"));
+    assert!(stderr(&with_ca).contains("no node has a rediss:// URL"));
     let encrypted = config("redis://a?ssl=true");
     assert!(stdout(&encrypted).contains(&format!("pin = [\"{pin}\"] # QUORLOCK_PIN")));
     assert_eq!(stderr(&encrypted), "");
+}
+
+#[test]
+fn pin_is_never_dropped_silently() {
+    let (servers, scratch) = (servers(1), Scratch::new("dropped-pin"));
+    let mut run = quorlock_on(&servers, &["run", "-n", "r", "true"]);
+    let plain = output(run.env("QUORLOCK_PIN", "ab".repeat(32)));
+    assert_code(&plain, 64);
+    assert!(stderr(&plain).contains("pin: no node uses TLS"), "{plain:?}");
+
+    let (file, url) = (scratch.text("q.toml"), servers[0].tcp_url().replace("redis:", "rediss:"));
+    fs::write(&file, format!("[group.a]\nnodes = ['{url}']\npin = []")).unwrap();
+    let empty = output(&mut quorlock(&["run", "--config", &file, "-n", "r", "true"]));
+    assert_code(&empty, 64);
+    assert!(stderr(&empty).contains("`pin` must be a SHA-256 fingerprint"), "{empty:?}");
+}
+
+#[test]
+fn url_as_a_key_does_not_show_its_password() {
+    let scratch = Scratch::new("url-key");
+    let file = scratch.text("q.toml");
+    fs::write(&file, "[group.a]\n'redis://:hunter2@127.0.0.1' = 1").unwrap();
+    let refused = output(&mut quorlock(&["config", "--config", &file]));
+    assert!(stderr(&refused).contains(r#"unknown key "***""#), "{refused:?}");
 }
 
 #[test]

@@ -77,6 +77,8 @@ fn passwords_are_never_printed() {
         (&["run", "r", &wrong], 64),
         (&["status", "-N", &wrong, "r"], 69),
         (&["release", &wrong], 64),
+        (&["status", "r", "127.0.0.1:1,Password=hunter2"], 64),
+        (&["run", "-t", "127.0.0.1:1;pwd=hunter2", "r", "true"], 64),
     ] {
         let output = output(&mut quorlock(args));
         assert_code(&output, expected);

@@ -94,14 +94,20 @@ pub(crate) fn redact_urls(message: String, args: &[OsString]) -> String {
     })
 }
 
-/// Hides the secrets of `arg` if it has the form `user:password@host` or `host?name=value`.
+/// Hides the secrets of `arg` if it has the form `user:password@host`, `host?name=value` or
+/// `host,password=value`.
 fn redact_address(mut message: String, arg: &str) -> String {
     let password = arg.rfind('@').and_then(|end| arg.get(arg.find(':')?..=end));
     if let Some(password) = password {
         message = message.replace(password, ":***@");
     }
-    match arg.find('?').map(|start| &arg[start..]).filter(|query| query.contains('=')) {
-        Some(query) => message.replace(query, "?***"),
+    if let Some(query) = arg.find('?').map(|start| &arg[start..]).filter(|it| it.contains('=')) {
+        message = message.replace(query, "?***");
+    }
+    let lowercase = arg.to_ascii_lowercase();
+    let names = ["password=", "pass=", "pwd="].into_iter();
+    match names.filter_map(|name| Some((lowercase.find(name)?, name))).min() {
+        Some((start, name)) => message.replace(&arg[start..], &format!("{name}***")),
         None => message,
     }
 }

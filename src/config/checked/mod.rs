@@ -13,6 +13,7 @@ use super::{
     builder::{Builder, Options},
     credentials::{Credentials, Secret},
     node::NodeConfig,
+    tls::Tls,
 };
 use crate::{
     error::{ConfigError, InvalidRequest, NODES_MAX, truncated},
@@ -131,6 +132,10 @@ impl Builder {
             node.password_file = password_file.clone();
         }
         check_nodes(&nodes)?;
+        if tls.as_ref().is_some_and(Tls::has_pins) && nodes.iter().all(|node| node.tls.is_none()) {
+            let reason = "no node uses TLS; use rediss:// URLs, or remove the pin";
+            return Err(ConfigError::setting("pin", reason.into()));
+        }
         for node in &mut nodes {
             let merged = node.tls.take().map(|own| own.parse(tls.as_ref())).transpose();
             node.tls = merged.map_err(|error| node_error(node, error))?;

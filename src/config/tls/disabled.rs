@@ -16,6 +16,10 @@ impl Tls {
         match *self {}
     }
 
+    pub(crate) fn has_pins(&self) -> bool {
+        match *self {}
+    }
+
     pub(crate) fn parameters(&self) -> Vec<(&'static str, Option<&[u8]>)> {
         match *self {}
     }

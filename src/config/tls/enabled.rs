@@ -208,6 +208,10 @@ impl Tls {
         pems.into_iter().any(|pem| matches!(pem, Some(Pem::File(_))))
     }
 
+    pub(crate) fn has_pins(&self) -> bool {
+        !self.pins.is_empty()
+    }
+
     /// Returns the pinned fingerprints in upper-case hexadecimal, or the reason why one is invalid.
     pub(crate) fn pins(&self) -> Result<Vec<String>, &'static str> {
         self.pins.iter().cloned().collect()

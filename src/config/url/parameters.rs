@@ -3,7 +3,7 @@
 use std::{borrow::Cow, ffi::OsString, os::unix::ffi::OsStringExt, path::PathBuf, time::Duration};
 
 use super::{
-    escape::{parse_digits, percent_decoded},
+    escape::{is_digits, parse_digits, percent_decoded},
     names,
 };
 use crate::config::{address::Address, duration, node::NodeConfig, tls::Tls};
@@ -70,6 +70,7 @@ impl Parameters {
             return Ok(self);
         };
         match user_info.split_once(':') {
+            Some((_, password)) if is_port_and_password(password) => Err(BAD_QUERY_START.into()),
             Some(("", password)) => self.set("pass", password),
             Some((user, password)) => self.set("user", user)?.set("pass", password),
             // An empty value usually comes from an unset variable.
@@ -96,6 +97,9 @@ impl Parameters {
         let pairs = query.split('&').filter(|pair| !pair.is_empty());
         let pairs = pairs.map(|pair| pair.split_once('=').ok_or(BAD_PAIR));
         let mut pairs = pairs.collect::<Result<Vec<_>, _>>()?;
+        if pairs.iter().any(|(_, value)| swallows_parameter(value)) {
+            return Err(BAD_SEPARATOR.into());
+        }
         // Apply `ssl` first, because it decides whether the other TLS parameters are allowed.
         pairs.sort_by_cached_key(|(name, _)| names::find(name).is_none_or(|(it, _)| it != "ssl"));
         for (name, value) in pairs {
@@ -110,6 +114,23 @@ impl Parameters {
         }
         Ok(node)
     }
+}
+
+/// Returns `true` if `value` seems to contain a security parameter after the wrong separator.
+/// Taking it as part of the value would leave TLS off, or display a password.
+fn swallows_parameter(value: &str) -> bool {
+    let pairs = value.split([';', '?', ',']).skip(1).filter_map(|part| part.split_once('='));
+    let mut names = pairs.filter_map(|(name, _)| names::find(name));
+    names.any(|(name, _)| matches!(name, "pass" | "pin" | "sentinel_pass" | "ssl"))
+}
+
+/// Returns `true` if `text` looks like `6379&pass=…`. An `@` in that password has then made the host
+/// look like a user, and the rest of the password like a host.
+fn is_port_and_password(text: &str) -> bool {
+    let (port, rest) = text.split_once(['&', ';', ',']).unwrap_or_default();
+    let mut names =
+        rest.split(['&', ';', ',']).filter_map(|pair| names::find(pair.split_once('=')?.0));
+    is_digits(port) && names.any(|(name, _)| name == "pass")
 }
 
 /// Returns `node` if it is a Sentinel service, or else an error.
@@ -174,6 +195,9 @@ pub(super) const BAD_PAIR: &str =
     "a parameter must have the form name=value; in a value, write & as %26";
 pub(super) const BAD_PROTOCOL: &str =
     "protocol must be 2 or 3; it can be removed, because quorlock negotiates the version";
+const BAD_QUERY_START: &str =
+    "start the parameters with ?, separate parameters with &, and write @ as %40";
+const BAD_SEPARATOR: &str = "separate parameters with &; in a value, write = as %3D";
 pub(super) const BAD_SSL: &str = "ssl must be true or false";
 const BAD_TEXT: &str = "the value of a parameter is not valid UTF-8";
 pub(super) const NO_PASSWORD: &str = "the password is missing or empty; use USER:PASSWORD@HOST, or :PASSWORD@HOST for the default user";

@@ -10,7 +10,7 @@ pub(super) fn file_error(text: &str, error: &toml::de::Error) -> String {
         message.strip_prefix("unknown field `").and_then(|rest| rest.rsplit_once("`, expected "))
     {
         let known: Vec<_> = expected.split('`').skip(1).step_by(2).collect();
-        return format!("unknown key {}; {}", name(key), key_advice(key, &known));
+        return format!("unknown key {}; {}", value(key), key_advice(key, &known));
     }
     let assignment = error.span().and_then(|span| {
         let line = text.get(..span.start)?.rsplit('\n').next()?;
@@ -23,7 +23,7 @@ pub(super) fn file_error(text: &str, error: &toml::de::Error) -> String {
         }
         // Any other value may be a URL or a password.
         Some((key, _)) if message.starts_with("invalid type") => {
-            format!("invalid value for {}: {}", name(key), reason(message))
+            format!("invalid value for {}: {}", value(key), reason(message))
         }
         _ => reason(message),
     }

@@ -104,6 +104,7 @@ fn unset(settings: &mut Settings, name: &str) {
         "label" => settings.label = None,
         "node_timeout" => settings.node_timeout = None,
         "password_file" => (settings.password_file, settings.user) = (None, None),
+        "pin" => settings.pin = None,
         "recheck" => settings.recheck = None,
         "retry" => (settings.retry_min, settings.retry_max) = (None, None),
         "spin" => settings.spin = None,
@@ -114,12 +115,11 @@ fn unset(settings: &mut Settings, name: &str) {
 
 /// Describes TLS settings that apply to no node, because the user then probably expects encryption.
 fn unused_tls_settings(settings: &Settings) -> Option<String> {
-    let has_tls_settings =
-        settings.ca.is_some() || settings.cert.is_some() || settings.pin.is_some();
+    let has_tls_settings = settings.ca.is_some() || settings.cert.is_some();
     let mut nodes = settings.nodes.iter().chain(settings.groups.values().flatten());
     let uses_tls = nodes.any(|node| node.to_string().starts_with("rediss"));
     (has_tls_settings && !uses_tls)
-        .then(|| "ca, cert and pin have no effect, because no node has a rediss:// URL".into())
+        .then(|| "ca and cert have no effect, because no node has a rediss:// URL".into())
 }
 
 /// Describes an invalid value in a variable such as `QUORLOCK_MAX_HOLD`, which belongs to an option
