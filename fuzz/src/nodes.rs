@@ -93,7 +93,10 @@ fn check_password(mut bytes: Bytes<'_>) {
     if has_url || before.contains(['&', '@']) || normalize(&list).matches(SECRET).count() != 1 {
         return;
     }
+    let has_comment = list.split(char::is_whitespace).any(|word| word.starts_with('#'));
     let shown = match NodeConfig::parse_list(&list) {
+        // A valid URL followed by a comment has no password in that position.
+        Ok(_) if has_comment && start.ends_with(':') => return,
         Ok(nodes) => format!("{nodes:?} {:?}", urls(&nodes)),
         Err(error) => format!("{error} {error:?}"),
     };

@@ -141,9 +141,13 @@ fn is_password(url: &str) -> bool {
 fn is_path(url: &str) -> bool {
     let (path, _) = url.split_once('?').unwrap_or((url, ""));
     let (scheme, path) = path.split_once(':').unwrap_or_default();
-    let path = path.strip_prefix("//").unwrap_or(path);
-    is_socket(scheme) && path.find('/').is_some_and(|start| path[start..].contains(SECRET))
-        || is_socket(scheme) && path.starts_with('%') && !path.contains("@/")
+    // Only `//` can introduce user info. Without it, even a percent-encoded `/` starts the path.
+    let Some(path) = path.strip_prefix("//") else {
+        return is_socket(scheme) && normalize(path).contains(SECRET);
+    };
+    let (head, tail) = path.split_once('/').unwrap_or((path, ""));
+    let is_encoded_path = head.starts_with('%') && !(head.ends_with('@') && path.contains('/'));
+    is_socket(scheme) && (is_encoded_path || normalize(tail).contains(SECRET))
 }
 
 fn is_socket(scheme: &str) -> bool {

@@ -28,11 +28,19 @@ impl NodeConfig {
     /// # Ok::<(), quorlock::ConfigError>(())
     /// ```
     pub fn parse_list(list: &str) -> Result<Vec<Self>, ConfigError> {
+        // An `@` in a comment suggests that the comment has cut a password in two.
+        let may_be_cut = list.lines().any(|line| line[without_comment(line).len()..].contains('@'));
         let list = list.lines().map(without_comment).collect::<Vec<_>>().join("\n");
         let list = without_brackets(list.trim());
         let entries = entries(list)?;
         let Some(index) = entries.iter().position(|entry| Scheme::split(entry).is_none()) else {
-            return entries.iter().map(|entry| entry.parse()).collect();
+            let parse = |(entry, number): (&String, usize)| match entry.parse() {
+                Err(ConfigError::BadUrl { reason, .. }) if may_be_cut => {
+                    Err(hidden_url(format!("entry {number} of the list: {reason}")))
+                }
+                result => result,
+            };
+            return entries.iter().zip(1..).map(parse).collect();
         };
         // Quote no later entry, because it may be the rest of a password that contains a separator.
         let first =
