@@ -130,7 +130,7 @@ fn replay() {
 
 #[test]
 fn exclusive_locks() {
-    let tally = hold_all(0..160);
+    let tally = hold_all((0..160).chain([LATE_GRANT_OF_LOST_LOCK]));
     assert!(tally.acquired > tally.schedules && tally.extended > 0 && tally.fenced > 0, "{tally}");
     assert!(tally.queue_grants > 0 && tally.kept_waiting > 0, "{tally}");
 }
@@ -206,3 +206,6 @@ impl Drop for Stop<'_> {
 
 /// A cluster schedule in which a replaced master that has a lock redirects a fenced acquire for it.
 const REPLACED_MASTER_ASKS: u64 = 1_798_229_863_273_761_491;
+
+/// A schedule in which a queue grants the offer of a lock that has been lost and released.
+const LATE_GRANT_OF_LOST_LOCK: u64 = 1_798_307_407_608_012_713;

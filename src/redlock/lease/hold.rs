@@ -91,6 +91,11 @@ impl Lease {
         self.claim.begin(settings.names.len(), now, now);
     }
 
+    /// Returns `true` if the lease was [recovered](Self::recover) in order to be released.
+    pub fn is_recovered(&self) -> bool {
+        matches!(self.owner.origin, Origin::Recovered)
+    }
+
     /// Restricts the release of a [recovered](Self::recover) lock to `node`.
     pub fn confine_to(&mut self, node: NodeId) {
         self.nodes.iter_mut().for_each(|state| state.set_reached(false));
