@@ -60,10 +60,11 @@ fn exclude_each_other(name: &str, installed: &str, script: &str, key_prefix: &st
         assert!(take(&locker).is_none(), "we take a lock that {name} has");
         assert!(peer.does("leave r"));
 
-        let lost = take(&locker).unwrap();
+        let lost = take_on_every_node(&locker, &servers, key_prefix);
         forget();
         assert!(peer.does("take r"));
-        assert!(matches!(lost.extend(TTL), Err(ExtendError::Lost(_))));
+        let extended = lost.extend(TTL);
+        assert!(matches!(extended, Err(ExtendError::Lost(_))), "{extended:?}");
         assert!(matches!(lost.release(), Err(ReleaseError::NotHeld(_))));
         assert!(take(&locker).is_none(), "we have ended {name}'s lock");
 
@@ -98,6 +99,25 @@ fn take(locker: &LocalLocker) -> Option<LocalGuard> {
             None
         }
     }
+}
+
+/// Acquires the lock on all nodes.
+///
+/// Pottery returns at a quorum, so its key can linger on one node. An extension would repair that
+/// node, and could then fail before a quorum has denied the lock.
+fn take_on_every_node(locker: &LocalLocker, servers: &Servers, key_prefix: &str) -> LocalGuard {
+    let key = format!("{key_prefix}r");
+    for _ in 0..1000 {
+        let guard = take(locker).unwrap();
+        let is_ours =
+            |value| matches!(value, Answer::Text(text) if text.starts_with(guard.token().as_str()));
+        if servers.iter().all(|server| is_ours(server.command(&["GET", &key]).unwrap())) {
+            return guard;
+        }
+        guard.release().unwrap();
+        servers.iter().for_each(|server| drop(server.command(&["DEL", &key]).unwrap()));
+    }
+    panic!("a node never granted the lock");
 }
 
 /// Another library in its own process.
