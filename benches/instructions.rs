@@ -2,13 +2,13 @@
 //!
 //! Run with `cargo bench --bench instructions [PAIRS]`; it starts five servers. Each contender runs
 //! in a child process, once for `PAIRS` pairs and once for twice as many. The difference excludes
-//! start-up. The profiles stay in target/bench/callgrind, for `callgrind_annotate`.
+//! start-up. The last profiles stay in target/bench/callgrind, for `callgrind_annotate`.
 
 mod support;
 
 use std::{env, error::Error, fs, io, path::PathBuf, process::Command};
 
-use quorlock::{Locker, testing::Servers};
+use quorlock::{Fencing, Locker, testing::Servers};
 use support::{
     contenders::{Blocking, Contender, Future, Local, block_on},
     report::Section,
@@ -17,12 +17,15 @@ use support::{
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// The name of each contender in the report, and on the child's command line.
-const CONTENDERS: [(&str, &str); 4] = [
+const CONTENDERS: [(&str, &str); 5] = [
     ("LocalLocker", "local"),
+    ("LocalLocker, fenced in one round trip", "fenced"),
     ("Locker, blocking", "blocking"),
     ("Locker, async", "future"),
     ("Locker, 250 concurrent futures", "many"),
 ];
+
+const RUNS: usize = 5;
 
 fn main() -> Result<()> {
     let args: Vec<String> = env::args().skip(1).collect();
@@ -36,28 +39,52 @@ fn main() -> Result<()> {
     let urls = servers.tcp_urls();
     let mut section = Section::new("instructions", "Instruction counts");
     section.paragraph(format!(
-        "The client's user-space instructions, counted by callgrind over {pairs} pairs."
+        "The client's user-space instructions per pair, counted by callgrind over {pairs} pairs. Each \
+         row is the median of {RUNS} alternating runs. The count grows with the number of polls \
+         (`epoll_wait`), which depends on how many replies arrive together."
     ));
-    let mut rows = Vec::new();
-    for (title, name) in CONTENDERS {
-        let Some(short) = count_instructions(name, pairs, &urls)? else {
-            eprintln!("skipped: valgrind is not installed");
-            return Ok(());
-        };
-        let long = count_instructions(name, 2 * pairs, &urls)?.unwrap_or(short);
-        rows.push(vec![title.into(), (long.saturating_sub(short) / pairs).to_string()]);
+    let mut runs = CONTENDERS.map(|_| Vec::new());
+    for _ in 0..RUNS {
+        for ((_, name), runs) in CONTENDERS.iter().zip(&mut runs) {
+            let Some(short) = count(name, pairs, &urls)? else {
+                eprintln!("skipped: valgrind is not installed");
+                return Ok(());
+            };
+            let long = count(name, 2 * pairs, &urls)?.unwrap_or(short);
+            let instructions = long.instructions.saturating_sub(short.instructions) / pairs;
+            runs.push((instructions, long.polls.saturating_sub(short.polls) * 10 / pairs));
+        }
     }
-    section.table(&["client", "instructions per pair"], &rows);
+    let mut rows = Vec::new();
+    for ((title, _), mut runs) in CONTENDERS.into_iter().zip(runs) {
+        runs.sort_unstable();
+        let (median, poll_tenths) = runs[RUNS / 2];
+        rows.push(vec![
+            title.into(),
+            median.to_string(),
+            format!("{}.{}", poll_tenths / 10, poll_tenths % 10),
+            runs[0].0.to_string(),
+            runs[RUNS - 1].0.to_string(),
+        ]);
+    }
+    section.table(&["client", "instructions", "polls", "min", "max"], &rows);
     section.finish()
 }
 
+/// The totals of one child process.
+#[derive(Clone, Copy)]
+struct Counts {
+    instructions: u64,
+    polls: u64,
+}
+
 /// Runs a contender under callgrind. Returns `None` if valgrind is not installed.
-fn count_instructions(name: &str, pairs: u64, urls: &[String]) -> Result<Option<u64>> {
+fn count(name: &str, pairs: u64, urls: &[String]) -> Result<Option<Counts>> {
     let directory = PathBuf::from("target/bench/callgrind");
     fs::create_dir_all(&directory)?;
     let profile = directory.join(name);
     let status = Command::new("valgrind")
-        .args(["--quiet", "--tool=callgrind"])
+        .args(["--quiet", "--tool=callgrind", "--compress-strings=no"])
         .arg(format!("--callgrind-out-file={}", profile.display()))
         .arg(env::current_exe()?)
         .args(["child", name, &pairs.to_string()])
@@ -72,7 +99,12 @@ fn count_instructions(name: &str, pairs: u64, urls: &[String]) -> Result<Option<
     }
     let text = fs::read_to_string(profile)?;
     let total = text.lines().find_map(|line| line.strip_prefix("summary: "));
-    Ok(Some(total.ok_or("the profile has no summary")?.trim().parse()?))
+    let instructions = total.ok_or("the profile has no summary")?.trim().parse()?;
+    let mut polls = 0;
+    for call in text.split("\ncfn=epoll_wait\ncalls=").skip(1) {
+        polls += call.split(' ').next().unwrap_or_default().parse::<u64>()?;
+    }
+    Ok(Some(Counts { instructions, polls }))
 }
 
 fn run_pairs(name: &str, pairs: u64, urls: &[String]) -> Result<()> {
@@ -81,6 +113,7 @@ fn run_pairs(name: &str, pairs: u64, urls: &[String]) -> Result<()> {
     let builder = Locker::builder().nodes(urls).connect_timeout(patience).node_timeout(patience);
     let mut contender: Box<dyn Contender> = match name {
         "local" => Box::new(Local::new(builder.connect_local()?)),
+        "fenced" => Box::new(Local::fenced(builder.connect_local()?, Fencing::OneRoundTrip)),
         "blocking" => Box::new(Blocking::new(builder.connect()?)),
         "future" => Box::new(Future::new(builder.connect()?)),
         "many" => return run_concurrent_pairs(&builder.connect()?, pairs),
