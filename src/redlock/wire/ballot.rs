@@ -120,16 +120,16 @@ pub fn strip_grant(kind: Lock, verb: Verb, input: &[u8]) -> Option<&[u8]> {
 
 /// Parses a script reply that consists of words separated by single spaces.
 fn parse_words(kind: Lock, verb: Verb, text: &[u8]) -> Option<Ballot> {
-    let mut words = Words(std::str::from_utf8(text).ok()?.split(' '));
+    let mut words = Words(Some(text));
     let is_counted = verb != Verb::Acquire;
     let ballot = match (verb, words.next()?) {
         (Verb::Release | Verb::Repair, _) => return None,
-        (_, "in") if kind == Lock::Permit => words.listed()?,
-        (Verb::Acquire | Verb::AcquireFenced, "taken") | (Verb::Confirm, "gone") => {
+        (_, b"in") if kind == Lock::Permit => words.listed()?,
+        (Verb::Acquire | Verb::AcquireFenced, b"taken") | (Verb::Confirm, b"gone") => {
             words.refused(kind)?
         }
-        (Verb::Adopt | Verb::Extend, "gone") if kind == Lock::Permit => words.refused(kind)?,
-        (Verb::Acquire | Verb::AcquireFenced, "set") | (Verb::Confirm, "count")
+        (Verb::Adopt | Verb::Extend, b"gone") if kind == Lock::Permit => words.refused(kind)?,
+        (Verb::Acquire | Verb::AcquireFenced, b"set") | (Verb::Confirm, b"count")
             if kind != Lock::Permit =>
         {
             let (count, id) = (words.count()?, words.id()?);
@@ -142,11 +142,15 @@ fn parse_words(kind: Lock, verb: Verb, text: &[u8]) -> Option<Ballot> {
     words.next().is_none().then_some(ballot)
 }
 
-struct Words<'a>(std::str::Split<'a, char>);
+/// The words of a reply that have not been parsed yet, or `None` after the last one.
+struct Words<'a>(Option<&'a [u8]>);
 
 impl<'a> Words<'a> {
-    fn next(&mut self) -> Option<&'a str> {
-        self.0.next()
+    fn next(&mut self) -> Option<&'a [u8]> {
+        let text = self.0.take()?;
+        let (word, rest) = split_once(text, b' ').unzip();
+        self.0 = rest;
+        Some(word.unwrap_or(text))
     }
 
     fn number(&mut self) -> Option<u64> {
@@ -156,14 +160,14 @@ impl<'a> Words<'a> {
     /// Parses the value of a fencing counter: a number, or the sum `OLD+STEP`.
     fn count(&mut self) -> Option<u64> {
         let word = self.next()?;
-        match word.split_once('+') {
+        match split_once(word, b'+') {
             Some((old, step)) => digits::<u64>(old)?.checked_add(digits(step)?),
             None => digits(word),
         }
     }
 
     fn id(&mut self) -> Option<[u8; ID_LEN]> {
-        self.next()?.as_bytes().try_into().ok()
+        self.next()?.try_into().ok()
     }
 
     /// Parses the rest of a script's refusal, `ID [DETAIL]`: the start of the lock token and an
@@ -184,8 +188,8 @@ impl<'a> Words<'a> {
     /// `WAITED:TOKEN` is another client that holds or wants a permit.
     fn listed(&mut self) -> Option<Ballot> {
         let (round, id) = (self.number()?.try_into().ok()?, self.id()?);
-        let mut words = self.0.by_ref().peekable();
-        let limit = words.next_if(|word| !word.contains(':'));
+        let mut words = std::iter::from_fn(|| self.next()).peekable();
+        let limit = words.next_if(|word| !word.contains(&b':'));
         let detail = limit.map_or(Some(0), digits)?;
         let others = words.map(rival).collect::<Option<_>>()?;
         Some(Ballot::Listed { id, entry: Box::new(Listing { round, others }), detail })
@@ -194,14 +198,25 @@ impl<'a> Words<'a> {
 
 /// Parses `WAITED:TOKEN`, which describes another client of a semaphore: the milliseconds since it
 /// requested a permit, and its lock token.
-fn rival(word: &str) -> Option<Rival> {
-    let (waited, token) = word.split_once(':')?;
-    Some(Rival { waited: digits(waited)?, token: token.parse().ok()? })
+fn rival(word: &[u8]) -> Option<Rival> {
+    let (waited, token) = split_once(word, b':')?;
+    Some(Rival { waited: digits(waited)?, token: std::str::from_utf8(token).ok()?.parse().ok()? })
+}
+
+fn split_once(text: &[u8], separator: u8) -> Option<(&[u8], &[u8])> {
+    let at = text.iter().position(|byte| *byte == separator)?;
+    Some((&text[..at], &text[at + 1..]))
 }
 
 /// Parses a decimal number that has no sign.
-pub(super) fn digits<T: std::str::FromStr>(digits: &str) -> Option<T> {
-    digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
+pub(super) fn digits<T: TryFrom<u64>>(digits: impl AsRef<[u8]>) -> Option<T> {
+    let digits = digits.as_ref();
+    let push = |number: u64, byte: &u8| {
+        let digit = Some(byte.wrapping_sub(b'0')).filter(|digit| *digit < 10)?;
+        number.checked_mul(10)?.checked_add(digit.into())
+    };
+    digits.first()?;
+    digits.iter().try_fold(0, push)?.try_into().ok()
 }
 
 fn parse_error(script: Option<Script>, by: Invocation, text: &[u8]) -> Ballot {
