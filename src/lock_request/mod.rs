@@ -294,7 +294,8 @@ impl<'a, L> LockRequest<'a, L> {
         if self.min_validity > ttl.validity(config.drift) {
             return Err(InvalidRequest::MinValidity(self.min_validity));
         }
-        let retry = self.retry.unwrap_or(config.retry).parse().map_err(InvalidRequest::Retry)?;
+        let retry = self.retry.map_or(Ok(config.retry), RetryPolicy::parse);
+        let retry = retry.map_err(InvalidRequest::Retry)?;
         Ok(Spec {
             kind,
             max_holders,

@@ -27,6 +27,10 @@ pub(crate) struct Config {
     pub(crate) nodes: Vec<NodeConfig>,
     /// The longest TTL that any client uses, if configured. Never less than `ttl`.
     pub(crate) ttl_max: Option<Ttl>,
+    /// The longest node timeout that is configured for any node, or zero if there is none.
+    explicit_node_timeout: Duration,
+    /// Whether any node has no configured node timeout.
+    has_default_node_timeout: bool,
     options: Options,
 }
 
@@ -64,9 +68,10 @@ impl Config {
     /// have different timeouts, the longest one applies to all of them. The engine raises the
     /// result for distant nodes that [have no explicit timeout](Self::adapts_timeout).
     pub(crate) fn node_timeout_for(&self, ttl: Duration) -> Duration {
-        let shared = self.node_timeout.unwrap_or_else(|| default_node_timeout(ttl));
-        let timeouts = self.nodes.iter().map(|node| node.node_timeout.unwrap_or(shared));
-        timeouts.max().unwrap_or(shared)
+        match self.has_default_node_timeout {
+            true => self.explicit_node_timeout.max(default_node_timeout(ttl)),
+            false => self.explicit_node_timeout,
+        }
     }
 
     /// Returns `true` if no node timeout is configured for `node`, so that the timeout follows the
@@ -156,7 +161,10 @@ impl Builder {
         check_word("label", &options.label)?;
         SPIN.check("spin", options.spin)?;
         let ttl_max = ttl_max.map(|max| parse_ttl_max(max, ttl, drift)).transpose()?;
-        Ok(Config { nodes, ttl_max, options })
+        let timeouts = || nodes.iter().map(|node| node.node_timeout.or(options.node_timeout));
+        let explicit_node_timeout = timeouts().flatten().max().unwrap_or_default();
+        let has_default_node_timeout = timeouts().any(|timeout| timeout.is_none());
+        Ok(Config { nodes, ttl_max, explicit_node_timeout, has_default_node_timeout, options })
     }
 }
 
