@@ -13,7 +13,7 @@ use std::{
 #[cfg(not(feature = "testing"))]
 use mio::net::UnixStream;
 use mio::{Interest, Registry, Token, event::Source, net::TcpStream};
-use rustix::net::sockopt;
+use rustix::net::{RecvFlags, SendFlags, recv, send, sockopt};
 
 #[cfg(feature = "testing")]
 use self::in_process::UnixStream;
@@ -27,6 +27,9 @@ pub(crate) enum Target {
 
 /// A non-blocking TCP or Unix stream. It updates its own mio registration as it connects and as its
 /// send buffer fills and drains.
+///
+/// TCP reads and writes go through rustix, which on Linux calls the kernel directly. The standard
+/// library's path through libc costs about three times as many instructions.
 #[derive(Debug)]
 pub(crate) struct Socket {
     stream: Stream,
@@ -106,7 +109,7 @@ impl Socket {
     #[inline]
     pub(crate) fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         match &mut self.stream {
-            Stream::Tcp(stream) => stream.read(buf),
+            Stream::Tcp(stream) => stream.try_io(|| Ok(recv(&*stream, buf, RecvFlags::empty())?.0)),
             Stream::Unix(stream) => stream.read(buf),
         }
     }
@@ -119,7 +122,7 @@ impl Socket {
     #[inline]
     pub(crate) fn write(&mut self, bytes: &[u8], registry: &Registry) -> (usize, io::Result<()>) {
         let written = match &mut self.stream {
-            Stream::Tcp(stream) => stream.write(bytes),
+            Stream::Tcp(stream) => stream.try_io(|| Ok(send(&*stream, bytes, SEND_FLAGS)?)),
             Stream::Unix(stream) => stream.write(bytes),
         };
         let written = match written {
@@ -174,6 +177,13 @@ fn keep_alive(stream: &TcpStream) -> io::Result<()> {
     sockopt::set_tcp_keepintvl(stream, KEEP_ALIVE_EVERY)?;
     Ok(sockopt::set_tcp_keepcnt(stream, KEEP_ALIVE_MISSES)?)
 }
+
+/// The flags that keep a write to a closed connection from raising `SIGPIPE`. On Apple's systems,
+/// mio sets a socket option instead.
+#[cfg(not(target_vendor = "apple"))]
+const SEND_FLAGS: SendFlags = SendFlags::NOSIGNAL;
+#[cfg(target_vendor = "apple")]
+const SEND_FLAGS: SendFlags = SendFlags::empty();
 
 /// Idle time before the first keepalive probe. Firewalls and NATs typically drop idle connections
 /// after minutes.
