@@ -16,9 +16,10 @@ pub enum ServerError {
     /// The server's cluster is temporarily unable to serve the slot, as during a migration or a
     /// failover.
     ClusterUnavailable,
-    /// A script cannot advance the fencing counter. Either the counter's value is invalid, or
-    /// `INFO` gives the script no way to identify the server process, such as a `run_id`.
+    /// A script cannot advance the fencing counter, because its value is invalid.
     BadCounter,
+    /// A fencing script cannot identify the server process, because `INFO` has no `run_id`.
+    NoRunId,
     /// The ACL user may not run the command, or a script may not call the command. Denials of
     /// `EVAL` and `EVALSHA` have their own variants.
     Denied,
@@ -61,6 +62,7 @@ impl ServerError {
         let is_match = |(start, _): &&(&str, Self)| phrase.starts_with(start.as_bytes());
         let known = known.or_else(|| PHRASES.iter().find(is_match).map(|(_, error)| *error));
         match known {
+            Some(Self::BadCounter) if text.windows(6).any(|it| it == b"(INFO)") => Self::NoRunId,
             Some(Self::Denied) if is_about_keys(text) => Self::KeyDenied,
             Some(Self::Denied) | None if rejects_command(text, "EVALSHA") => Self::EvalshaRejected,
             Some(Self::Denied) | None if rejects_command(text, "EVAL") => Self::EvalRejected,
@@ -86,7 +88,7 @@ impl ServerError {
         match self {
             _ if text.starts_with(b"NOPERM") => NodeError::Auth(sanitize(text)),
             Self::Denied | Self::KeyDenied => NodeError::Auth(sanitize(text)),
-            Self::CrossSlot | Self::BadCounter => NodeError::Config(sanitize(text)),
+            Self::CrossSlot | Self::BadCounter | Self::NoRunId => NodeError::Config(sanitize(text)),
             _ => NodeError::Server(sanitize(text)),
         }
     }
@@ -253,7 +255,7 @@ mod tests {
     ///
     /// Each row has three flags for the expected effects: the node's error is permanent, a failed
     /// release is retried, and the connection is replaced.
-    const KNOWN: [(ServerError, [bool; 3], &[&str]); 19] = [
+    const KNOWN: [(ServerError, [bool; 3], &[&str]); 20] = [
         (
             ServerError::Unavailable,
             [false, true, false],
@@ -358,6 +360,11 @@ mod tests {
             ServerError::BadCounter,
             [true, false, false],
             &["FENCING the counter of this lock is no number that can go up"],
+        ),
+        (
+            ServerError::NoRunId,
+            [true, false, false],
+            &["FENCING this server does not say since when it runs (INFO)"],
         ),
         (
             ServerError::NoScript,
