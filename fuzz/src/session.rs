@@ -258,11 +258,9 @@ impl Model {
         };
         encode(&mut bytes, verb, by, subject);
         let command = Command { lease, kind, verb, round: choice.into(), key_hash: choice.into() };
-        self.session.send(&bytes, command, by, overdue).expect("there is room");
         let is_change = matches!(verb, Verb::Extend | Verb::Release);
-        if is_change && kind == LockKind::Exclusive && by == Invocation::Digest {
-            self.session.allow_batching();
-        }
+        let may_batch = is_change && kind == LockKind::Exclusive && by == Invocation::Digest;
+        self.session.send(&bytes, command, by, may_batch, overdue).expect("there is room");
         self.asked += 1;
     }
 

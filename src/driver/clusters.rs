@@ -74,9 +74,9 @@ impl Clusters {
         }
     }
 
-    /// Ends the routers' round-trip measurements, because replies may have waited unread.
-    pub(super) fn interrupt_measurements(&mut self) {
-        self.0.iter_mut().for_each(|cluster| cluster.router.interrupt_measurements());
+    /// Ends the routers' round-trip measurements, because no input was read after `polled_at`.
+    pub(super) fn interrupt_measurements(&mut self, polled_at: Time) {
+        self.0.iter_mut().for_each(|cluster| cluster.router.interrupt_measurements(polled_at));
     }
 
     /// Returns the cluster that the connection ID `link` belongs to. `link` may be the ID of the

@@ -62,6 +62,7 @@ pub(super) struct Link {
 
 /// The stage of the connection to one server. Stages that do not apply to that server are skipped.
 #[derive(Debug)]
+#[repr(u8)] // An explicit tag is cheaper to test than a niche.
 pub(super) enum State {
     Closed,
     /// Waiting for the password or certificate files to be read.
@@ -170,6 +171,7 @@ impl Link {
 
     /// Returns an error that explains why the server at `self.address` cannot be used as the
     /// master. The sentinels either report no master or report a different one.
+    #[cold]
     fn no_master_error(&self) -> NodeError {
         let text = match self.master_status() {
             Some(MasterStatus::Unavailable(why) | MasterStatus::Pending(Some(why))) => return why,

@@ -5,7 +5,7 @@
 //! an event arrives or a deadline passes, reads, and only then handles timeouts. A reply that has
 //! arrived is therefore never counted as late.
 //!
-//! Input reaches the engine only through [`Driver::handle_io_event`] and
+//! Input reaches the engine only through [`Driver::handle_io_events`] and
 //! [`Driver::handle_timeouts`]; [`Driver::flush`] never feeds it. The engine's events can thus be
 //! handled before the thread sleeps or writes the commands that follow from them.
 
@@ -188,7 +188,7 @@ impl Driver {
         let now = clock::now();
         if now.since(self.checked_at) > MAX_POLL_AGE {
             self.engine.interrupt_measurements(self.checked_at);
-            self.clusters.interrupt_measurements();
+            self.clusters.interrupt_measurements(self.checked_at);
             self.run_once(Some(now));
         }
     }
@@ -213,11 +213,8 @@ impl Driver {
             } else {
                 self.wait_or_handle_timeouts();
             }
-            while !self.engine.has_events() {
-                let Some((node, event)) = self.network.next() else {
-                    break;
-                };
-                self.handle_io_event(node, event);
+            if !self.engine.has_events() {
+                self.handle_io_events(Until::EngineEvent);
             }
         }
     }
@@ -231,21 +228,17 @@ impl Driver {
         }
     }
 
-    /// Does one step of pending work without blocking: handles an I/O event, polls for more, or
-    /// handles timeouts. Returns `false` if there was nothing to do. The engine may have new events
-    /// afterwards.
+    /// Does one step of pending work without blocking: handles I/O events until the engine has an
+    /// event, polls for more, or handles timeouts. Returns `false` if there was nothing to do.
     pub(crate) fn advance(&mut self) -> bool {
-        match self.network.next() {
-            Some((node, event)) => {
-                self.handle_io_event(node, event);
-                true
-            }
-            None if self.network.has_pending() => {
-                self.poll_now();
-                true
-            }
-            None => self.handle_timeouts(),
+        if self.handle_io_events(Until::EngineEvent) {
+            return true;
         }
+        if self.network.has_pending() {
+            self.poll_now();
+            return true;
+        }
+        self.handle_timeouts()
     }
 
     /// Collects socket events without blocking, typically after a [`Poller`] has woken up.
@@ -269,7 +262,7 @@ impl Driver {
     pub(crate) fn run_once(&mut self, until: Option<Time>) {
         self.flush();
         self.wait(until);
-        self.handle_io_events();
+        self.handle_io_events(Until::Drained);
         self.handle_timeouts();
     }
 
@@ -288,20 +281,24 @@ impl Driver {
                 None => self.network.open(node),
             }
         }
-        for node in self.engine.nodes_with_output() {
-            self.engine.form_batches(self.checked_at, node);
-            let outgoing = self.engine.outgoing(node);
-            let written = match self.clusters.get_mut(node) {
-                Some(cluster) => {
-                    cluster.router.write(clock::now(), outgoing, self.engine.quarantine_rule())
-                }
-                None => self.network.write(node, outgoing),
-            };
-            self.engine.wrote(node, written);
+        if self.clusters.is_empty() {
+            self.engine
+                .write_output(self.checked_at, |node, bytes| self.network.write(node, bytes));
+        } else {
+            self.write_with_clusters();
         }
-        if !self.clusters.is_empty() {
-            self.clusters.flush(self.checked_at, &mut self.network);
-        }
+    }
+
+    #[inline(never)] // Keeps `flush` small.
+    fn write_with_clusters(&mut self) {
+        let rule = self.engine.quarantine_rule();
+        self.engine.write_output(self.checked_at, |node, bytes| {
+            match self.clusters.get_mut(node) {
+                Some(cluster) => cluster.router.write(clock::now(), bytes, rule),
+                None => self.network.write(node, bytes),
+            }
+        });
+        self.clusters.flush(self.checked_at, &mut self.network);
     }
 
     /// Closes the connections that the engine has abandoned.
@@ -323,25 +320,29 @@ impl Driver {
         }
     }
 
-    fn handle_io_events(&mut self) {
+    /// Passes the pending I/O events to the engine, which may produce engine events. All input from
+    /// the nodes takes this path. Returns `false` if there was no I/O event.
+    fn handle_io_events(&mut self, until: Until) -> bool {
+        let mut has_handled = false;
         while let Some((node, event)) = self.network.next() {
-            self.handle_io_event(node, event);
+            let now = clock::now();
+            match event {
+                IoEvent::Input(len) if self.clusters.is_empty() => {
+                    self.handle_input(now, node, len)
+                }
+                event => self.handle_any_io_event(now, node, event),
+            }
+            // Nothing more may be read from a connection that the engine has abandoned.
+            self.close_abandoned();
+            has_handled = true;
+            if until == Until::EngineEvent && self.engine.has_events() {
+                break;
+            }
         }
+        has_handled
     }
 
-    /// Passes one I/O event to the engine, which may produce engine events. All input from the
-    /// nodes takes this path.
     #[inline]
-    fn handle_io_event(&mut self, node: NodeId, event: IoEvent) {
-        let now = clock::now();
-        match event {
-            IoEvent::Input(len) if self.clusters.is_empty() => self.handle_input(now, node, len),
-            event => self.handle_any_io_event(now, node, event),
-        }
-        // Close now, so that nothing more is read from a connection that the engine has abandoned.
-        self.close_abandoned();
-    }
-
     fn handle_input(&mut self, now: Time, node: NodeId, len: usize) {
         self.engine.handle_input(now, node, self.network.input(len));
         self.record_round_trip(node);
@@ -394,7 +395,7 @@ impl Driver {
         // More replies may have arrived while the previous ones were being handled.
         self.poll_now();
         self.network.unthrottle_handshakes();
-        self.handle_io_events();
+        self.handle_io_events(Until::Drained);
         if self.is_timer_due() {
             self.engine.handle_timeout(self.checked_at);
             self.close_abandoned();
@@ -428,6 +429,15 @@ impl Driver {
             self.poll_now();
         }
     }
+}
+
+/// The point at which [`Driver::handle_io_events`] stops.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Until {
+    /// No I/O event is left.
+    Drained,
+    /// The engine has an event for a caller, or no I/O event is left.
+    EngineEvent,
 }
 
 /// Idle time after which [`Driver::resume`] polls the sockets. A poll costs a fraction of a
@@ -491,7 +501,7 @@ mod tests {
             driver.poll_now();
         }
         // Handle the file contents before the next connection attempt starts.
-        driver.handle_io_events();
+        driver.handle_io_events(Until::Drained);
         driver.await_quorum(clock::now(), TTL).unwrap();
     }
 

@@ -141,7 +141,7 @@ impl Network {
     /// Returns the time at which [`connect_due`](Self::connect_due) should next be called, to try
     /// another address of a host.
     pub(super) fn timeout(&self) -> Option<Time> {
-        self.links.iter().map(Link::next_at).fold(None, Time::earliest)
+        self.links.iter().filter_map(Link::next_at).min()
     }
 
     /// Polls the sockets, blocking for at most `timeout`. [`next`](Self::next) returns the
@@ -299,7 +299,7 @@ impl Network {
     /// Writes as much as the connection to `node` accepts, and returns the number of bytes written.
     /// Disconnects instead if the server is a Sentinel master that the sentinels have replaced or
     /// have not confirmed recently.
-    #[inline]
+    #[inline(always)] // Saves a call for each node.
     pub(super) fn write(&mut self, node: NodeId, bytes: &[u8]) -> usize {
         if let Some(why) = self.links[node.index()].untrusted_master_error() {
             self.disconnected(node, why);

@@ -9,7 +9,8 @@ use super::Vote;
 /// Grants and refusals are bits, so that a record without errors is cheap to keep and to copy.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Votes {
-    len: u8,
+    /// Each node is in exactly one of these four bit sets.
+    pending: u16,
     granted: u16,
     refused: u16,
     failed: u16,
@@ -19,20 +20,21 @@ pub(crate) struct Votes {
 }
 
 impl Votes {
-    /// Resets the record to `len` pending votes.
-    pub(crate) fn reset(&mut self, len: usize) {
+    /// Resets the record to one pending vote for each bit in `nodes`.
+    #[inline]
+    pub(crate) fn reset(&mut self, nodes: u16) {
         if self.failed != 0 {
             match self.errors.as_mut().and_then(Arc::get_mut) {
                 Some(errors) => errors.clear(),
                 None => self.errors = None,
             }
         }
-        self.len = u8::try_from(len).unwrap_or(u8::MAX);
-        (self.granted, self.refused, self.failed) = (0, 0, 0);
+        (self.pending, self.granted, self.refused, self.failed) = (nodes, 0, 0, 0);
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.len.into()
+        let nodes = self.pending | self.granted | self.refused | self.failed;
+        usize::try_from(nodes.trailing_ones()).unwrap_or(0)
     }
 
     pub(crate) fn get(&self, node: usize) -> &Vote {
@@ -63,20 +65,20 @@ impl Votes {
 
     /// Returns a bit for each node that has not voted.
     pub(crate) fn pending(&self) -> u16 {
-        let beyond = u16::MAX.checked_shl(self.len.into()).unwrap_or(0);
-        !(beyond | self.granted | self.refused | self.failed)
+        self.pending
     }
 
     /// Records the vote of `node`, which must be pending.
     #[inline]
     pub(crate) fn set(&mut self, node: usize, vote: Vote) {
-        debug_assert!(self.pending() & (1 << node) != 0);
+        debug_assert!(self.pending & (1 << node) != 0);
         match vote {
             Vote::Granted => self.granted |= 1 << node,
             Vote::Refused => self.refused |= 1 << node,
-            Vote::Pending => {}
+            Vote::Pending => return,
             Vote::Failed(_) | Vote::NotSent(_) | Vote::Unknown(_) => self.set_error(node, vote),
         }
+        self.pending &= !(1 << node);
     }
 
     #[cold]
@@ -87,9 +89,9 @@ impl Votes {
 
     /// Makes `node` pending again if it has granted. Returns `true` in that case.
     pub(crate) fn take_grant(&mut self, node: usize) -> bool {
-        let was_granted = self.granted & (1 << node) != 0;
-        self.granted &= !(1 << node);
-        was_granted
+        let grant = self.granted & (1 << node);
+        (self.granted, self.pending) = (self.granted & !grant, self.pending | grant);
+        grant != 0
     }
 
     /// Returns a copy that shares no empty list, which would keep this record from reusing it.
@@ -102,7 +104,7 @@ impl FromIterator<Vote> for Votes {
     fn from_iter<I: IntoIterator<Item = Vote>>(votes: I) -> Self {
         let mut record = Self::default();
         for (node, vote) in votes.into_iter().enumerate() {
-            record.len += 1;
+            record.pending |= 1 << node;
             record.set(node, vote);
         }
         record
@@ -143,7 +145,7 @@ mod tests {
         let first = votes.snapshot();
         votes.set(1, Vote::Unknown(NodeError::Timeout));
         let second = votes.snapshot();
-        votes.reset(2);
+        votes.reset(0b11);
         assert_eq!(shown(&first), "[NotSent(Closed), Pending]");
         assert_eq!(shown(&second), "[NotSent(Closed), Unknown(Timeout)]");
         assert_eq!(shown(&votes), "[Pending, Pending]");

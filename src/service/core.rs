@@ -177,7 +177,7 @@ impl Core {
         let Some(message) = message.take_if(|_| is_inline) else {
             return false;
         };
-        let due = |core: &Self| core.due().map_or(u64::MAX, Time::as_nanos);
+        let due = |core: &Self| core.due().unwrap_or(Time::NEVER);
         let before = due(self);
         self.handle_message(message);
         self.dispatch_events();

@@ -14,6 +14,9 @@ pub struct Time {
 }
 
 impl Time {
+    /// The latest timestamp, 584 years after the clock's origin. A deadline there never passes.
+    pub const NEVER: Self = Self { nanos: u64::MAX };
+
     /// Creates a timestamp from nanoseconds since the clock's origin.
     pub const fn from_nanos(nanos: u64) -> Self {
         Self { nanos }
@@ -24,8 +27,7 @@ impl Time {
         self.nanos
     }
 
-    /// Returns the time `duration` later. Saturates 584 years after the clock's origin, which
-    /// serves as "never".
+    /// Returns the time `duration` later. Saturates at [`NEVER`](Self::NEVER).
     pub fn after(self, duration: Duration) -> Self {
         let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         Self { nanos: self.nanos.saturating_add(nanos) }
@@ -39,7 +41,12 @@ impl Time {
 
     /// Returns the time from `earlier` to `self`, or zero if `earlier` is the later one.
     pub fn since(self, earlier: Self) -> Duration {
-        Duration::from_nanos(self.nanos.saturating_sub(earlier.nanos))
+        Duration::from_nanos(self.nanos_since(earlier))
+    }
+
+    /// Returns the same time as [`since`](Self::since), in nanoseconds.
+    pub fn nanos_since(self, earlier: Self) -> u64 {
+        self.nanos.saturating_sub(earlier.nanos)
     }
 
     /// Returns the earlier of two optional deadlines.

@@ -179,9 +179,11 @@ impl Cluster {
         self.distance
     }
 
-    /// Ends the round-trip measurements in progress, because replies may have waited unread.
-    pub fn interrupt_measurements(&mut self) {
-        self.servers.iter_mut().for_each(|server| server.timed_from = None);
+    /// Ends the round-trip measurements in progress, because no input was read after `polled_at`.
+    pub fn interrupt_measurements(&mut self, polled_at: Time) {
+        self.servers
+            .iter_mut()
+            .for_each(|server| server.connection.timer_mut().interrupt(polled_at));
     }
 
     fn node_timeout(&self) -> Duration {
@@ -337,8 +339,8 @@ impl Cluster {
         if let Err(error) = result {
             self.failed(now, server, error);
         }
-        if std::mem::take(&mut self.servers[server.index()].has_new_distance) {
-            let distances = self.servers.iter().map(|server| server.distance.get());
+        if self.servers[server.index()].connection.timer_mut().take_change() {
+            let distances = self.servers.iter().map(|server| server.connection.timer().distance());
             self.distance = distances.max().unwrap_or_default();
         }
         self.advance(now);
@@ -359,7 +361,7 @@ impl Cluster {
             }
             Input::Push(push) => self.commands.forward_push(push.raw(), &mut self.replies),
             Input::Reply { entry: None, .. } => {
-                server.connection.pop();
+                server.connection.pop(now);
                 return Err(ProtocolError::Unasked.into());
             }
             Input::Reply { reply, entry: Some(entry), handshake } => match entry.purpose {

@@ -27,7 +27,7 @@ use crate::{
             resp::encode::command,
         },
     },
-    types::{Time, node_timeout::Distance},
+    types::Time,
 };
 
 /// One server of a cluster, with its connection, slots and health.
@@ -69,11 +69,6 @@ pub(super) struct Server {
     /// with no reply outstanding. This time moves forward until the oldest unanswered command is
     /// fully written.
     active_at: Time,
-    /// When a command was queued on the idle connection, until its reply arrives.
-    pub(super) timed_from: Option<Time>,
-    pub(super) distance: Distance,
-    /// Whether `distance` was replaced since the router last read it.
-    pub(super) has_new_distance: bool,
     /// When the last message from the server arrived.
     pub(super) replied_at: Time,
     /// Set if this server's connection was idle and so may have been dropped silently. If the
@@ -140,9 +135,6 @@ impl Server {
             survey: None,
             surveyed_at: None,
             active_at: Time::from_nanos(0),
-            timed_from: None,
-            distance: Distance::default(),
-            has_new_distance: false,
             replied_at: Time::from_nanos(0),
             replace_during: None,
         }
@@ -278,18 +270,17 @@ impl Server {
     }
 
     fn expect(&mut self, now: Time, purpose: Purpose, encode: impl FnOnce(&mut BytesMut)) {
-        if self.is_idle() {
-            (self.active_at, self.timed_from) = (now, Some(now));
+        let was_idle = self.is_idle();
+        let end = self.connection.send(encode, |offsets| Expected { purpose, end: offsets.end });
+        if was_idle {
+            self.active_at = now;
+            self.connection.timer_mut().start(now, end);
         }
-        self.connection.send(encode, |offsets| Expected { purpose, end: offsets.end });
     }
 
     /// Removes the oldest command from the queue after its reply has arrived.
     pub(super) fn complete_oldest(&mut self, now: Time) {
-        self.connection.pop();
-        if let Some(sent) = self.timed_from.take() {
-            self.has_new_distance |= self.distance.record(now, now.since(sent));
-        }
+        self.connection.pop(now);
         (self.active_at, self.is_stalled) = (now, false);
     }
 
@@ -320,7 +311,7 @@ impl Server {
     pub(super) fn reset(&mut self, now: Time) {
         let delay = self.connection.backoff_mut().jittered_delay(now);
         self.connection.close(now.after(delay));
-        (self.disconnected_at, self.timed_from, self.distance) = (now, None, Distance::default());
+        self.disconnected_at = now;
         (self.has_master_handshake, self.is_stalled) = (false, false);
         (self.probe, self.survey, self.surveyed_at) = (Probe::default(), None, None);
     }

@@ -11,13 +11,14 @@
 
 mod backoff;
 mod outbox;
+mod round_trip;
 pub mod session;
 
 use std::{collections::VecDeque, convert::Infallible, ops::Range};
 
 use bytes::BytesMut;
 
-use self::{backoff::Backoff, outbox::Outbox};
+use self::{backoff::Backoff, outbox::Outbox, round_trip::RoundTripTimer};
 use crate::{
     error::NodeError,
     redlock::wire::{
@@ -42,6 +43,7 @@ pub(crate) struct Connection<E> {
     outbox: Outbox,
     /// One entry for each unanswered command, in the order in which the commands were queued.
     pending: VecDeque<E>,
+    timer: RoundTripTimer,
     backoff: Backoff,
 }
 
@@ -95,6 +97,7 @@ impl<E: Pending> Connection<E> {
             decoder: Decoder::new(limits),
             outbox: Outbox::default(),
             pending: VecDeque::new(),
+            timer: RoundTripTimer::default(),
             backoff: Backoff::new(now),
         }
     }
@@ -141,6 +144,7 @@ impl<E: Pending> Connection<E> {
         self.state = State::Disconnected { retry_at };
         self.decoder.reset();
         self.outbox.reset();
+        self.timer = RoundTripTimer::default();
         std::mem::take(&mut self.pending)
     }
 
@@ -169,6 +173,15 @@ impl<E: Pending> Connection<E> {
         &mut self.handshake
     }
 
+    /// Returns the timer that measures the round trips on the current transport.
+    pub(crate) fn timer(&self) -> &RoundTripTimer {
+        &self.timer
+    }
+
+    pub(crate) fn timer_mut(&mut self) -> &mut RoundTripTimer {
+        &mut self.timer
+    }
+
     pub(crate) fn backoff_mut(&mut self) -> &mut Backoff {
         &mut self.backoff
     }
@@ -176,7 +189,7 @@ impl<E: Pending> Connection<E> {
 
 // Output.
 impl<E: Pending> Connection<E> {
-    /// Queues the command that `encode` writes.
+    /// Queues the command that `encode` writes, and returns the stream offset at which it ends.
     ///
     /// `entry` builds the value that later identifies the command's reply. It receives the byte
     /// range that the command occupies in the outgoing stream.
@@ -185,9 +198,10 @@ impl<E: Pending> Connection<E> {
         &mut self,
         encode: impl FnOnce(&mut BytesMut),
         entry: impl FnOnce(Range<u64>) -> E,
-    ) {
-        let range = self.append(encode);
-        self.expect(entry(range));
+    ) -> u64 {
+        let Range { start, end } = self.append(encode);
+        self.expect(entry(start..end));
+        end
     }
 
     /// Queues the bytes that `encode` writes, and returns their range in the outgoing stream. The
@@ -224,6 +238,7 @@ impl<E: Pending> Connection<E> {
     }
 
     /// Records that the driver has written the first `bytes` of [`outgoing`](Self::outgoing).
+    #[inline]
     pub(crate) fn wrote(&mut self, bytes: usize) {
         self.outbox.wrote(bytes);
     }
@@ -261,6 +276,7 @@ impl<E: Pending> Connection<E> {
             let entry = answerable(&self.pending, &self.outbox);
             return Ok(Some(Input::Reply { reply, entry, handshake: &self.handshake }));
         }
+        self.timer.handshake_answered(now);
         let progress = self.handshake.reply(reply, self.outbox.unwritten().len())?;
         match progress {
             Progress::Waiting => {}
@@ -287,9 +303,10 @@ impl<E: Pending> Connection<E> {
         answerable(&self.pending, &self.outbox)
     }
 
-    /// Removes and returns the entry of the oldest unanswered command.
-    pub(crate) fn pop(&mut self) -> Option<E> {
-        self.pending.pop_front()
+    /// Removes and returns the entry of the oldest command, whose reply arrived at `now`.
+    #[inline]
+    pub(crate) fn pop(&mut self, now: Time) -> Option<E> {
+        self.pending.pop_front().inspect(|entry| self.timer.answered(now, entry.end()))
     }
 
     /// Returns the entries of the unanswered commands, oldest first.
@@ -300,11 +317,6 @@ impl<E: Pending> Connection<E> {
     /// Returns the entry of the oldest unanswered command.
     pub(crate) fn oldest_mut(&mut self) -> Option<&mut E> {
         self.pending.front_mut()
-    }
-
-    /// Returns the entry of the command that was queued last.
-    pub(crate) fn newest_mut(&mut self) -> Option<&mut E> {
-        self.pending.back_mut()
     }
 
     /// Returns the entry of the oldest unanswered command that satisfies `predicate`.

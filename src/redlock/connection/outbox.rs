@@ -47,7 +47,7 @@ impl Outbox {
         if bytes == self.unwritten.len() {
             self.clear();
         } else {
-            self.unwritten.advance(bytes);
+            self.skip(bytes);
         }
     }
 
@@ -59,12 +59,23 @@ impl Outbox {
 
     /// Empties the fully written buffer. Keeps the allocation unless it may have grown beyond
     /// [`KEPT_BYTES_MAX`].
+    #[inline]
     fn clear(&mut self) {
         self.unwritten.clear();
         if self.written - self.empty_at > KEPT_BYTES_MAX {
-            self.unwritten = BytesMut::new();
+            self.free();
         }
         self.empty_at = self.written;
+    }
+
+    #[cold]
+    fn free(&mut self) {
+        self.unwritten = BytesMut::new();
+    }
+
+    #[cold]
+    fn skip(&mut self, bytes: usize) {
+        self.unwritten.advance(bytes);
     }
 }
 

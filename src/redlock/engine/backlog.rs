@@ -52,10 +52,14 @@ impl Engine {
     /// has been silent for `node_timeout` does not count as full. Otherwise that node could keep
     /// delaying the command.
     pub(super) fn is_congested(&self, now: Time, node_timeout: Duration, is_awaited: bool) -> bool {
+        let least = self.settings.send_window.bytes_min;
+        self.sessions.iter().any(|session| session.is_full(least))
+            && self.lacks_free_quorum(now, node_timeout, is_awaited)
+    }
+
+    #[inline(never)]
+    fn lacks_free_quorum(&self, now: Time, node_timeout: Duration, is_awaited: bool) -> bool {
         let SendWindow { bytes_per_ms, bytes_min, bytes_max } = self.settings.send_window;
-        if !self.sessions.iter().any(|session| session.is_full(bytes_min)) {
-            return false;
-        }
         let millis = u64::try_from(node_timeout.as_millis()).unwrap_or(u64::MAX);
         let window = millis.saturating_mul(bytes_per_ms).clamp(bytes_min, bytes_max);
         let (mut free, mut full) = (0, 0);
@@ -138,6 +142,7 @@ impl Engine {
         !self.backlog.is_empty() && self.drain(now)
     }
 
+    #[inline(never)]
     fn drain(&mut self, now: Time) -> bool {
         let mut has_started = false;
         while !self.backlog.is_empty() && self.drain_lease(now) | self.drain_request(now) {

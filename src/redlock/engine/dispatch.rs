@@ -5,10 +5,13 @@ use crate::{
     error::{NodeError, ProtocolError, Vote},
     redlock::{
         connection::session::{Command, Delivery},
-        kind::{Verb, script::Script},
+        kind::{Verb, exclusive, script::Script},
         lease::Lease,
         util::{LeaseId, NodeId, NodeSet},
-        wire::{acl::Permission, ballot::Ballot, command::Invocation, server_error::ServerError},
+        wire::{
+            acl::Permission, ballot::Ballot, command::Invocation, resp::encode::replace_last_word,
+            server_error::ServerError,
+        },
     },
     text::quoted,
     types::Time,
@@ -17,7 +20,7 @@ use crate::{
 // Sending.
 impl Engine {
     /// Sends the command `verb` for the lock with lease `id` to the nodes in `targets`. The command
-    /// is encoded only once, unless it can differ between them.
+    /// is encoded only once, unless the servers need different forms of it.
     ///
     /// A node that cannot be sent the command may be recorded at once as a failed vote, so the
     /// caller must [`settle`](Self::settle) the lease afterwards to act on the outcome.
@@ -28,15 +31,34 @@ impl Engine {
     }
 
     fn send(&mut self, now: Time, command: Command, targets: NodeSet) {
+        let (kind, verb) = (command.kind, command.verb);
+        // The arms are equal on purpose. In the first two, `kind` and `verb` are constants, which
+        // lets the compiler remove most branches from the loop over the nodes.
+        match (kind, verb) {
+            (exclusive::KIND, Verb::Acquire) => {
+                self.send_inline(now, Command { kind, verb, ..command }, targets);
+            }
+            (exclusive::KIND, Verb::Release) => {
+                self.send_inline(now, Command { kind, verb, ..command }, targets);
+            }
+            _ => self.send_inline(now, command, targets),
+        }
+    }
+
+    /// Encodes `command` for the first of `targets` and reuses the bytes for the others. Only a
+    /// fenced command's last word, the server's run ID, is rewritten for each node.
+    #[inline(always)]
+    fn send_inline(&mut self, now: Time, command: Command, targets: NodeSet) {
         let Some(lease) = self.leases.get_mut(command.lease) else {
             return;
         };
         let (verb, overdue) = (command.verb, lease.overdue(now, self.settings.connect_timeout));
-        // The run ID and the name of the counter can differ between nodes.
-        let is_per_node =
-            verb.includes_run_id() || verb == Verb::Repair && !lease.counter_key().is_empty();
+        let has_counter =
+            (verb.includes_run_id() || verb == Verb::Repair) && !lease.counter_key().is_empty();
+        let (has_run_id, mut run_id_len) = (has_counter && verb.includes_run_id(), 0);
         let (knows_value, mut encoded) = (verb == Verb::Release && lease.knows_value(now), None);
         let batchable = lease.batchable_on(now, verb, targets, self.quorum);
+        let mut sent = targets;
         for node in targets {
             let session = &mut self.sessions[node.index()];
             let by = if knows_value {
@@ -44,19 +66,26 @@ impl Engine {
             } else {
                 Invocation::Digest
             };
-            if encoded.replace(by) != Some(by) || is_per_node {
+            // The name of a fencing counter, and the way to increment it, depend on the server.
+            let counter =
+                has_counter.then(|| (session.identity().is_cluster_mode, session.lacks_hincrby()));
+            let form = (by, counter);
+            if encoded.replace(form) != Some(form) {
                 lease.encode(&mut self.scratch, now, command, by, session, &self.settings);
+            } else if has_run_id {
+                replace_last_word(&mut self.scratch, run_id_len, session.run().as_bytes());
             }
-            let delivery = session.deliver(now, &self.scratch, command, by, overdue);
+            if has_run_id {
+                run_id_len = session.run().len();
+            }
+            let may_batch = batchable.contains(node);
+            let delivery = session.deliver(now, &self.scratch, command, by, may_batch, overdue);
             if !matches!(delivery, Delivery::Sent) {
+                sent.remove(node);
                 record_delivery(lease, node, command, delivery);
-                continue;
             }
-            if batchable.contains(node) && !by.is_native() {
-                session.allow_batching();
-            }
-            lease.command_sent(node, verb);
         }
+        lease.command_sent(sent, verb);
     }
 
     /// Sends the commands that were held back while `node` was connecting or otherwise unavailable,
@@ -94,7 +123,7 @@ impl Engine {
         let lease = self.leases.get(command.lease);
         let is_wanted = lease.is_some_and(|lease| lease.wants(now, node, command));
         if is_wanted {
-            self.send(now, command, NodeSet::from_iter([node]));
+            self.send(now, command, node.into());
             self.command_resent(now, node, command);
             self.settle(now, command.lease);
         }
@@ -116,9 +145,9 @@ impl Engine {
         let session = &mut self.sessions[node.index()];
         lease.encode(&mut self.scratch, now, command, by, session, &self.settings);
         let overdue = lease.overdue(now, self.settings.connect_timeout);
-        match session.send(&self.scratch, command, by, overdue) {
-            Ok(()) => {
-                lease.command_sent(node, command.verb);
+        match session.send(&self.scratch, command, by, false, overdue) {
+            Ok(_) => {
+                lease.command_sent(node.into(), command.verb);
                 self.command_resent(now, node, command);
             }
             Err(error) => self.record_vote(now, node, command, Vote::NotSent(error)),
@@ -127,7 +156,7 @@ impl Engine {
 
     fn command_resent(&mut self, now: Time, node: NodeId, command: Command) {
         if command.verb == Verb::Release {
-            self.serve_if_queued(now, command.lease, NodeSet::from_iter([node]));
+            self.serve_if_queued(now, command.lease, node.into());
         }
     }
 
@@ -161,13 +190,21 @@ impl Engine {
     /// and most of them decide nothing.
     #[inline]
     pub(super) fn handle_grant(&mut self, now: Time, node: NodeId, command: Command) {
-        let is_simple = match command.verb {
-            Verb::Acquire => true,
-            Verb::Release => self.waiters.is_empty(),
-            _ => false,
-        };
-        let is_simple = is_simple && !self.sessions[node.index()].can_send_parked();
-        let Some(lease) = self.leases.get_mut(command.lease).filter(|_| is_simple) else {
+        match command.verb {
+            _ if self.sessions[node.index()].can_send_parked() => {
+                self.handle_any_grant(now, node, command);
+            }
+            verb @ Verb::Acquire => self.count_grant(now, node, Command { verb, ..command }),
+            verb @ Verb::Release if self.waiters.is_empty() => {
+                self.count_grant(now, node, Command { verb, ..command });
+            }
+            _ => self.handle_any_grant(now, node, command),
+        }
+    }
+
+    #[inline(always)] // A caller with a constant verb keeps only the code for that verb.
+    fn count_grant(&mut self, now: Time, node: NodeId, command: Command) {
+        let Some(lease) = self.leases.get_mut(command.lease) else {
             return self.handle_any_grant(now, node, command);
         };
         self.stats.abandoned_replies += u64::from(!lease.awaits(command));
@@ -177,7 +214,7 @@ impl Engine {
         }
     }
 
-    #[inline(never)] // Keeps the short path small.
+    #[cold] // Keeps the short path small.
     fn handle_any_grant(&mut self, now: Time, node: NodeId, command: Command) {
         let command = self.current(command);
         let vote = self.doubt(now, node, command).map_or(Vote::Granted, Vote::Failed);
@@ -377,9 +414,7 @@ impl Engine {
                 config(&format!("{}; if a counter has the wrong type, delete it", keys()))
             }
             // The scripts' own text is part of their digests, so it is replaced here.
-            (Some(ServerError::BadCounter), _) if error.to_string().contains("(INFO)") => {
-                NodeError::Config(NO_RUN_ID.into())
-            }
+            (Some(ServerError::NoRunId), _) => NodeError::Config(NO_RUN_ID.into()),
             (Some(ServerError::BadCounter), _) => {
                 let counters = list_keys(lease.kind().split(counters));
                 let text = format!(
@@ -412,9 +447,10 @@ const NO_RUN_ID: &str = "FENCING tokens need the server's run ID, which INFO doe
 
 /// Records in `lease` what the connection to `node` did with `command`: queued it for writing, held
 /// it back for later, or rejected it.
+#[cold]
 fn record_delivery(lease: &mut Lease, node: NodeId, command: Command, delivery: Delivery) {
     match delivery {
-        Delivery::Sent => lease.command_sent(node, command.verb),
+        Delivery::Sent => lease.command_sent(node.into(), command.verb),
         Delivery::Deferred(error) => lease.release_delayed(node, Vote::NotSent(error)),
         Delivery::Parked => {}
         Delivery::Refused(error) => lease.record_vote(node, command, Vote::NotSent(error), None),

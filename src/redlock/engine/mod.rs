@@ -10,10 +10,10 @@
 //! - `poll_*` methods return work for the driver.
 //!
 //! After a command or `handle_*` call, the driver drains [`poll_event`](Engine::poll_event),
-//! [`poll_close`](Engine::poll_close), [`poll_connect`](Engine::poll_connect) and each node's
-//! [`outgoing`](Engine::outgoing) bytes, in this order. Events come first so that a holder learns
-//! of a shortened lock before the command is written. The driver then sleeps until input arrives or
-//! [`poll_timeout`](Engine::poll_timeout) is reached.
+//! [`poll_close`](Engine::poll_close), [`poll_connect`](Engine::poll_connect) and
+//! [`write_output`](Engine::write_output), in this order. Events come first so that a holder
+//! learns of a shortened lock before the command is written. The driver then sleeps until input
+//! arrives or [`poll_timeout`](Engine::poll_timeout) is reached.
 //!
 //! The driver reads all available input before it calls `handle_timeout`, because a reply that is
 //! already in a socket's buffer is not late.
@@ -171,31 +171,27 @@ impl Engine {
         self.output.changes.pop()
     }
 
-    /// Returns the nodes that have [`outgoing`](Self::outgoing) bytes.
-    pub fn nodes_with_output(&self) -> NodeSet {
-        let bits = self.sessions.iter().rev().map(|it| u16::from(!it.outgoing().is_empty()));
-        NodeSet::from_bits(bits.fold(0, |bits, bit| bits << 1 | bit))
-    }
-
-    /// Merges the releases and extensions that are queued for `node` into batches. Call this just
-    /// before writing its [`outgoing`](Self::outgoing) bytes.
-    pub fn form_batches(&mut self, now: Time, node: NodeId) {
-        self.session(node).form_batches(now);
-    }
-
-    /// Returns the bytes to write to `node`. Report the number written with [`wrote`](Self::wrote).
-    pub fn outgoing(&self, node: NodeId) -> &[u8] {
-        self.sessions[node.index()].outgoing()
-    }
-
-    pub fn wrote(&mut self, node: NodeId, bytes: usize) {
-        self.session(node).wrote(bytes);
+    /// Calls `write` with the outgoing bytes of each node that has some, after merging its releases
+    /// and extensions into batches. `write` returns the number of bytes that it has written.
+    #[inline]
+    pub fn write_output(&mut self, now: Time, mut write: impl FnMut(NodeId, &[u8]) -> usize) {
+        for (node, session) in self.nodes().zip(&mut self.sessions) {
+            if !session.outgoing().is_empty() {
+                session.form_batches(now);
+                let written = write(node, session.outgoing());
+                session.wrote(written);
+            }
+        }
     }
 
     /// Returns when to call [`handle_timeout`](Self::handle_timeout) if no input arrives.
     pub fn poll_timeout(&self) -> Option<Time> {
-        let timers = Time::earliest(self.lease_timers.next(), self.request_timers.next());
-        self.sessions.iter().map(Session::timeout).fold(timers, Time::earliest)
+        let mut earliest = self.lease_timers.next().unwrap_or(Time::NEVER);
+        earliest = earliest.min(self.request_timers.next().unwrap_or(Time::NEVER));
+        for session in &self.sessions {
+            earliest = earliest.min(session.timeout());
+        }
+        (earliest != Time::NEVER).then_some(earliest)
     }
 
     /// Runs every timer that is due. Afterwards the next timeout is later than `now`.
@@ -307,5 +303,25 @@ impl Engine {
             settings,
             quorum,
         }
+    }
+}
+
+/// The three steps of [`write_output`](Engine::write_output) for one node, between which a
+/// simulated network can act.
+#[cfg(feature = "internals")]
+impl Engine {
+    /// Merges the releases and extensions that are queued for `node` into batches.
+    pub fn form_batches(&mut self, now: Time, node: NodeId) {
+        self.session(node).form_batches(now);
+    }
+
+    /// Returns the bytes to write to `node`.
+    pub fn outgoing(&self, node: NodeId) -> &[u8] {
+        self.sessions[node.index()].outgoing()
+    }
+
+    /// Records that the first `bytes` of [`outgoing`](Self::outgoing) were written.
+    pub fn wrote(&mut self, node: NodeId, bytes: usize) {
+        self.session(node).wrote(bytes);
     }
 }

@@ -37,7 +37,7 @@ impl Verb {
     }
 
     /// Returns `true` if the command for this operation can take the server's `run_id` as an
-    /// argument. That ID differs between nodes, so the command must be encoded separately for each.
+    /// argument. That ID differs between nodes.
     pub fn includes_run_id(self) -> bool {
         matches!(self, Self::AcquireFenced | Self::Confirm)
     }

@@ -134,9 +134,11 @@ impl Lease {
     pub(super) fn record_claim(&mut self, node: NodeId, vote: Vote) {
         let is_late = self.fencing_token().is_some();
         match vote {
-            Vote::Granted => self.nodes[node].claim_granted(is_late),
-            Vote::Refused => self.nodes[node].deny(),
-            Vote::NotSent(_) if !self.is_adopted() => self.nodes[node].set_reached(false),
+            Vote::Granted => self.nodes.claim_granted(node, is_late),
+            Vote::Refused => self.nodes.deny(node),
+            Vote::NotSent(_) if !self.is_adopted() => {
+                self.nodes.set_reached(self.nodes.reached().without(node.into()));
+            }
             Vote::Failed(_) | Vote::NotSent(_) | Vote::Pending | Vote::Unknown(_) => {}
         }
         self.claim.cast(node, vote);
@@ -204,7 +206,7 @@ impl Lease {
             // The node granted the claim, so the key may exist there.
             Vote::NotSent(error) => Vote::Unknown(error),
             // The node has denied an earlier round.
-            Vote::Granted if !self.nodes[node].holds() => Vote::Refused,
+            Vote::Granted if !self.nodes.holders().contains(node) => Vote::Refused,
             vote => vote,
         };
         if matches!(vote, Vote::Refused) {
@@ -267,9 +269,7 @@ impl Lease {
         };
         *block = TokenBlock::up_to(last, *block_len);
         *token = block.take();
-        for node in self.nodes.ids().filter(|node| !witnesses.contains(*node)) {
-            self.nodes[node].demote();
-        }
+        self.nodes.demote(self.nodes.all().without(witnesses));
         true
     }
 
@@ -301,7 +301,7 @@ impl Lease {
             self.hold.set_round_trip(elapsed);
         }
         if self.is_adopted() {
-            self.nodes.iter_mut().for_each(|state| state.set_reached(true));
+            self.nodes.set_reached(self.nodes.all());
         }
     }
 
@@ -309,7 +309,7 @@ impl Lease {
     /// node that refused the acquire.
     pub fn name_conflicts(&self, attempt: &mut Attempt, settings: &Settings) {
         let refused =
-            self.nodes.ids().filter(|node| matches!(self.claim.vote(*node), Vote::Refused));
+            self.nodes.all().filter(|node| matches!(self.claim.vote(*node), Vote::Refused));
         let name = |node: NodeId| {
             let key = self.keys().nth(self.kind.conflict_index(node))?;
             Some((node.index(), key.get(settings.key_prefix.len()..)?.into()))

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::{COUNTER_SUFFIX, FencingState, Lease, Membership, Origin, Phase, nodes::NodeState};
+use super::{COUNTER_SUFFIX, FencingState, Lease, Membership, Origin, Phase};
 use crate::{
     error::{NodeError, Vote},
     redlock::{
@@ -130,38 +130,37 @@ impl Lease {
     /// Every other node is recorded at once as having refused or failed.
     pub fn begin_round(&mut self, now: Time, deadline: Time, candidates: NodeSet) -> NodeSet {
         self.round += 1;
-        self.change.begin(self.nodes.ids().len(), now, deadline);
-        let mut targets = NodeSet::default();
-        for (node, state) in self.nodes.ids().zip(self.nodes.iter_mut()) {
-            state.begin_round();
-            if candidates.contains(node) && state.is_reached() {
-                targets.insert(node);
-            } else if state.membership() == Membership::Denied {
-                self.change.cast(node, Vote::Refused);
-            } else {
-                // Report why the node never got the lock, if that is known.
-                let error = match self.claim.vote(node).error() {
-                    None | Some(NodeError::Timeout | NodeError::Connecting) => NodeError::LeftOut,
-                    Some(error) => error.clone(),
-                };
-                self.change.cast(node, Vote::NotSent(error));
-            }
+        self.change.begin(self.nodes.all(), now, deadline);
+        self.nodes.begin_round();
+        let targets = candidates.within(self.nodes.reached());
+        for node in self.nodes.all().without(targets) {
+            // Report why the node never got the lock, if that is known.
+            let vote = match self.claim.vote(node).error() {
+                _ if self.nodes.with(Membership::Denied).contains(node) => Vote::Refused,
+                None | Some(NodeError::Timeout | NodeError::Connecting) => {
+                    Vote::NotSent(NodeError::LeftOut)
+                }
+                Some(error) => Vote::NotSent(error.clone()),
+            };
+            self.change.cast(node, vote);
         }
         targets
     }
 
     /// Returns `true` if a command that could not be sent earlier should still be sent to `node`.
     pub fn wants(&self, now: Time, node: NodeId, command: Command) -> bool {
-        let state = self.nodes[node];
         match command.verb {
-            Verb::Release => state.is_release_pending(),
+            Verb::Release => self.nodes.release_pending().contains(node),
             _ if now >= self.valid_until => false,
             // Also if the lock was won without this node, so that it is not left on a bare quorum.
             Verb::Acquire | Verb::AcquireFenced | Verb::Adopt => {
                 !matches!(self.phase, Phase::Releasing { .. }) && self.claim.is_pending(node)
             }
             Verb::Confirm => self.is_confirming(command.round) && self.change.is_pending(node),
-            Verb::Repair => self.phase.is_held() && !state.holds() && !state.is_setting(),
+            Verb::Repair => {
+                self.phase.is_held()
+                    && !(self.nodes.holders() | self.nodes.setting()).contains(node)
+            }
             // Also if the other nodes have decided it, or the key would expire on the slowest node.
             Verb::Extend => {
                 self.phase.is_held() && command.round == self.round && self.change.is_pending(node)
@@ -183,14 +182,14 @@ impl Lease {
         }
     }
 
-    /// Records that a command was queued on the connection to `node`.
-    pub fn command_sent(&mut self, node: NodeId, verb: Verb) {
-        self.nodes[node].command_sent(verb);
+    /// Records that a command was queued on the connections to `nodes`.
+    pub fn command_sent(&mut self, nodes: NodeSet, verb: Verb) {
+        self.nodes.command_sent(nodes, verb);
     }
 
     /// Records that `command` was answered, lost or never sent.
     pub fn command_settled(&mut self, node: NodeId, command: Command) {
-        self.nodes[node].command_settled(command.verb, command.round == self.round);
+        self.nodes.command_settled(node.into(), command.verb, command.round == self.round);
     }
 
     /// Records the outcome of `command` on `node`, whether it arrives in time or late.
@@ -216,11 +215,11 @@ impl Lease {
             Verb::Confirm => self.record_confirmation(node, command.round, vote),
             Verb::Extend => self.record_extension(node, command.round, vote, quarantine),
             Verb::Release => {
-                self.nodes[node].release_settled();
+                self.nodes.release_settled(node);
                 self.change.cast(node, vote);
             }
             Verb::Repair if matches!(vote, Vote::Granted) => {
-                self.nodes[node].repair_granted(quarantine.is_some());
+                self.nodes.repair_granted(node, quarantine.is_some());
             }
             Verb::Repair => {}
         }
@@ -229,7 +228,7 @@ impl Lease {
     /// Records that `node` lacks the lock. If the lock is a semaphore permit, the node also stops
     /// counting towards the permit's quorum.
     pub(super) fn deny(&mut self, node: NodeId) {
-        self.nodes[node].deny();
+        self.nodes.deny(node);
         self.kind.forget(node);
     }
 
@@ -265,8 +264,7 @@ impl Lease {
         if self.is_adopted() {
             self.kind.infer_max_holders(&entry);
         }
-        let is_late =
-            matches!(self.nodes[node].membership(), Membership::Late | Membership::Joining);
+        let is_late = matches!(self.nodes.membership(node), Membership::Late | Membership::Joining);
         if entry.round == self.round && !is_late {
             self.kind.record_holders(node, entry, quorum);
         }
@@ -281,13 +279,13 @@ impl Lease {
     /// Handles the deadline for replies to the current acquire, extension or release: records a
     /// failed vote for every node that has not replied.
     pub fn expire(&mut self, now: Time) {
-        let reached = self.nodes.select(NodeState::is_reached);
+        let reached = self.nodes.reached();
         match self.phase {
             Phase::Claiming { .. } => self.claim.expire(reached),
             // The timer was set for `reconfirm_at`.
             Phase::Confirming { .. } if now < self.change.deadline() => {}
             Phase::Confirming { .. } => {
-                for node in self.nodes.ids() {
+                for node in self.nodes.all() {
                     if self.change.is_pending(node) {
                         self.record_confirmation(
                             node,
@@ -299,15 +297,13 @@ impl Lease {
                 self.claim.expire(reached);
             }
             Phase::Extending { .. } | Phase::Releasing { .. } => {
-                self.change.expire(self.nodes.select(NodeState::is_changing));
+                self.change.expire(self.nodes.changing());
             }
             Phase::Detached => {
                 self.claim.expire(reached);
-                self.nodes.ids().for_each(|node| self.record_offer_reply(node, false));
-                for state in self.nodes.iter_mut() {
-                    state.command_settled(Verb::Acquire, true);
-                    state.command_settled(Verb::Extend, true);
-                }
+                self.nodes.all().for_each(|node| self.record_offer_reply(node, false));
+                self.nodes.command_settled(self.nodes.all(), Verb::Acquire, true);
+                self.nodes.command_settled(self.nodes.all(), Verb::Extend, true);
             }
             Phase::Offered { .. } | Phase::Held | Phase::Lost => {}
         }

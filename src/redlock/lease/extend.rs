@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use super::{Lease, Membership, Phase, nodes::NodeState};
+use super::{Lease, Membership, Phase};
 use crate::{
     error::{ExtendError, NodeError, Vote},
     redlock::{
@@ -155,19 +155,15 @@ impl Lease {
         (self.phase, self.ttl) = (Phase::Extending { until }, ttl);
         self.kind.begin_round(until);
         // If the last extension found no quorum for its whole TTL, keep-alive takes shorter steps.
-        let fully_extended = self.nodes.update(|state| state.set_fully_extended(false));
+        let fully_extended = self.nodes.take_fully_extended();
         extensions.accepts_shorter = !is_requested && !quorum.is_met_by(fully_extended);
         extensions.is_requested = is_requested;
         let is_early = extensions.schedule.as_mut().is_some_and(Schedule::take_early);
         if is_requested {
             self.node_timeout = node_timeout;
         }
-        let is_candidate = |node: &NodeId| match self.nodes[*node].membership() {
-            Membership::Absent => self.claim.is_pending(*node),
-            Membership::Denied => false,
-            Membership::Late | Membership::Joining | Membership::Voting => true,
-        };
-        let candidates = self.nodes.ids().filter(is_candidate).collect();
+        let may_get_lock = self.nodes.with(Membership::Absent).within(self.claim.pending());
+        let candidates = self.nodes.holders() | may_get_lock;
         let deadline = now.after(node_timeout).min(self.valid_until);
         let targets = self.begin_round(now, deadline, candidates);
         Some(Extension { targets, shortened_to, is_early })
@@ -184,7 +180,7 @@ impl Lease {
     ) {
         if matches!(vote, Vote::Granted) {
             let may_be_unknown = self.is_adopted() || self.is_offer();
-            vote = self.nodes[node].count_grant(quarantine, may_be_unknown);
+            vote = self.nodes.count_grant(node, quarantine, may_be_unknown);
         }
         let is_shorter = self.assured_ttl(node, round) < self.ttl;
         match vote {
@@ -192,11 +188,11 @@ impl Lease {
                 vote = Vote::Failed(NodeError::LeftOut);
             }
             Vote::Granted if round == self.round && !is_shorter => {
-                self.nodes[node].set_fully_extended(true);
+                self.nodes.extended_fully(node);
             }
             Vote::Refused => self.deny(node),
             // The node is unreachable, so expect no reply to a later round either.
-            Vote::Unknown(_) => self.nodes[node].command_settled(Verb::Extend, true),
+            Vote::Unknown(_) => self.nodes.command_settled(node.into(), Verb::Extend, true),
             _ => {}
         }
         if self.is_extending(round) {
@@ -259,6 +255,6 @@ impl Lease {
     ///
     /// This applies only to nodes that already had the lock when that extension began.
     pub fn admit_joining(&mut self) {
-        self.nodes.iter_mut().for_each(NodeState::join);
+        self.nodes.join();
     }
 }

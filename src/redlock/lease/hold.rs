@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Lease, Origin, Owner, Phase, nodes::NodeState};
+use super::{Lease, Origin, Owner, Phase, nodes::NodeStates};
 use crate::{
     error::{Attempt, NodeError, ReleaseError, Vote},
     redlock::{
@@ -86,9 +86,9 @@ impl Lease {
         self.owner = Owner { token: owner.token, origin: Origin::Recovered };
         self.node_timeout = owner.node_timeout;
         self.hold.begin(now, None);
-        self.nodes.begin(settings.names.len());
-        self.nodes.iter_mut().for_each(|state| state.set_reached(true));
-        self.claim.begin(settings.names.len(), now, now);
+        self.nodes = NodeStates::new(settings.names.len());
+        self.nodes.set_reached(self.nodes.all());
+        self.claim.begin(self.nodes.all(), now, now);
     }
 
     /// Returns `true` if the lease was [recovered](Self::recover) in order to be released.
@@ -98,8 +98,7 @@ impl Lease {
 
     /// Restricts the release of a [recovered](Self::recover) lock to `node`.
     pub fn confine_to(&mut self, node: NodeId) {
-        self.nodes.iter_mut().for_each(|state| state.set_reached(false));
-        self.nodes[node].set_reached(true);
+        self.nodes.set_reached(node.into());
     }
 
     /// Returns when the lock was requested from the nodes, before any local handoffs.
@@ -232,7 +231,7 @@ impl Lease {
     /// have reached.
     pub fn begin_release(&mut self, now: Time) -> NodeSet {
         self.set_deferred(None);
-        let targets = self.nodes.update(NodeState::begin_release);
+        let targets = self.nodes.begin_release();
         self.begin_round(now, now.after(self.node_timeout), targets)
     }
 
@@ -265,24 +264,21 @@ impl Lease {
         match (self.phase, self.deferred()) {
             (Phase::Detached, _) => {
                 let offered = self.offering().map(Offering::outstanding).unwrap_or_default();
-                let busy = self.nodes.select(|state| state.is_changing() || state.is_repairing());
-                self.nodes
-                    .ids()
-                    .filter(|node| self.awaits_claim(*node))
-                    .chain(busy)
-                    .chain(offered)
-                    .collect()
+                let claimed: NodeSet =
+                    self.nodes.all().filter(|node| self.awaits_claim(*node)).collect();
+                claimed | self.nodes.changing() | self.nodes.repairing() | offered
             }
-            (_, Some(_)) => self.nodes.select(NodeState::is_reached),
-            (_, None) => self.nodes.select(NodeState::is_release_pending),
+            (_, Some(_)) => self.nodes.reached(),
+            (_, None) => self.nodes.release_pending(),
         }
     }
 
     /// Returns `true` if the lease can be freed: the lock was released or left to another process,
     /// no caller waits for the result, and no node's reply is awaited.
+    #[inline]
     pub fn is_finished(&self) -> bool {
         match self.phase {
-            Phase::Releasing { reported: false } => !self.nodes.any(NodeState::is_release_pending),
+            Phase::Releasing { reported: false } => self.nodes.release_pending().is_empty(),
             Phase::Detached => self.pending_nodes().is_empty(),
             _ => false,
         }
@@ -291,14 +287,14 @@ impl Lease {
     /// Returns the nodes that have not yet answered the release, and the time by which they should.
     pub fn unanswered_release(&self) -> (NodeSet, Time) {
         let deadline = self.change.started().after(self.node_timeout);
-        (self.nodes.select(NodeState::is_release_pending), deadline)
+        (self.nodes.release_pending(), deadline)
     }
 
     /// Returns `true` if `node` needs a release, because a command that sets the lock's key may
     /// have reached it. Every node needs one if the lock was taken over from another process, or if
     /// only its token is known.
     pub fn has_reached(&self, node: NodeId) -> bool {
-        self.nodes[node].is_reached()
+        self.nodes.reached().contains(node)
     }
 
     /// Returns `true` if `node` may have the lock's key. This is ruled out only if the node
@@ -309,7 +305,7 @@ impl Lease {
             Vote::Failed(error) => !matches!(error, NodeError::Io(_) | NodeError::Restarted { .. }),
             _ => false,
         };
-        !was_rejected || self.is_adopted() || self.nodes[node].may_have_key()
+        !was_rejected || self.is_adopted() || self.nodes.may_have_key(node)
     }
 
     /// Records `vote` as the interim answer of `node` to a release that it could not run yet. The
@@ -327,10 +323,10 @@ impl Lease {
     pub fn retry_release_later(&mut self, now: Time, node: NodeId, drift: Drift) -> bool {
         let started = self.change.started();
         let retry_at = now.after(now.since(started).clamp(RELEASE_RETRY_MIN, RELEASE_RETRY_MAX));
-        let retries =
-            self.nodes[node].holds() && retry_at < started.after(max_lifetime(self.ttl, drift));
+        let retries = self.nodes.holders().contains(node)
+            && retry_at < started.after(max_lifetime(self.ttl, drift));
         if retries {
-            self.nodes[node].release_forbidden();
+            self.nodes.forbid_release(node);
             self.delays.force().release_retry_at = Some(retry_at);
         }
         retries
@@ -339,7 +335,7 @@ impl Lease {
     /// Returns the nodes whose rejected release has to be sent again now.
     pub fn take_release_retries(&mut self) -> NodeSet {
         self.delays.force().release_retry_at = None;
-        self.nodes.update(NodeState::retry_release)
+        self.nodes.take_forbidden_releases()
     }
 }
 

@@ -10,8 +10,9 @@
 //!    └────────────┴────────────┴───────────┴──▶ Releasing
 //! ```
 //!
-//! Only a token that the nodes' wait queues may grant starts as `Offered`. `Confirming` is skipped unless a fencing token or a permit needs a second round. A failed
-//! adoption ends as `Lost`, because it must not release the lock. A `Lost` lease can be released.
+//! Only a token that the nodes' wait queues may grant starts as `Offered`. `Confirming` is skipped
+//! unless a fencing token or a permit needs a second round. A failed adoption ends as `Lost`,
+//! because it must not release the lock. A `Lost` lease can be released.
 
 mod acquire;
 mod commands;
@@ -194,7 +195,7 @@ impl Lease {
         retaken_since: Option<Time>,
         settings: &Settings,
     ) {
-        let (spec, (kind, key), nodes) = (request.spec(), request.target(), settings.names.len());
+        let (spec, (kind, key)) = (request.spec(), request.target());
         self.phase = Phase::Claiming { request: id };
         self.kind.begin(kind, spec.max_holders, request.requested_at());
         self.set_key(key);
@@ -204,8 +205,8 @@ impl Lease {
         };
         (self.ttl, self.node_timeout) = (spec.ttl, spec.node_timeout);
         self.valid_until = valid_until(now, spec.ttl, settings.drift);
-        self.nodes.begin(nodes);
-        self.claim.begin(nodes, now, request.attempt_deadline(now));
+        self.nodes = NodeStates::new(settings.names.len());
+        self.claim.begin(self.nodes.all(), now, request.attempt_deadline(now));
         self.round = 0;
         if let Some(fencing) = self.fencing.get_mut_if(spec.fencing != Fencing::Off) {
             fencing.begin(request, settings);
@@ -347,15 +348,13 @@ impl Lease {
     /// Returns `true` if a node has refused the acquire, and a quorum of grants would need a node
     /// for which `is_unresponsive` holds.
     pub fn is_stalled(&self, quorum: Quorum, is_unresponsive: impl Fn(NodeId) -> bool) -> bool {
-        let may_grant = |node: &NodeId| self.claim.is_pending(*node) && !is_unresponsive(*node);
-        self.claim.has_refusal()
-            && !quorum
-                .is_met_by(self.nodes.ids().filter(may_grant).chain(self.claim.granted()).collect())
+        let may_grant = self.claim.pending().filter(|node| !is_unresponsive(*node));
+        self.claim.has_refusal() && !quorum.is_met_by(self.claim.granted() | may_grant.collect())
     }
 
     /// Returns `true` if a quorum of nodes has replied that it does not have the lock.
     pub fn is_denied(&self, quorum: Quorum) -> bool {
-        self.nodes.has_quorum(Membership::Denied, quorum)
+        quorum.is_met_by(self.nodes.with(Membership::Denied))
     }
 
     /// Returns the time at which the lease's timer must fire, for example to time out a command,
@@ -419,13 +418,17 @@ impl Lease {
     pub fn extending(nodes: &[(Membership, bool)]) -> Self {
         let start = Time::default();
         let mut lease = Self { phase: Phase::Extending { until: start }, ..Self::default() };
-        lease.nodes.begin(nodes.len());
-        for (state, (membership, is_setting)) in lease.nodes.iter_mut().zip(nodes) {
-            *state = nodes::NodeState::new(*membership, *is_setting);
+        lease.nodes = NodeStates::new(nodes.len());
+        let all = lease.nodes.all();
+        for (node, (membership, is_setting)) in all.zip(nodes) {
+            lease.nodes.set_membership(node.into(), *membership);
+            if *is_setting {
+                lease.nodes.command_sent(node.into(), super::kind::Verb::Acquire);
+            }
         }
-        lease.claim.begin(nodes.len(), start, start);
-        lease.change.begin(nodes.len(), start, start);
-        lease.claim.expire(lease.nodes.ids().collect());
+        lease.claim.begin(all, start, start);
+        lease.change.begin(all, start, start);
+        lease.claim.expire(all);
         *lease.fencing.force() = FencingState::with_token();
         lease
     }
@@ -433,6 +436,6 @@ impl Lease {
     /// Returns the [`Membership`] of `node`, and `true` if the node has granted the current
     /// extension.
     pub fn standing(&self, node: NodeId) -> (Membership, bool) {
-        (self.nodes[node].membership(), self.change.granted().contains(node))
+        (self.nodes.membership(node), self.change.granted().contains(node))
     }
 }

@@ -13,13 +13,12 @@
 //! there in the meantime. It votes after an extension by the other nodes, started after its grant,
 //! has shown that the lock was held throughout. `tests/fencing_model` checks that this is needed.
 
-use std::ops::{Index, IndexMut};
+use std::mem;
 
 use crate::{
     error::{NodeError, Vote},
     redlock::{
         kind::Verb,
-        quorum::Quorum,
         util::{NodeId, NodeSet},
     },
 };
@@ -47,168 +46,180 @@ pub enum Membership {
     Voting,
 }
 
-/// Whether a node was sent a repair, which is the command that writes a held lock to a node that
-/// lacks it.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-enum Repair {
-    #[default]
-    Never,
-    Sent,
-    /// The held lock was written to the node during its quarantine after a restart. Before the
-    /// restart, the node may have granted the lock to another client, which still relies on that
-    /// grant. The node therefore cannot vote until the quarantine ends.
-    InQuarantine,
-}
-
-/// The progress of the release on a node.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-enum Release {
-    /// No release is outstanding on the node. The release has not started, was already answered, or
-    /// is not needed there.
-    #[default]
-    NotPending,
-    Pending,
-    /// The node's ACL rejected the release. It is still pending, and is retried after a delay.
-    Forbidden,
-}
-
-/// One node's part in one attempted or held lock: whether the node has the lock, whether it may
+/// Every node's part in one attempted or held lock: whether the node has the lock, whether it may
 /// vote, and which commands it has not answered yet.
+///
+/// Each property is a set of nodes, so a transition takes the same few instructions for any number
+/// of nodes.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct NodeState {
-    membership: Membership,
-    /// `true` if the node needs a release, because an acquire or repair may have reached it.
+pub(super) struct NodeStates {
+    all: NodeSet,
+    /// These four sets are disjoint. A node in none of them is [`Membership::Absent`].
+    denied: NodeSet,
+    late: NodeSet,
+    joining: NodeSet,
+    voting: NodeSet,
+    /// The nodes that need a release, because an acquire or repair may have reached them.
     ///
-    /// It is also `true` if the lock was taken over from another process, or if this state was
-    /// rebuilt from the lock's token. Any node may have the lock in those cases.
-    is_reached: bool,
-    /// `true` while a command that creates the key (an acquire or repair) is unanswered on the
-    /// current connection.
-    is_setting: bool,
-    /// `true` while the node has not answered the latest command that acts on the existing key.
-    /// Such a command confirms, extends or releases the lock.
-    is_changing: bool,
-    /// `true` if the node granted the latest extension and is sure to keep the key for that
-    /// extension's whole TTL. A grant that arrived after the deadline counts too. `false` if a
-    /// delayed command could still shorten the TTL on this node.
-    is_fully_extended: bool,
-    repair: Repair,
-    release: Release,
+    /// This is every node if the lock was taken over from another process, or if the lease was
+    /// rebuilt from the lock's token.
+    reached: NodeSet,
+    /// The nodes on whose current connection a command that creates the key (an acquire or repair)
+    /// is unanswered.
+    setting: NodeSet,
+    /// The nodes that have not answered the latest command that acts on the existing key. Such a
+    /// command confirms, extends or releases the lock.
+    changing: NodeSet,
+    /// The nodes that granted the latest extension, even after its deadline, and are sure to keep
+    /// the key for its whole TTL. Excludes a node on which a delayed command could shorten it.
+    fully_extended: NodeSet,
+    /// The nodes that were sent a repair, which writes a held lock to a node that lacks it.
+    repaired: NodeSet,
+    /// The nodes that were repaired during their quarantine. Before its restart, such a node may
+    /// have granted the lock to another client, which still relies on that grant. The node
+    /// therefore cannot vote until the quarantine ends.
+    repaired_in_quarantine: NodeSet,
+    /// The nodes on which the release has started and is not answered yet.
+    release_pending: NodeSet,
+    /// The nodes whose ACL rejected the release. It stays pending, and is retried after a delay.
+    release_forbidden: NodeSet,
 }
 
-impl NodeState {
-    /// Creates a node state from the values that the model checker in `tests/fencing_model` stores.
-    #[cfg(feature = "internals")]
-    pub(super) fn new(membership: Membership, is_setting: bool) -> Self {
-        Self { membership, is_setting, ..Self::default() }
+// Queries.
+impl NodeStates {
+    /// Creates the initial state of `count` nodes.
+    pub(super) fn new(count: usize) -> Self {
+        Self { all: NodeSet::first_n(count), ..Self::default() }
     }
 
-    pub(super) fn membership(self) -> Membership {
-        self.membership
+    pub(super) fn all(&self) -> NodeSet {
+        self.all
     }
 
-    /// Returns `true` if the node has the lock, whether or not it may vote.
-    pub(super) fn holds(self) -> bool {
-        !matches!(self.membership, Membership::Absent | Membership::Denied)
+    /// Returns the nodes that have the given membership.
+    #[inline]
+    pub(super) fn with(&self, membership: Membership) -> NodeSet {
+        match membership {
+            Membership::Absent => self.all.without(self.denied | self.holders()),
+            Membership::Denied => self.denied,
+            Membership::Late => self.late,
+            Membership::Joining => self.joining,
+            Membership::Voting => self.voting,
+        }
     }
 
-    pub(super) fn is_reached(self) -> bool {
-        self.is_reached
+    pub(super) fn membership(&self, node: NodeId) -> Membership {
+        let known = [Membership::Voting, Membership::Denied, Membership::Late, Membership::Joining];
+        known.into_iter().find(|it| self.with(*it).contains(node)).unwrap_or_default()
     }
 
-    pub(super) fn is_setting(self) -> bool {
-        self.is_setting
+    /// Returns the nodes that have the lock, whether or not they may vote.
+    pub(super) fn holders(&self) -> NodeSet {
+        self.late | self.joining | self.voting
     }
 
-    pub(super) fn is_repairing(self) -> bool {
-        self.is_setting && self.repair != Repair::Never
+    pub(super) fn reached(&self) -> NodeSet {
+        self.reached
     }
 
-    pub(super) fn is_changing(self) -> bool {
-        self.is_changing
+    pub(super) fn setting(&self) -> NodeSet {
+        self.setting
     }
 
-    pub(super) fn is_release_pending(self) -> bool {
-        self.release != Release::NotPending
+    pub(super) fn repairing(&self) -> NodeSet {
+        self.setting.within(self.repaired)
     }
 
-    /// Returns `true` if there is a reason to think that the node may have the key. Used for a node
+    pub(super) fn changing(&self) -> NodeSet {
+        self.changing
+    }
+
+    pub(super) fn release_pending(&self) -> NodeSet {
+        self.release_pending
+    }
+
+    /// Returns `true` if there is a reason to think that `node` may have the key. Used for a node
     /// whose acquire failed with an error.
     ///
     /// The result is also `true` if the node has replied that it lacks the lock. A lock can have
     /// several keys, and the node may lack only one of them.
-    pub(super) fn may_have_key(self) -> bool {
-        self.membership != Membership::Absent || self.is_setting || self.repair != Repair::Never
+    pub(super) fn may_have_key(&self, node: NodeId) -> bool {
+        (self.denied | self.holders() | self.setting | self.repaired).contains(node)
     }
+}
 
-    /// Records that a command was queued on the node's connection.
-    pub(super) fn command_sent(&mut self, verb: Verb) {
+// Transitions.
+impl NodeStates {
+    /// Records that a command was queued on the connections to `nodes`.
+    #[inline]
+    pub(super) fn command_sent(&mut self, nodes: NodeSet, verb: Verb) {
         match verb {
             Verb::Acquire | Verb::AcquireFenced | Verb::Repair => {
-                (self.is_reached, self.is_setting) = (true, true);
+                self.reached |= nodes;
+                self.setting |= nodes;
             }
-            Verb::Adopt => self.is_reached = true,
-            Verb::Confirm | Verb::Extend | Verb::Release => self.is_changing = true,
+            Verb::Adopt => self.reached |= nodes,
+            Verb::Confirm | Verb::Extend | Verb::Release => self.changing |= nodes,
         }
-        if verb == Verb::Repair && self.repair == Repair::Never {
-            self.repair = Repair::Sent;
+        if verb == Verb::Repair {
+            self.repaired |= nodes;
         }
     }
 
-    /// Records that no reply to a command is expected any longer.
-    pub(super) fn command_settled(&mut self, verb: Verb, is_current_round: bool) {
+    /// Records that no reply to a command is expected from `nodes` any longer.
+    #[inline]
+    pub(super) fn command_settled(&mut self, nodes: NodeSet, verb: Verb, is_current_round: bool) {
         if verb.is_claim() || verb == Verb::Repair {
-            self.is_setting = false;
+            self.setting = self.setting.without(nodes);
         } else if is_current_round {
-            self.is_changing = false;
+            self.changing = self.changing.without(nodes);
         }
     }
 
-    /// Sets whether the key may exist on the node. Normally this follows from the commands sent to
-    /// the node, but not always. For example, any node may have a lock that another process
-    /// acquired.
-    pub(super) fn set_reached(&mut self, is_reached: bool) {
-        self.is_reached = is_reached;
+    /// Sets the nodes on which the key may exist. Normally this follows from the commands that were
+    /// sent, but not always. For example, any node may have a lock that another process acquired.
+    pub(super) fn set_reached(&mut self, nodes: NodeSet) {
+        self.reached = nodes;
     }
 
-    /// Records that the node granted the acquire, or the takeover of another process's lock.
+    /// Records that `node` granted the acquire, or the takeover of another process's lock.
     /// `is_late` means that the fencing token was already chosen, so the node cannot vote yet.
-    pub(super) fn claim_granted(&mut self, is_late: bool) {
+    #[inline]
+    pub(super) fn claim_granted(&mut self, node: NodeId, is_late: bool) {
         // A denied node stays denied: an extension overtook a claim that had to be sent again.
-        if matches!(self.membership, Membership::Absent | Membership::Voting) {
-            self.membership = if is_late { Membership::Late } else { Membership::Voting };
+        self.voting |= NodeSet::from(node).without(self.denied | self.late | self.joining);
+        if is_late {
+            self.demote(self.voting.within(node.into()));
         }
     }
 
-    /// Suspends the node's vote on extensions, because the lock's fencing token was chosen without
-    /// this node. Does nothing if the node lacks the lock.
-    pub(super) fn demote(&mut self) {
-        if self.holds() {
-            self.membership = Membership::Late;
+    /// Suspends the votes of `nodes` on extensions, because the lock's fencing token was chosen
+    /// without them. Does not affect nodes that lack the lock.
+    pub(super) fn demote(&mut self, nodes: NodeSet) {
+        self.set_membership(nodes.within(self.holders()), Membership::Late);
+    }
+
+    /// Records that `node` has refused to grant, confirm or extend the lock.
+    pub(super) fn deny(&mut self, node: NodeId) {
+        self.set_membership(node.into(), Membership::Denied);
+    }
+
+    /// Records that a repair command has written the lock to `node`. `is_quarantined` is `true` if
+    /// the node was then barred from voting because of a recent restart.
+    pub(super) fn repair_granted(&mut self, node: NodeId, is_quarantined: bool) {
+        self.repaired.insert(node);
+        match is_quarantined {
+            true => self.repaired_in_quarantine.insert(node),
+            false => self.repaired_in_quarantine.remove(node),
         }
+        self.set_membership(NodeSet::from(node).without(self.holders()), Membership::Late);
     }
 
-    /// Records that the node has refused to grant, confirm or extend the lock.
-    pub(super) fn deny(&mut self) {
-        self.membership = Membership::Denied;
-    }
-
-    /// Records that a repair command has written the lock to the node. `is_quarantined` is `true`
-    /// if the node was then barred from voting because of a recent restart.
-    pub(super) fn repair_granted(&mut self, is_quarantined: bool) {
-        self.repair = if is_quarantined { Repair::InQuarantine } else { Repair::Sent };
-        if !self.holds() {
-            self.membership = Membership::Late;
-        }
-    }
-
-    /// Prepares the node's state for a new vote on confirming, extending or releasing the lock. A
-    /// `Late` node, which has the lock but cannot vote yet, becomes [`Membership::Joining`].
+    /// Prepares for a new vote on confirming, extending or releasing the lock. The `Late` nodes,
+    /// which have the lock but cannot vote yet, become [`Membership::Joining`].
     pub(super) fn begin_round(&mut self) {
-        self.is_changing = false;
-        if self.membership == Membership::Late {
-            self.membership = Membership::Joining;
-        }
+        self.changing = NodeSet::default();
+        self.joining |= mem::take(&mut self.late);
     }
 
     /// Returns the vote to record for a node that has granted an extension.
@@ -221,16 +232,17 @@ impl NodeState {
     /// process acquired it, or the node's wait queue granted it.
     pub(super) fn count_grant(
         &mut self,
+        node: NodeId,
         quarantine: Option<NodeError>,
         may_be_unknown: bool,
     ) -> Vote {
-        if self.repair == Repair::InQuarantine {
+        if self.repaired_in_quarantine.contains(node) {
             match quarantine {
                 Some(error) => return Vote::Failed(error),
-                None => self.repair = Repair::Sent,
+                None => self.repaired_in_quarantine.remove(node),
             }
         }
-        match self.membership {
+        match self.membership(node) {
             Membership::Voting => Vote::Granted,
             Membership::Late | Membership::Joining => Vote::Failed(NodeError::Joining),
             // The adoption or the queue's grant did not count, or the extension overtook it.
@@ -242,100 +254,56 @@ impl NodeState {
         }
     }
 
-    /// Records whether the node has granted the latest extension and is sure to keep the key for
-    /// that extension's whole TTL. Returns the previous value.
-    pub(super) fn set_fully_extended(&mut self, is_fully_extended: bool) -> bool {
-        std::mem::replace(&mut self.is_fully_extended, is_fully_extended)
+    /// Records that `node` has granted the latest extension and is sure to keep the key for that
+    /// extension's whole TTL.
+    pub(super) fn extended_fully(&mut self, node: NodeId) {
+        self.fully_extended.insert(node);
     }
 
-    /// Lets a `Joining` node vote from now on. Called when an extension succeeds.
+    /// Returns and forgets the nodes that were passed to [`extended_fully`](Self::extended_fully).
+    pub(super) fn take_fully_extended(&mut self) -> NodeSet {
+        mem::take(&mut self.fully_extended)
+    }
+
+    /// Lets the `Joining` nodes vote from now on. Called when an extension succeeds.
     ///
     /// Such a node could not vote, but already had the lock when the extension began. The
     /// extension's success proves that the lock was held throughout.
     pub(super) fn join(&mut self) {
-        if self.membership == Membership::Joining {
-            self.membership = Membership::Voting;
+        self.set_membership(self.joining, Membership::Voting);
+    }
+
+    /// Marks the release as pending on the nodes on which the key may exist, and returns them.
+    pub(super) fn begin_release(&mut self) -> NodeSet {
+        (self.release_pending, self.release_forbidden) = (self.reached, NodeSet::default());
+        self.release_pending
+    }
+
+    /// Records that the ACL of `node` has rejected the release.
+    pub(super) fn forbid_release(&mut self, node: NodeId) {
+        self.release_pending.insert(node);
+        self.release_forbidden.insert(node);
+    }
+
+    /// Returns the nodes whose ACL rejected the release, which must now be sent again. Clears the
+    /// record of the rejections, so that each one causes only one retry.
+    pub(super) fn take_forbidden_releases(&mut self) -> NodeSet {
+        mem::take(&mut self.release_forbidden)
+    }
+
+    pub(super) fn release_settled(&mut self, node: NodeId) {
+        self.release_pending.remove(node);
+        self.release_forbidden.remove(node);
+    }
+
+    pub(super) fn set_membership(&mut self, nodes: NodeSet, membership: Membership) {
+        for (set, of_set) in [
+            (&mut self.denied, Membership::Denied),
+            (&mut self.late, Membership::Late),
+            (&mut self.joining, Membership::Joining),
+            (&mut self.voting, Membership::Voting),
+        ] {
+            *set = if of_set == membership { *set | nodes } else { set.without(nodes) };
         }
-    }
-
-    /// Marks the release as pending if the key may exist on the node. Returns `true` in that case.
-    pub(super) fn begin_release(&mut self) -> bool {
-        self.release = if self.is_reached { Release::Pending } else { Release::NotPending };
-        self.is_reached
-    }
-
-    pub(super) fn release_forbidden(&mut self) {
-        self.release = Release::Forbidden;
-    }
-
-    /// Returns `true` if the node's ACL rejected the release, which must now be sent again. Clears
-    /// the record of the rejection, so that each one causes only one retry.
-    pub(super) fn retry_release(&mut self) -> bool {
-        let is_forbidden = self.release == Release::Forbidden;
-        if is_forbidden {
-            self.release = Release::Pending;
-        }
-        is_forbidden
-    }
-
-    pub(super) fn release_settled(&mut self) {
-        self.release = Release::NotPending;
-    }
-}
-
-/// The `NodeState` of every node for one attempted or held lock, indexed by node ID.
-#[derive(Debug, Default)]
-pub(super) struct NodeStates(Box<[NodeState]>);
-
-impl NodeStates {
-    /// Resets the list to `count` nodes, each in its initial state.
-    pub(super) fn begin(&mut self, count: usize) {
-        if self.0.len() != count {
-            self.0 = vec![NodeState::default(); count].into();
-        }
-        self.0.fill(NodeState::default());
-    }
-
-    pub(super) fn ids(&self) -> impl ExactSizeIterator<Item = NodeId> + use<> {
-        NodeId::all(u8::try_from(self.0.len()).unwrap_or(u8::MAX))
-    }
-
-    /// Returns the nodes whose state satisfies `is_wanted`.
-    pub(super) fn select(&self, is_wanted: impl Fn(NodeState) -> bool) -> NodeSet {
-        self.ids().zip(&self.0).filter(|(_, state)| is_wanted(**state)).map(|(id, _)| id).collect()
-    }
-
-    pub(super) fn any(&self, is_wanted: impl Fn(NodeState) -> bool) -> bool {
-        self.0.iter().copied().any(is_wanted)
-    }
-
-    /// Returns `true` if a quorum of nodes has the given membership.
-    pub(super) fn has_quorum(&self, membership: Membership, quorum: Quorum) -> bool {
-        self.0.iter().filter(|state| state.membership == membership).count()
-            >= quorum.needed().into()
-    }
-
-    /// Calls `apply` on the state of every node, and returns the nodes for which it returned
-    /// `true`.
-    pub(super) fn update(&mut self, apply: impl Fn(&mut NodeState) -> bool) -> NodeSet {
-        self.ids().zip(&mut self.0).filter_map(|(id, state)| apply(state).then_some(id)).collect()
-    }
-
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut NodeState> {
-        self.0.iter_mut()
-    }
-}
-
-impl Index<NodeId> for NodeStates {
-    type Output = NodeState;
-
-    fn index(&self, node: NodeId) -> &NodeState {
-        &self.0[node.index()]
-    }
-}
-
-impl IndexMut<NodeId> for NodeStates {
-    fn index_mut(&mut self, node: NodeId) -> &mut NodeState {
-        &mut self.0[node.index()]
     }
 }

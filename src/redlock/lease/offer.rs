@@ -98,7 +98,7 @@ impl Lease {
     ) -> Option<Offer> {
         let offering = self.offering_mut()?;
         let (round, is_new) = (offering.round(), offering.send(node));
-        self.nodes[node].set_reached(true);
+        self.nodes.set_reached(self.nodes.reached() | node.into());
         let fencing = self.fencing.get().filter(|fencing| fencing.is_on());
         Some(Offer {
             token: *self.token(),
@@ -135,7 +135,7 @@ impl Lease {
         };
         // A repair in flight could recreate the key after the node has begun to vote.
         let counts = (is_reply || offer.acknowledged.contains(node))
-            && !self.nodes[node].is_repairing()
+            && !self.nodes.repairing().contains(node)
             && (count > 0) == is_fenced
             && offer.offering.grant(node, round);
         if counts {

@@ -5,7 +5,7 @@
 //! repairs along with its extensions. A kept-alive lock does not wait for those: it repairs at
 //! once, with backoff, and extends early when a node is ready to join. This is called *spreading*.
 
-use super::{Lease, Membership, Phase, nodes::NodeState};
+use super::{Lease, Membership, Phase};
 use crate::{
     redlock::{
         quorum::Quorum,
@@ -45,8 +45,8 @@ impl Lease {
     /// flight.
     pub fn missing(&self, nodes: impl Iterator<Item = NodeId>) -> NodeSet {
         let is_missing = |node: &NodeId| {
-            let may_come = self.nodes[*node].is_setting() || self.awaits_claim(*node);
-            !self.nodes[*node].holds() && !may_come
+            let may_come = self.nodes.setting().contains(*node) || self.awaits_claim(*node);
+            !self.nodes.holders().contains(*node) && !may_come
         };
         nodes.filter(is_missing).collect()
     }
@@ -59,7 +59,7 @@ impl Lease {
     /// about to reply that they lack it. Repairs must not keep such a lock alive.
     pub fn can_repair(&self, quorum: Quorum) -> bool {
         !self.extensions.read(|it| it.has_failed())
-            && self.nodes.has_quorum(Membership::Voting, quorum)
+            && quorum.is_met_by(self.nodes.with(Membership::Voting))
     }
 
     /// Returns `true` if the engine may now work on bringing the lock to more nodes: the lock is
@@ -77,7 +77,7 @@ impl Lease {
         if !self.kind().has_admission_rule() {
             return NodeSet::default();
         }
-        let holders = self.nodes.select(NodeState::holds);
+        let holders = self.nodes.holders();
         holders.without(self.kind.admitted(holders))
     }
 
@@ -95,9 +95,8 @@ impl Lease {
         missing: NodeSet,
         can_vote: impl Fn(NodeId) -> bool,
     ) -> bool {
-        let can_admit =
-            self.unadmitted().any(|node| !self.nodes[node].is_changing() && can_vote(node));
-        let can_join = self.nodes.any(|state| state.membership() == Membership::Late);
+        let can_admit = self.unadmitted().without(self.nodes.changing()).any(can_vote);
+        let can_join = !self.nodes.with(Membership::Late).is_empty();
         let is_valid = now < self.valid_until;
         let has_work = is_valid && (can_admit || !missing.is_empty());
         if let Some(repairs) = self.repairs.get_mut().filter(|_| !has_work) {
@@ -126,7 +125,7 @@ impl Lease {
     /// it. In that case it also resets the retry delay, so that the lock is written to that node
     /// promptly.
     pub fn node_connected(&mut self, node: NodeId) -> bool {
-        let lacks_lock = self.schedule().is_some() && !self.nodes[node].holds();
+        let lacks_lock = self.schedule().is_some() && !self.nodes.holders().contains(node);
         if lacks_lock {
             self.repairs.force().reset_backoff();
         }
@@ -143,11 +142,8 @@ impl Lease {
         let is_spreading = schedule.filter(|_| self.phase.is_held()).is_some_and(|schedule| {
             // A late grant counts at once for an unfenced lock, and for a permit without rivals.
             let joins_late = self.is_fenced() || self.kind().has_admission_rule() && self.round > 0;
-            let will_join = |state: NodeState| {
-                let is_in_flight = state.is_repairing() || joins_late && state.is_setting();
-                is_in_flight || state.membership() == Membership::Late
-            };
-            schedule.is_early() || self.nodes.any(will_join)
+            let in_flight = if joins_late { self.nodes.setting() } else { self.nodes.repairing() };
+            schedule.is_early() || !(in_flight | self.nodes.with(Membership::Late)).is_empty()
         });
         let repairs = self.repairs.get_mut_if(is_spreading);
         let was = repairs.is_some_and(|it| std::mem::replace(&mut it.was_spreading, is_spreading));

@@ -27,13 +27,13 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// Resets the round for `nodes` voters. `started` must be a time before the round's command is
-    /// written to any node.
-    pub(super) fn begin(&mut self, nodes: usize, started: Time, deadline: Time) {
+    /// Resets the round for a vote among `nodes`. `started` must be a time before the round's
+    /// command is written to any node.
+    pub(super) fn begin(&mut self, nodes: NodeSet, started: Time, deadline: Time) {
         self.started = started;
         self.deadline = deadline;
         self.excused = false;
-        self.votes.reset(nodes);
+        self.votes.reset(nodes.bits());
         self.tally = Tally::default();
     }
 
@@ -107,7 +107,7 @@ impl Round {
     }
 
     /// Returns the nodes that have not voted yet.
-    fn pending(&self) -> NodeSet {
+    pub(super) fn pending(&self) -> NodeSet {
         NodeSet::from_bits(self.votes.pending())
     }
 
@@ -175,7 +175,7 @@ mod tests {
 
     fn round(nodes: u8) -> (Round, Vec<NodeId>) {
         let mut round = Round::default();
-        round.begin(usize::from(nodes), Time::from_nanos(0), Time::from_nanos(10));
+        round.begin(NodeSet::first_n(nodes.into()), Time::from_nanos(0), Time::from_nanos(10));
         (round, NodeId::all(nodes).collect())
     }
 

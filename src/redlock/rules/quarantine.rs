@@ -43,8 +43,9 @@ impl QuarantinePolicy {
     /// Returns the time left in the node's quarantine, or `None` if it is not quarantined. A
     /// quarantined node may have lost locks in a restart or failover, so it must not be sent new
     /// acquires.
+    #[inline]
     pub fn quarantine_remaining(&self, now: Time, restarts: &Restarts) -> Option<Duration> {
-        self.remaining(now, restarts, true)
+        restarts.is_subject_to_quarantine().then(|| self.remaining(now, restarts, true))?
     }
 
     /// Returns an error if the node has failed over too recently for its vote to count. This
@@ -73,9 +74,6 @@ impl QuarantinePolicy {
     /// restart or failover. If `includes_ttl` is set, the time also lasts until every lock granted
     /// by that server has expired. Returns `None` if no time remains.
     fn remaining(&self, now: Time, restarts: &Restarts, includes_ttl: bool) -> Option<Duration> {
-        if !restarts.is_subject_to_quarantine() {
-            return None;
-        }
         // After a failover, the old master can grant locks until the last client has switched.
         // Their TTL starts only then.
         let window = if restarts.fails_over() { self.stale_master_window } else { Duration::ZERO };

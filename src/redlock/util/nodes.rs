@@ -1,5 +1,7 @@
 //! Node IDs and sets of nodes.
 
+use std::ops::{BitOr, BitOrAssign};
+
 /// The index of a node in the configuration.
 ///
 /// A configured node can consist of several servers, such as the masters of a cluster. Those
@@ -29,9 +31,18 @@ impl NodeId {
 pub struct NodeSet(u16);
 
 impl NodeSet {
+    /// Creates the set of the nodes with an index below `count`.
+    pub fn first_n(count: usize) -> Self {
+        Self(u16::try_from((1_u32 << count.min(16)) - 1).unwrap_or(u16::MAX))
+    }
+
     /// Creates a set from a mask in which bit `i` stands for the node with index `i`.
     pub fn from_bits(bits: u16) -> Self {
         Self(bits)
+    }
+
+    pub fn bits(self) -> u16 {
+        self.0
     }
 
     pub fn insert(&mut self, node: NodeId) {
@@ -70,8 +81,28 @@ impl NodeSet {
             return None;
         }
         let first = NodeId(u16::try_from(self.0.trailing_zeros()).ok()?);
-        self.remove(first);
+        self.0 &= self.0 - 1;
         Some(first)
+    }
+}
+
+impl From<NodeId> for NodeSet {
+    fn from(node: NodeId) -> Self {
+        Self(1 << node.0)
+    }
+}
+
+impl BitOr for NodeSet {
+    type Output = Self;
+
+    fn bitor(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+}
+
+impl BitOrAssign for NodeSet {
+    fn bitor_assign(&mut self, other: Self) {
+        self.0 |= other.0;
     }
 }
 

@@ -416,6 +416,10 @@ impl Permission {
 pub struct Denied(Vec<Permission>);
 
 impl Denied {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub fn contains(&self, permission: Permission) -> bool {
         self.0.contains(&permission)
     }
@@ -445,7 +449,6 @@ impl Denied {
     /// The check applies only if `verb` acquires, adopts or restores a lock. For a fenced acquire,
     /// it also covers the permissions for fencing. It does not cover the permissions that all locks
     /// need.
-    #[inline]
     pub fn refusal(&self, kind: LockKind, verb: Verb) -> Option<NodeError> {
         let is_checked = !self.0.is_empty() && (verb.is_claim() || verb == Verb::Repair);
         if is_checked { self.missing_for(kind, verb) } else { None }

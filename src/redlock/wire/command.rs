@@ -40,6 +40,9 @@ pub struct CommandArgs<'a> {
     /// An ID that changes when the server restarts or fails over, so that the fencing scripts can
     /// detect either event. It identifies the server process, or the server's current term as
     /// master. Empty if the client cannot be sure of the ID. The script then looks it up.
+    ///
+    /// It is the last word of every fenced acquire and confirmation, so that the engine can replace
+    /// it for the next node.
     pub run_id: &'a str,
     pub script_args: ScriptArgs,
 }
@@ -270,6 +273,27 @@ mod tests {
         for (label, value) in [("", digits.clone()), ("me@here:1", digits + " me@here:1")] {
             let set = [b"SET", &b"k"[..], value.as_bytes(), b"NX", b"PX", b"3000"];
             assert_encoded(Verb::Acquire, Invocation::Digest, args(label), &set);
+        }
+    }
+
+    #[test]
+    fn run_id_is_the_last_word_of_every_fenced_acquire_and_confirmation() {
+        for kind in [LockKind::Exclusive, LockKind::MultiResource, LockKind::Shared] {
+            for (fencing_block_len, lacks_hincrby) in [(1, false), (8, false), (1, true)] {
+                let (key, counter) = (&named(kind, "k"), &named(kind, "c"));
+                let script_args =
+                    ScriptArgs { fencing_block_len, lacks_hincrby, ..args("").script_args };
+                let args = CommandArgs { kind, key, counter, script_args, ..args("") };
+                for verb in Verb::ALL.into_iter().filter(|verb| *verb != Verb::Acquire) {
+                    let mut out = Vec::new();
+                    encode(&mut out, verb, Invocation::Digest, args);
+                    assert_eq!(
+                        out.ends_with(b"$3\r\nrun\r\n"),
+                        verb.includes_run_id(),
+                        "{kind:?} {verb:?}"
+                    );
+                }
+            }
         }
     }
 

@@ -124,7 +124,7 @@ impl EventLoop {
             if timeout == Some(Duration::ZERO) {
                 continue;
             }
-            let until = timeout.map_or(NEVER, |timeout| clock::now().after(timeout));
+            let until = timeout.map_or(Time::NEVER, |timeout| clock::now().after(timeout));
             if self.inbox.background_try_poll(outcome.is_awaited, until) {
                 poller.sleep(timeout);
             }
@@ -188,8 +188,6 @@ impl EventLoop {
     }
 }
 
-const NEVER: Time = Time::from_nanos(u64::MAX);
-
 #[cfg(test)]
 mod tests {
     use std::{sync::Arc, thread};
@@ -220,8 +218,8 @@ mod tests {
         // This test has no background thread, so put the loop in the state in which that thread
         // would leave it.
         assert!(
-            !event_loop.inbox.background_try_poll(false, NEVER)
-                && event_loop.inbox.background_try_monitor(NEVER)
+            !event_loop.inbox.background_try_poll(false, Time::NEVER)
+                && event_loop.inbox.background_try_monitor(Time::NEVER)
         );
         let (message, answer) = stats();
         event_loop.send_blocking(message, || answer.is_done());

@@ -57,21 +57,6 @@ pub(super) struct Batching {
 
 // Sending.
 impl Session {
-    /// Allows the command that was queued last to join a batch. It must be an `EVALSHA` of
-    /// `extend.lua` or `release.lua`.
-    #[inline]
-    pub fn allow_batching(&mut self) {
-        let Some(newest) = self.connection.newest_mut() else {
-            return;
-        };
-        let batching = &mut self.current.batching;
-        newest.role = Role::Candidate;
-        if batching.candidates == 0 {
-            batching.start = newest.start;
-        }
-        batching.candidates += 1;
-    }
-
     /// Merges the unwritten releases and extensions into batches. Call this before each write.
     #[inline]
     pub fn form_batches(&mut self, now: Time) {
@@ -95,6 +80,7 @@ impl Session {
 
     /// Takes back the commands from the stream offset `start` on, and queues them again with the
     /// candidates among them merged.
+    #[inline(never)] // Keeps the loop over the nodes small.
     fn rewrite(&mut self, start: u64) {
         let mut entries = mem::take(&mut self.current.batching.entries);
         let mut bytes = mem::take(&mut self.current.batching.bytes);
@@ -116,8 +102,8 @@ impl Session {
             }
             rest = after;
         }
-        if let Some((end, _)) = self.current.timed.as_mut().filter(|(end, _)| *end > start) {
-            *end = self.connection.pending().get(first).map_or(*end, |entry| entry.end);
+        if let Some(&Expected { end, .. }) = self.connection.pending().get(first) {
+            self.connection.timer_mut().requeued(start, end);
         }
         entries.clear();
         if bytes.len() <= KEPT_BYTES_MAX {
@@ -200,6 +186,15 @@ impl Session {
 }
 
 impl Batching {
+    /// Records that a command with [`Role::Candidate`] is queued at the stream offset `start`.
+    #[inline]
+    pub(super) fn add_candidate(&mut self, start: u64) {
+        if self.candidates == 0 {
+            self.start = start;
+        }
+        self.candidates += 1;
+    }
+
     /// Records that a command with `role` has left the queue of expected replies.
     #[inline]
     pub(super) fn completed(&mut self, role: Role) {

@@ -42,6 +42,7 @@ pub struct Command {
 
 /// The reason for which a command was sent, which determines how its reply is read.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[repr(u8)] // An explicit tag is cheaper to test than a niche.
 pub enum Purpose {
     /// A command that acts on a lock.
     Command(Command),

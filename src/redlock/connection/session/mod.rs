@@ -40,7 +40,7 @@ use crate::{
             server_error::ServerError,
         },
     },
-    types::{Time, node_timeout::Distance},
+    types::Time,
 };
 
 /// The client's protocol state for one node: its connection, unanswered commands and commands that
@@ -55,8 +55,6 @@ pub struct Session {
     /// The start of the node's current silence: when the last reply arrived, or when a lock command
     /// was submitted while no reply was outstanding.
     silent_since: Time,
-    /// The latest measured round-trip time, until `take_round_trip` returns it.
-    round_trip: Option<Duration>,
     /// The error that ended the last connection or connection attempt, or `Timeout` if none has
     /// ended yet. Setting new credentials changes a permanent error to `Connecting`, because they
     /// may fix it.
@@ -80,12 +78,8 @@ pub struct Session {
 struct PerConnection {
     /// Whether the deadline of the oldest unanswered command has already been extended.
     is_deadline_extended: bool,
-    /// The command whose round-trip time is being measured: its end offset in the outgoing stream,
-    /// and its send time. As in TCP, one sample at a time is enough.
-    timed: Option<(u64, Time)>,
-    /// When the handshake was queued, until its first reply arrives.
-    handshake_sent_at: Option<Time>,
-    distance: Distance,
+    /// The distance of a cluster's farthest server, as measured by the cluster's router.
+    cluster_distance: Duration,
     /// A server error that calls for a reconnect. The connection is closed with this error once all
     /// outstanding replies have arrived.
     stale: Option<NodeError>,
@@ -114,7 +108,6 @@ impl Session {
             connect_timeout,
             connect_deadline: now,
             silent_since: now,
-            round_trip: None,
             last_error: NodeError::Timeout,
             has_disconnected: false,
             needs_login: false,
@@ -171,26 +164,27 @@ impl Session {
 
     /// Takes the latest round-trip time sample, if there is a new one.
     pub fn take_round_trip(&mut self) -> Option<Duration> {
-        self.round_trip.take()
+        self.connection.timer_mut().take_sample()
     }
 
     /// Returns the shortest recent round trip on the current connection, or zero if the node is not
     /// ready.
     pub fn distance(&self) -> Duration {
-        if self.is_ready() { self.current.distance.get() } else { Duration::ZERO }
+        match self.is_ready() {
+            true if self.is_cluster => self.current.cluster_distance,
+            true => self.connection.timer().distance(),
+            false => Duration::ZERO,
+        }
     }
 
     /// Ends the round-trip measurement in progress, because no input was read after `polled_at`.
     pub fn interrupt_measurement(&mut self, polled_at: Time) {
-        let timed = self.current.timed.take().map(|(_, sent)| sent);
-        if let Some(sent) = timed.or_else(|| self.current.handshake_sent_at.take()) {
-            self.current.distance.record_lower_bound(polled_at.since(sent));
-        }
+        self.connection.timer_mut().interrupt(polled_at);
     }
 
     /// Replaces the distance of a cluster, whose router measures each of its servers.
     pub fn set_distance(&mut self, distance: Duration) {
-        self.current.distance = Distance::fixed(distance);
+        self.current.cluster_distance = distance;
     }
 
     pub fn last_error(&self) -> &NodeError {
@@ -257,17 +251,19 @@ impl Session {
 impl Session {
     /// Returns the next time at which the session needs attention without any input: to reconnect,
     /// to time out, or to resend commands that the node rejected temporarily.
-    pub fn timeout(&self) -> Option<Time> {
+    /// This is [`Time::NEVER`] if there is no such time.
+    #[inline]
+    pub fn timeout(&self) -> Time {
         match self.connection.state() {
-            State::Disconnected { retry_at } => Some(retry_at),
-            State::Connecting { .. } | State::Handshaking { .. } => Some(self.connect_deadline),
-            State::Ready => Time::earliest(self.reply_deadline(), self.parked.retry_at),
+            State::Ready => self.reply_deadline().min(self.parked.retry_at.unwrap_or(Time::NEVER)),
+            State::Disconnected { retry_at } => retry_at,
+            State::Connecting { .. } | State::Handshaking { .. } => self.connect_deadline,
         }
     }
 
     /// Returns `true` if the time returned by [`timeout`](Self::timeout) has been reached.
     pub fn is_due(&self, now: Time) -> bool {
-        self.timeout().is_some_and(|at| at <= now)
+        self.timeout() <= now
     }
 
     /// Returns `true` if the connection is ready and no reply is overdue.
@@ -275,7 +271,7 @@ impl Session {
     /// A responsive session can still be past its [`timeout`](Self::timeout). That only means that
     /// it is time to resend commands that the node rejected temporarily.
     pub fn is_responsive(&self, now: Time) -> bool {
-        self.is_ready() && self.reply_deadline().is_none_or(|at| at > now)
+        self.is_ready() && self.reply_deadline() > now
     }
 
     /// Extends the reply deadline of the oldest unanswered command if this process noticed the
@@ -320,9 +316,9 @@ impl Session {
     }
 
     /// Returns the time at which the connection is closed unless a reply arrives first.
-    fn reply_deadline(&self) -> Option<Time> {
-        let deadline = self.oldest()?.deadline;
-        Some(self.current.replace_at.map_or(deadline, |at| at.min(deadline)))
+    fn reply_deadline(&self) -> Time {
+        let replace_at = self.current.replace_at.unwrap_or(Time::NEVER);
+        self.oldest().map_or(Time::NEVER, |oldest| oldest.deadline.min(replace_at))
     }
 }
 
@@ -363,7 +359,7 @@ impl Session {
         if let State::Connecting { since } = self.connection.state() {
             self.needs_login = false;
             self.login_error = None;
-            self.current.handshake_sent_at = Some(now);
+            self.connection.timer_mut().start_handshake(now);
             self.connection.start_handshake(since);
         }
     }
@@ -426,6 +422,7 @@ impl Session {
     }
 
     /// Records that the driver has written the first `bytes` of [`outgoing`](Self::outgoing).
+    #[inline]
     pub fn wrote(&mut self, bytes: usize) {
         self.connection.wrote(bytes);
     }
@@ -473,9 +470,6 @@ impl Session {
             return Ok(Some(output));
         }
         self.close_if_stale()?;
-        if let Some(sent) = self.current.handshake_sent_at.take() {
-            self.current.distance.record(now, now.since(sent));
-        }
         while let Some(input) = self.connection.next(now)? {
             let output = match input {
                 Input::Push(push) if is_subscribed(push) => {
@@ -518,7 +512,8 @@ impl Session {
                 Input::Reply { reply, entry, .. } => {
                     // After an invalid reply the entry stays queued, so `fail` reports it.
                     let output = entry.ok_or_else(|| unsolicited_error(reply))?.interpret(reply)?;
-                    if let (Output::Queue { .. }, Some(error)) = (&output, stale_error(reply)) {
+                    let is_queue = matches!(output, Output::Queue { .. });
+                    if let Some(error) = is_queue.then(|| stale_error(reply)).flatten() {
                         self.current.stale = Some(error);
                     }
                     self.complete_oldest(now);
@@ -562,17 +557,10 @@ impl Session {
     /// Removes the oldest command from the queue after its reply, and updates the timers.
     #[inline]
     fn complete_oldest(&mut self, now: Time) {
-        let Some(Expected { end, role, .. }) = self.connection.pop() else {
+        let Some(Expected { role, .. }) = self.connection.pop(now) else {
             return;
         };
         self.current.batching.completed(role);
-        if let Some((_, sent)) = self.current.timed.take_if(|(timed, _)| *timed == end) {
-            let round_trip = now.since(sent);
-            self.round_trip = Some(round_trip);
-            if !self.is_cluster {
-                self.current.distance.record(now, round_trip);
-            }
-        }
         self.current.is_deadline_extended = false;
         self.silent_since = now;
         // The node is responsive, so the next command is not overdue just because it was queued.

@@ -28,58 +28,71 @@ impl Session {
     /// If the node is unavailable, a release is kept for later and any other command is refused. A
     /// command is also refused if the queue or write buffer has no room for it, or if
     /// [`check_permissions`](Self::check_permissions) fails. `deadline` is the time by which the
-    /// reply must arrive.
-    #[inline]
+    /// reply must arrive. See [`send`](Self::send) for `may_batch`.
+    #[inline(always)] // Lets the loop over the nodes look up the script only once.
     pub fn deliver(
         &mut self,
         now: Time,
         bytes: &[u8],
         command: Command,
         by: Invocation,
+        may_batch: bool,
         deadline: Time,
     ) -> Delivery {
         if !self.has_pending_replies() {
             self.silent_since = now;
         }
-        if let Err(error) = self.check_permissions(now, command.kind, command.verb) {
-            return Delivery::Refused(error);
+        // A stale connection closes once all replies have arrived, so it takes no new commands.
+        if !self.is_ready() || self.current.stale.is_some() || self.has_denied_permissions() {
+            if let Some(delivery) = self.withhold(now, command) {
+                return delivery;
+            }
         }
-        let error = match (self.connection.state(), &self.current.stale) {
-            (State::Ready, None) => match self.send(bytes, command, by, deadline) {
-                Ok(()) => {
-                    if self.current.timed.is_none() {
-                        self.current.timed = Some((self.connection.position(), now));
-                    }
-                    return Delivery::Sent;
-                }
-                Err(error) => error,
-            },
-            // The connection closes once all replies have arrived, so it takes no new commands.
-            (State::Ready, Some(error)) => error.clone(),
-            // The next loop iteration will start to connect.
-            (State::Disconnected { retry_at }, _) if retry_at <= now => return self.park(command),
-            (State::Disconnected { .. }, _) => self.last_error.clone(),
-            (State::Connecting { .. } | State::Handshaking { .. }, _) => return self.park(command),
+        match self.send(bytes, command, by, may_batch, deadline) {
+            Ok(end) => {
+                self.connection.timer_mut().start(now, end);
+                Delivery::Sent
+            }
+            Err(error) => Delivery::Refused(error),
+        }
+    }
+
+    /// Parks or refuses a command that cannot be sent now. Returns `None` if it can be sent.
+    #[cold]
+    fn withhold(&mut self, now: Time, command: Command) -> Option<Delivery> {
+        if let Err(error) = self.check_permissions(now, command.kind, command.verb) {
+            return Some(Delivery::Refused(error));
+        }
+        let error = match self.connection.state() {
+            State::Ready => self.current.stale.clone()?,
+            State::Disconnected { retry_at } if now < retry_at => self.last_error.clone(),
+            // A connection attempt is in progress, or the next loop iteration will start one.
+            _ => return Some(self.park(command)),
         };
-        match command.verb {
+        Some(match command.verb {
             Verb::Release => match self.park(command) {
                 Delivery::Parked => Delivery::Deferred(error),
                 refused => refused,
             },
             _ => Delivery::Refused(error),
-        }
+        })
     }
 
-    /// Queues a lock command on a ready connection. Fails without queuing anything if too many
-    /// bytes are unwritten and the command is not a release.
+    /// Queues a lock command on a ready connection, and returns the stream offset at which it ends.
+    /// Fails without queuing anything if too many bytes are unwritten and the command is not a
+    /// release.
+    ///
+    /// If `may_batch`, a script call may be merged with others of the same write. It must then be
+    /// an `EVALSHA` of `extend.lua` or `release.lua`.
     #[inline(always)] // Lets the loop over the nodes look up the script only once.
     pub fn send(
         &mut self,
         bytes: &[u8],
         command: Command,
         by: Invocation,
+        may_batch: bool,
         deadline: Time,
-    ) -> Result<(), NodeError> {
+    ) -> Result<u64, NodeError> {
         debug_assert!(self.is_ready());
         // Releases must not be lost, and their number is bounded by the number of acquires.
         let limited = command.verb != Verb::Release;
@@ -93,13 +106,19 @@ impl Session {
             self.before_script(deadline);
         }
         let is_claim = self.is_cluster && matches!(command.verb, Verb::Adopt | Verb::Confirm);
-        self.expect(Purpose::Command(command), by, deadline, |out| {
+        let Range { start, end } = self.connection.append(|out| {
             if is_claim {
                 out.extend_from_slice(&[CLAIM]);
             }
             out.extend_from_slice(bytes);
         });
-        Ok(())
+        let role = if may_batch && !by.is_native() { Role::Candidate } else { Role::Single };
+        if role == Role::Candidate {
+            self.current.batching.add_candidate(start);
+        }
+        let purpose = Purpose::Command(command);
+        self.connection.expect(Expected { purpose, by, role, start, end, deadline });
+        Ok(end)
     }
 
     /// Sends `PTTL` for `key` and, if the server supports tracking, subscribes to changes of the
@@ -254,7 +273,6 @@ impl Session {
     ///
     /// If the user is known to lack a permission that this command needs, returns an error and
     /// tests the extra permissions on the node again.
-    #[inline]
     pub fn check_permissions(
         &mut self,
         now: Time,
@@ -268,6 +286,10 @@ impl Session {
             }
             _ => Ok(()),
         }
+    }
+
+    fn has_denied_permissions(&self) -> bool {
+        !self.connection.capabilities().denied.is_empty()
     }
 
     /// Returns the ACL permissions that the user was found to lack on this node.

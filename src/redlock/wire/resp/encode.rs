@@ -31,6 +31,14 @@ pub fn bulk(out: &mut impl BufMut, word: &[u8]) {
     out.put_slice(b"\r\n");
 }
 
+/// Replaces the last word of the encoded `command`, which is `old_len` bytes long, with `word`.
+pub fn replace_last_word(command: &mut Vec<u8>, old_len: usize, word: &[u8]) {
+    let digits = old_len.checked_ilog10().map_or(1, |log| log + 1);
+    let framing = "$\r\n\r\n".len() + usize::try_from(digits).unwrap_or(0);
+    command.truncate(command.len() - framing - old_len);
+    bulk(command, word);
+}
+
 /// Appends a number as one word of a command.
 pub fn number(out: &mut impl BufMut, number: u64) {
     bulk(out, Decimal::new(number).as_bytes());
@@ -102,6 +110,18 @@ mod tests {
         let mut out = b"before".to_vec();
         command(&mut out, &[b"SET", b"k\r\n\0\xff", b"", b"NX"]);
         assert_eq!(out, b"before*4\r\n$3\r\nSET\r\n$5\r\nk\r\n\0\xff\r\n$0\r\n\r\n$2\r\nNX\r\n");
+    }
+
+    #[test]
+    fn last_word_is_replaced_whatever_its_length() {
+        let words = [0, 1, 9, 10, 40, 99, 100].map(|len| vec![b'$'; len]);
+        for (old, new) in words.iter().flat_map(|old| words.iter().map(move |new| (old, new))) {
+            let (mut replaced, mut expected) = (Vec::new(), Vec::new());
+            command(&mut replaced, &[b"GET", old]);
+            replace_last_word(&mut replaced, old.len(), new);
+            command(&mut expected, &[b"GET", new]);
+            assert_eq!(replaced, expected);
+        }
     }
 
     #[test]
