@@ -130,7 +130,7 @@ fn replay() {
 
 #[test]
 fn exclusive_locks() {
-    let tally = hold_all((0..160).chain([LATE_GRANT_OF_LOST_LOCK]));
+    let tally = hold_all((0..160).chain([LATE_GRANT_OF_LOST_LOCK, CLIENTS_ALTERNATE]));
     assert!(tally.acquired > tally.schedules && tally.extended > 0 && tally.fenced > 0, "{tally}");
     assert!(tally.queue_grants > 0 && tally.kept_waiting > 0, "{tally}");
 }
@@ -209,3 +209,6 @@ const REPLACED_MASTER_ASKS: u64 = 1_798_229_863_273_761_491;
 
 /// A schedule in which a queue grants the offer of a lock that has been lost and released.
 const LATE_GRANT_OF_LOST_LOCK: u64 = 1_798_307_407_608_012_713;
+
+/// A schedule in which two clients alternate without a collision, so neither notices the waiter.
+const CLIENTS_ALTERNATE: u64 = 1_798_316_552_381_500_476;

@@ -47,8 +47,9 @@ struct Wait {
     started_at: At,
     /// The time at which the queues of all nodes first had the request's entry.
     joined_at: Option<At>,
-    /// The time at which each client first overtook the request with a plain acquire.
-    overtaken_at: [Option<At>; CLIENTS_MAX],
+    /// The client that last overtook the request with a plain acquire, and the time since which it
+    /// has done so without another client getting the lock.
+    overtaken_by: Option<(usize, At)>,
 }
 
 impl World {
@@ -123,8 +124,8 @@ impl World {
         let deadline = self.clients[c].time(self.now).after(Duration::from_secs(60));
         self.ask(c, Lock::on(0), ttl, Some(deadline), Duration::ZERO, care);
         let id = self.clients[c].pending.last().expect("an acquire takes a round trip").id;
-        let (joined_at, overtaken_at) = Default::default();
-        contest.waits.push(Wait { client: c, id, started_at: self.now, joined_at, overtaken_at });
+        let (joined_at, overtaken_by) = Default::default();
+        contest.waits.push(Wait { client: c, id, started_at: self.now, joined_at, overtaken_by });
     }
 
     /// Notices the requests that have joined all queues or have ended, and checks the new holder.
@@ -165,13 +166,14 @@ impl World {
         // A ticket is off by up to a round trip, and by the drift since the clock was last read.
         let margin = 6 * self.plan.latency + (self.now - winner.started_at) / 100;
         for wait in contest.waits.iter_mut().filter(|wait| wait.client != c) {
+            wait.overtaken_by.take_if(|(by, _)| *by != c);
             let is_overtaken = wait.joined_at.is_some_and(|at| at + margin < winner.started_at);
             self.tally.kept_waiting += u64::from(wait.joined_at.is_some());
             if !is_overtaken || previous == Some(t) {
                 continue;
             }
             self.tally.overtaken += 1;
-            let first = *wait.overtaken_at[c].get_or_insert(self.now);
+            let (_, first) = *wait.overtaken_by.get_or_insert((c, self.now));
             if !is_gap || !is_break_missed && contest.released_at[c] > first + RETAKING_MAX {
                 let what = format!("t{t} of c{c} overtakes c{}, gap: {is_gap}", wait.client);
                 self.violated(Check::Order, what);
