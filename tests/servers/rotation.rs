@@ -7,7 +7,7 @@ use std::{
     thread,
 };
 
-use quorlock::{ConfigError, KeepAlive, KeyState, Locker, testing::Servers};
+use quorlock::{ConfigError, ExtendError, KeepAlive, KeyState, Locker, testing::Servers};
 
 use crate::support::{
     connected_by, eventually,
@@ -68,7 +68,11 @@ fn rotating_the_password_every_second_loses_no_lock() {
                 let mut pairs = 0;
                 while !is_over.load(Ordering::SeqCst) {
                     let guard = locker.lock("r").timeout(secs(60)).acquire().unwrap();
-                    guard.extend(secs(60)).unwrap();
+                    // The queue can grant a bare quorum, which may include the reconnecting node.
+                    eventually("the lock is extended", || match guard.extend(secs(60)) {
+                        Err(ExtendError::NoQuorum { .. }) => false,
+                        result => result.map(|_| true).unwrap(),
+                    });
                     guard.release().unwrap();
                     pairs += 1;
                 }
