@@ -5,13 +5,10 @@
 //! Run with `cargo bench --bench cluster [ROUNDS]`.
 #![allow(clippy::as_conversions, clippy::unwrap_used)] // Casts only compute printed statistics.
 
-#[path = "../tests/support/mod.rs"]
-mod fixtures;
 mod support;
 
 use std::{error::Error, time::Duration};
 
-use fixtures::cluster::Cluster;
 use quorlock::{Builder, testing::Server};
 use support::{
     contenders::{Blocking, Contender, Local},
@@ -19,6 +16,7 @@ use support::{
     report::Section,
     rounds::{Contenders, measure, tabulate},
 };
+use test_support::cluster::Cluster;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 

@@ -5,16 +5,13 @@
 #![allow(clippy::as_conversions)] // Casts only compute printed statistics.
 
 mod support;
-#[path = "../tests/engine/world/mod.rs"]
-#[allow(dead_code, unreachable_pub, unused_imports)]
-mod world;
 
 use std::{error::Error, hint::black_box};
 
 use criterion::{BenchmarkId, Criterion};
-use quorlock::{internal::engine::Event, testing::model};
+use quorlock::internal::engine::Event;
 use support::{estimates, report::Section};
-use world::{World, spec};
+use test_support::world::{World, spec};
 
 const NODES: [usize; 4] = [1, 3, 5, 7];
 

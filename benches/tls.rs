@@ -5,9 +5,6 @@
 //! Run with `cargo bench --features tls-ring --bench tls [ROUNDS]`.
 #![allow(clippy::as_conversions, clippy::unwrap_used)] // Casts only compute printed statistics.
 
-#[path = "../tests/support/authority.rs"]
-#[allow(dead_code, unreachable_pub)]
-mod authority;
 mod support;
 
 use std::{
@@ -16,7 +13,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use authority::Authority;
 use quorlock::{
     Builder, LocalLocker,
     testing::{Answer, Server, Servers},
@@ -29,6 +25,7 @@ use support::{
     samples::{Samples, Sorted, format_with_ratio, micros},
     tls,
 };
+use test_support::authority::Authority;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 

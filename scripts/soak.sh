@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Simulated schedules with fresh seeds on all cores: as many as are wished, or as fit into a third of the time. The
-# rest of the time goes to workloads of processes on real servers (tests/workloads). Then so many timeouts and cancels
-# on real servers, with every vote read back (tests/chaos/shared.rs), and two thousand commands that exclude one another
+# rest of the time goes to workloads of processes on real servers (tests/servers/workloads). Then so many timeouts and cancels
+# on real servers, with every vote read back (tests/servers/chaos/shared.rs), and two thousand commands that exclude one another
 # (tests/cli/exclusion.rs). Ends with what was done in them, or with what went wrong; a simulated schedule says how to see
 # it again.
 #

@@ -1,7 +1,7 @@
 //! The checks behind the fuzz targets. Each target has a module with a `check` function that panics
 //! if an invariant is violated; the other modules are shared helpers and oracles.
 //!
-//! libFuzzer calls the checks through `fuzz_targets/`. `tests/corpus.rs` includes this file and
+//! libFuzzer calls the checks through `fuzz_targets/`. `tests/offline/corpus.rs` includes this file and
 //! replays the saved corpus.
 
 pub mod bytes;

@@ -160,8 +160,8 @@ mod tests {
         const IS_CHILD: &str = "QUORLOCK_TEST_CHILD";
         if std::env::var_os(IS_CHILD).is_none() {
             let mut child = Command::new(std::env::current_exe().unwrap());
-            let output =
-                child.arg("during_suspend_is_lost_on_resume").env(IS_CHILD, "1").output().unwrap();
+            child.args(["--exact", thread::current().name().unwrap()]);
+            let output = child.env(IS_CHILD, "1").output().unwrap();
             let text = String::from_utf8_lossy(&output.stdout);
             assert!(output.status.success() && text.contains("1 passed"), "{text}");
             return;

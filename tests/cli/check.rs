@@ -4,12 +4,14 @@ use std::net::TcpListener;
 
 use quorlock::testing::ServerBuilder;
 use serde_json::Value;
-
-use crate::{
+use test_support::{
     authority::Authority,
     features::{ACL, HELLO, can, lacks},
-    json_examples::{is_like, lines},
     preload::Preload,
+};
+
+use crate::{
+    json_examples::{is_like, lines},
     *,
 };
 
@@ -282,7 +284,7 @@ fn watch_repeats_until_interrupted() {
     let child = command.stdout(reports).spawn().expect("quorlock starts");
     let running = Running { child: Some(child) };
     let count = || fs::read_to_string(scratch.path("reports")).unwrap_or_default().lines().count();
-    wait_until("three reports", || count() >= 3);
+    eventually("three reports", || count() >= 3);
     running.signal(Signal::INT);
     assert_ended_by(&running.output(), Signal::INT);
 }

@@ -58,6 +58,8 @@ fn resource_may_contain_non_utf8_bytes() {
 }
 
 /// The listing shows stdin, stdout, stderr and the listed directory itself.
+///
+/// Covers fault P6.
 #[test]
 #[cfg(target_os = "linux")]
 fn the_command_inherits_no_socket() {
@@ -90,6 +92,8 @@ fn command_inherits_stdin() {
 }
 
 /// No process would extend the lock, so the command must not keep running.
+///
+/// Covers fault P12.
 #[test]
 #[cfg(target_os = "linux")]
 fn command_dies_when_quorlock_is_killed() {
@@ -100,7 +104,7 @@ fn command_dies_when_quorlock_is_killed() {
     let command = scratch.pid("pid");
     assert!(is_running(command));
     running.signal(Signal::KILL);
-    wait_until("the command to be killed", || !is_running(command));
+    eventually("the command to be killed", || !is_running(command));
     assert_eq!(ended_by(running.output().status), Some(9));
 }
 
@@ -114,7 +118,7 @@ fn killing_the_process_group_kills_the_command_and_its_children() {
     let running = start(std::os::unix::process::CommandExt::process_group(&mut command, 0));
     let inner = scratch.pid("inner");
     kill_process_group(Pid::from_child(running.child.as_ref().unwrap()), Signal::KILL).unwrap();
-    wait_until("its child to be killed", || !is_running(inner));
+    eventually("its child to be killed", || !is_running(inner));
     assert_ended_by(&running.output(), Signal::KILL);
 }
 
@@ -212,7 +216,7 @@ fn pid_1_reaps_orphans_and_handles_sigterm() {
         children.unwrap().trim().parse().ok().and_then(Pid::from_raw)
     };
     for running in [waiter, holder] {
-        wait_until("it to listen", || first(&running).is_some_and(listens));
+        eventually("it to listen", || first(&running).is_some_and(listens));
         kill_process(first(&running).unwrap(), Signal::TERM).unwrap();
         assert_code(&running.output(), 128 + 15);
     }

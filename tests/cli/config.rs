@@ -3,8 +3,9 @@
 use std::{io::Write, os::unix::fs::PermissionsExt};
 
 use quorlock::ShardedLocker;
+use test_support::features::ACL;
 
-use crate::{features::ACL, *};
+use crate::*;
 
 /// Writes a configuration file and returns its scratch directory and path.
 fn file(test: &str, text: &str) -> (Scratch, String) {
@@ -280,6 +281,7 @@ fn files_can_be_pipes() {
     assert_eq!(stderr(&output(config.env("QUORLOCK_PASSWORD_FILE", scratch.path("pipe")))), "");
 }
 
+/// Covers fault L23.
 #[test]
 fn oversized_files_are_rejected() {
     let (servers, scratch) = (servers(1), Scratch::new("oversized"));

@@ -16,7 +16,7 @@ fn demo_succeeds() {
 fn an_interrupted_demo_leaves_no_server_behind() {
     let running = start(&mut quorlock(&["demo"]));
     let demo = Pid::from_child(running.child.as_ref().unwrap());
-    wait_until("servers to be started", || servers_of(demo) > 0);
+    eventually("servers to be started", || servers_of(demo) > 0);
     running.signal(Signal::INT);
     assert_ended_by(&running.output(), Signal::INT);
     assert_eq!(servers_of(demo), 0);

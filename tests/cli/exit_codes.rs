@@ -198,7 +198,7 @@ fn wait_outlasts_an_outage() {
     // Only handshakes load scripts, and every retry does a handshake with this server.
     let greeted = || calls(&servers[2], &["script", "script|load"]);
     let before = greeted();
-    wait_until("more tries", || greeted() > before);
+    eventually("more tries", || greeted() > before);
     servers[0].restart(Data::Wipe).unwrap();
     let output = waiter.output();
     assert_code(&output, 0);
@@ -223,7 +223,7 @@ fn wait_prints_each_failure_reason_once() {
     assert!(scratch.told().contains("OOM command not allowed"), "{}", scratch.told());
     servers[0].kill().unwrap();
     servers[1].kill().unwrap();
-    wait_until("the other reason", || scratch.told().lines().count() == 2);
+    eventually("the other reason", || scratch.told().lines().count() == 2);
     let name = servers[0].tcp_url().replace("redis://", "");
     assert!(scratch.told().lines().last().unwrap().contains(&name), "{}", scratch.told());
     servers[2].command(&["CONFIG", "SET", "maxmemory", "0"]).unwrap();

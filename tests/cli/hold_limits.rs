@@ -87,7 +87,7 @@ fn max_hold_with_on_lost_ignore_lets_the_command_finish() {
     let args = ["-t", "1", "--max-hold", "0.5", "--on-lost", "ignore", "r", "-c", &line];
     let running = start_telling(&mut run(&servers, &args), &scratch);
     scratch.wait_until_told("the --max-hold limit was reached; the command keeps running");
-    wait_until("the lock's end", || keys(&servers) == 0);
+    eventually("the lock's end", || keys(&servers) == 0);
     scratch.end();
     assert_code(&running.output(), 5);
 }
@@ -137,5 +137,5 @@ fn nested_run_does_not_wait_for_an_enclosing_lock() {
     );
     assert_code(&output(&mut run(&servers, &["r", "-c", &format!("{behind} >&- 2>&- &")])), 0);
     assert_eq!(scratch.line("behind"), "behind");
-    wait_until("its end", || keys(&servers) == 0);
+    eventually("its end", || keys(&servers) == 0);
 }

@@ -39,7 +39,7 @@ fn repair_keeps_the_lock_across_a_rolling_restart() {
         // Wait until repaired nodes count towards the quorum.
         wait_until_extended(&servers, 3);
         servers[i].restart(Data::Wipe).unwrap();
-        wait_until("the key to be back", || servers[i].get("r").unwrap().is_some());
+        eventually("the key to be back", || servers[i].get("r").unwrap().is_some());
     }
     scratch.end();
     assert_code(&running.output(), 0);
@@ -88,6 +88,8 @@ fn command_that_ignores_sigterm_is_killed() {
 }
 
 /// The keys expire on the servers, and the next holder starts immediately.
+///
+/// Covers fault P11.
 #[cfg(target_os = "linux")]
 #[test]
 fn command_is_dead_before_the_next_holder_starts() {
@@ -142,7 +144,7 @@ fn full_stderr_pipe_does_not_delay_termination() {
     scratch.line("ready");
     servers[0].command(&["DEL", "r"]).unwrap();
     let child = running.child.as_mut().unwrap();
-    wait_until("it to end", || child.try_wait().unwrap().is_some());
+    eventually("it to end", || child.try_wait().unwrap().is_some());
     assert_code(&running.output(), 75);
 }
 
@@ -201,7 +203,7 @@ fn command_that_cannot_be_signalled_is_reported_immediately() {
     command.env("QUORLOCK_NODES", servers.tcp_urls().join(",")).stderr(errors);
     let mut quorlock = command.spawn().unwrap();
     let said = |text: &str| {
-        wait_until(text, || fs::read_to_string(scratch.path("errors")).unwrap().contains(text));
+        eventually(text, || fs::read_to_string(scratch.path("errors")).unwrap().contains(text));
     };
     said("the command runs as another user, so quorlock cannot signal or terminate it");
     scratch.line("ready");
@@ -363,7 +365,7 @@ fn lock_that_expires_while_stopped_is_lost() {
     let running = start(&mut run(&servers, &["-t", "2", "r", "-c", &obedient(&scratch)]));
     scratch.line("ready");
     running.signal(Signal::STOP);
-    wait_until("the keys to expire", || keys(&servers) == 0);
+    eventually("the keys to expire", || keys(&servers) == 0);
     running.signal(Signal::CONT);
     let output = running.output();
     assert_code(&output, 75);
@@ -382,7 +384,7 @@ fn lock_still_valid_after_a_stop_is_kept() {
         start(&mut run(&servers, &["-t", "8", resource, "-c", &scratch.until_end()]))
     };
     let holders: Vec<_> = resources.iter().map(holder).collect();
-    wait_until("all locks", || keys(&servers) == servers.len() * holders.len());
+    eventually("all locks", || keys(&servers) == servers.len() * holders.len());
     for holder in &holders {
         holder.signal(Signal::STOP);
     }
@@ -391,11 +393,11 @@ fn lock_still_valid_after_a_stop_is_kept() {
         Answer::Integer(left) => left,
         answer => panic!("PTTL: {answer:?}"),
     };
-    wait_until("little validity", || resources.iter().map(left).max() < Some(2_500));
+    eventually("little validity", || resources.iter().map(left).max() < Some(2_500));
     for holder in &holders {
         holder.signal(Signal::CONT);
     }
-    wait_until("extensions", || resources.iter().map(left).min() > Some(2_500));
+    eventually("extensions", || resources.iter().map(left).min() > Some(2_500));
     scratch.end();
     for holder in holders {
         let output = holder.output();

@@ -2,9 +2,6 @@
 //!
 //! This file holds the shared helpers.
 
-#[path = "../support/authority.rs"]
-#[allow(dead_code, unreachable_pub)]
-mod authority;
 mod check;
 mod child;
 mod command_line;
@@ -13,8 +10,6 @@ mod conflicts;
 mod demo;
 mod exclusion;
 mod exit_codes;
-#[path = "../support/features.rs"]
-mod features;
 mod flock;
 mod hold_limits;
 mod invalid_input;
@@ -23,9 +18,6 @@ mod lock_kinds;
 mod lost;
 mod manual;
 mod operating;
-#[path = "../support/preload.rs"]
-#[allow(dead_code, unreachable_pub)]
-mod preload;
 mod queue_status;
 mod report;
 mod signals;
@@ -51,6 +43,7 @@ use std::{
 
 use quorlock::testing::{Answer, Data, Server, Servers};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process};
+use test_support::{eventually, features};
 
 /// Returns a `quorlock` command with these arguments and no nodes.
 fn quorlock(args: &[&str]) -> Command {
@@ -126,7 +119,7 @@ fn start_waiting(servers: &Servers, args: &[&str]) -> Running {
     let asked = || servers.iter().map(|server| calls(server, &["set"])).collect::<Vec<_>>();
     let before = asked();
     let waiter = start(&mut run(servers, args));
-    wait_until("its refusal", || before.iter().zip(asked()).all(|(before, now)| now > *before));
+    eventually("its refusal", || before.iter().zip(asked()).all(|(before, now)| now > *before));
     waiter
 }
 
@@ -229,7 +222,7 @@ impl Scratch {
     fn line(&self, name: &str) -> String {
         let path = self.path(name);
         let mut text = String::new();
-        wait_until(&format!("a line in {name}"), || {
+        eventually(&format!("a line in {name}"), || {
             text = fs::read_to_string(&path).unwrap_or_default();
             text.ends_with('\n')
         });
@@ -243,7 +236,7 @@ impl Scratch {
 
     #[track_caller]
     fn wait_until_told(&self, words: &str) {
-        wait_until(words, || self.told().contains(words));
+        eventually(words, || self.told().contains(words));
     }
 
     /// A shell line that waits until [`end`](Self::end) is called.
@@ -268,15 +261,6 @@ impl Scratch {
 impl Drop for Scratch {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0);
-    }
-}
-
-#[track_caller]
-fn wait_until(what: &str, mut is: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(120);
-    while !is() {
-        assert!(Instant::now() < deadline, "waited in vain for {what}");
-        std::thread::sleep(Duration::from_millis(5));
     }
 }
 
@@ -315,7 +299,7 @@ fn keys(servers: &Servers) -> usize {
 /// Waits until there is one key per server. Some servers may be connected later than others.
 #[track_caller]
 fn wait_until_held(servers: &Servers) {
-    wait_until("the lock on every server", || keys(servers) == servers.len());
+    eventually("the lock on every server", || keys(servers) == servers.len());
 }
 
 /// Returns the total number of times that the server ran these commands.
@@ -336,7 +320,7 @@ fn calls(server: &Server, commands: &[&str]) -> u64 {
 fn wait_until_extended(servers: &[Server], times: u64) {
     let asked = |server| calls(server, &["eval", "evalsha"]);
     let before: Vec<_> = servers.iter().map(asked).collect();
-    wait_until("extensions", || {
+    eventually("extensions", || {
         servers.iter().zip(&before).all(|(server, before)| asked(server) >= before + times)
     });
 }

@@ -1,11 +1,12 @@
 //! Runs the commands in `docs/operating.md` and `docs/troubleshooting.md`, and compares their
 //! output with the pages.
 
-use crate::{
+use test_support::{
     authority::{Authority, speaking_tls},
     features::ACL,
-    *,
 };
+
+use crate::*;
 
 const PAGES: &str =
     concat!(include_str!("../../docs/operating.md"), include_str!("../../docs/troubleshooting.md"));
@@ -111,7 +112,7 @@ fn stuck_job_runbook_works() {
     assert_code(&holder.output(), 75);
 }
 
-/// `tests/servers/survival.rs` restarts the nodes under held locks.
+/// `tests/servers/nodes/survival.rs` restarts the nodes under held locks.
 #[test]
 fn rolling_restart_check_shows_the_held_lock() {
     let (servers, scratch) = (servers(3), Scratch::new("rolling"));

@@ -116,7 +116,7 @@ fn real_waiters_are_listed_until_they_leave_or_are_served() {
     let wait_until_listed = |expected: &[(&str, &str)]| {
         let expected: Vec<_> =
             expected.iter().map(|(label, mode)| json!([label, mode, 3])).collect();
-        wait_until(&format!("the queue {expected:?}"), || {
+        eventually(&format!("the queue {expected:?}"), || {
             let line = json(&servers);
             let queue = line["queue"].as_array().expect("a list").iter();
             queue.map(|it| json!([it["label"], it["mode"], it["votes"]])).eq(expected.clone())

@@ -2,6 +2,7 @@
 
 use crate::*;
 
+/// Covers fault P10.
 #[test]
 fn a_signal_ends_the_wait_at_once() {
     let servers = servers(3);

@@ -34,7 +34,7 @@ fn holder_is_shown_by_a_token_prefix() {
         start(&mut run(&servers, &["--key-prefix", "p:", "--label", "job-7", "r", "-c", &line]));
     let token = scratch.line("token");
     // A node that was slower to connect gets the key slightly later.
-    wait_until("the lock to be on all nodes", || keys(&servers) == 3);
+    eventually("the lock to be on all nodes", || keys(&servers) == 3);
     let output = status(&servers, &["--key-prefix", "p:", "r"]);
     assert_code(&output, 0);
     let shown = format!("held by {}…", &token[..8]);
@@ -56,7 +56,7 @@ fn holder_has_a_default_label_unless_disabled() {
     // Debian's cron sets only `LOGNAME`.
     let mut job = run(&servers, &["t", "sleep", "600"]);
     let _job = start(job.env_remove("USER").env("LOGNAME", "bob"));
-    wait_until("all locks to be on all nodes", || keys(&servers) == 9);
+    eventually("all locks to be on all nodes", || keys(&servers) == 9);
     let shown = stdout(&status(&servers, &["r"])).to_owned();
     assert_eq!(shown.matches("… (ann_b@").count(), 4, "{shown}");
     let shown = stdout(&status(&servers, &["t"])).to_owned();
@@ -132,7 +132,7 @@ fn all_lists_only_locks_under_the_prefix() {
     let servers = servers(3);
     let fenced = ["--key-prefix", "p[*]:", "--fencing", "--label", "me", "jobs/1", "sleep", "600"];
     let _holder = start(&mut run(&servers, &fenced));
-    wait_until("the lock and its counter", || keys(&servers) == 6);
+    eventually("the lock and its counter", || keys(&servers) == 6);
     lock(&servers[..2], "p[*]:jobs/2", "two");
     lock(&servers[..], "p[*]:mail", "three");
     lock(&servers[..], "p*:other prefix", "four");

@@ -145,7 +145,7 @@ fn forced_release_prompts_for_confirmation() {
     terminal.see("code 64, unseen");
     for (answer, code, left) in [("", 1, 1), ("y", 0, 0)] {
         terminal.enter(&format!("$Q release --force r; echo co''de $?, {answer}."));
-        wait_until("the question", || terminal.seen().matches("[y/N]").count() == 2 - left);
+        eventually("the question", || terminal.seen().matches("[y/N]").count() == 2 - left);
         terminal.enter(answer);
         terminal.see(&format!("code {code}, {answer}."));
         assert_eq!(keys(&servers), left);
@@ -179,7 +179,7 @@ fn ctrl_c_ends_an_enclosing_shell_loop() {
     let holder = start(&mut run(&servers, &["r", "--", "sleep", "100"]));
     wait_until_held(&servers);
     terminal.enter("while :; do echo wa''it; sh -c 'echo $$ >us; exec $Q run r -- true'; done");
-    wait_until("it to listen", || listens(terminal.scratch.pid("us")));
+    eventually("it to listen", || listens(terminal.scratch.pid("us")));
     terminal.press("\u{3}");
     terminal.enter("echo en''d");
     terminal.see("end");
@@ -228,7 +228,7 @@ fn a_waiter_is_suspended_and_continued() {
     let holder = start(&mut run(&servers, &["r", "--", "sleep", "100"]));
     wait_until_held(&servers);
     terminal.enter("sh -c 'echo $$ >us; exec $Q run r -- echo g\"\"ot it'");
-    wait_until("it to listen", || listens(terminal.scratch.pid("us")));
+    eventually("it to listen", || listens(terminal.scratch.pid("us")));
     terminal.press("\u{1a}");
     terminal.see("Stopped");
     holder.signal(Signal::TERM);
@@ -250,7 +250,7 @@ fn suspension_beyond_the_ttl_loses_the_lock() {
     let command = terminal.scratch.pid("command");
     terminal.press("\u{1a}");
     terminal.see("Stopped");
-    wait_until("the lock to run out", || keys(&servers) == 0);
+    eventually("the lock to run out", || keys(&servers) == 0);
     terminal.enter("fg");
     terminal.see_status(75);
     assert!(!is_running(command));

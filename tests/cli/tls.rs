@@ -1,6 +1,8 @@
 //! TLS connections that are configured entirely by URL parameters.
 
-use crate::{authority::Authority, *};
+use test_support::authority::Authority;
+
+use crate::*;
 
 #[test]
 fn url_parameters_configure_mutual_tls() {

@@ -96,7 +96,7 @@ fn background_run_with_bounded_wait_follows_its_parent() {
     );
     let parent = start(&mut patient_run(&servers, &["-t", "1h", "r", "-c", &line]));
     // The first SET is the parent's.
-    wait_until("the follow-up's attempt", || {
+    eventually("the follow-up's attempt", || {
         calls(&servers[0], &["set"]) >= 2 || scratch.path("code").exists()
     });
     scratch.end();

@@ -1,9 +1,9 @@
 //! `quorlock watch`: prints every change, and polls only without notifications.
 
 use serde_json::Value;
+use test_support::features::{TRACKING, lacks};
 
 use crate::{
-    features::{TRACKING, lacks},
     json_examples::{example, is_like},
     *,
 };
@@ -32,7 +32,7 @@ impl Watch {
 
     #[track_caller]
     fn wait_for(&self, words: &str) {
-        wait_until(words, || self.lines().iter().any(|line| line.contains(words)));
+        eventually(words, || self.lines().iter().any(|line| line.contains(words)));
     }
 }
 
@@ -45,7 +45,7 @@ fn each_change_takes_one_read_and_prints_one_line() {
     let watch = Watch::start("changes", &servers, &["--json"]);
     let example = example("watch");
     let line = |number: usize| -> (Option<String>, Option<f64>) {
-        wait_until("another line", || watch.lines().len() > number);
+        eventually("another line", || watch.lines().len() > number);
         let line: Value = serde_json::from_str(&watch.lines()[number]).expect("JSON");
         assert!(is_like(&line, &example), "{line:#}\nis not like\n{example:#}");
         assert_eq!(line["nodes"][0]["tells"], true);
@@ -90,7 +90,7 @@ fn watch_shows_readers_joining_and_leaving() {
         let list = format!("shared:1\n{list}");
         let looks = calls(&servers[0], &["get"]);
         servers[0].command(&["SET", "r", &list, "PX", left]).expect("an answer");
-        wait_until("a look", || calls(&servers[0], &["get"]) > looks);
+        eventually("a look", || calls(&servers[0], &["get"]) > looks);
         watch.wait_for(told);
     }
     assert_eq!(watch.lines().len(), 5, "{:#?}", watch.lines());
@@ -131,7 +131,7 @@ fn watch_polls_without_tracking() {
     scratch.wait_until_told("does not send change notifications; polling it once a second");
     let looks = || calls(&servers[0], &["get"]);
     let before = looks();
-    wait_until("more looks", || looks() > before + 1);
+    eventually("more looks", || looks() > before + 1);
 }
 
 /// The watch must exit without further changes, because the shell waits for both commands.

@@ -7,8 +7,6 @@
 //! all lock kinds.
 //!
 //! `make mutants` builds and simulates each mutant. `docs/mutants.md` lists the results.
-#![allow(clippy::unwrap_used)] // helpers are test code too
-#![allow(missing_debug_implementations, unreachable_pub)] // not a library
 
 mod patch;
 mod runner;
@@ -99,7 +97,7 @@ fn write(rows: &str) {
     fs::write(PAGE, format!("{head}{HEADER}{rows}{rest}")).unwrap();
 }
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/mutants.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/mutants.md");
 
 const HEADER: &str = "\
 | mutant | what it does wrong | schedules | caught by | to two holders |

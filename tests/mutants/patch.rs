@@ -91,6 +91,6 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     entries.map(|entry| dir.join(entry.unwrap().file_name())).collect()
 }
 
-const SOURCES: [&str; 4] = ["lua", "src", "tests/sim", "tests/support/watchdog.rs"];
+const SOURCES: [&str; 4] = ["lua", "src", "tests/offline/sim", "tests/support/watchdog.rs"];
 
-pub const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+pub const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");

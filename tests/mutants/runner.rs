@@ -34,14 +34,19 @@ impl Workshop {
         for stale in ["src", "tests"] {
             let _ = fs::remove_dir_all(place.join(stale));
         }
-        fs::create_dir_all(&place).unwrap();
+        fs::create_dir_all(place.join("tests")).unwrap();
+        fs::write(place.join("tests/sim.rs"), SIMULATION_PROGRAM).unwrap();
         // Only the library and the simulation are copied, so drop the other targets.
         let manifest = fs::read_to_string(Path::new(ROOT).join("Cargo.toml")).unwrap();
         let mut manifest: Table = manifest.parse().unwrap();
         for part in ["bench", "bin", "dev-dependencies", "example", "test", "workspace"] {
             manifest.remove(part);
         }
-        manifest["package"].as_table_mut().unwrap().insert("autobins".into(), false.into());
+        let package = manifest["package"].as_table_mut().unwrap();
+        package.insert("autobins".into(), false.into());
+        package.insert("autotests".into(), true.into());
+        // An empty workspace keeps cargo from looking for the enclosing one.
+        manifest.insert("workspace".into(), Table::new().into());
         fs::write(place.join("Cargo.toml"), manifest.to_string()).unwrap();
         fs::copy(Path::new(ROOT).join("Cargo.lock"), place.join("Cargo.lock")).unwrap();
         Self(Mutex::new(place))
@@ -58,7 +63,7 @@ impl Workshop {
     ) -> Result<Found, String> {
         let program = self.build(name, sources)?;
         let simulation = Command::new(&program)
-            .args(["mutation::report_first_violation", "--exact", "--ignored", "--nocapture"])
+            .args(["sim::mutation::", "--ignored", "--nocapture"])
             .env("SCHEDULES", schedules.to_string())
             .envs(all_kinds.then_some(("COMPANY", "1")))
             .stdout(Stdio::piped())
@@ -133,6 +138,15 @@ fn wait(mut simulation: Child) -> Result<String, String> {
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     if output.status.success() { Ok(said) } else { Err(format!("ends with {}", output.status)) }
 }
+
+/// The root of a test program that contains only the simulation, and so builds quickly.
+const SIMULATION_PROGRAM: &str = r#"
+extern crate self as test_support;
+#[path = "offline/sim/mod.rs"]
+mod sim;
+#[path = "support/watchdog.rs"]
+mod watchdog;
+"#;
 
 /// The time limit for one simulation, which takes a few minutes on an idle machine.
 const PATIENCE: Duration = Duration::from_secs(1800);

@@ -1,15 +1,17 @@
-//! Server compatibility: versions, missing features, error replies and restarts.
+//! The tests of the library on real servers. `make matrix` repeats them on each supported version.
 #![allow(clippy::as_conversions, clippy::unwrap_used)] // test code, outside of test functions
+#![allow(missing_debug_implementations, unreachable_pub)] // not a library
 
-mod access;
-mod emulated;
-mod fencing;
-mod handshake;
-mod refusals;
-mod restart;
-mod rotation;
-#[path = "../support/mod.rs"]
-mod support;
-mod survival;
-mod versions;
-mod wire;
+mod acl;
+mod api;
+mod chaos;
+mod clusters;
+mod failover;
+mod faults;
+mod interop;
+mod nodes;
+mod queue;
+mod scripts;
+#[cfg(feature = "tls-ring")]
+mod tls;
+mod workloads;

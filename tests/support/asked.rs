@@ -1,5 +1,4 @@
 //! Parses the lock commands that a locker sent from the bytes recorded by a proxy.
-#![allow(clippy::unwrap_used)] // test code, outside of test functions
 
 use super::{
     model::command::{Command, RawCommand},

@@ -1,5 +1,4 @@
 //! A test certificate authority that writes server and client certificates to files.
-#![allow(clippy::unwrap_used)] // test code, outside of test functions
 
 use std::{
     fs,

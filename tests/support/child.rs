@@ -1,6 +1,5 @@
 //! Reruns a test in a child process, to isolate resource limits, signals and namespaces from the
 //! other tests.
-#![allow(clippy::unwrap_used)] // test code, outside of test functions
 
 use std::{
     collections::BTreeSet,
@@ -16,27 +15,30 @@ pub fn is_child() -> bool {
     std::env::var_os(IN_CHILD).is_some()
 }
 
-/// Returns a command that reruns this test binary for one test, given by its full path.
-pub fn again(test: &str) -> Command {
-    prepared(Command::new(std::env::current_exe().unwrap()), test)
+/// Returns a command that reruns the calling test. It must be called on the test's own thread.
+pub fn again() -> Command {
+    prepared(Command::new(std::env::current_exe().unwrap()))
 }
 
-/// Reruns `test` in a child process and calls `body` there. Panics if the child fails.
-///
-/// `test` must be the full path of the calling test.
-pub fn apart(test: &str, body: impl FnOnce()) {
+/// Like [`again`], but lets `wrapper`, such as `strace`, start the test.
+pub fn again_under(mut wrapper: Command) -> Command {
+    wrapper.arg(std::env::current_exe().unwrap());
+    prepared(wrapper)
+}
+
+/// Reruns the calling test in a child process and calls `body` there. Panics if the child fails.
+pub fn apart(body: impl FnOnce()) {
     if is_child() {
         return body();
     }
-    succeeds(&mut again(test));
+    succeeds(&mut again());
 }
 
-/// Reruns `test` in new network and mount namespaces and calls `body` there as root. Skips the test
-/// if namespaces are unavailable.
+/// Reruns the calling test in new network and mount namespaces and calls `body` there as root.
+/// Skips the test if namespaces are unavailable.
 ///
-/// `test` must be the full path of the calling test. The namespace has a loopback interface and
-/// supports [`black_hole`].
-pub fn in_namespace(test: &str, body: impl FnOnce()) {
+/// The namespace has a loopback interface and supports [`black_hole`].
+pub fn in_namespace(body: impl FnOnce()) {
     if is_child() {
         ip("link set lo up");
         ip("address add 10.10.10.10/32 dev lo");
@@ -62,8 +64,7 @@ pub fn in_namespace(test: &str, body: impl FnOnce()) {
     if !run(&mut probe).unwrap() {
         return println!("skipped: the system lets us make no network namespace");
     }
-    unshare.arg(std::env::current_exe().unwrap());
-    succeeds(&mut prepared(unshare, test));
+    succeeds(&mut again_under(unshare));
 }
 
 /// Silently drops all packets to `address`, including those of existing connections.
@@ -99,7 +100,10 @@ pub fn overlay(path: &str, text: &str) {
     fs::write(path, text).unwrap();
 }
 
-fn prepared(mut command: Command, test: &str) -> Command {
+fn prepared(mut command: Command) -> Command {
+    // The test harness names each test's thread after the test.
+    let thread = std::thread::current();
+    let test = thread.name().expect("the test's own thread");
     command.args(["--exact", test, "--include-ignored", "--nocapture", "--test-threads", "1"]);
     command.env(IN_CHILD, test);
     command

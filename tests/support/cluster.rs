@@ -1,6 +1,5 @@
 //! A real Redis Cluster of masters and optional replicas. It is formed with `CLUSTER` commands,
 //! because `redis-cli` may not be installed.
-#![allow(dead_code, unreachable_pub)] // every test binary uses its own part
 
 use std::{
     io::{BufRead, BufReader, Write},

@@ -1,5 +1,4 @@
 //! Fake servers that intercept chosen commands or send fixed bytes.
-#![allow(clippy::as_conversions, clippy::unwrap_used)] // test code, outside of test functions
 
 use std::{
     io::{self, Read, Write},

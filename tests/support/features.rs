@@ -1,5 +1,4 @@
 //! Detects the optional features of the server under test.
-#![allow(dead_code, unreachable_pub)] // every test binary uses its own part
 
 use quorlock::{
     Finding, FindingKind, Report,

@@ -1,6 +1,4 @@
 //! Lists the files of the repository, for tests that inspect the source tree.
-#![allow(clippy::unwrap_used)] // test code, outside of test functions
-#![allow(dead_code, unreachable_pub)] // every test binary uses its own part
 
 use std::{fs, path::Path};
 

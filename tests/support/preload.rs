@@ -1,6 +1,5 @@
 //! An `LD_PRELOAD` library, compiled on demand, that shifts the wall clock of a running process and
 //! can make the OS random number source fail.
-#![allow(clippy::unwrap_used)] // test code, outside of test functions
 
 use std::{
     fs::{self, OpenOptions},

@@ -131,6 +131,7 @@ fn first_bad_url_takes_precedence_over_other_errors() {
     assert!(text.contains("redis://first:0"), "{text}");
 }
 
+/// Covers fault I1.
 #[test]
 fn duplicates_are_found_however_spelled() {
     let pairs = [

@@ -29,6 +29,7 @@ fn unix(path: &str) -> String {
     format!("{:?}", Address::Unix(path.into()))
 }
 
+/// Covers fault T17.
 #[test]
 fn good_addresses() {
     let label = "a".repeat(63);

@@ -30,7 +30,7 @@
 //! clients and was not admitted.
 //!
 //! If a quorum is all nodes (N ≤ 2), entries need not precede the round: the last holder to reach
-//! the first node sees all the others. `tests/holders_model` checks the rule exhaustively.
+//! the first node sees all the others. `tests/offline/holders_model` checks the rule exhaustively.
 
 use smallvec::SmallVec;
 

@@ -406,7 +406,7 @@ impl Lease {
 #[cfg(feature = "internals")]
 pub type Votes = (crate::error::Attempt, Option<crate::error::Attempt>);
 
-/// Entry points for the model checker in `tests/fencing_model`, which stores its own compact state
+/// Entry points for the model checker in `tests/offline/fencing_model`, which stores its own compact state
 /// between steps.
 #[cfg(feature = "internals")]
 impl Lease {

@@ -11,7 +11,7 @@
 //!
 //! A node that gets the lock late cannot vote at once, because another client may have held it
 //! there in the meantime. It votes after an extension by the other nodes, started after its grant,
-//! has shown that the lock was held throughout. `tests/fencing_model` checks that this is needed.
+//! has shown that the lock was held throughout. `tests/offline/fencing_model` checks that this is needed.
 
 use std::mem;
 

@@ -20,7 +20,7 @@
 //!
 //! None of this depends on timing, but it all fails if a counter ever decreases. For that reason
 //! `lua/parts/count.lua` raises a counter to the server's clock if increments may have been lost.
-//! `tests/fencing_model` searches every order of events for a counterexample.
+//! `tests/offline/fencing_model` searches every order of events for a counterexample.
 
 use smallvec::SmallVec;
 

@@ -13,7 +13,7 @@
 //! 4. A node grants only an offer that it received recently. Otherwise a node that restarts from an
 //!    old snapshot could grant the token again after its key had expired.
 //!
-//! This type keeps the first two. `tests/queue_model` checks that each rule is needed.
+//! This type keeps the first two. `tests/offline/queue_model` checks that each rule is needed.
 
 use crate::{
     redlock::util::{NodeId, NodeSet},

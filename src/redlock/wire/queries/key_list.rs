@@ -151,6 +151,7 @@ mod tests {
         assert_eq!(shown("permits:1\nw 9 1 cc\n", Some(5)).as_deref(), Some("; cc/ 4ms"));
     }
 
+    /// Covers fault L20.
     #[test]
     fn malformed_entries_are_ignored() {
         for (lines, expected) in [

@@ -1,0 +1,81 @@
+//! Checks on the source tree: the layer order, a protocol core (`src/redlock/`) without I/O, and
+//! the links, file references and code snippets in the documentation.
+
+mod conventions;
+mod dependencies;
+mod faults;
+mod file_references;
+mod links;
+mod markdown;
+mod rule_tests;
+mod rules;
+mod snippets;
+mod syntax;
+
+use std::path::Path;
+
+use test_support::files;
+
+/// The layers of `src/`, from highest to lowest. Each is a directory or a file.
+///
+/// A file may depend on its own layer and on lower ones. If several entries contain a file, it
+/// belongs to the first. `ARCHITECTURE.md` describes what each layer does.
+const LAYERS: &[&str] = &[
+    "bin/quorlock/",
+    "manual/",
+    "lib.rs",
+    "testing/",
+    "sharded/",
+    "status/",
+    "report/",
+    "leader/",
+    "locker/",
+    "local/",
+    "lock_request/",
+    "service/",
+    "driver/",
+    "telemetry/",
+    "callbacks.rs",
+    "redlock/mod.rs",
+    "redlock/engine/",
+    "redlock/wait/",
+    "redlock/lease/",
+    "redlock/quarantines.rs",
+    "redlock/request.rs",
+    "redlock/settings.rs",
+    "redlock/cluster/",
+    "redlock/connection/",
+    "redlock/rules/",
+    "redlock/wire/",
+    "redlock/kind/",
+    "redlock/quorum.rs",
+    "redlock/util/",
+    "config/",
+    "types/",
+    "error/",
+    "text.rs",
+];
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+
+#[test]
+fn sources_follow_the_layer_rules() {
+    let sources = files::sources(&Path::new(ROOT).join("src"));
+    let violations = rules::violations(&sources, LAYERS);
+    assert!(violations.is_empty(), "\n{}", violations.join("\n"));
+}
+
+/// Differences between lock kinds belong in `redlock/kind/`.
+#[test]
+fn engine_and_leases_name_no_lock_kind() {
+    let generic =
+        ["redlock/engine/", "redlock/lease/", "redlock/request.rs", "service/event_loop/"];
+    let sources = files::sources(&Path::new(ROOT).join("src"));
+    for (path, text) in
+        sources.iter().filter(|(path, _)| generic.iter().any(|it| path.starts_with(it)))
+    {
+        for line in text.lines().filter(|line| !line.trim_start().starts_with("//")) {
+            assert!(!line.contains("LockKind::"), "{path}: {line}");
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Copies of the Rust snippets that no doctest runs. Programs are run, and fragments are compiled.
+#![allow(dead_code, unused_qualifications, unused_variables)] // for the fragments
+#![deny(let_underscore_drop, unused_must_use)]
+
+type Outcome = Result<(), Box<dyn std::error::Error>>;
+
+#[rustfmt::skip]
+mod readme {
+    use std::time::Duration;
+
+    use quorlock::Locker;
+
+    fn main() -> Result<(), Box<dyn std::error::Error>> {
+        // In production, list three or five independent servers.
+        let locker = Locker::connect([crate::architecture::snippets::node()])?;
+
+        // Waits while another client holds the lock, by default for up to 10 s.
+        let guard = locker.lock("orders/42").ttl(Duration::from_secs(30)).acquire()?;
+        println!("locked for another {:.1?}", guard.validity());
+        assert!(locker.lock("orders/42").try_acquire().is_err());
+
+        guard.release()?; // Dropping the guard also releases the lock.
+        Ok(())
+    }
+
+    #[test]
+    fn runs() {
+        main().unwrap();
+    }
+}
+
+#[rustfmt::skip]
+mod fenced_service {
+    use std::{sync::{Arc, Mutex}, time::Duration};
+
+    use quorlock::{Fencing, KeepAlive, Locker};
+
+    type Error = Box<dyn std::error::Error + Send + Sync>;
+
+    /// Stands in for a database row.
+    #[derive(Default)]
+    struct Account {
+        fence: u64,
+        balance: u64,
+    }
+
+    /// Checks the token, sets the balance if one is given, and returns the balance.
+    async fn update(account: &Mutex<Account>, fence: u64, balance: Option<u64>) -> Result<u64, Error> {
+        let mut account = account.lock().unwrap();
+        if fence < account.fence {
+            return Err("stale fencing token".into());
+        }
+        *account = Account { fence, balance: balance.unwrap_or(account.balance) };
+        Ok(account.balance)
+    }
+
+    async fn deposit(locker: Locker, account: Arc<Mutex<Account>>) -> Result<u64, Error> {
+        let request = locker.lock("accounts/7").fencing(Fencing::Confirmed);
+        let guard = request.keep_alive(KeepAlive::default()).acquire_async().await?;
+        let fence = guard.fencing_token().expect("fencing is enabled").get();
+        // `run` cancels the work if the lock is lost, and releases the lock afterwards.
+        guard.run(async {
+            let balance = update(&account, fence, None).await?; // A fenced read.
+            update(&account, fence, Some(balance + 10)).await
+        }).await?
+    }
+
+    #[tokio::main]
+    async fn main() -> Result<(), Error> {
+        let locker = Locker::builder().nodes([crate::architecture::snippets::node()]).connect_async().await?;
+        let account = Arc::new(Mutex::default());
+        let tasks = [(); 4].map(|()| tokio::spawn(deposit(locker.clone(), account.clone())));
+        for task in tasks {
+            println!("balance: {}", task.await??);
+        }
+        assert_eq!(account.lock().unwrap().balance, 40);
+        Ok(locker.close_async(Duration::from_secs(5)).await?)
+    }
+
+    #[test]
+    fn runs() {
+        main().unwrap();
+    }
+}
+
+#[rustfmt::skip]
+#[cfg(feature = "serde")]
+fn settings() -> Outcome {
+    let file: toml::Table = std::fs::read_to_string("/etc/quorlock.toml")?.parse()?;
+    let settings: quorlock::Settings = file["group"]["locks"].clone().try_into()?;
+    let locker = quorlock::Builder::from(settings).connect()?;
+    Ok(())
+}
+
+#[rustfmt::skip]
+#[cfg(feature = "tls")]
+fn tls() -> Outcome {
+    use quorlock::{Locker, Tls};
+
+    let tls = Tls::new().ca("/etc/redis/ca.pem").server_name("locks.internal");
+    let nodes = ["rediss://10.0.0.1", "rediss://10.0.0.2", "rediss://10.0.0.3"];
+    let locker = Locker::builder().nodes(nodes).tls(tls).connect()?;
+    Ok(())
+}

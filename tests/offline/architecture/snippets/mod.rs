@@ -1,0 +1,78 @@
+//! Compiles or runs the code blocks of the Markdown pages.
+//!
+//! The Rust snippets in `src/manual/` are doctests. All others have a copy in `copies.rs`.
+
+mod copies;
+
+use std::path::Path;
+
+use quorlock::testing::Servers;
+use test_support::files;
+
+use crate::architecture::{ROOT, markdown::Page};
+
+#[test]
+fn every_rust_snippet_has_a_copy() {
+    let normalize =
+        |code: &str| code.lines().map(|line| format!("\n{}", line.trim())).collect::<String>();
+    let copies = normalize(include_str!("copies.rs"));
+    for page in Page::all() {
+        // A doctest cannot run a program that needs the reader's own server.
+        let is_doctest = |code: &str| page.path.starts_with("src/") && !code.contains(LOCAL_NODE);
+        for code in page.code("rust").filter(|code| !is_doctest(code)) {
+            let code =
+                code.replace(&format!("{LOCAL_NODE:?}"), "crate::architecture::snippets::node()");
+            let is_copied = copies.contains(&normalize(&code));
+            assert!(is_copied, "copy from {} to copies.rs:\n{code}", page.path);
+        }
+    }
+}
+
+/// Shell commands need servers in a particular state, so the tests of each topic run them.
+#[test]
+fn every_page_with_shell_commands_is_read_by_a_test() {
+    let tests = files::sources(&Path::new(ROOT).join("tests"));
+    let has_commands = |page: &Page| page.code("console").chain(page.code("sh")).next().is_some();
+    let paths = Page::all().into_iter().filter(has_commands).map(|page| page.path);
+    for path in paths.filter(|path| path.starts_with("docs/")) {
+        let include = format!("../../{path}\")");
+        assert!(tests.iter().any(|(_, text)| text.contains(&include)), "no test runs {path}");
+    }
+}
+
+#[cfg(feature = "serde")]
+#[test]
+fn every_toml_snippet_parses_and_its_groups_are_settings() {
+    for page in Page::all() {
+        for code in page.code("toml") {
+            let context = format!("{}:\n{code}", page.path);
+            let file: toml::Table = code.parse().expect(&context);
+            let groups = file.get("group").into_iter().flat_map(|it| it.as_table().unwrap());
+            for (_, group) in groups {
+                group.clone().try_into::<quorlock::Settings>().expect(&context);
+            }
+        }
+    }
+}
+
+#[cfg(feature = "cli")]
+#[test]
+fn readme_command_prints_what_it_shows() {
+    let readme = Page::read("README.md");
+    let block = readme.code("console").find(|code| code.contains(LOCAL_NODE)).unwrap();
+    let (line, shown) = block.strip_prefix("$ ").unwrap().split_once('\n').unwrap();
+    let line = line.replace(LOCAL_NODE, "$1").replace(" quorlock ", " \"$0\" ");
+    let arguments = ["-c", &line, env!("CARGO_BIN_EXE_quorlock"), &node()];
+    let output = std::process::Command::new("sh").args(arguments).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(String::from_utf8(output.stdout).unwrap(), shown);
+}
+
+/// Returns the URL of a server that replaces [`LOCAL_NODE`] and runs until the test ends.
+fn node() -> String {
+    thread_local!(static SERVERS: Servers = Servers::start(1).unwrap());
+    SERVERS.with(|servers| servers.patient_urls().remove(0))
+}
+
+/// The server that the pages tell the reader to start.
+const LOCAL_NODE: &str = "redis://127.0.0.1:6379";

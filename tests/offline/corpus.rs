@@ -1,0 +1,83 @@
+//! Replays the saved fuzzing corpus through each target's check, without a fuzzer.
+#![allow(clippy::as_conversions, clippy::too_many_lines, clippy::unwrap_used)] // test code
+
+#[path = "../../fuzz/src/lib.rs"]
+#[allow(dead_code, unreachable_pub)]
+mod checks;
+
+use std::{fs, panic, path::PathBuf, time::Duration};
+
+use test_support::watchdog;
+
+/// Runs `check` on every input in the corpus of `target`, and lists the inputs that panic.
+fn replay(target: &str, check: fn(&[u8])) {
+    let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus").join(target);
+    let entries = fs::read_dir(&dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
+    let paths: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
+    assert!(!paths.is_empty(), "{} is empty", dir.display());
+    let fails = |path: &&PathBuf| {
+        let input = fs::read(path).unwrap();
+        let check = || panic::catch_unwind(|| check(&input)).is_err();
+        watchdog::watch(LIMIT, path.display().to_string(), check)
+    };
+    let failed: Vec<_> = paths.iter().filter(fails).collect();
+    assert!(failed.is_empty(), "of {} inputs these panic: {failed:#?}", paths.len());
+}
+
+/// The time limit for one input, which normally takes a few milliseconds.
+const LIMIT: Duration = Duration::from_secs(60);
+
+#[test]
+fn decode() {
+    replay("decode", checks::decode::check);
+}
+
+#[test]
+fn round_trip() {
+    replay("round_trip", checks::round_trip::check);
+}
+
+#[test]
+fn session() {
+    replay("session", checks::session::check);
+}
+
+#[test]
+fn sentinel() {
+    replay("sentinel", checks::sentinel::check);
+}
+
+#[test]
+fn cluster() {
+    replay("cluster", checks::cluster::check);
+}
+
+#[test]
+fn engine() {
+    replay("engine", checks::engine::check);
+}
+
+#[test]
+fn url() {
+    replay("url", checks::url::check);
+}
+
+#[test]
+fn queue() {
+    replay("queue", checks::queue::check);
+}
+
+#[test]
+fn status() {
+    replay("status", checks::status::check);
+}
+
+#[test]
+fn duration() {
+    replay("duration", checks::duration::check);
+}
+
+#[test]
+fn nodes() {
+    replay("nodes", checks::nodes::check);
+}

@@ -1,0 +1,134 @@
+//! Failovers: detection by the marker in the handshake, and the quarantine that follows.
+
+use std::{cell::RefCell, rc::Rc, time::Duration};
+
+use quorlock::{ExtendError, NodeError, Vote, internal::failover::marker::MARKER_SCRIPT};
+use test_support::world::{World, ms, secs, spec, votes};
+
+use crate::engine::model::bulk;
+
+/// Returns a world whose first node uses a failover marker, and that node's reply to the marker
+/// script.
+fn world(nodes: usize) -> (World, Rc<RefCell<String>>) {
+    let mut greetings = World::greetings(nodes);
+    greetings[0].marker = Some(b"lock:quorlock:run".as_slice().into());
+    let mut world = World::with_greetings(greetings);
+    let marker = Rc::new(RefCell::new(String::from("a 0 first")));
+    let told = marker.clone();
+    world.nodes[0].instead = Some(Box::new(move |command| {
+        (command.get(1)? == MARKER_SCRIPT.as_bytes()).then(|| bulk(&told.borrow()))
+    }));
+    (world.connected(), marker)
+}
+
+/// Replaces the first node's master with a replica that has all of its data.
+fn fail_over(world: &mut World, marker: &RefCell<String>) {
+    *marker.borrow_mut() = "b 0 again".into();
+    let id = world.id(0);
+    world.engine.set_master(id, "10.0.0.7:6379");
+    world.cut(0);
+    world.live(ms(10));
+    assert_eq!(world.ready(), world.nodes.len());
+}
+
+/// The quarantine after a failover: 5 s for clients to leave the old master, plus the TTL, plus 1%
+/// of that sum and 2 ms for clock drift.
+const AWAY: Duration = Duration::from_millis(15_152);
+
+#[test]
+fn node_does_not_vote_until_the_old_masters_locks_have_expired() {
+    let (mut world, marker) = world(3);
+    // This lock sets the longest TTL that the engine knows.
+    let grant = world.acquired("r");
+    world.release(grant.lease);
+    world.settle();
+    world.events.clear();
+    fail_over(&mut world, &marker);
+    let first = |world: &mut World| {
+        let grant = world.acquired("r");
+        let said = grant.attempt.to_string();
+        world.release(grant.lease);
+        world.settle();
+        world.events.clear();
+        (votes(&grant.attempt)[0].clone(), said)
+    };
+    let (vote, said) = first(&mut world);
+    assert_eq!(vote, "not sent: quarantined for another 15.1s after a restart or failover");
+    assert!(said.contains("; node-0 (master 10.0.0.7:6379): not sent: quarantined"), "{said}");
+    world.live(AWAY - ms(20));
+    assert!(first(&mut world).0.starts_with("not sent"));
+    world.live(ms(20));
+    assert_eq!(first(&mut world).0, "granted");
+}
+
+/// The lock may have expired on the old master and been granted to a client that still uses it.
+#[test]
+fn extension_does_not_count_a_node_in_failover_quarantine() {
+    let (mut world, marker) = world(3);
+    let grant = world.acquired("r");
+    fail_over(&mut world, &marker);
+    for _ in 0..5 {
+        world.live(secs(3));
+        world.extended_by_all(grant.lease).unwrap();
+        let (_, change) = world.engine.votes(world.now, grant.lease).unwrap();
+        let said = change.unwrap();
+        let doubted =
+            matches!(said.votes().next(), Some((_, Vote::Failed(NodeError::Restarted { .. }))));
+        assert!(doubted, "{said}");
+    }
+    world.live(secs(1));
+    world.extended_by_all(grant.lease).unwrap();
+    let (_, change) = world.engine.votes(world.now, grant.lease).unwrap();
+    // The node received every extension during the quarantine, so it still has the key.
+    assert_eq!(votes(&change.unwrap())[0], "granted");
+}
+
+/// The old master holds the key until every client has left it.
+#[test]
+fn lock_that_outlasts_the_old_master_is_extended_at_once() {
+    let (mut world, marker) = world(1);
+    let grant = world.acquired("r");
+    fail_over(&mut world, &marker);
+    world.extended_by_all(grant.lease).unwrap();
+    world.acquire(spec("other"));
+    assert!(world.not_acquired().to_string().contains("quarantined"), "new locks wait for longer");
+}
+
+/// The old master may grant the lock again before every client has left it.
+#[test]
+fn lock_that_expires_while_the_old_master_is_in_use_is_not_extended() {
+    let (mut world, marker) = world(1);
+    let grant = world.acquired("r");
+    world.live(world.engine.valid_until(grant.lease).since(world.now) - secs(5));
+    fail_over(&mut world, &marker);
+    let refused = world.extended_by_all(grant.lease).unwrap_err();
+    assert!(matches!(refused, ExtendError::NoQuorum { .. }), "{refused}");
+}
+
+#[test]
+fn marker_error_is_classified_as_transient_or_permanent() {
+    for (reply, expected, is_permanent) in [
+        ("READONLY You can't write", "READONLY: the failover marker is temporarily refused", false),
+        (
+            "ERR Error running script (call to f_1): @user_script:5: @user_script: 5: -NOREPLICAS Not enough",
+            "NOREPLICAS: the failover marker is temporarily refused",
+            false,
+        ),
+        (
+            "NOPERM No permissions to access a key",
+            "cannot write the failover marker (quorlock:run): the user lacks a key pattern that covers it",
+            true,
+        ),
+        ("WRONGTYPE Operation", "cannot write the failover marker (quorlock:run)", true),
+    ] {
+        let (mut world, _) = world(1);
+        world.nodes[0].instead = Some(Box::new(move |command| {
+            (command.get(1)? == MARKER_SCRIPT.as_bytes()).then(|| format!("-{reply}\r\n").into())
+        }));
+        world.cut(0);
+        world.live(ms(1));
+        let (_, votes) = world.engine.connections();
+        let error = votes[0].error().unwrap();
+        assert_eq!((&*error.to_string(), error.is_permanent()), (expected, is_permanent));
+    }
+}

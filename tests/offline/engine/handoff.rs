@@ -1,0 +1,236 @@
+//! Local handoff: passing a lock to the next waiter in this process without contacting the nodes.
+
+use std::time::Duration;
+
+use quorlock::{
+    ExtendError, Fencing, LostReason,
+    internal::{
+        engine::{Event, Settings},
+        ids::LeaseId,
+        keep_alive::Supervision,
+        kind::LockKind,
+        lease::Ownership,
+        request::Spec,
+        ttl::Ttl,
+    },
+};
+use test_support::world::{NODE_TIMEOUT, Rival, TTL, World, kept, ms, secs, ttl, watched};
+
+fn world() -> World {
+    let change = |settings: &mut Settings| settings.max_handoffs = 7;
+    World::with_settings(World::greetings(3), change).connected()
+}
+
+fn patient<'a>(world: &World, spec: Spec<'a>) -> Spec<'a> {
+    Spec { deadline: Some(world.now.after(secs(3600))), ..spec }
+}
+
+/// Queues a waiter for the lock, and checks that it is still waiting.
+fn wait(world: &mut World, spec: Spec<'_>) {
+    world.acquire(patient(world, spec));
+    world.settle();
+    assert!(world.events.is_empty(), "{:?}", world.events);
+}
+
+/// Releases a lock. Returns `true` if that sent no command to any node.
+#[track_caller]
+fn is_silent(world: &mut World, lease: LeaseId) -> bool {
+    world.take_logs();
+    world.release(lease);
+    world.settle();
+    let released = world.events.remove(0);
+    assert!(matches!(released, Event::Released { lease: of, result: Ok(()) } if of == lease));
+    world.take_logs().iter().all(Vec::is_empty)
+}
+
+#[test]
+fn handoff_keeps_the_token_and_validity() {
+    let mut world = world();
+    let mut grant = world.acquired_by(watched("r"));
+    (0..2).for_each(|_| wait(&mut world, watched("r")));
+    for _ in 0..2 {
+        world.live(ms(500));
+        assert!(is_silent(&mut world, grant.lease));
+        let next = world.granted();
+        assert_eq!((next.token, next.valid_until), (grant.token, grant.valid_until));
+        assert_eq!(next.attempt.number(), 0);
+        grant = next;
+    }
+    world.live(TTL);
+    assert_eq!(world.lost(grant.lease), Some(LostReason::Expired));
+}
+
+/// Late operations by the previous holder must have no effect.
+#[test]
+fn previous_holder_cannot_affect_the_lock_after_handoff() {
+    let mut world = world();
+    let first = world.acquired_by(watched("r"));
+    wait(&mut world, watched("r"));
+    assert!(is_silent(&mut world, first.lease));
+    let next = world.granted();
+    assert_eq!(world.engine.valid_until(first.lease).as_nanos(), 0);
+    assert!(matches!(world.extend(first.lease, TTL), Err(ExtendError::Expired)));
+    let own = Ownership {
+        kind: LockKind::Exclusive,
+        resource: b"r",
+        token: first.token,
+        node_timeout: NODE_TIMEOUT,
+        min_hold: Ttl::NONE,
+    };
+    world.engine.release_owned(world.now, first.lease, own, false);
+    world.release(first.lease);
+    world.settle();
+    assert!(world.take_logs().iter().all(Vec::is_empty));
+    world.extended_by_all(next.lease).unwrap();
+    assert!(!is_silent(&mut world, next.lease));
+    assert_eq!(world.holders("r"), [None, None, None]);
+    assert_eq!(world.engine.releasing(), 0);
+}
+
+/// A waiter never gets more validity than it requested. It gets much less only if keep-alive will
+/// extend the lock soon.
+#[test]
+fn lock_that_does_not_fit_the_waiter_is_acquired_again() {
+    let with = |seconds| Spec { ttl: ttl(secs(seconds)), ..watched("r") };
+    let fenced = Spec { fencing: Fencing::OneRoundTrip, ..watched("r") };
+    let long = Spec { min_validity: secs(7), ..kept("r", None) };
+    for (held, spec, fits) in [
+        (ms(1200), watched("r"), true),
+        (ms(1300), watched("r"), false),
+        (secs(4), kept("r", None), true),
+        (secs(6), kept("r", None), false),
+        (secs(4), long, false),
+        (secs(4), with(4), false),
+        (secs(4), with(6), true),
+        (secs(1), with(20), false),
+        (secs(1), fenced, false),
+    ] {
+        let mut world = world();
+        let first = world.acquired_by(watched("r"));
+        wait(&mut world, spec);
+        world.live(held);
+        assert_eq!(is_silent(&mut world, first.lease), fits, "{held:?}, {spec:?}");
+        let next = world.granted();
+        assert_eq!(next.token == first.token, fits);
+        let validity = next.valid_until.since(world.now);
+        let ttl = spec.ttl.duration();
+        let least = match spec.supervision {
+            Supervision::Engine { keep_alive: Some(_) } => ttl / 2,
+            _ => ttl * 7 / 8,
+        };
+        assert!((least - ms(100)..ttl).contains(&validity));
+    }
+}
+
+#[test]
+fn lock_is_released_after_seven_handoffs_or_one_ttl() {
+    let mut world = world();
+    let mut grant = world.acquired_by(watched("r"));
+    (0..9).for_each(|_| wait(&mut world, watched("r")));
+    for _ in 0..7 {
+        assert!(is_silent(&mut world, grant.lease));
+        grant = world.granted();
+    }
+    assert!(!is_silent(&mut world, grant.lease));
+    let previous = std::mem::replace(&mut grant, world.granted());
+    assert_ne!(grant.token, previous.token);
+    for _ in 0..2 {
+        world.live(secs(6));
+        world.extended_by_all(grant.lease).unwrap();
+    }
+    assert!(!is_silent(&mut world, grant.lease));
+    assert_ne!(world.granted().token, grant.token);
+}
+
+#[test]
+fn older_waiter_in_another_process_gets_the_lock_after_each_streak() {
+    let mut world = world();
+    let mut grant = world.acquired_by(watched("r"));
+    (0..30).for_each(|_| wait(&mut world, watched("r")));
+    for _ in 0..2 {
+        (0..3).for_each(|node| world.join_as(Rival::older(), node));
+        for _ in 0..7 {
+            assert!(is_silent(&mut world, grant.lease));
+            grant = world.granted();
+        }
+        assert!(!is_silent(&mut world, grant.lease));
+        world.live(Duration::ZERO);
+        assert_eq!(world.held_by(Rival::older().token), [0, 1, 2]);
+        (0..3).for_each(|node| world.release_as_other(node));
+        world.settle();
+        grant = world.granted();
+    }
+}
+
+/// The previous holder's keep-alive setting must not carry over.
+#[test]
+fn keep_alive_follows_the_new_holders_request() {
+    let specs = [watched("r"), kept("r", None)];
+    for (first, next, lost) in
+        [(specs[0], specs[1], None), (specs[1], specs[0], Some(LostReason::Expired))]
+    {
+        let mut world = world();
+        let lease = world.acquired_by(first).lease;
+        wait(&mut world, next);
+        world.live(secs(3));
+        world.events.clear();
+        assert!(is_silent(&mut world, lease));
+        let lease = world.granted().lease;
+        world.live(secs(60));
+        assert_eq!(world.lost(lease), lost);
+    }
+}
+
+#[test]
+fn late_grant_counts_for_the_new_holder() {
+    let mut world = world();
+    world.acquire(watched("r"));
+    (0..2).for_each(|node| world.answer(node));
+    let first = world.granted();
+    world.acquire(patient(&world, watched("r")));
+    (0..2).for_each(|node| world.answer(node));
+    world.release(first.lease);
+    world.events.remove(0);
+    let next = world.granted();
+    world.answer(2);
+    world.extended_by(next.lease, &[1, 2]).unwrap();
+}
+
+/// The waiter's attempt is granted by one node that had lost the holder's key.
+#[test]
+fn handoff_releases_the_waiters_own_attempt() {
+    let mut world = world();
+    let first = world.acquired_by(watched("r"));
+    world.delete(2, "r");
+    world.acquire(patient(&world, watched("r")));
+    world.release(first.lease);
+    world.events.remove(0);
+    let next = world.granted();
+    world.settle();
+    let token = Some(next.token.to_string());
+    assert_eq!(world.holders("r"), [token.clone(), token, None]);
+    assert_eq!(world.engine.releasing(), 0);
+    world.live(Duration::ZERO);
+    world.extended_by(next.lease, &[0, 1]).unwrap();
+}
+
+/// Nodes advance the counter by the longest handoff streak, which reserves a token for each holder.
+#[test]
+fn each_handoff_gets_its_own_fencing_token() {
+    let mut world = world();
+    let fenced = Spec { fencing: Fencing::OneRoundTrip, ..watched("r") };
+    let mut grant = world.acquired_by(fenced);
+    (0..7).for_each(|_| wait(&mut world, fenced));
+    let mut tokens = vec![grant.fencing_token.unwrap().get()];
+    for _ in 0..7 {
+        assert!(is_silent(&mut world, grant.lease));
+        grant = world.granted();
+        tokens.push(grant.fencing_token.unwrap().get());
+    }
+    assert!(tokens.windows(2).all(|pair| pair[1] == pair[0] + 1), "{tokens:?}");
+    world.release(grant.lease);
+    world.settle();
+    world.events.clear();
+    let next = world.acquired_by(fenced).fencing_token.unwrap().get();
+    assert!(next > tokens[7]);
+}

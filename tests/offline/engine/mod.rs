@@ -1,0 +1,26 @@
+//! Scenario tests of the protocol engine against model nodes, without sockets or real time.
+//!
+//! Each test sets up one situation with the `World` harness and checks how the engine responds.
+
+mod acquire;
+mod adopt;
+mod batching;
+mod connections;
+mod credentials;
+mod distance;
+mod extend;
+mod failover;
+mod fencing;
+mod handoff;
+mod handshake;
+mod keep_alive;
+mod load;
+mod min_hold;
+mod permits;
+mod release;
+mod repair;
+mod replies;
+mod survival;
+mod waiting;
+#[allow(dead_code, unreachable_pub)]
+use quorlock::testing::{model, random};

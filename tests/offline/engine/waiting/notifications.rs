@@ -1,0 +1,299 @@
+//! Waiters that rely on invalidation notifications: their traffic, and recovery from missed
+//! notifications.
+
+use std::time::Duration;
+
+use quorlock::internal::engine::Event;
+
+use super::{in_both_modes, patient, world_with};
+use test_support::world::{RECHECK, World, kept, ms, secs, watched};
+
+/// Gives the lock to another client for `ttl`, and makes one request wait for it.
+fn wait_for(world: &mut World, ttl: Duration) {
+    world.taken_until(world.now.after(ttl));
+    world.acquire(patient(world));
+    world.live(Duration::ZERO);
+}
+
+fn attempts(world: &World) -> u64 {
+    world.engine.counts().attempts
+}
+
+/// Extends the other client's lock `times` times, at intervals of a third of `ttl`. Returns the
+/// number of commands that node 0 ran meanwhile.
+fn keep(world: &mut World, ttl: Duration, times: u32) -> usize {
+    let before = world.nodes[0].commands;
+    for _ in 0..times {
+        world.live(ttl / 3);
+        world.extended_until(world.now.after(ttl));
+    }
+    world.live(Duration::ZERO);
+    world.nodes[0].commands - before
+}
+
+#[test]
+fn waiter_rarely_checks_a_long_held_lock() {
+    in_both_modes(3, |mut world| {
+        wait_for(&mut world, secs(600));
+        let before = world.nodes[0].commands;
+        world.live(secs(599));
+        let commands = world.nodes[0].commands - before;
+        assert!(commands <= 25, "{commands} in ten minutes");
+        assert_eq!(attempts(&world), 1);
+    });
+}
+
+#[test]
+fn extension_costs_a_queued_waiter_one_command() {
+    let mut world = world_with(3, true);
+    wait_for(&mut world, secs(3));
+    assert_eq!(keep(&mut world, secs(3), 100), 100);
+    assert_eq!((attempts(&world), world.engine.counts().looks), (1, 101));
+}
+
+/// A notification does not distinguish an extension from a release, so a racing waiter tries.
+#[test]
+fn extension_costs_a_racing_waiter_one_attempt() {
+    let mut world = world_with(3, false);
+    wait_for(&mut world, secs(3));
+    assert_eq!(keep(&mut world, secs(3), 100), 3 * 100, "`SET`, its release and `PTTL`");
+    assert_eq!(attempts(&world), 101);
+}
+
+/// Counts all commands after the handshake during a ten-minute wait for a lock with a 60 s TTL.
+#[test]
+fn queued_process_costs_a_node_four_commands_a_minute() {
+    let mut world = World::new(3);
+    let greeting = world.nodes[0].commands;
+    world.taken_until(world.now.after(secs(60)));
+    world.acquire(patient(&world));
+    world.settle();
+    keep(&mut world, secs(60), 30);
+    world.live(secs(5));
+    let commands = world.nodes[0].commands - greeting;
+    assert!(commands <= 40, "{commands}");
+}
+
+/// Releases also read keys. A client that makes many switches to opt-in tracking, so that nodes
+/// track only the keys that it waits for.
+#[test]
+fn waiter_is_notified_while_its_client_uses_other_locks() {
+    in_both_modes(3, |mut world| {
+        wait_for(&mut world, secs(600));
+        let before = world.nodes[0].commands;
+        for _ in 0..10 {
+            let lease = world.acquired("other").lease;
+            world.release(lease);
+            world.settle();
+            world.events.clear();
+        }
+        assert_eq!(
+            world.nodes[0].commands - before,
+            2 * 10 + 2,
+            "the way to track keys is changed once"
+        );
+        // The key is still tracked from before. The check after this change uses opt-in tracking.
+        world.extended_until(world.now.after(secs(600)));
+        world.live(ms(20));
+        assert!(world.events.is_empty(), "{:?}", world.events);
+        (0..3).for_each(|node| world.delete(node, "r"));
+        world.live(ms(20));
+        world.granted();
+    });
+}
+
+/// These nodes support tracking, but reject the opt-in mode that a client with many locks needs.
+#[test]
+fn waiter_polls_nodes_that_reject_opt_in_tracking() {
+    in_both_modes(3, |mut world| {
+        wait_for(&mut world, secs(600));
+        for node in &mut world.nodes {
+            node.instead = Some(Box::new(|command| {
+                command.contains(&b"OPTIN".to_vec()).then(|| b"-ERR syntax error\r\n".into())
+            }));
+        }
+        for _ in 0..5 {
+            let lease = world.acquired("other").lease;
+            world.release(lease);
+            world.settle();
+            world.events.clear();
+        }
+        world.nodes.iter_mut().for_each(|node| node.keys.clear());
+        world.live(RECHECK / 10);
+        world.granted();
+    });
+}
+
+#[test]
+fn waiter_notices_a_release_after_many_extensions() {
+    for since in [ms(1), ms(300), ms(990), ms(1000), ms(1010), ms(1900)] {
+        in_both_modes(3, |mut world| {
+            wait_for(&mut world, secs(3));
+            keep(&mut world, secs(3), 10);
+            world.live(since);
+            (0..3).for_each(|node| world.delete(node, "r"));
+            world.live(Duration::ZERO);
+            assert!(
+                matches!(world.events[..], [Event::Acquired { .. }]),
+                "released after {since:?}"
+            );
+        });
+    }
+}
+
+#[test]
+fn missed_notification_costs_at_most_one_recheck_interval() {
+    in_both_modes(3, |mut world| {
+        wait_for(&mut world, secs(600));
+        world.nodes.iter_mut().for_each(|node| node.keys.clear());
+        world.live(RECHECK / 2);
+        assert!(world.events.is_empty(), "{:?}", world.events);
+        world.live(RECHECK / 2);
+        world.granted();
+    });
+}
+
+/// The recheck interval must not depend on how long the previous local holder kept the lock.
+#[test]
+fn missed_notification_after_a_long_local_hold_costs_at_most_one_recheck() {
+    in_both_modes(3, |mut world| {
+        let lease = world.acquired_by(kept("r", None)).lease;
+        world.acquire(patient(&world));
+        world.live(secs(61));
+        world.release(lease);
+        // Another client takes the lock before the waiter's command arrives.
+        world.taken_until(world.now.after(secs(600)));
+        world.live(ms(6));
+        assert_eq!(attempts(&world), 3);
+        world.events.clear();
+        world.nodes.iter_mut().for_each(|node| node.keys.clear());
+        world.live(RECHECK);
+        world.granted();
+    });
+}
+
+#[test]
+fn waiter_behind_a_local_holder_sends_nothing() {
+    in_both_modes(3, |mut world| {
+        let lease = world.acquired_by(watched("r")).lease;
+        world.acquire(patient(&world));
+        world.settle();
+        let before = world.nodes[0].commands;
+        world.live(secs(9));
+        assert_eq!(world.nodes[0].commands, before);
+        world.engine.release(world.now, lease, false);
+        world.carry();
+        world.settle();
+        world.granted();
+    });
+}
+
+/// These nodes accept `CLIENT TRACKING` but never send a notification.
+#[test]
+fn waiter_polls_nodes_that_miss_two_notifications() {
+    in_both_modes(3, |mut world| {
+        wait_for(&mut world, secs(600));
+        let tells = |world: &World| world.engine.stats().nodes.iter().all(|node| node.tells);
+        for waited in [RECHECK, RECHECK, ms(250)] {
+            assert_eq!(tells(&world), waited == RECHECK);
+            world.nodes.iter_mut().for_each(|node| node.keys.clear());
+            world.live(waited);
+            let grant = world.granted();
+            world.engine.release(world.now, grant.lease, false);
+            world.carry();
+            world.settle();
+            wait_for(&mut world, secs(600));
+        }
+        // A new connection may reach a different server, so it is trusted again.
+        (0..3).for_each(|node| world.cut(node));
+        world.live(secs(3));
+        assert!(tells(&world));
+    });
+}
+
+/// Tracking state is lost with the connection, so no notification would report that the lock is
+/// free.
+#[test]
+fn waiter_retries_after_nodes_disconnect_with_an_error() {
+    in_both_modes(3, |mut world| {
+        wait_for(&mut world, secs(600));
+        for node in 0..2 {
+            world.nodes[node].keys.clear();
+            world.feed(node, b"-ERR going away\r\n");
+        }
+        world.live(secs(2));
+        world.granted();
+    });
+}
+
+/// A server whose tracking table is full evicts entries and sends an invalidation for each.
+#[test]
+fn spurious_notifications_do_not_cause_a_busy_loop() {
+    in_both_modes(3, |mut world| {
+        wait_for(&mut world, secs(600));
+        for _ in 0..10_000 {
+            (0..3).for_each(|node| world.tell(node, "r"));
+            world.live(ms(1));
+        }
+        let checks = attempts(&world) + world.engine.counts().looks;
+        assert!(checks <= 200, "{checks} in ten seconds");
+    });
+}
+
+/// A deferred release deletes the key after the next waiter has checked it. The server notifies
+/// every client except the one that made the change.
+#[test]
+fn waiter_notices_a_deferred_local_release_without_a_notification() {
+    for recovers_after in (0..300).step_by(10) {
+        in_both_modes(3, |mut world| {
+            let held = world.acquired("r");
+            world.acquire(patient(&world));
+            world.settle();
+            for node in &mut world.nodes {
+                node.instead = Some(Box::new(|_| Some(b"-BUSY Redis is busy\r\n".into())));
+            }
+            world.engine.release(world.now, held.lease, false);
+            world.carry();
+            world.live(ms(recovers_after));
+            world.nodes.iter_mut().for_each(|node| node.instead = None);
+            world.live(ms(600));
+            assert!(!world.events.is_empty(), "still waiting, after {recovers_after} ms");
+            world.granted();
+        });
+    }
+}
+
+/// Too few usable nodes remain to send a notification.
+#[test]
+fn wait_fails_when_a_majority_has_permanent_errors() {
+    in_both_modes(3, |mut world| {
+        wait_for(&mut world, secs(600));
+        for node in 0..2 {
+            world.nodes[node].instead = Some(Box::new(|command| {
+                (command[0] == b"HELLO").then(|| b"-WRONGPASS no\r\n".into())
+            }));
+            world.cut(node);
+        }
+        world.live(secs(3));
+        let attempt = world.no_quorum();
+        assert_eq!(attempt.failed(), 2, "{attempt}");
+    });
+}
+
+/// A majority rejects the `SET` permanently, and one of those errors arrives after the attempt has
+/// ended. A notification from that node would be useless.
+#[test]
+fn wait_fails_when_a_late_permanent_error_completes_a_majority() {
+    in_both_modes(3, |mut world| {
+        world.taken_until(world.now.after(secs(600)));
+        for node in 0..2 {
+            world.nodes[node].instead =
+                Some(Box::new(|command| (command[0] == b"SET").then(|| b"-NOPERM no\r\n".into())));
+        }
+        world.acquire(patient(&world));
+        world.carry();
+        [2, 0, 1].into_iter().for_each(|node| world.answer(node));
+        world.live(secs(20));
+        assert_eq!(world.no_quorum().failed(), 2);
+    });
+}

@@ -1,0 +1,239 @@
+//! Offered tokens: which grants of the wait queue count as votes, and how long they are valid.
+
+use std::time::Duration;
+
+use quorlock::{
+    Drift, Fencing,
+    internal::{
+        engine::{Event, SendWindow, Settings},
+        ids::RequestId,
+        request::Spec,
+        script::Script,
+        time::Time,
+        token::Token,
+    },
+};
+
+use super::patient;
+use test_support::world::{TTL, World, kept, ms, queue_call, secs, spec, ttl, watched};
+
+use crate::engine::fencing::set_to;
+
+/// Makes a request wait for another client's lock. Returns its ID and the token that it offers.
+pub(super) fn offer(world: &mut World, spec: Spec<'_>) -> (RequestId, Token) {
+    world.taken_until(world.now.after(secs(600)));
+    let deadline = spec.deadline.or_else(|| patient(world).deadline);
+    let id = world.acquire(Spec { deadline, ..spec });
+    world.live(Duration::ZERO);
+    world.take_logs();
+    (id, world.entries(0)[0].1.unwrap())
+}
+
+/// Returns a world of three nodes that store the offer of one waiter, and the offered token.
+pub(super) fn offered() -> (World, Token) {
+    let mut world = World::new(3);
+    let (_, token) = offer(&mut world, watched("r"));
+    (world, token)
+}
+
+/// Releases the other client's lock on `nodes`, and delivers their grants.
+pub(super) fn grant_on(world: &mut World, nodes: &[usize]) {
+    for node in nodes {
+        world.release_as_other(*node);
+        world.deliver(*node);
+    }
+}
+
+/// Makes the waiter send another round of its offer, by notifying it of a change on `nodes`.
+fn refresh(world: &mut World, nodes: &[usize]) {
+    for node in nodes {
+        world.tell(*node, "r");
+        world.deliver(*node);
+    }
+    world.pass(ms(1));
+    assert!(world.nodes.iter().all(|node| !node.inbox.is_empty()), "no round was sent");
+}
+
+fn valid_until(sent_at: Time) -> Time {
+    sent_at.after(ttl(TTL).validity(Drift::default()))
+}
+
+#[test]
+fn validity_counts_from_the_offer() {
+    let (mut world, token) = offered();
+    let sent_at = world.now;
+    world.live(ms(400));
+    grant_on(&mut world, &[0, 1]);
+    let grant = world.granted();
+    assert_eq!((grant.token, grant.valid_until), (token, valid_until(sent_at)));
+    assert!(world.take_logs().iter().all(Vec::is_empty), "the grant needs no command");
+}
+
+/// Node 0 grants the first round while the second is on its way. Node 1 grants the second.
+#[test]
+fn validity_counts_from_the_earliest_granted_round() {
+    let (mut world, _) = offered();
+    let sent_at = world.now;
+    world.live(ms(400));
+    refresh(&mut world, &[1, 2]);
+    world.answer(1);
+    grant_on(&mut world, &[1, 0]);
+    assert_eq!(world.granted().valid_until, valid_until(sent_at));
+}
+
+#[test]
+fn stale_offer_is_renewed_before_it_is_granted() {
+    let (mut world, token) = offered();
+    world.live(ms(501));
+    grant_on(&mut world, &[0, 1, 2]);
+    assert_eq!(world.held_by(token), [0; 0]);
+    world.live(Duration::ZERO);
+    assert_eq!(world.granted().valid_until, valid_until(world.now));
+}
+
+#[test]
+fn late_grant_joins_the_lock() {
+    let (mut world, token) = offered();
+    grant_on(&mut world, &[0, 1]);
+    let lease = world.granted().lease;
+    world.settle();
+    grant_on(&mut world, &[2]);
+    world.settle();
+    assert_eq!(world.held_by(token), [0, 1, 2]);
+    world.extended_by(lease, &[1, 2]).unwrap();
+}
+
+/// A command that was lost with the connection could store the old token after the node has
+/// granted it, and the node would grant it again.
+#[test]
+fn token_is_not_offered_again_after_a_reconnect() {
+    let (mut world, token) = offered();
+    let ticket = world.entries(0)[0].0;
+    world.cut(0);
+    // The server has ended the old connection without running any more of its commands.
+    world.nodes[0].inbox.clear();
+    world.live(secs(1));
+    let calls: Vec<_> = world.take_logs().concat().iter().filter_map(queue_call).collect();
+    assert!(calls.iter().filter_map(|call| call.waiter()).all(|it| it.token != Some(token)));
+    for node in 0..3 {
+        let [(kept, Some(new))] = world.entries(node)[..] else { panic!("node {node}") };
+        assert_eq!((kept, new == token), (ticket, false));
+    }
+}
+
+#[test]
+fn grants_that_were_lost_with_the_connections_are_released() {
+    let (mut world, token) = offered();
+    (0..3).for_each(|node| world.release_as_other(node));
+    assert_eq!(world.held_by(token), [0, 1, 2]);
+    (0..3).for_each(|node| world.cut(node));
+    world.live(secs(1));
+    let grant = world.granted();
+    assert_ne!(grant.token, token);
+    assert_eq!(world.held_by(token), [0; 0]);
+}
+
+/// The engine remembers only when the last two rounds were sent.
+#[test]
+fn grant_of_a_forgotten_round_is_released_at_once() {
+    let (mut world, token) = offered();
+    world.release_as_other(0);
+    for _ in 0..2 {
+        refresh(&mut world, &[1, 2]);
+        (1..3).for_each(|node| world.answer(node));
+    }
+    assert_eq!(world.held_by(token), [0]);
+    world.settle();
+    assert_eq!(world.held_by(token), [0; 0]);
+    grant_on(&mut world, &[1]);
+    world.live(ms(20));
+    assert_ne!(world.granted().token, token);
+}
+
+/// If the grant counted, the delayed repair would restore the key on a node that votes, although
+/// another client could have had the lock in between.
+#[test]
+fn grant_does_not_count_while_a_repair_is_in_flight() {
+    let repairs = |settings: &mut Settings| settings.repair = true;
+    let mut world = World::with_settings(World::greetings(3), repairs).connected();
+    world.nodes[2].scripts.extend([Script::Repair, Script::Extend].map(|it| it.digest().to_vec()));
+    offer(&mut world, Spec { fencing: Fencing::Confirmed, ..kept("r", None) });
+    grant_on(&mut world, &[0, 1]);
+    world.settle();
+    let grant = world.granted();
+    world.live_on(&[0, 1], ms(20));
+    assert!(!world.nodes[2].inbox.is_empty(), "no repair was sent");
+    grant_on(&mut world, &[2]);
+    assert_eq!(world.held_by(grant.token), [0, 1, 2]);
+    world.live_on(&[0, 1], ms(20));
+    (1..3).for_each(|node| world.delete(node, "r"));
+    world.answer(2);
+    assert_eq!(world.held_by(grant.token), [0, 2], "the repair has restored the key");
+    world.live(2 * TTL);
+    assert!(world.lost(grant.lease).is_some(), "an extension has counted node 2");
+}
+
+/// Node 2 has the lock, but its grant never arrived. Only node 1 really denies the extension.
+#[test]
+fn node_whose_grant_was_missed_does_not_deny_the_lock() {
+    let (mut world, token) = offered();
+    grant_on(&mut world, &[0, 1]);
+    let lease = world.granted().lease;
+    world.release_as_other(2);
+    world.nodes[2].outbox.clear();
+    world.delete(1, "r");
+    assert_eq!(world.held_by(token), [0, 2]);
+    assert!(world.extended_by_all(lease).is_err());
+    assert_eq!(world.lost(lease), None);
+}
+
+/// A replica relays the messages that its master publishes.
+#[test]
+fn relayed_grant_is_not_a_second_vote() {
+    let mut world = World::new(3);
+    world.nodes[1].instead = Some(Box::new(|command| {
+        queue_call(command)?.waiter().map(|_| b"-ERR this server cannot write\r\n".into())
+    }));
+    offer(&mut world, watched("r"));
+    world.release_as_other(0);
+    let pushes = world.nodes[0].outbox.clone();
+    world.deliver(0);
+    world.feed(1, &pushes);
+    assert!(world.events.is_empty(), "{:?}", world.events);
+}
+
+#[test]
+fn node_that_rejects_a_join_as_a_replica_is_disconnected() {
+    let (mut world, _) = offered();
+    world.nodes[1].instead = Some(Box::new(|command| {
+        queue_call(command).map(|_| b"-READONLY You can't write against a replica\r\n".into())
+    }));
+    refresh(&mut world, &[0, 1, 2]);
+    world.answer(1);
+    assert_eq!(world.ready(), 2);
+}
+
+/// The last attempt is postponed by congestion. The offer is then granted, and room for the attempt
+/// appears during the confirmation round.
+#[test]
+fn grant_replaces_a_deferred_attempt() {
+    let narrow = |settings: &mut Settings| {
+        settings.send_window = SendWindow { bytes_per_ms: 1, bytes_min: 2000, bytes_max: 2000 };
+    };
+    let world = World::with_settings(World::greetings(3), narrow).connected();
+    let mut world = set_to(&[1, 2, 3], world);
+    let deadline = Some(world.now.after(ms(200)));
+    let (_, token) = offer(&mut world, Spec { deadline, fencing: Fencing::Confirmed, ..spec("r") });
+    world.live(ms(149));
+    world.acquire(spec(&"o".repeat(3000)));
+    world.pass(ms(1));
+    assert_eq!(world.engine.counts().attempts, 2, "the last attempt is deferred");
+    (0..3).for_each(|node| world.release_as_other(node));
+    (0..2).for_each(|node| world.answer(node));
+    assert_eq!(world.engine.counts().attempts, 3, "the grant is the only further attempt");
+    world.settle();
+    let [Event::Acquired { .. }, Event::Acquired { grant, .. }] = &world.events[..] else {
+        panic!("{:?}", world.events)
+    };
+    assert_eq!(grant.token, token);
+}

@@ -1,0 +1,157 @@
+//! Giving up an offered token: to another waiter, after a split vote, or when its request ends.
+
+use std::time::Duration;
+
+use quorlock::internal::request::Spec;
+
+use super::{
+    in_both_modes,
+    offers::{grant_on, offer, offered},
+    patient,
+};
+use test_support::world::{KEY, NODE_TIMEOUT, Rival, World, ms, queue_call, secs, spec, watched};
+
+#[test]
+fn minority_is_yielded_at_once_to_an_older_ticket_only() {
+    for (rival, is_older) in [(Rival::older(), true), (Rival::younger(), false)] {
+        let (mut world, token) = offered();
+        let ticket = world.entries(0)[0].0;
+        grant_on(&mut world, &[0]);
+        world.join_as(rival, 0);
+        world.settle();
+        assert_eq!(world.held_by(if is_older { rival.token } else { token }), [0]);
+        assert_eq!(world.entries(1)[0].0, ticket, "the waiter keeps its rank");
+        assert_eq!(world.entries(1)[0].1 != Some(token), is_older);
+    }
+}
+
+#[test]
+fn quorum_is_not_yielded_to_an_older_ticket() {
+    let (mut world, token) = offered();
+    grant_on(&mut world, &[0, 1]);
+    world.granted();
+    (0..3).for_each(|node| world.join_as(Rival::older(), node));
+    world.live(ms(100));
+    assert_eq!(world.held_by(token), [0, 1]);
+}
+
+/// The holder has a bare quorum. It may need the third node, so the waiter must not keep taking it.
+#[test]
+fn minority_is_given_up_without_losing_the_turn() {
+    let (mut world, token) = offered();
+    world.join_as(Rival::younger(), 0);
+    grant_on(&mut world, &[0]);
+    world.live(ms(10));
+    assert_eq!(world.held_by(token), [0; 0]);
+    assert_eq!(world.held_by(Rival::younger().token), [0; 0]);
+    let before = world.nodes[0].commands;
+    world.live(secs(2));
+    let commands = world.nodes[0].commands - before;
+    assert!(commands <= 10, "{commands} in two seconds");
+}
+
+/// Node 2 fails the command that removes the entry, so it grants the token after its release.
+#[test]
+fn grant_for_a_cancelled_request_is_released() {
+    let mut world = World::new(3);
+    let (id, token) = offer(&mut world, watched("r"));
+    world.nodes[2].instead =
+        Some(Box::new(|command| queue_call(command).map(|_| b"-ERR no\r\n".into())));
+    world.engine.cancel(world.now, id);
+    world.carry();
+    world.settle();
+    assert_eq!(world.engine.releasing(), 0);
+    world.nodes[2].instead = None;
+    world.join_as(Rival::younger(), 2);
+    grant_on(&mut world, &[2]);
+    assert_eq!(world.held_by(token), [2]);
+    world.settle();
+    assert_eq!(world.held_by(Rival::younger().token), [2], "the next waiter is served");
+    assert_eq!((world.engine.releasing(), world.events.len()), (0, 0));
+}
+
+/// Node 2 keeps the entry, and then grants its offer or, if that is stale, calls the waiter.
+#[test]
+fn cleanup_after_a_cancelled_request_has_its_node_timeout() {
+    for age in [ms(0), ms(600)] {
+        let mut world = World::new(3);
+        let (id, _) = offer(&mut world, Spec { node_timeout: secs(5), ..watched("r") });
+        world.nodes[2].instead =
+            Some(Box::new(|command| queue_call(command).map(|_| b"-ERR no\r\n".into())));
+        world.engine.cancel(world.now, id);
+        world.carry();
+        world.live(age);
+        grant_on(&mut world, &[2]);
+        assert!(!world.nodes[2].inbox.is_empty(), "no cleanup was sent");
+        world.pass(secs(4));
+        assert_eq!(world.ready(), 3, "offer from {age:?} ago");
+    }
+}
+
+/// A release on a new connection could overtake the offer, which would then take the lock.
+#[test]
+fn idle_connection_with_an_unanswered_offer_is_not_replaced() {
+    let mut world = World::new(3);
+    let (id, _) = offer(&mut world, watched("r"));
+    world.live(secs(2));
+    while world.nodes[0].inbox.is_empty() {
+        world.pass(ms(10));
+    }
+    world.engine.cancel(world.now, id);
+    world.engine.expedite_releases(world.now, world.now.after(ms(500)));
+    world.carry();
+    for _ in 0..50 {
+        world.pass(ms(10));
+        assert_eq!(world.ready(), 3);
+    }
+}
+
+/// The process must not exit while a node could still write the token of the detached lock.
+#[test]
+fn detached_lock_waits_until_its_offer_is_withdrawn() {
+    let (mut world, token) = offered();
+    grant_on(&mut world, &[0, 1]);
+    let lease = world.granted().lease;
+    world.engine.detach(world.now, lease);
+    world.carry();
+    (0..2).for_each(|node| world.answer(node));
+    assert!(world.engine.has_pending_release());
+    world.answer(2);
+    assert!(!world.engine.has_pending_release());
+    grant_on(&mut world, &[2]);
+    assert_eq!(world.held_by(token), [0, 1]);
+}
+
+#[test]
+fn detached_lock_does_not_wait_for_a_withdrawal_that_was_lost() {
+    let (mut world, _) = offered();
+    grant_on(&mut world, &[0, 1]);
+    let lease = world.granted().lease;
+    world.engine.detach(world.now, lease);
+    world.carry();
+    world.cut(2);
+    world.live(ms(100));
+    assert_eq!(world.engine.releasing(), 0);
+}
+
+/// Only the silent nodes could complete a quorum. Keeping two nodes until they time out would block
+/// the other waiters.
+#[test]
+fn split_vote_does_not_wait_for_unresponsive_nodes() {
+    in_both_modes(5, |mut world| {
+        let healthy = [0, 1, 2];
+        world.acquire(spec("other"));
+        world.live_on(&healthy, NODE_TIMEOUT);
+        world.granted();
+        let until = world.now.after(secs(600));
+        world.nodes[0].keys.insert(KEY.into(), (b"theirs".into(), until));
+        world.acquire(patient(&world));
+        world.live_on(&healthy, Duration::ZERO);
+        assert_eq!(world.engine.counts().contended, 1);
+        assert_eq!(world.holders("r")[1..3], [None, None]);
+        world.release_as_other(0);
+        world.live_on(&healthy, ms(250));
+        let token = world.granted().token;
+        assert_eq!(world.held_by(token), healthy);
+    });
+}

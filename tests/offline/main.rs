@@ -1,0 +1,11 @@
+//! The tests that need no server: the engine, the simulation, model checks and source conventions.
+#![allow(clippy::as_conversions, clippy::unwrap_used)] // test code, outside of test functions
+#![allow(missing_debug_implementations, unreachable_pub)] // not a library
+
+mod architecture;
+mod corpus;
+mod engine;
+mod fencing_model;
+mod holders_model;
+mod queue_model;
+mod sim;

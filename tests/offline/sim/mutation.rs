@@ -1,0 +1,51 @@
+//! The entry point that `tests/mutants` runs to measure how quickly a mutant is detected.
+
+use std::panic::{catch_unwind, set_hook, take_hook};
+
+use crate::sim::{
+    mode, number,
+    oracle::Check,
+    slots,
+    world::{COMPANY, World},
+};
+
+/// Runs up to `seeds` schedules. Returns the number of the first that fails, counted from one, and
+/// the failed check. A panic counts as a failure unless `only` is set.
+fn hunt(only: Option<Check>, seeds: u64) -> Option<(u64, String)> {
+    let first = if std::env::var_os("COMPANY").is_some() { COMPANY } else { 0 };
+    (0..seeds).find_map(|seed| {
+        let result = catch_unwind(|| {
+            let seed = first + seed;
+            let mut world = World::new(mode(seed), seed, false);
+            world.oracle.only = only;
+            world.run()?;
+            // Cluster schedules have far fewer failure modes, so run fewer of them.
+            if seed % 16 == 0 { slots::run(seed, only, false) } else { Ok(()) }
+        });
+        let by = match result {
+            Ok(Ok(())) => return None,
+            Ok(Err(violation)) => format!("{:?}", violation.check),
+            Err(_) if only.is_some() => return None,
+            Err(_) => "an assertion of the engine or of the model".into(),
+        };
+        Some((seed + 1, by))
+    })
+}
+
+/// Prints `caught N CHECK` if schedule N fails a check, and `doubled N` if schedule N has two
+/// simultaneous holders. If the `COMPANY` variable is set, schedules use all lock kinds.
+#[test]
+#[ignore = "for mutated builds: `make mutants`"]
+fn report_first_violation() {
+    set_hook(Box::new(|_| {})); // Mutants are expected to panic.
+    let caught = hunt(None, number("SCHEDULES").unwrap_or(1000));
+    // A short search suffices, because most mutants fail another check first.
+    let doubled = caught.as_ref().and_then(|_| hunt(Some(Check::Exclusion), 2000));
+    let _ = take_hook();
+    if let Some((schedules, by)) = caught {
+        println!("caught {schedules} {by}");
+    }
+    if let Some((schedules, _)) = doubled {
+        println!("doubled {schedules}");
+    }
+}

@@ -1,0 +1,211 @@
+//! The wait queue and pub/sub, for which all schedules use the model in `src/testing/model`.
+//!
+//! Schedules with only exclusive locks keep holders and counters in `Node::keys` and
+//! `Node::counters`. They are copied to the model for each call, and a grant is copied back. The
+//! queue's reservation stays in the model.
+//!
+//! A message travels in its subscriber's reply stream, so it is delayed and lost as replies are.
+
+use quorlock::{
+    Token,
+    internal::{queue::CHANNEL_PREFIX, time::Time},
+};
+
+use super::{Key, Node, lock_kinds::name};
+use crate::sim::{
+    clock::MS,
+    link::{Said, Sent},
+    model::{
+        bulk, command,
+        list::List,
+        queue::{QueueCall, waiters::Queue},
+        scripts::{Count, Counter},
+        server::RUN,
+    },
+    oracle::Check,
+    wire::{Command, Step, key_of, token_of},
+    world::{World, trace},
+};
+
+/// A lock that the queue has granted, as its notice describes it.
+#[derive(Clone, Copy, Debug)]
+struct Grant {
+    token: usize,
+    count: u64,
+}
+
+impl Grant {
+    fn said(self) -> Said {
+        Said::Admitted(self.token, self.count)
+    }
+}
+
+impl Node {
+    /// Returns `true` if the key stores only the queue's reservation.
+    pub fn is_reserved(&self, key: u8) -> bool {
+        self.server.keys.get(name(key)).is_some_and(|(value, _)| List::has_only_reservations(value))
+    }
+
+    /// Returns the wait queue of `key`, if the node has one.
+    pub fn queue(&self, key: u8) -> Option<&Queue> {
+        let of_key = |(queue, _): &(&Vec<u8>, _)| queue.starts_with(name(key));
+        self.server.queues.iter().find(of_key).map(|(_, (queue, _))| queue)
+    }
+}
+
+impl World {
+    pub(super) fn subscribe(&mut self, l: usize, locker: u64) {
+        let node = &mut self.nodes[self.links[l].node];
+        let reply = node.server.pubsub.subscribe(l, &format!("{CHANNEL_PREFIX}{locker:018}"));
+        node.subscribers.push(l);
+        self.links[l].say(&reply, Said::Courtesy);
+        if node.plain {
+            self.violated(Check::Connection, format!("link {l} subscribes without RESP3"));
+        }
+    }
+
+    /// Runs the queue script, sends its reply and messages, and passes the changes to the oracle.
+    pub(super) fn run_queue(&mut self, l: usize, sent: Sent, call: &QueueCall, is_tracked: bool) {
+        let (n, key) = (self.links[l].node, key_of(&call.key));
+        self.drop_closed_subscribers(n);
+        if let Some(token) = call.waiter().and_then(|waiter| waiter.token) {
+            let t = self.oracle.find(token_of(token.as_bytes()));
+            self.oracle.tokens[t].text = Some(token);
+        }
+        if let Some(offer) = call.waiter().and_then(|waiter| waiter.offer) {
+            self.oracle.tokens[sent.token].counted_for = offer.block;
+        }
+        self.copy_to_model(n, call);
+        let node = &self.nodes[n];
+        let (value, holders) = (node.server.keys.get(&call.key).cloned(), node.holders(self.now));
+        if let Command::Queue { step: Step::Offer { token, .. }, .. } = sent.command {
+            // If a fault has taken the granted key, a refresh that crossed the grant joins anew.
+            let is_granted = self.oracle.tokens[sent.token].admitted & (1 << n) != 0;
+            let is_lost = is_granted && holders.iter().all(|holder| holder.token != token);
+            self.links[l].has_queue_failed |= is_lost;
+        }
+        let (now, queues) = (node.time(self.now), node.server.queues.clone());
+        self.nodes[n].server.clock = self.wall_clock(n);
+        let reply = call.run(now, &mut self.nodes[n].server);
+        let reply = self.with_exact_time(n, reply);
+        trace!(self, "n{n} answers {:?} with {}", sent.command, reply.escape_ascii());
+        let is_changed = self.nodes[n].server.keys.get(&call.key) != value.as_ref();
+
+        let (is_modern, pushes) = (self.is_modern(n), self.nodes[n].server.pubsub.take_pushes());
+        let pushed = pushes.iter().find_map(|(_, push)| self.grant_in(push));
+        let grant = pushed.or_else(|| self.grant_in(&reply));
+        self.check_queue_call(n, &holders, grant.map(|grant| grant.token));
+        self.copy_from_model(n, call, grant);
+        if let Some(grant) = grant {
+            self.nodes[n].lagging_queues = Some(queues);
+            self.check_queue_grant(n, grant.token);
+        }
+
+        let said = self.grant_in(&reply).map_or(Said::Courtesy, Grant::said);
+        if is_modern {
+            self.links[l].say(&reply, said);
+        }
+        if is_tracked && !is_modern {
+            self.remember(l, key);
+        }
+        if is_changed {
+            self.changed_during(n, key, l, !is_modern);
+        }
+        for (receiver, push) in pushes {
+            self.publish(receiver, &push);
+            if receiver != l {
+                self.answer(receiver);
+            }
+        }
+        if !is_modern {
+            self.links[l].say(&reply, said);
+        }
+        if is_tracked && (call.waiter().is_some() || !is_changed) {
+            self.remember(l, key);
+        }
+    }
+
+    /// Returns `true` if node `n` behaves like Redis 8, which sends the caller's own messages after
+    /// the reply. Redis 6 sends them first, and also reports a script's writes to its own caller.
+    fn is_modern(&self, n: usize) -> bool {
+        self.nodes[n].process % 3 != 0
+    }
+
+    fn publish(&mut self, l: usize, push: &[u8]) {
+        trace!(self, "n{} pushes on link {l}: {}", self.links[l].node, push[56..].escape_ascii());
+        let said = self.grant_in(push).map_or(Said::Courtesy, Grant::said);
+        self.tally.messages += 1;
+        self.tally.messages_lost += u64::from(!self.links[l].client_open);
+        self.links[l].push(push, said);
+    }
+
+    /// Ends the subscriptions of the connections that node `n` knows to be closed. During faults it
+    /// may take a while to notice, and the messages that it sends until then are lost.
+    fn drop_closed_subscribers(&mut self, n: usize) {
+        let mut subscribers = std::mem::take(&mut self.nodes[n].subscribers);
+        subscribers.retain(|l| {
+            let link = &self.links[*l];
+            let is_open = link.node_open && (link.client_open || !self.calm && self.rng.coin());
+            if !is_open {
+                self.nodes[n].server.pubsub.disconnect(*l);
+            }
+            is_open
+        });
+        self.nodes[n].subscribers = subscribers;
+    }
+
+    /// Replaces the time in a reply, which the model has only in milliseconds.
+    fn with_exact_time(&self, n: usize, reply: Vec<u8>) -> Vec<u8> {
+        let text = std::str::from_utf8(&reply).unwrap();
+        let Some((_, notice)) = text.lines().nth(1).and_then(|line| line.split_once(' ')) else {
+            return reply;
+        };
+        bulk(&format!("{} {notice}", self.nodes[n].clock.local(self.now) / 1000))
+    }
+
+    /// Returns the grant that a reply or a message announces.
+    fn grant_in(&self, bytes: &[u8]) -> Option<Grant> {
+        let (_, notice) = std::str::from_utf8(bytes).unwrap().split_once(" grant ")?;
+        let mut words = notice.split_whitespace();
+        let token = self.oracle.index_of(token_of(words.next()?.as_bytes()))?;
+        Some(Grant { token, count: command::number(words.nth(1)?.as_bytes()) })
+    }
+
+    fn copy_to_model(&mut self, n: usize, call: &QueueCall) {
+        if self.plan.company {
+            return;
+        }
+        let (node, slot) = (&mut self.nodes[n], usize::from(key_of(&call.key)));
+        if let Some(key) = node.keys[slot] {
+            // The queue compares the value only with tokens that were sent to it.
+            let text = self.oracle.tokens[key.token].text.unwrap_or(Token::NONE);
+            let until = Time::from_nanos(key.ends_ms.saturating_mul(MS));
+            node.server.write(&call.key, Some((text.as_bytes().into(), until)));
+        }
+        let mut counter = node.counters[slot];
+        if let Counter::Hash { run: Some(run), .. } = &mut counter {
+            *run = if *run == node.process { RUN } else { RUN + 1 };
+        }
+        node.server.counters.extend(call.counter.clone().map(|name| (name, counter)));
+    }
+
+    fn copy_from_model(&mut self, n: usize, call: &QueueCall, grant: Option<Grant>) {
+        if self.plan.company {
+            return;
+        }
+        let (node, key) = (&mut self.nodes[n], key_of(&call.key));
+        let slot = usize::from(key);
+        if node.keys[slot].is_none() && grant.is_none() {
+            return;
+        }
+        let (_, until) = node.server.keys.remove(&call.key).expect("the lock should have a holder");
+        let Some(Grant { token, count }) = grant else {
+            return;
+        };
+        node.keys[slot] = Some(Key { token, ends_ms: until.as_nanos() / MS });
+        if count > 0 {
+            let count = Count::Number(count as i64);
+            node.counters[slot] = Counter::Hash { count, run: Some(node.process) };
+        }
+    }
+}

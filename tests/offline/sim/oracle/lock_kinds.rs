@@ -1,0 +1,91 @@
+//! Checks on node state in schedules with shared, multi-resource and semaphore locks.
+
+use quorlock::internal::script::Script;
+
+use super::Check;
+use crate::sim::{
+    link::{Said, Sent},
+    node::Holder,
+    wire::Command,
+    world::World,
+};
+
+impl World {
+    /// Checks the effects of a command that a node has run. `before` are the node's previous
+    /// holders.
+    pub fn check_command(&mut self, l: usize, sent: Sent, said: Said, before: &[Holder]) {
+        let Some(token) = sent.command.token() else {
+            return;
+        };
+        let after = self.nodes[self.links[l].node].holders(self.now);
+        self.tally.repairs += u64::from(matches!(said, Said::Repaired(_)));
+        let has = |holders: &[Holder]| holders.iter().any(|holder| holder.token == token);
+        if let Command::Run { script: Script::Release, ttl_ms, .. } = sent.command {
+            let bit = 1 << self.links[l].node;
+            let facts = &mut self.oracle.tokens[sent.token];
+            facts.let_go |= bit;
+            facts.kept |= if ttl_ms > 0 { bit } else { 0 };
+        } else if has(&after) && !has(before) {
+            self.comes_to(l, sent.token);
+        }
+        if after != before {
+            self.check_others(l, sent, token, before, &after);
+            self.check_all_support();
+        }
+    }
+
+    /// Records that token `t` has been added to the node of link `l`.
+    fn comes_to(&mut self, l: usize, t: usize) {
+        let (bit, late) = (1 << self.links[l].node, !self.links[l].client_open);
+        let facts = &mut self.oracle.tokens[t];
+        facts.granted |= bit;
+        facts.let_go &= !bit;
+        facts.late |= if late { bit } else { 0 };
+        self.tally.late_sets += u64::from(late);
+    }
+
+    /// Checks that a command neither removed nor shortened another holder's entry, and that no
+    /// entry outlives the longest TTL.
+    fn check_others(
+        &mut self,
+        l: usize,
+        sent: Sent,
+        token: u128,
+        before: &[Holder],
+        after: &[Holder],
+    ) {
+        let n = self.links[l].node;
+        let goes_on = |holder: &Holder| {
+            let is_same = |other: &&Holder| (other.token, other.key) == (holder.token, holder.key);
+            after.iter().find(is_same).is_some_and(|other| other.ends_ms >= holder.ends_ms)
+        };
+        let ended = before.iter().find(|holder| holder.token != token && !goes_on(holder));
+        if let Some(ended) = ended {
+            let t = self.oracle.find(ended.token);
+            self.violated(Check::ForeignDelete, format!("n{n}: {:?} ends t{t}", sent.command));
+        }
+        let last = self.nodes[n].now_ms(self.now) + self.plan.ttls_ms[2];
+        if let Some(Holder { ends_ms, .. }) = after.iter().find(|holder| holder.ends_ms > last) {
+            self.violated(Check::Leftover, format!("n{n}: a key is to live until {ends_ms} ms"));
+        }
+    }
+
+    /// Checks that every held lock still has a quorum, after a change on a node.
+    pub fn check_all_support(&mut self) {
+        let held = self.clients.iter().flat_map(|client| &client.holds);
+        let held: Vec<_> = held.map(|hold| hold.token).collect();
+        held.into_iter().for_each(|t| self.check_support(t));
+    }
+
+    /// Checks that node `n` has no holders after all clients have released their locks. Orphaned
+    /// tokens, late grants and keys that a release did not delete are exempt.
+    pub fn check_holders(&mut self, n: usize) {
+        for holder in self.nodes[n].holders(self.now) {
+            let t = self.oracle.find(holder.token);
+            let token = &self.oracle.tokens[t];
+            if !token.orphan && (token.late | token.kept) & (1 << n) == 0 {
+                self.violated(Check::Leftover, format!("t{t} is not released on n{n}"));
+            }
+        }
+    }
+}

@@ -1,0 +1,276 @@
+//! The oracle, which observes every key on every node and every byte written or read.
+//!
+//! It does not depend on the engine's internals. It checks the crate's documented guarantees and
+//! the protocol rules that they rest on. This file has the recorded state, and the submodules have
+//! the checks.
+
+mod grants;
+mod holds;
+mod keys;
+mod lock_kinds;
+mod queue;
+mod traffic;
+
+use std::fmt;
+
+use quorlock::internal::queue::Ticket;
+
+use crate::sim::{
+    client::Lock,
+    clock::At,
+    model::command::ID_LEN,
+    node::KEYS_MAX,
+    schedule::{CLIENTS_MAX, NODES_MAX},
+    world::{World, trace},
+};
+
+/// The properties that the oracle checks.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Check {
+    /// No two callers believe at the same time that they hold conflicting locks.
+    Exclusion,
+    /// A quorum of nodes keeps a lock's key for as long as its caller believes that it holds the
+    /// lock.
+    Support,
+    /// Each reported vote matches that node's actual reply for that token.
+    Credit,
+    /// No command deletes or shortens another holder's key.
+    ForeignDelete,
+    /// A `SET` never replaces an existing key.
+    Overwrite,
+    /// Every key is eventually released by its client, or expires after a TTL that was requested.
+    /// A request that ends leaves the wait queues.
+    Leftover,
+    /// A loss is reported when the validity ends or a quorum denies the lock, and never otherwise.
+    Loss,
+    /// Locks work again after the faults have healed, and no request outlives its deadline.
+    Progress,
+    /// A lock is granted only with positive validity, and before any of its release has been
+    /// written.
+    Validity,
+    /// A handoff streak is bounded, and no lock is handed off during its minimum hold time.
+    Turns,
+    /// Without faults, a waiter in the wait queues is overtaken only in the documented ways.
+    Order,
+    /// Each attempt or offer uses a fresh token, and no wait queue grants a token twice.
+    Token,
+    /// A client closes a connection only for a reason, and always after an invalid reply.
+    Connection,
+    /// A fencing token was counted or confirmed by a quorum, as its `Fencing` mode requires.
+    Count,
+    /// Fencing tokens are unique and increasing, and no script is given a node's previous run ID.
+    Fencing,
+    /// A fenced lock's extension counts only nodes that are known to have held it throughout.
+    Standing,
+    /// Extensions go only to nodes that may hold the lock and only during its validity. They never
+    /// recreate a key.
+    Extension,
+    /// A kept-alive lock of any kind survives the loss of any minority of nodes.
+    Survival,
+}
+
+#[derive(Debug)]
+pub struct Violation {
+    pub check: Check,
+    pub what: String,
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}: {}", self.check, self.what)
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Oracle {
+    pub tokens: Vec<Token>,
+    pub violation: Option<Violation>,
+    /// If set, violations of all other checks are ignored.
+    pub only: Option<Check>,
+    /// The ticket with which each client has last joined a wait queue.
+    pub tickets: [Option<Ticket>; CLIENTS_MAX],
+    /// The fencing tokens issued to exclusive holders of each resource. `read` has those of
+    /// readers.
+    taken: [Vec<u64>; KEYS_MAX],
+    read: [Vec<u64>; KEYS_MAX],
+}
+
+/// The facts about one lock token. Unless noted otherwise, each `u8` is a bit set of nodes.
+#[derive(Debug, Default)]
+pub struct Token {
+    id: u128,
+    /// The whole token, if a wait queue has received it in an offer or a claim.
+    pub text: Option<quorlock::Token>,
+    pub client: usize,
+    /// Whether its client has crashed or detached the lock, so that no release is expected.
+    pub orphan: bool,
+    /// Whether `client` has adopted the lock from its first owner, or is trying to.
+    adopted: bool,
+    /// The resources that were released separately, as a bit set.
+    pub parts_released: u8,
+    /// Whether an outside client has deleted one of its keys.
+    pub deleted: bool,
+    /// The number of callers that have held it. `since` is the time of the first grant.
+    holders: u32,
+    pub since: At,
+    /// Whether it was released with a minimum hold time that has not passed.
+    pub stays: bool,
+    /// The client's links when the first acquire was written.
+    links: [Option<usize>; NODES_MAX],
+    /// The nodes to which the acquire was written. `release_written` is the same for the release.
+    written: u8,
+    release_written: u8,
+    /// The nodes to which an offer was written, and those whose wait queue has granted it.
+    offered: u8,
+    pub admitted: u8,
+    /// The nodes on which the acquire took the key. `late` are those on which it did so after the
+    /// client had closed the link or, for a wait queue, after the release, and `failed` are those
+    /// that replied with an error.
+    pub granted: u8,
+    pub late: u8,
+    pub failed: u8,
+    /// The nodes that have run a release since the grant, or rejected it permanently.
+    pub let_go: u8,
+    /// The nodes that may keep the key, because they rejected the release or it had a minimum hold
+    /// time.
+    pub kept: u8,
+    /// The nodes whose votes the engine reported as not sent.
+    pub not_sent: u8,
+    /// The nodes whose grant the client has read. The other `heard_` sets are for other kinds of
+    /// reply.
+    heard_granted: u8,
+    heard_refused: u8,
+    heard_failed: u8,
+    heard_denied: u8,
+    heard_deleted: u8,
+    /// Whether a quorum had denied the lock before a repair. A loss is permanent.
+    lost: bool,
+    /// The count that the client has read from each node's acquire reply, or 0.
+    heard_counts: [u64; NODES_MAX],
+    /// The number of fencing tokens that the acquire reserves for local handoffs. `last` is the
+    /// highest of them, once the first has been issued.
+    pub counted_for: u64,
+    last: Option<u64>,
+    heard_confirmed: [u64; NODES_MAX],
+    /// For each node, the grants that the client had read when it sent that node's confirmation.
+    known_before: [u8; NODES_MAX],
+    /// The highest fencing token that was issued before the first acquire was written.
+    floor: u64,
+    /// Whether the lock has a fencing token. If so, `stands` are the nodes that count for
+    /// extensions, `joined` those that got the key later, `joined_before` those of `joined` that
+    /// had it when the latest extension began, and `extended` those that have granted that
+    /// extension.
+    fenced: bool,
+    stands: u8,
+    joined: u8,
+    joined_before: u8,
+    extended: u8,
+    /// The number of requested extensions that have not completed.
+    extensions: u32,
+}
+
+impl Token {
+    /// Passes the token to `client`, which knows nothing of what the previous owner has read.
+    pub fn pass_to(&mut self, client: usize) {
+        let Self { id, orphan, deleted, written, granted, late, let_go, kept, .. } = *self;
+        let adopted = Self { client, adopted: true, ..Self::default() };
+        let adopted = Self { text: self.text, admitted: self.admitted, ..adopted };
+        *self = Self { id, orphan, deleted, written, granted, late, let_go, kept, ..adopted };
+    }
+
+    fn begin_extension(&mut self) {
+        self.joined_before = self.joined;
+        self.extended = 0;
+    }
+
+    fn is_denied(&self, quorum: u32) -> bool {
+        self.lost || (self.heard_denied | self.heard_refused).count_ones() >= quorum
+    }
+
+    /// Records a repair on the node `bit`, which clears that node's earlier denials.
+    fn repaired(&mut self, bit: u8, quorum: u32) {
+        self.lost |= self.is_denied(quorum);
+        self.heard_refused &= !bit;
+        self.heard_failed &= !bit;
+        self.heard_denied &= !bit;
+        self.joined |= bit & !self.stands;
+    }
+
+    /// Returns `true` if a quorum held the key at one instant between the two rounds: the client
+    /// had read the grants of a quorum of the `confirmed` nodes before it sent any of them the
+    /// confirmation.
+    fn has_instant(&self, confirmed: u8, quorum: u32) -> bool {
+        let nodes = (0..NODES_MAX).filter(|n| confirmed & (1 << n) != 0);
+        nodes.clone().any(|first| {
+            let known = self.known_before[first];
+            let not_before = nodes.clone().filter(|n| known & !self.known_before[*n] == 0);
+            not_before.filter(|n| known & (1 << n) != 0).count() as u32 >= quorum
+        })
+    }
+
+    /// Returns the token prefix that a fenced reply echoes.
+    pub fn repeated(&self) -> [u8; ID_LEN] {
+        *self.id.to_le_bytes().first_chunk().expect("more digits")
+    }
+}
+
+impl Oracle {
+    /// Returns the index of a token, adding the token if it is new.
+    pub fn find(&mut self, id: u128) -> usize {
+        match self.index_of(id) {
+            Some(found) => found,
+            None => {
+                self.tokens.push(Token { id, ..Token::default() });
+                self.tokens.len() - 1
+            }
+        }
+    }
+
+    pub fn index_of(&self, id: u128) -> Option<usize> {
+        self.tokens.iter().rposition(|token| token.id == id)
+    }
+
+    pub fn known(&self, t: usize) -> u8 {
+        self.tokens.get(t).map_or(0, |token| token.heard_granted)
+    }
+
+    /// Records that a caller has requested an extension.
+    pub fn extension_begins(&mut self, t: usize) {
+        self.tokens[t].extensions += 1;
+        if self.tokens[t].extensions == 1 {
+            self.tokens[t].begin_extension();
+        }
+    }
+
+    /// Returns the highest earlier fencing token that a new holder of `lock` must exceed, and
+    /// whether `number` was already issued. Readers may share tokens with each other.
+    fn before(&self, lock: Lock, number: u64) -> (u64, bool) {
+        let of = |taken: &[Vec<u64>]| -> Vec<u64> {
+            lock.each().flat_map(|key| taken[usize::from(key)].clone()).collect()
+        };
+        let mut taken = of(&self.taken);
+        taken.extend(
+            Some(of(&self.read)).filter(|_| lock.kind.is_exclusive()).into_iter().flatten(),
+        );
+        (taken.iter().copied().max().unwrap_or(0), taken.contains(&number))
+    }
+
+    pub fn orphan(&mut self, client: usize) {
+        let of_client = self.tokens.iter_mut().filter(|token| token.client == client);
+        of_client.for_each(|token| token.orphan = true);
+    }
+}
+
+impl World {
+    pub fn violated(&mut self, check: Check, what: String) {
+        let looked_for = self.oracle.only.is_none_or(|only| only == check);
+        if looked_for && self.oracle.violation.is_none() {
+            trace!(self, "VIOLATED {check:?}: {what}");
+            self.oracle.violation = Some(Violation { check, what });
+        }
+    }
+
+    fn quorum(&self) -> u32 {
+        self.plan.nodes as u32 / 2 + 1
+    }
+}

@@ -1,0 +1,196 @@
+//! Checks on the commands that clients write, and the record of the replies that they read.
+
+use quorlock::internal::script::Script;
+
+use super::Check;
+use crate::sim::{
+    link::{Link, Said},
+    wire::{Command, Step},
+    world::{World, trace},
+};
+
+impl World {
+    /// Checks a command that a client has written, up to `end` in the stream. Returns the number of
+    /// its token.
+    pub fn asked(&mut self, l: usize, command: Command, end: u64) -> usize {
+        let Link { client: c, node: n, .. } = self.links[l];
+        trace!(self, "c{c} > n{n} on link {l}: {command:?}");
+        if let Command::Queue { ticket, step, .. } = command {
+            self.links[l].ready = true;
+            self.tally.claims += u64::from(step == Step::Claim);
+            if step != Step::Leave {
+                self.oracle.tickets[c] = Some(ticket);
+                self.links[l].tickets.push(ticket);
+            }
+        }
+        let Some(id) = command.token() else {
+            return usize::MAX;
+        };
+        self.links[l].ready = true;
+        let t = self.oracle.find(id);
+        let bit = 1 << n;
+        let token = &mut self.oracle.tokens[t];
+        token.client = c;
+        match command {
+            Command::Set { key, .. } => self.check_claim(c, t, key, bit),
+            Command::Queue { key, .. } => self.check_offer(l, t, key),
+            Command::Run { script: Script::Acquire, by_source: true, .. } => {}
+            Command::Run { script: Script::Acquire, key, .. } => {
+                self.check_claim(c, t, key, bit);
+            }
+            Command::Run { script: Script::Confirm, .. } => {
+                if token.heard_granted & bit == 0 {
+                    let what = format!("c{c} asks n{n}, which is not known to have it, about t{t}");
+                    self.violated(Check::Count, what);
+                }
+            }
+            Command::Run { script: Script::Repair, .. } => {
+                let is_released = token.release_written & bit != 0;
+                // A client may discount a wait queue's grant, for example if it names an old round.
+                let is_there =
+                    token.heard_granted & !token.heard_denied & !token.admitted & bit != 0;
+                let may_come = |link: &Link| {
+                    link.node == n
+                        && link.client_open
+                        && link.to_come(t).any(|command| command.sets())
+                };
+                if is_released || is_there {
+                    let what = format!("c{c} puts t{t} back, released: {is_released}");
+                    self.violated(Check::Extension, what);
+                } else if self.links[..self.links_used].iter().any(may_come) {
+                    let what =
+                        format!("c{c} puts t{t} back on n{n}, where it may yet come by itself");
+                    self.violated(Check::Extension, what);
+                }
+            }
+            Command::Run { script: Script::Extend, by_source, .. } => {
+                let queued = &self.links[l].queued_before_denial;
+                let was_queued = queued.iter().any(|(of, until)| *of == t && end <= *until);
+                self.check_extension(l, t, by_source || was_queued);
+            }
+            // This releases one resource of a multi-resource lock, and the rest stays held.
+            Command::Run { key, .. } if token.parts_released & (1 << key) != 0 => {}
+            _ if self.clients[c].holds.iter().any(|hold| hold.token == t) => {}
+            _ => token.release_written |= bit,
+        }
+        t
+    }
+
+    pub(super) fn check_claim(&mut self, c: usize, t: usize, key: u8, bit: u8) {
+        let token = &mut self.oracle.tokens[t];
+        if token.written == 0 {
+            let taken = &self.oracle.taken[usize::from(key)];
+            token.floor = taken.iter().copied().max().unwrap_or(0);
+            token.links = self.clients[c].links;
+        }
+        if token.written & bit != 0 {
+            self.violated(Check::Token, format!("c{c} uses t{t} a second time"));
+        } else {
+            token.written |= bit;
+        }
+    }
+
+    fn check_extension(&mut self, l: usize, t: usize, was_decided_earlier: bool) {
+        let Link { client: c, node: n, excused, .. } = self.links[l];
+        if excused {
+            return; // A full socket may have delayed the command.
+        }
+        let token = &self.oracle.tokens[t];
+        let out = token.heard_refused | token.heard_failed | token.heard_denied;
+        if out & (1 << n) != 0 && !was_decided_earlier {
+            let what = format!("c{c} extends t{t} on n{n}, which does not have it");
+            return self.violated(Check::Extension, what);
+        }
+        if token.release_written & (1 << n) != 0 {
+            let what = format!("c{c} extends t{t}, which it has released");
+            return self.violated(Check::Extension, what);
+        }
+        let hold = self.clients[c].holds.iter().find(|hold| hold.token == t);
+        let over = hold.is_some_and(|hold| !hold.is_believed(self.now));
+        if over {
+            self.violated(Check::Extension, format!("c{c} extends t{t} after its end"));
+        }
+    }
+
+    /// Records the replies that a client is about to read, up to `end` in the stream. Returns
+    /// `true` if one of them must close the connection.
+    pub fn heard(&mut self, l: usize, end: usize) -> bool {
+        let (n, quorum) = (self.links[l].node, self.quorum());
+        let bit = 1 << n;
+        while let Some(reply) = self.links[l].replies.front().copied() {
+            if reply.end > end {
+                break;
+            }
+            let link = &mut self.links[l];
+            link.replies.pop_front();
+            if let Said::Refused(t) | Said::SetFailed(t) | Said::Denied(t) = reply.said {
+                let queued = self.clients[link.client].engine.outgoing(self.ids[n]).len() as u64;
+                // A batch among those commands may be preceded by its script.
+                let end = link.written + queued + Script::Batch.source().len() as u64 + 64;
+                link.queued_before_denial.extend((queued > 0).then_some((t, end)));
+            }
+            let tokens = &mut self.oracle.tokens;
+            match reply.said {
+                Said::Wrong => {
+                    self.links[l].excused = true;
+                    return true;
+                }
+                Said::Stale => self.links[l].excused = true,
+                Said::Granted(t) => {
+                    tokens[t].heard_granted |= bit;
+                    // A repeated permit request can succeed on a node on which the first one
+                    // failed.
+                    tokens[t].heard_failed &= !bit;
+                }
+                Said::Admitted(t, count) => {
+                    tokens[t].heard_granted |= bit;
+                    tokens[t].heard_counts[n] = count;
+                    tokens[t].joined |= if tokens[t].fenced { bit } else { 0 };
+                    // A client that reads of a grant must release it, however late it is.
+                    tokens[t].late &= !bit;
+                }
+                Said::Counted(t, count) => {
+                    tokens[t].heard_granted |= bit;
+                    tokens[t].heard_counts[n] = count;
+                    tokens[t].joined |= if tokens[t].fenced { bit } else { 0 };
+                }
+                Said::Confirmed(t, count, known) => {
+                    tokens[t].heard_confirmed[n] = count;
+                    tokens[t].known_before[n] = known;
+                }
+                Said::Repaired(t) => tokens[t].repaired(bit, quorum),
+                Said::Extended(t) => {
+                    tokens[t].extended |= bit;
+                    let is_adoption = tokens[t].adopted && tokens[t].holders == 0;
+                    tokens[t].heard_granted |= if is_adoption { bit } else { 0 };
+                }
+                Said::Refused(t) => tokens[t].heard_refused |= bit,
+                Said::SetFailed(t) => tokens[t].heard_failed |= bit,
+                Said::Denied(t) => {
+                    tokens[t].heard_denied |= bit;
+                    tokens[t].stands &= !bit;
+                    tokens[t].joined &= !bit;
+                }
+                Said::Deleted(t) => tokens[t].heard_deleted |= bit,
+                Said::Courtesy | Said::Absent(_) | Said::ScriptFailed(_) => {}
+            }
+            if !reply.is_push {
+                self.links[l].asked.pop_front();
+            }
+        }
+        false
+    }
+
+    /// Checks that a client that closes link `l` has a reason, such as an overdue reply.
+    pub fn check_close(&mut self, l: usize) {
+        let link = &self.links[l];
+        if !link.ready || link.excused {
+            return;
+        }
+        let now = self.clients[link.client].clock.local(self.now) + 2;
+        if link.asked.front().is_none_or(|until| *until > now) {
+            let what = format!("c{} closes link {l} without a cause", link.client);
+            self.violated(Check::Connection, what);
+        }
+    }
+}

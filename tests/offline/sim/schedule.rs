@@ -1,0 +1,329 @@
+//! Derives a schedule's parameters from its seed: participants, timing, and the kinds and frequency
+//! of faults.
+
+use std::time::Duration;
+
+use quorlock::Drift;
+
+use crate::sim::{
+    clock::{Clock, MS},
+    node::KEYS_MAX,
+    random::Random,
+};
+
+/// The assumptions that a schedule keeps or breaks.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Mode {
+    /// All assumptions of the algorithm hold, so no check may fail.
+    Sound,
+    /// Outside clients delete keys. Exclusion cannot hold, so each client has its own resource, and
+    /// the schedule checks that losses are detected.
+    Deleted,
+    /// All assumptions hold, and most locks have fencing tokens.
+    Fenced,
+    /// Locks are fenced, and nodes lose single keys that a quorum of other nodes still holds.
+    /// Callers extend their locks often, which triggers repairs.
+    Repaired,
+    /// Nodes restart without their data and vote again at once. This breaks exclusion on purpose.
+    Amnesia,
+    /// Nodes restart without their data and vote again at once. Fencing tokens must stay unique.
+    FencedAmnesia,
+    /// Nodes restart without their data, and clients quarantine them.
+    Guarded,
+    /// Nodes fail over and lose unreplicated writes, and clients quarantine them. The old master
+    /// keeps granting locks, but clients leave it within the assumed time.
+    FailedOver,
+    /// Nodes fail over as in `FailedOver`, and locks have fencing tokens.
+    FencedFailover,
+    /// Nodes fail over, and the new master votes at once. This breaks exclusion on purpose.
+    Unguarded,
+    /// Nodes fail over and are quarantined, but clients use the old master for longer than assumed.
+    /// This breaks exclusion on purpose.
+    Divided,
+    /// Clocks drift by more than the configured allowance. This breaks exclusion on purpose.
+    Drift,
+    /// There are no faults, and all pending requests are cancelled at `step`.
+    Cancel { step: u32 },
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Fault {
+    /// A connection breaks, in one of several ways.
+    Cut,
+    /// Traffic between one client and one node is delayed in both directions. `PartitionUp` affects
+    /// only commands, and `PartitionDown` only replies.
+    Partition,
+    PartitionUp,
+    PartitionDown,
+    /// A node is suspended, as by `SIGSTOP`. It accepts connections and bytes but runs nothing.
+    Stuck,
+    Slow,
+    /// A node restarts and keeps its data.
+    Crash,
+    /// A node restarts without its data, after an outage longer than any TTL.
+    CrashLong,
+    /// A node restarts without its data almost immediately.
+    CrashAmnesia,
+    /// Another server replaces a node's master.
+    FailOver,
+    /// A node starts or stops rejecting commands with one kind of error.
+    Refusing,
+    /// One command gets an error reply.
+    Error,
+    /// One command gets an invalid reply.
+    WrongReply,
+    ScriptFlush,
+    /// A client is suspended for a while.
+    Pause,
+    ClientCrash,
+    /// An outside client deletes a key.
+    Delete,
+    /// A node loses a key that the holder does not need for its quorum.
+    Lose,
+    /// A client that does not know the wait queue sets a contention marker.
+    Marker,
+}
+
+impl Fault {
+    pub const ALL: [Self; 19] = [
+        Self::Cut,
+        Self::Partition,
+        Self::PartitionUp,
+        Self::PartitionDown,
+        Self::Stuck,
+        Self::Slow,
+        Self::Crash,
+        Self::CrashLong,
+        Self::CrashAmnesia,
+        Self::FailOver,
+        Self::Refusing,
+        Self::Error,
+        Self::WrongReply,
+        Self::ScriptFlush,
+        Self::Pause,
+        Self::ClientCrash,
+        Self::Delete,
+        Self::Lose,
+        Self::Marker,
+    ];
+}
+
+#[derive(Debug)]
+pub struct Plan {
+    pub mode: Mode,
+    /// Whether the schedule also uses shared, multi-resource and semaphore locks. Each semaphore
+    /// has `permits` permits.
+    pub company: bool,
+    pub permits: u32,
+    /// Whether every request is for a permit of the same semaphore.
+    pub only_permits: bool,
+    /// Whether a client holds several locks and changes them in one write, which forms batches.
+    pub bursts: bool,
+    pub nodes: usize,
+    pub clients: usize,
+    pub resources: u8,
+    /// The TTLs that clients request. The last is the longest.
+    pub ttls_ms: [u64; 3],
+    pub drift: Drift,
+    /// The mean one-way network delay, in nanoseconds.
+    pub latency: u64,
+    /// The chance per thousand that a delay is comparable to a TTL.
+    pub spikes_permille: u32,
+    pub partial_permille: u32,
+    pub node_timeout: Duration,
+    pub connect_timeout: Duration,
+    pub retry: (Duration, Duration),
+    /// The interval after which a waiter rechecks a key without a notification.
+    pub recheck: Duration,
+    /// The longest time, in nanoseconds, for which clients are assumed to use a replaced master.
+    pub left_within: u64,
+    pub fault_gap: u64,
+    pub faults: Vec<Fault>,
+    /// Whether extra connection cuts are timed to hit commands in flight.
+    pub cuts_writes: bool,
+    pub op_gap: u64,
+    /// Whether callers keep their locks until the validity ends, without extending them.
+    pub to_the_end: bool,
+    pub steps: u32,
+    /// Whether all nodes are connected before the first operation.
+    pub connected: bool,
+    pub tracking: bool,
+    pub client_clocks: [Clock; CLIENTS_MAX],
+    pub node_clocks: [Clock; NODES_MAX],
+    /// The nodes that do not support `HELLO`, as a bit set.
+    pub plain: u8,
+    /// The clients that use the wait queue, as a bit set.
+    wait_queue: u8,
+    /// The nodes whose ACL denies access to channels, as a bit set.
+    pub no_channels: u8,
+    /// Whether engines repair locks on nodes that lack them.
+    pub repair: bool,
+    /// Whether the send window is tiny, so that most commands wait in the backlog.
+    pub crowded: bool,
+    /// The number of consecutive local handoffs before other clients get a chance.
+    pub hand_overs: u32,
+    /// The offset of each node's wall clock, which is shorter than any outage with data loss.
+    pub wall_clocks: [u64; NODES_MAX],
+}
+
+/// A duration longer than any schedule.
+pub const NEVER: Duration = Duration::from_secs(3600);
+
+impl Mode {
+    pub fn is_fenced(self) -> bool {
+        use Mode::{Fenced, FencedAmnesia, FencedFailover, Repaired};
+        matches!(self, Fenced | Repaired | FencedAmnesia | FencedFailover)
+    }
+
+    pub fn fails_over(self) -> bool {
+        matches!(self, Self::Unguarded) || self.is_held_back() && self != Self::Guarded
+    }
+
+    /// Returns `true` if clients quarantine nodes after a restart or failover.
+    fn is_held_back(self) -> bool {
+        use Mode::{Divided, FailedOver, FencedFailover, Guarded};
+        matches!(self, Guarded | FailedOver | FencedFailover | Divided)
+    }
+}
+
+pub const NODES_MAX: usize = 5;
+pub const CLIENTS_MAX: usize = 4;
+
+impl Plan {
+    pub fn draw(mode: Mode, company: bool, rng: &mut Random) -> Self {
+        let plan = Self::of_plain_locks(mode, rng);
+        let may_burst = !matches!(mode, Mode::Cancel { .. } | Mode::Deleted);
+        let plan = Self { bursts: may_burst && rng.permille(120), ..plan };
+        if plan.bursts {
+            let (resources, permits) = (KEYS_MAX as u8, if company { 2 } else { 0 });
+            return Self { company, permits, resources, clients: 2, to_the_end: false, ..plan };
+        }
+        if !company {
+            return plan;
+        }
+        let permits = rng.between(1, 3) as u32;
+        let plan = Self { company, permits, resources: rng.pick(&[1, 2, 3, 3]), ..plan };
+        if !rng.permille(250) {
+            return plan;
+        }
+        // A semaphore with one permit behaves like a lock. Exceeding two permits takes three
+        // clients, each of which overlooks another.
+        Self { permits: 2, only_permits: true, clients: CLIENTS_MAX, resources: 1, ..plan }
+    }
+
+    fn of_plain_locks(mode: Mode, rng: &mut Random) -> Self {
+        let ttl_ms = rng.pick(&[20, 40, 100, 200, 500]);
+        let ttl = ttl_ms * MS;
+        let latency = ttl / rng.pick(&[1000, 300, 100, 30, 12]);
+        let share = |part: u64| Duration::from_nanos(ttl / part);
+        // Timeouts leave room for at least two fault-free round trips.
+        let trips = |count: u64| Duration::from_nanos(latency * count);
+        let exact = rng.coin();
+        let faults = faults(mode, rng);
+        let contended = mode != Mode::Deleted;
+        let clients = if contended { rng.pick(&[2, 2, 2, 3, 3, 4]) } else { rng.pick(&[1, 2, 3]) };
+        Self {
+            mode,
+            company: false,
+            permits: 0,
+            only_permits: false,
+            bursts: false,
+            nodes: rng.pick(&[1, 2, 3, 3, 3, 3, 4, 5, 5]),
+            clients,
+            resources: if contended { rng.pick(&[1, 1, 1, 2]) } else { clients as u8 },
+            ttls_ms: [ttl_ms, ttl_ms / 2, ttl_ms * 2],
+            drift: if exact { Drift::new(10_000, Duration::ZERO) } else { Drift::default() },
+            latency,
+            spikes_permille: rng.pick(&[0, 5, 20, 60]),
+            partial_permille: rng.pick(&[0, 20, 100]),
+            node_timeout: share(rng.pick(&[20, 8, 4, 2])).max(trips(8)),
+            connect_timeout: share(rng.pick(&[8, 3, 1])).max(trips(12)),
+            retry: (share(40), share(rng.pick(&[16, 8, 4]))),
+            recheck: if rng.coin() { share(4) } else { NEVER },
+            // Quarantines take nodes out for long, so use fewer faults to keep a quorum available.
+            fault_gap: ttl / rng.pick(&[12, 6, 3, 1]) * if mode.is_held_back() { 2 } else { 1 },
+            left_within: ttl * rng.pick(&[1, 2]),
+            cuts_writes: faults.contains(&Fault::Cut),
+            faults,
+            op_gap: ttl / rng.pick(&[40, 20, 10, 5]),
+            to_the_end: rng.permille(400) && mode != Mode::Repaired,
+            steps: rng.between(100, 180) as u32
+                * match mode {
+                    Mode::Repaired => 2,
+                    // Run long enough for some quarantines to end.
+                    _ if mode.fails_over() => 4,
+                    _ => 1,
+                },
+            connected: mode == Mode::Sound && rng.permille(850) || mode != Mode::Sound,
+            tracking: rng.permille(700),
+            client_clocks: std::array::from_fn(|_| clock(mode, rng)),
+            node_clocks: std::array::from_fn(|_| clock(mode, rng)),
+            plain: if rng.permille(200) { rng.below(32) as u8 } else { 0 },
+            wait_queue: match rng.below(10) {
+                0 => 0,
+                1 => rng.below(16) as u8,
+                _ => u8::MAX,
+            },
+            no_channels: if rng.permille(150) { rng.pick(&[0b1, 0b110, u8::MAX]) } else { 0 },
+            repair: mode == Mode::Repaired || rng.permille(800),
+            wall_clocks: std::array::from_fn(|_| match mode {
+                Mode::Fenced | Mode::Repaired => rng.below(ttl),
+                _ => 0,
+            }),
+            crowded: rng.permille(100),
+            hand_overs: rng.pick(&[0, 1, 7, 7, 1_000_000]),
+        }
+    }
+
+    /// Returns `true` if client `c` uses the wait queue.
+    pub fn queues(&self, c: usize) -> bool {
+        self.wait_queue & (1 << c) != 0
+    }
+
+    /// Returns an upper bound on the lifetime of any key, in nanoseconds of true time.
+    pub fn longest_life(&self) -> u64 {
+        self.ttls_ms[2] * MS * 11 / 10 + 2 * MS
+    }
+}
+
+fn faults(mode: Mode, rng: &mut Random) -> Vec<Fault> {
+    if matches!(mode, Mode::Cancel { .. }) {
+        return Vec::new();
+    }
+    let possible = Fault::ALL.into_iter().filter(|fault| match fault {
+        Fault::CrashAmnesia => matches!(mode, Mode::Amnesia | Mode::FencedAmnesia | Mode::Guarded),
+        Fault::FailOver => mode.fails_over(),
+        Fault::Delete => mode == Mode::Deleted,
+        Fault::Lose => mode == Mode::Repaired,
+        _ => true,
+    });
+    // Use only a few kinds per schedule. With all of them, no client would ever get a lock.
+    let kinds = rng.between(1, 5) as usize;
+    let mut faults: Vec<_> = possible.collect();
+    while faults.len() > kinds {
+        faults.swap_remove(rng.below(faults.len() as u64) as usize);
+    }
+    match mode {
+        Mode::Amnesia | Mode::FencedAmnesia | Mode::Guarded => faults.push(Fault::CrashAmnesia),
+        Mode::Deleted => faults.push(Fault::Delete),
+        _ if mode.fails_over() => faults.push(Fault::FailOver),
+        // Lost keys and late grants give the engine something to repair.
+        Mode::Repaired => {
+            faults.extend([Fault::Lose, Fault::Lose, Fault::Lose, Fault::Slow, Fault::ScriptFlush]);
+        }
+        _ => {}
+    }
+    faults
+}
+
+/// Draws a clock. Except in `Drift` mode, two clocks diverge by slightly less than the 1% drift
+/// allowance.
+fn clock(mode: Mode, rng: &mut Random) -> Clock {
+    let ppm = match mode {
+        Mode::Drift => rng.pick(&[-150_000, 150_000]),
+        _ => rng.pick(&[-PPM_MAX, -PPM_MAX, -PPM_MAX / 2, 0, PPM_MAX, PPM_MAX]),
+    };
+    Clock { offset: 1_000 * MS + rng.below(1_000 * MS), ppm }
+}
+
+const PPM_MAX: i64 = 4_900;

@@ -1,0 +1,6 @@
+//! ACL permissions on real servers: a lock works, or is refused before it is granted.
+
+mod cluster;
+mod node;
+mod plain;
+mod sentinel;

@@ -1,0 +1,38 @@
+//! Fairness between two lockers that release a lock and reacquire it immediately.
+
+use std::{
+    sync::atomic::{AtomicUsize, Ordering::SeqCst},
+    thread,
+};
+
+use quorlock::testing::Servers;
+use test_support::{
+    features::{TRACKING, lacks},
+    patient_shared, secs,
+};
+
+/// The exact shares depend on the machine. The engine tests check precise numbers.
+#[test]
+fn two_lockers_that_reacquire_immediately_both_get_a_share() {
+    const LOCKS: usize = 1000;
+    let servers = Servers::start(5).unwrap();
+    // Without notifications, a waiter cannot detect that it keeps losing the race.
+    if lacks(&servers[0], TRACKING) {
+        return;
+    }
+    let lockers = [(); 2].map(|()| patient_shared(servers.tcp_urls()));
+    let (all, got) = (AtomicUsize::new(0), [const { AtomicUsize::new(0) }; 2]);
+    thread::scope(|scope| {
+        for (locker, got) in lockers.iter().zip(&got) {
+            scope.spawn(|| {
+                while all.fetch_add(1, SeqCst) < LOCKS {
+                    let guard = locker.lock("r").timeout(secs(60)).acquire().unwrap();
+                    got.fetch_add(1, SeqCst);
+                    drop(guard);
+                }
+            });
+        }
+    });
+    let got = got.map(AtomicUsize::into_inner);
+    assert!(got.iter().all(|got| *got > LOCKS / 5), "{got:?}");
+}

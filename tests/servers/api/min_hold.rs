@@ -1,0 +1,87 @@
+//! The minimum hold time (`at_least`), which keeps the key of a lock after its release.
+
+use quorlock::{InvalidRequest, LockGuard, testing::Servers};
+use test_support::{
+    connected, connected_by, eventually, ms, patient_shared, pttl, secs, unhurried, values,
+};
+
+/// Returns `true` if every key has more than the 10 s TTL and at most a minute left.
+fn stays(servers: &Servers) -> bool {
+    servers.iter().all(|server| (10_001..=60_000).contains(&pttl(server, "r")))
+}
+
+#[test]
+fn both_guard_types_keep_the_key_for_the_minimum_hold() {
+    let servers = Servers::start(3).unwrap();
+    let (local, shared) = (connected(&servers), patient_shared(servers.tcp_urls()));
+    for is_dropped in [true, false] {
+        let mut guard = local.lock("r").ttl(secs(10)).try_acquire().unwrap();
+        guard.at_least(secs(60)).unwrap();
+        if is_dropped {
+            drop(guard)
+        } else {
+            guard.release().unwrap()
+        }
+        assert_eq!(local.flush(secs(60)), 0);
+        assert!(stays(&servers));
+        servers.iter().for_each(|server| drop(server.command(&["DEL", "r"]).unwrap()));
+
+        let mut guard = shared.lock("r").ttl(secs(10)).try_acquire().unwrap();
+        guard.at_least(secs(60)).unwrap();
+        if is_dropped {
+            drop(guard)
+        } else {
+            guard.release().unwrap()
+        }
+        assert_eq!(shared.flush(secs(60)), 0);
+        assert!(stays(&servers));
+        servers.iter().for_each(|server| drop(server.command(&["DEL", "r"]).unwrap()));
+    }
+}
+
+/// The next local waiter must also wait for the hold to end, and gets no notification.
+#[test]
+fn minimum_hold_prevents_a_local_handoff() {
+    let servers = Servers::start(3).unwrap();
+    let locker = patient_shared(servers.tcp_urls());
+    let hold = |guard: &mut LockGuard| guard.at_least(secs(2)).unwrap();
+    let mut first = locker.lock("r").ttl(secs(60)).try_acquire().unwrap();
+    let next = locker.lock("r").ttl(secs(60)).timeout(secs(60));
+    std::thread::scope(|scope| {
+        let next = scope.spawn(|| next.acquire().unwrap());
+        eventually("it is in line", || locker.stats().unwrap().attempts >= 2);
+        hold(&mut first);
+        let token = *first.token();
+        drop(first);
+        assert_ne!(*next.join().unwrap().token(), token, "it was handed over");
+    });
+    assert_eq!(locker.stats().unwrap().handed_over, 0);
+}
+
+#[test]
+fn zero_minimum_hold_cancels_an_earlier_one() {
+    let servers = Servers::start(3).unwrap();
+    let locker = connected(&servers);
+    let mut guard = locker.lock("r").try_acquire().unwrap();
+    guard.at_least(secs(60)).unwrap();
+    guard.at_least(ms(0)).unwrap();
+    drop(guard);
+    locker.flush(secs(60));
+    assert_eq!(values(&servers, "r"), [None, None, None]);
+}
+
+#[test]
+fn minimum_hold_is_limited_by_the_maximum_ttl() {
+    let servers = Servers::start(1).unwrap();
+    let day = secs(24 * 3600);
+    for (builder, max) in [(unhurried(), day), (unhurried().ttl_max(secs(60)), secs(60))] {
+        let locker = connected_by(builder, &servers);
+        let mut guard = locker.lock("r").try_acquire().unwrap();
+        assert_eq!(guard.at_least(max), Ok(()));
+        let hold = max + ms(1);
+        assert_eq!(guard.at_least(hold), Err(InvalidRequest::AtLeast(hold)));
+        guard.at_least(ms(0)).unwrap();
+        guard.release().unwrap();
+        eventually("it is gone", || servers[0].get("r").unwrap().is_none());
+    }
+}

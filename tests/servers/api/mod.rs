@@ -1,0 +1,28 @@
+//! Tests of the public API, mostly on real servers.
+
+mod adopting;
+mod batches;
+mod closing;
+mod costs;
+mod event_loop;
+mod fairness;
+mod futures;
+mod guard_run;
+mod inspect;
+mod invalid_input;
+mod leader;
+mod local;
+mod local_waiters;
+mod lock_kinds;
+mod locker;
+mod min_hold;
+mod mock_cluster;
+mod outages;
+mod queue_status;
+#[cfg(feature = "tokio")]
+mod runtime;
+mod sharded;
+mod startup;
+mod testing;
+mod upgrades;
+mod waiting;

@@ -1,0 +1,446 @@
+//! Waiting for a lock by notification, on real servers.
+//!
+//! Most tests set the retry delay to an hour, so a waiter that gets the lock well before its
+//! deadline must have been notified.
+
+use std::{
+    sync::atomic::{AtomicUsize, Ordering},
+    thread,
+    time::{Duration, Instant},
+};
+
+use quorlock::{
+    AcquireError, Builder, KeepAlive, LockGuard, Locker, RetryPolicy,
+    testing::{Server, Servers},
+};
+use test_support::{
+    all_have, all_vote, block_on, calls, eventually,
+    fake::{Act, Command, Fake},
+    features::{TRACKING, lacks},
+    is_ready, ms, patient_shared, proxies,
+    proxy::{Plan, Proxy},
+    reset_calls, secs, unhurried, values,
+};
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// The timeout of waiters that expect a notification.
+const LONG: Duration = Duration::from_secs(300);
+
+fn patient(urls: &[String]) -> Builder {
+    unhurried().nodes(urls).retry(RetryPolicy::jittered(HOUR, HOUR))
+}
+
+/// Connects to every server and resets the command counts, because a handshake also sends `PTTL`.
+fn connect_and_reset(builder: Builder, servers: &[Server]) -> Locker {
+    let locker = builder.connect().unwrap();
+    eventually("all are connected", || is_ready(&locker));
+    reset_calls(servers);
+    locker
+}
+
+/// Waits until every server has run a `PTTL` since its command counts were reset.
+#[track_caller]
+fn await_ttl_check(servers: &[Server]) {
+    eventually("the waiter reads the TTL", || servers.iter().all(|it| calls(it, "pttl") > 0));
+}
+
+/// Starts a waiter and returns its thread once its first attempt has been refused.
+fn wait_for<'a>(
+    scope: &'a thread::Scope<'a, '_>,
+    locker: &Locker,
+    timeout: Duration,
+) -> thread::ScopedJoinHandle<'a, Result<LockGuard, AcquireError>> {
+    let refused = |locker: &Locker| locker.stats().unwrap().contended;
+    let (before, theirs) = (refused(locker), locker.clone());
+    let waiter = scope.spawn(move || theirs.lock("r").timeout(timeout).acquire());
+    eventually("it is refused", || refused(locker) > before);
+    assert!(!waiter.is_finished());
+    waiter
+}
+
+/// Returns the waiter's guard, and asserts that it arrived well before the deadline.
+#[track_caller]
+fn is_told(waiter: thread::ScopedJoinHandle<'_, Result<LockGuard, AcquireError>>) -> LockGuard {
+    let free = Instant::now();
+    let guard = waiter.join().unwrap().unwrap();
+    assert!(free.elapsed() < LONG / 2, "that was its last chance, at the deadline");
+    guard
+}
+
+#[test]
+fn release_by_another_locker_wakes_the_waiter() {
+    let servers = Servers::start(5).unwrap();
+    if lacks(&servers[0], TRACKING) {
+        return;
+    }
+    let (ours, theirs) = (patient_shared(servers.tcp_urls()), patient(&servers.tcp_urls()));
+    let theirs = theirs.connect().unwrap();
+    for _ in 0..5 {
+        let guard = ours.lock("r").try_acquire().unwrap();
+        thread::scope(|scope| {
+            let waiter = wait_for(scope, &theirs, LONG);
+            guard.release().unwrap();
+            is_told(waiter).release().unwrap();
+        });
+    }
+}
+
+#[test]
+fn expiry_deletion_and_flushall_wake_the_waiter() {
+    let servers = Servers::start(3).unwrap();
+    if lacks(&servers[0], TRACKING) {
+        return;
+    }
+    let (ours, theirs) = (patient_shared(servers.tcp_urls()), patient(&servers.tcp_urls()));
+    let theirs = theirs.connect().unwrap();
+    // Hold the lock on every node. Otherwise the waiter could win before the last deletion, which
+    // would then remove its key.
+    let hold = |ttl| {
+        eventually("nothing is left", || values(&servers, "r") == [None, None, None]);
+        std::mem::forget(ours.lock("r").ttl(ttl).try_acquire().unwrap());
+        all_have(&servers, "r");
+    };
+    let till_free = |free: &dyn Fn()| {
+        thread::scope(|scope| {
+            let waiter = wait_for(scope, &theirs, LONG);
+            free();
+            is_told(waiter).release().unwrap();
+        });
+    };
+    hold(secs(5));
+    till_free(&|| {});
+    for command in [&["DEL", "r"][..], &["FLUSHALL"]] {
+        hold(HOUR);
+        till_free(&|| servers.iter().for_each(|server| drop(server.command(command).unwrap())));
+    }
+}
+
+/// A `LocalLocker` reads notifications while it waits.
+#[test]
+fn release_wakes_a_local_locker_waiter() {
+    let servers = Servers::start(3).unwrap();
+    if lacks(&servers[0], TRACKING) {
+        return;
+    }
+    let ours = patient_shared(servers.tcp_urls());
+    let guard = ours.lock("r").ttl(HOUR).try_acquire().unwrap();
+    all_have(&servers, "r");
+    let theirs = all_vote(patient(&servers.tcp_urls()).connect_local().unwrap(), &servers);
+    reset_calls(&servers);
+    thread::scope(|scope| {
+        let holder = scope.spawn(|| {
+            await_ttl_check(&servers);
+            let free = Instant::now();
+            guard.release().unwrap();
+            free
+        });
+        theirs.lock("r").timeout(LONG).acquire().unwrap().release().unwrap();
+        let free = holder.join().unwrap();
+        assert!(free.elapsed() < LONG / 2, "that was its last chance, at the deadline");
+    });
+}
+
+/// Returns the number of locker commands that the server ran since its counts were reset.
+fn asked(server: &Server) -> u64 {
+    ["set", "evalsha", "eval", "pttl", "client|caching", "client|tracking"]
+        .map(|command| calls(server, command))
+        .iter()
+        .sum()
+}
+
+/// Covers fault L14.
+#[test]
+fn waiter_with_tracking_does_not_poll() {
+    let servers = Servers::start(3).unwrap();
+    if lacks(&servers[0], TRACKING) {
+        return;
+    }
+    let ours = patient_shared(servers.tcp_urls());
+    // Without notifications, this locker would retry about fifty times during the test.
+    let theirs = connect_and_reset(unhurried().nodes(servers.tcp_urls()).recheck(LONG), &servers);
+    let guard = ours.lock("r").ttl(HOUR).try_acquire().unwrap();
+    all_have(&servers, "r");
+    thread::scope(|scope| {
+        let waiter = wait_for(scope, &theirs, LONG);
+        await_ttl_check(&servers);
+        thread::sleep(secs(1)); // Let late replies arrive.
+        reset_calls(&servers);
+        thread::sleep(secs(6));
+        let asked: Vec<_> = servers.iter().map(asked).collect();
+        assert_eq!(asked, [0; 3]);
+        guard.release().unwrap();
+        is_told(waiter).release().unwrap();
+    });
+    assert!(theirs.stats().unwrap().told > 0);
+}
+
+/// Each extension by the holder also triggers a notification.
+#[test]
+fn waiter_checks_the_ttl_once_per_extension() {
+    let servers = Servers::start(3).unwrap();
+    if lacks(&servers[0], TRACKING) {
+        return;
+    }
+    let ours = patient_shared(servers.tcp_urls());
+    let theirs = connect_and_reset(unhurried().nodes(servers.tcp_urls()).recheck(LONG), &servers);
+    let request = ours.lock("r").ttl(secs(3)).keep_alive(KeepAlive::default().every(ms(200)));
+    let guard = request.try_acquire().unwrap();
+    all_have(&servers, "r");
+    thread::scope(|scope| {
+        let waiter = wait_for(scope, &theirs, LONG);
+        // The window excludes the calls with which the waiter joins the queue.
+        let count_after = |extensions| {
+            eventually("it is extended", || ours.stats().unwrap().extended >= extensions);
+            let scripts = |server| calls(server, "eval") + calls(server, "evalsha");
+            (servers.iter().map(scripts).max().unwrap(), ours.stats().unwrap().extended)
+        };
+        let (first, last) = (count_after(3), count_after(23));
+        let extended = last.1 - first.1;
+        // Each extension is one script call too.
+        let looked = (last.0 - first.0).saturating_sub(extended);
+        assert!(looked <= extended + 3, "{looked} times for {extended} extensions");
+        guard.release().unwrap();
+        is_told(waiter).release().unwrap();
+    });
+}
+
+/// The fake servers accept `CLIENT TRACKING` but never send notifications.
+///
+/// Covers fault S17.
+#[test]
+fn recheck_recovers_from_missing_notifications() {
+    let servers = Servers::start(3).unwrap();
+    let promise = |command: &Command| match &command[..] {
+        [client, name, ..]
+            if client == b"CLIENT" && (name == b"TRACKING" || name == b"CACHING") =>
+        {
+            Act::Reply(b"+OK\r\n".into())
+        }
+        _ => Act::Forward,
+    };
+    let fakes: Vec<_> =
+        servers.iter().map(|server| Fake::start(server.tcp_url(), promise).unwrap()).collect();
+    let urls: Vec<_> = fakes.iter().map(Fake::url).collect();
+    let ours = patient_shared(servers.tcp_urls());
+    let theirs = unhurried().nodes(&urls).recheck(ms(500)).connect().unwrap();
+    if !theirs.stats().unwrap().nodes[0].tells {
+        return; // The server does not support tracking.
+    }
+    let told_by = |locker: &Locker| {
+        let nodes = locker.stats().unwrap().nodes;
+        nodes.iter().filter(|node| node.tells).count()
+    };
+    // Each round may expose only two nodes, because the third node's reply is not awaited.
+    for _ in 0..6 {
+        let looks = theirs.stats().unwrap().looks;
+        let guard = ours.lock("r").ttl(HOUR).try_acquire().unwrap();
+        all_have(&servers, "r");
+        thread::scope(|scope| {
+            let waiter = wait_for(scope, &theirs, LONG);
+            // The first checks join the queue and start to track the key.
+            eventually("it has rechecked", || {
+                theirs.stats().unwrap().looks > looks + 2 || told_by(&theirs) < 2
+            });
+            guard.release().unwrap();
+            is_told(waiter).release().unwrap();
+        });
+        eventually("nothing is left", || values(&servers, "r") == [None, None, None]);
+    }
+    assert!(told_by(&theirs) < 2, "they are relied on");
+}
+
+#[test]
+fn waiter_without_tracking_polls_after_the_retry_delay() {
+    let servers = Servers::start(3).unwrap();
+    let ours = patient_shared(servers.tcp_urls());
+    let deaf = patient(&servers.tcp_urls()).node_timeout(secs(2)).tracking(false);
+    let deaf = connect_and_reset(deaf, &servers);
+    let guard = ours.lock("r").try_acquire().unwrap();
+    all_have(&servers, "r");
+    thread::scope(|scope| {
+        let started = Instant::now();
+        let waiter = wait_for(scope, &deaf, secs(6));
+        // Every node must report the TTL before the release, or it would report the lock as free.
+        await_ttl_check(&servers);
+        guard.release().unwrap();
+        // The only retry is the final attempt, which ends by the deadline.
+        let guard = waiter.join().unwrap().unwrap();
+        assert!(started.elapsed() > secs(3), "{:?}", started.elapsed());
+        guard.release().unwrap();
+    });
+    let often = unhurried().nodes(servers.tcp_urls()).tracking(false).connect().unwrap();
+    let guard = ours.lock("r").try_acquire().unwrap();
+    thread::scope(|scope| {
+        let waiter = wait_for(scope, &often, LONG);
+        guard.release().unwrap();
+        waiter.join().unwrap().unwrap().release().unwrap();
+    });
+}
+
+#[test]
+fn local_release_serves_the_next_waiter() {
+    let servers = Servers::start(3).unwrap();
+    let locker = patient(&servers.tcp_urls()).tracking(false).connect().unwrap();
+    let served = AtomicUsize::new(0);
+    thread::scope(|scope| {
+        for _ in 0..10 {
+            scope.spawn(|| {
+                let guard = locker.lock("r").timeout(LONG).acquire().unwrap();
+                served.fetch_add(1, Ordering::SeqCst);
+                drop(guard);
+            });
+        }
+    });
+    assert_eq!(served.into_inner(), 10);
+    eventually("the last release arrives", || values(&servers, "r") == [None, None, None]);
+}
+
+/// The holder got the lock without entering the wait queue.
+#[test]
+fn local_release_after_try_acquire_wakes_the_waiter() {
+    let servers = Servers::start(3).unwrap();
+    let locker = patient(&servers.tcp_urls()).connect().unwrap();
+    let guard = locker.lock("r").try_acquire().unwrap();
+    thread::scope(|scope| {
+        let waiter = wait_for(scope, &locker, LONG);
+        guard.release().unwrap();
+        is_told(waiter).release().unwrap();
+    });
+}
+
+#[test]
+fn thousand_local_waiters_send_one_attempt() {
+    let servers = Servers::start(3).unwrap();
+    let proxies = proxies(&servers);
+    let urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
+    let ours = patient_shared(servers.tcp_urls());
+    let theirs = patient(&urls).connect().unwrap();
+    eventually("all are connected", || is_ready(&theirs));
+    let guard = ours.lock("r").try_acquire().unwrap();
+    let waiters: Vec<_> =
+        (0..1000).map(|_| theirs.lock("r").timeout(LONG).acquire_async()).collect();
+    eventually("the first is refused", || theirs.stats().unwrap().contended == 1);
+    thread::sleep(ms(100)); // Give any further attempts time to appear.
+    let sets = |proxy: &Proxy| {
+        let sent = proxy.sent().concat();
+        sent.windows(9).filter(|window| window == b"\r\nSET\r\n$1").count()
+    };
+    let sets: Vec<_> = proxies.iter().map(sets).collect();
+    assert_eq!(sets, [1; 3], "one SET to each node");
+    drop(waiters);
+    guard.release().unwrap();
+    theirs.close(secs(5)).unwrap();
+    eventually("nothing is left", || values(&servers, "r") == [None, None, None]);
+}
+
+/// The release happens while the waiter is disconnected, so the notification is lost.
+#[test]
+fn waiter_retries_after_reconnecting() {
+    let servers = Servers::start(3).unwrap();
+    let proxies = proxies(&servers);
+    let urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
+    let (ours, theirs) = (Locker::connect(servers.tcp_urls()).unwrap(), patient(&urls));
+    let theirs = theirs.connect().unwrap();
+    let guard = ours.lock("r").ttl(secs(60)).try_acquire().unwrap();
+    thread::scope(|scope| {
+        let waiter = wait_for(scope, &theirs, secs(50));
+        for proxy in proxies.iter() {
+            proxy.refuse();
+            proxy.cut_all();
+        }
+        eventually("all are cut", || theirs.stats().unwrap().nodes.iter().all(|node| !node.ready));
+        guard.release().unwrap();
+        eventually("it is free", || values(&servers, "r") == [None, None, None]);
+        proxies.iter().for_each(|proxy| proxy.admit().unwrap());
+        let back = Instant::now();
+        waiter.join().unwrap().unwrap().release().unwrap();
+        assert!(back.elapsed() < secs(30), "that was its last chance, at the deadline");
+    });
+}
+
+#[test]
+fn queued_waiter_keeps_its_own_deadline() {
+    let servers = Servers::start(3).unwrap();
+    let locker = patient(&servers.tcp_urls()).connect().unwrap();
+    let guard = locker.lock("r").try_acquire().unwrap();
+    thread::scope(|scope| {
+        let first = wait_for(scope, &locker, LONG);
+        let second = locker.lock("r").timeout(ms(200)).acquire();
+        assert!(matches!(second, Err(AcquireError::DeadlineExceeded(_))));
+        assert!(!first.is_finished());
+        guard.release().unwrap();
+        is_told(first).release().unwrap();
+    });
+}
+
+/// The second waiter takes over when the first is cancelled.
+#[test]
+fn cancelling_the_first_waiter_promotes_the_next() {
+    let servers = Servers::start(3).unwrap();
+    if lacks(&servers[0], TRACKING) {
+        return;
+    }
+    let (ours, theirs) = (patient_shared(servers.tcp_urls()), patient(&servers.tcp_urls()));
+    let theirs = theirs.connect().unwrap();
+    let guard = ours.lock("r").try_acquire().unwrap();
+    let refused =
+        |times| eventually("it is refused", || theirs.stats().unwrap().contended == times);
+    let head = theirs.lock("r").timeout(LONG).acquire_async();
+    refused(1);
+    let second = theirs.lock("r").timeout(LONG).acquire_async();
+    drop(head);
+    refused(2);
+    thread::scope(|scope| {
+        let second = scope.spawn(|| block_on(second));
+        guard.release().unwrap();
+        is_told(second).release().unwrap();
+    });
+}
+
+#[test]
+fn waiter_survives_dropped_connections() {
+    let servers = Servers::start(3).unwrap();
+    let proxies = proxies(&servers);
+    let urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
+    let ours = patient_shared(servers.tcp_urls());
+    let theirs = unhurried().nodes(&urls).connect().unwrap();
+    let guard = ours.lock("r").try_acquire().unwrap();
+    thread::scope(|scope| {
+        let waiter = wait_for(scope, &theirs, LONG);
+        for proxy in proxies.iter() {
+            proxy.cut_all();
+            thread::sleep(ms(30));
+            proxy.set(Plan::default());
+        }
+        guard.release().unwrap();
+        waiter.join().unwrap().unwrap().release().unwrap();
+    });
+}
+
+/// Two lockers have several callers each, which reacquire immediately after each release.
+#[test]
+fn each_of_two_lockers_gets_its_share() {
+    const LOCKS: usize = 400;
+    let servers = Servers::start(3).unwrap();
+    if lacks(&servers[0], TRACKING) {
+        return;
+    }
+    let (all, got) = (AtomicUsize::new(0), [const { AtomicUsize::new(0) }; 2]);
+    let lockers = [(); 2].map(|()| patient_shared(servers.tcp_urls()));
+    thread::scope(|scope| {
+        for (locker, got) in lockers.iter().zip(&got) {
+            for _ in 0..3 {
+                let (locker, all) = (locker.clone(), &all);
+                scope.spawn(move || {
+                    while all.fetch_add(1, Ordering::SeqCst) < LOCKS {
+                        drop(locker.lock("r").timeout(LONG).acquire().unwrap());
+                        got.fetch_add(1, Ordering::SeqCst);
+                    }
+                });
+            }
+        }
+    });
+    let got = got.map(AtomicUsize::into_inner);
+    assert!(got.iter().all(|got| *got > LOCKS / 8), "{got:?}");
+}

@@ -1,0 +1,7 @@
+//! Tests that inject random faults through proxies and check invariants.
+
+mod caller;
+mod counters;
+mod local;
+mod proxy;
+mod shared;

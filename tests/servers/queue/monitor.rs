@@ -1,0 +1,65 @@
+//! Records the commands that a server runs.
+
+use std::{
+    io::{BufRead, BufReader},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicUsize, Ordering},
+    },
+    thread,
+};
+
+use quorlock::testing::Server;
+use test_support::send;
+
+use crate::queue::nodes::wait_until;
+
+/// A `MONITOR` connection. It prints the latest commands if the test fails.
+pub(crate) struct Monitor {
+    port: u16,
+    lines: Arc<Mutex<Vec<String>>>,
+}
+
+impl Monitor {
+    pub(crate) fn start(server: &Server) -> Self {
+        let mut input = BufReader::new(send(server, &["MONITOR"])).lines();
+        assert_eq!(input.next().unwrap().unwrap(), "+OK");
+        let lines = Arc::new(Mutex::new(Vec::new()));
+        let output = lines.clone();
+        thread::spawn(move || {
+            input.map_while(Result::ok).for_each(|line| output.lock().unwrap().push(line));
+        });
+        Self { port: server.port(), lines }
+    }
+
+    /// Returns the commands that lockers have sent to `server` since the previous call.
+    pub(crate) fn take(&self, server: &Server) -> Vec<String> {
+        static NEXT: AtomicUsize = AtomicUsize::new(0);
+        let mark = format!("mark-{}-", NEXT.fetch_add(1, Ordering::Relaxed));
+        server.command(&["ECHO", &mark]).unwrap();
+        let end = || self.lines.lock().unwrap().iter().rposition(|line| line.contains(&mark));
+        wait_until("the monitor has caught up", || end().is_some());
+        let end = end().unwrap();
+        self.lines.lock().unwrap().drain(..=end).filter(|line| is_from_locker(line)).collect()
+    }
+}
+
+/// Lockers connect over TCP, whereas the tests use the Unix socket.
+fn is_from_locker(line: &str) -> bool {
+    line.split(' ').nth(2).is_some_and(|client| client.starts_with("127.0.0.1:"))
+}
+
+impl Drop for Monitor {
+    fn drop(&mut self) {
+        let Some(lines) = self.lines.lock().ok().filter(|_| thread::panicking()) else {
+            return;
+        };
+        let is_shown = |line: &&String| match is_from_locker(line) {
+            true => ["\"EVAL", "\"SET\"", "\"DEL"].iter().any(|name| line.contains(name)),
+            false => ["\"SET\"", "\"DEL\"", "\"PUBLISH\""].iter().any(|name| line.contains(name)),
+        };
+        let shown: Vec<_> = lines.iter().filter(is_shown).collect();
+        eprintln!("latest writes on port {}:", self.port);
+        shown[shown.len().saturating_sub(40)..].iter().for_each(|line| eprintln!("{line:.500}"));
+    }
+}

@@ -1,0 +1,120 @@
+//! Requests for several resources among requests for single ones.
+
+use std::{
+    sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
+    thread,
+    time::Instant,
+};
+
+use test_support::ms;
+
+use crate::queue::{
+    client::{Kind, connect},
+    nodes::{LIMIT, Nodes, OTHER, RESOURCE, wait_until},
+    waiters::{Holder, Waiters},
+};
+
+on_nodes!(request_is_served_among_busy_single_locks: plain, in_process; long: cluster, old_acl);
+on_nodes!(holder_of_one_resource_can_take_the_other: plain, cluster, old_acl);
+
+/// Each resource always has a holder and a waiter, so they are never free together by chance.
+fn request_is_served_among_busy_single_locks(nodes: &Nodes) {
+    const RESOURCES: [&str; 3] = [RESOURCE, OTHER, "{q}third"];
+    let (turns, is_done, builder) = (AtomicUsize::new(0), AtomicBool::new(false), nodes.builder());
+    let is_held = RESOURCES.map(|_| AtomicBool::new(false));
+    let start = Instant::now();
+    let keep_busy = |index: usize| {
+        let locker = connect(builder.clone());
+        while !is_done.load(SeqCst) && start.elapsed() < LIMIT * 3 {
+            let guard = locker.lock(RESOURCES[index]).acquire().unwrap();
+            is_held[index].store(true, SeqCst);
+            turns.fetch_add(1, SeqCst);
+            thread::sleep(ms(10 + 3 * index as u64));
+            is_held[index].store(false, SeqCst);
+            guard.release().unwrap();
+        }
+    };
+    let locker = connect(builder.clone());
+    let rounds = thread::scope(|scope| {
+        for index in [0, 0, 1, 1, 2, 2] {
+            scope.spawn(move || keep_busy(index));
+        }
+        let rounds = [(); 5].map(|()| {
+            let target = turns.load(SeqCst) + 12;
+            wait_until("the resources are busy", || turns.load(SeqCst) >= target);
+            let before = turns.load(SeqCst);
+            let guard = locker.lock_all(RESOURCES).timeout(LIMIT / 2).acquire();
+            let overlaps = is_held.iter().any(|it| it.load(SeqCst));
+            guard.map(|_guard| (turns.load(SeqCst) - before, overlaps))
+        });
+        is_done.store(true, SeqCst);
+        rounds
+    });
+    let mut rounds = rounds.map(Result::unwrap);
+    rounds.sort_unstable();
+    assert!(rounds.iter().all(|(_, overlaps)| !overlaps), "{rounds:?}");
+    // Six clients are ahead of it. The median ignores a request whose thread was stalled.
+    assert!(rounds[2].0 <= 18, "turns of others during each request: {rounds:?}");
+    nodes.assert_keys(&[]);
+}
+
+/// The waiter reserves the second resource and needs the first, whose holder needs the second.
+fn holder_of_one_resource_can_take_the_other(nodes: &Nodes) {
+    let holder = Holder::uncontended(nodes);
+    let waiters = Waiters::queued(nodes, &[Kind::Multi]);
+    nodes.wait_until_queued(OTHER, "waiter-0");
+    let start = Instant::now();
+    let nested = holder.locker.lock(OTHER).acquire().unwrap();
+    assert!(start.elapsed() < LIMIT, "the holder and the waiter were deadlocked");
+    waiters.assert_waiting();
+    nested.release().unwrap();
+    holder.release();
+    waiters.assert_served_in_order();
+    nodes.assert_keys(&[]);
+}
+
+on_nodes!(opposite_orders_do_not_deadlock: plain);
+
+fn opposite_orders_do_not_deadlock(nodes: &Nodes) {
+    let (builder, holders) = (nodes.builder(), AtomicUsize::new(0));
+    let run = |resources: [&str; 2]| {
+        let (locker, start) = (connect(builder.clone()), Instant::now());
+        for _ in 0..15 {
+            let guard = locker.lock_all(resources).acquire().unwrap();
+            assert_eq!(holders.fetch_add(1, SeqCst), 0);
+            thread::sleep(ms(1));
+            holders.fetch_sub(1, SeqCst);
+            guard.release().unwrap();
+            assert!(start.elapsed() < LIMIT, "the requests block each other");
+        }
+    };
+    thread::scope(|scope| {
+        for resources in [["a", "b"], ["b", "a"], ["b", "c"], ["c", "a"]] {
+            scope.spawn(move || run(resources));
+        }
+    });
+    nodes.assert_keys(&[]);
+}
+
+on_nodes!(releasing_one_resource_serves_its_waiter: plain);
+
+fn releasing_one_resource_serves_its_waiter(nodes: &Nodes) {
+    let locker = connect(nodes.builder());
+    let mut guard = locker.lock_all([RESOURCE, OTHER]).acquire().unwrap();
+    let waiters = Waiters::queued(nodes, &[Kind::Exclusive; 2]);
+    guard.release_one(RESOURCE).unwrap();
+    waiters.assert_served_in_order();
+    nodes.assert_keys(&["locks/{q}other"]);
+}
+
+on_nodes!(request_returns_to_the_queue_after_standing_aside: plain);
+
+fn request_returns_to_the_queue_after_standing_aside(nodes: &Nodes) {
+    let holder = Holder::uncontended(nodes);
+    let waiters = Waiters::queued(nodes, &[Kind::Multi]);
+    nodes.wait_for_queue_len(0);
+    nodes.wait_for_queue_len(1);
+    holder.release();
+    waiters.assert_served_in_order();
+    nodes.assert_keys(&[]);
+}

@@ -1,0 +1,133 @@
+//! Waiters are served in the order of their arrival.
+
+use std::{thread, time::Instant};
+
+use test_support::{block_on, ms, on_all, secs};
+
+use crate::queue::{
+    client::{Kind, connect, request},
+    nodes::{KEY, Nodes, RESOURCE},
+    stalls::assert_order,
+    waiters::{Holder, Waiters},
+};
+
+on_nodes!(ten_exclusive_waiters);
+on_nodes!(ten_waiters_of_mixed_kinds: plain, sentinel, cluster, old_acl, old_acl_cluster,
+    without_tracking, limited_proxy);
+on_nodes!(multi_resource_waiters: plain; long: cluster);
+on_nodes!(each_free_permit_or_slot_admits_the_next_waiter);
+
+fn assert_served_in_order(nodes: &Nodes, holder: Holder, kinds: &[Kind]) {
+    let waiters = Waiters::queued(nodes, kinds);
+    waiters.assert_waiting();
+    holder.release();
+    waiters.assert_served_in_order();
+    nodes.assert_keys(&[]);
+    waiters.finish();
+}
+
+fn ten_exclusive_waiters(nodes: &Nodes) {
+    assert_served_in_order(nodes, Holder::uncontended(nodes), &[Kind::Exclusive; 10]);
+}
+
+fn ten_waiters_of_mixed_kinds(nodes: &Nodes) {
+    use Kind::{Confirmed, Exclusive, Leader, OneRoundTrip, Permit, Shared, Slot};
+    let (permit, slot) = (Permit(1), Slot(1));
+    let kinds =
+        [Confirmed, Shared, permit, OneRoundTrip, Leader, slot, Shared, Exclusive, slot, permit];
+    assert_served_in_order(nodes, Holder::from_queue(nodes), &kinds);
+}
+
+on_nodes!(ten_waiters_of_each_kind:; long: plain);
+
+fn ten_waiters_of_each_kind(nodes: &Nodes) {
+    for kind in [Kind::Confirmed, Kind::OneRoundTrip, Kind::Permit(1), Kind::Slot(1), Kind::Leader]
+    {
+        println!("{kind:?}");
+        assert_served_in_order(nodes, Holder::uncontended(nodes), &[kind; 10]);
+    }
+}
+
+on_nodes!(order_survives_a_long_wait: plain);
+
+/// After half a second, a node no longer grants the token that a waiter has offered.
+fn order_survives_a_long_wait(nodes: &Nodes) {
+    let holder = Holder::from_queue(nodes);
+    let waiters = Waiters::queued(nodes, &[Kind::Exclusive, Kind::Confirmed].repeat(3));
+    thread::sleep(secs(1));
+    holder.release();
+    waiters.assert_served_in_order();
+    nodes.assert_keys(&[]);
+}
+
+on_nodes!(order_is_kept_if_the_holder_never_releases: plain);
+
+fn order_is_kept_if_the_holder_never_releases(nodes: &Nodes) {
+    for end in [&["DEL", KEY][..], &["PEXPIRE", KEY, "100"]] {
+        let holder = Holder::uncontended(nodes);
+        let waiters = Waiters::queued(nodes, &[Kind::Exclusive; 4]);
+        holder.guard.into_token();
+        on_all(nodes.servers(), end);
+        waiters.assert_served_in_order();
+        nodes.assert_keys(&[]);
+    }
+}
+
+/// A multi-resource request gives up its place for a while after one second, so only a round that
+/// ends before then is checked for order.
+fn multi_resource_waiters(nodes: &Nodes) {
+    for _ in 0..3 {
+        let (holder, start) = (Holder::uncontended(nodes), Instant::now());
+        let waiters = Waiters::queued(nodes, &[Kind::Multi; 4]);
+        holder.release();
+        let order = waiters.serve_all();
+        let is_checked = start.elapsed() < ms(950);
+        nodes.assert_keys(&[]);
+        waiters.finish();
+        if is_checked {
+            return assert_order(order.is_sorted(), order);
+        }
+    }
+    println!("skipped: the machine is too busy to serve four waiters within a second");
+}
+
+fn each_free_permit_or_slot_admits_the_next_waiter(nodes: &Nodes) {
+    let locker = connect(nodes.builder());
+    for kind in [Kind::Permit(3), Kind::Slot(3)] {
+        println!("{kind:?}");
+        // Nodes that lack a holder's permit see one more free permit, and call two waiters.
+        crate::queue::stalls::set_order_may_vary(matches!(kind, Kind::Permit(_)));
+        let holders = [(); 3].map(|()| request(&locker, kind).acquire().unwrap());
+        let waiters = Waiters::queued(nodes, &[kind; 6]);
+        let mut grants = Vec::new();
+        for (index, holder) in holders.into_iter().enumerate() {
+            holder.release().unwrap();
+            grants.extend(waiters.expect(&[index]));
+        }
+        for index in 3..6 {
+            grants.remove(0);
+            grants.extend(waiters.expect(&[index]));
+        }
+        drop(grants);
+        nodes.assert_keys(&[]);
+        waiters.finish();
+    }
+}
+
+#[test]
+fn local_handoffs_overtake_another_locker_at_most_hand_overs_times() {
+    const HAND_OVERS: u32 = 2;
+    let nodes = Nodes::plain();
+    let Holder { guard, locker } = Holder::acquire(nodes.builder().hand_overs(HAND_OVERS), None);
+    let waiters = Waiters::queued(&nodes, &[Kind::Exclusive]);
+    let requests: Vec<_> = (0..10).map(|_| locker.lock(RESOURCE).acquire_async()).collect();
+    guard.release().unwrap();
+    let acquired = thread::scope(|scope| {
+        scope
+            .spawn(|| requests.into_iter().for_each(|it| block_on(it).unwrap().release().unwrap()));
+        let _grant = waiters.next();
+        locker.stats().unwrap().acquired
+    });
+    assert!(acquired <= u64::from(1 + HAND_OVERS), "{acquired} locks");
+    nodes.assert_keys(&[]);
+}

@@ -1,0 +1,184 @@
+//! The number of commands that waiting costs.
+
+use std::{
+    sync::atomic::{AtomicUsize, Ordering::SeqCst},
+    thread,
+    time::{Duration, Instant},
+};
+
+use quorlock::KeepAlive;
+use test_support::{
+    all_have, block_on,
+    features::{TRACKING, lacks},
+    ms, secs,
+};
+
+use crate::queue::{
+    client::{Api, Client, Kind, connect, request},
+    nodes::{KEY, LIMIT, Nodes, QUEUE_KEY, RESOURCE, wait_until},
+    waiters::{Holder, Waiters},
+};
+
+on_nodes!(uncontended_locks_send_no_queue_command: plain, sentinel, cluster, old_acl);
+on_nodes!(crowd_for_permits_costs_few_calls_per_job: plain; long: old_acl);
+
+/// Returns the commands for the lock that any server has received since the previous call.
+fn lock_commands(nodes: &Nodes) -> Vec<String> {
+    let commands = (0..nodes.servers().len()).flat_map(|server| nodes.take_commands(server));
+    commands.filter(|command| command.contains(KEY)).collect()
+}
+
+fn uncontended_locks_send_no_queue_command(nodes: &Nodes) {
+    for (index, kind) in Kind::ALL.into_iter().chain([Kind::Exclusive; 2]).enumerate() {
+        let client = Client::connect(nodes.builder(), Api::alternating(index, kind));
+        client.acquire(kind).release();
+        nodes.assert_keys(&[]);
+        drop(client);
+        let commands = lock_commands(nodes);
+        assert!(commands.len() >= 2, "{kind:?}: {commands:#?}");
+        assert!(commands.iter().all(|it| !it.contains(QUEUE_KEY)), "{kind:?}: {commands:#?}");
+    }
+}
+
+#[test]
+fn locker_stops_using_the_queue_after_the_contention_ends() {
+    let nodes = Nodes::single();
+    let Holder { guard, locker } = Holder::from_queue(&nodes);
+    guard.release().unwrap();
+    let quiet_round = (0..40).find(|_| {
+        // The pause keeps this from being a retaking loop, which checks for waiters.
+        thread::sleep(ms(10));
+        nodes.take_commands(0);
+        locker.lock(RESOURCE).acquire().unwrap().release().unwrap();
+        locker.flush(LIMIT);
+        lock_commands(&nodes).len() == 2
+    });
+    assert!(quiet_round.is_some());
+}
+
+on_nodes!(waiters_are_silent_while_the_lock_is_unchanged: plain, cluster, old_acl);
+
+fn waiters_are_silent_while_the_lock_is_unchanged(nodes: &Nodes) {
+    if lacks(&nodes.servers()[0], TRACKING) {
+        return;
+    }
+    let holder = Holder::uncontended(nodes);
+    let kinds: Vec<_> = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Multi).collect();
+    let waiters = Waiters::queued(nodes, &kinds);
+    wait_until("the waiters are silent for a second", || {
+        thread::sleep(secs(1));
+        lock_commands(nodes).is_empty()
+    });
+    holder.release();
+    waiters.assert_served_in_order();
+}
+
+/// Returns the number of checks by `waiters` on one node during `extensions` extensions.
+fn checks_during(nodes: &Nodes, holder: Holder, waiters: &Waiters, extensions: u64) -> u64 {
+    let wait_for = |count: u64| {
+        let extended = || holder.locker.stats().unwrap().extended;
+        let target = extended() + count;
+        wait_until("the lock is extended", || extended() >= target);
+    };
+    wait_for(4);
+    nodes.take_commands(0);
+    let before = holder.locker.stats().unwrap().extended;
+    wait_for(extensions);
+    let commands = nodes.take_commands(0);
+    let actual = holder.locker.stats().unwrap().extended - before;
+    let token = holder.guard.token().to_string();
+    let checks = commands.iter().filter(|it| it.contains(KEY) && !it.contains(&token)).count();
+    holder.release();
+    waiters.assert_served_in_order();
+    println!("{checks} checks during {actual} extensions");
+    checks as u64 * extensions / actual
+}
+
+on_nodes!(only_the_first_waiter_follows_a_kept_alive_holder_from_the_queue: single);
+
+fn only_the_first_waiter_follows_a_kept_alive_holder_from_the_queue(nodes: &Nodes) {
+    if lacks(&nodes.servers()[0], TRACKING) {
+        return;
+    }
+    let keep_alive = Some(KeepAlive::default().every(ms(100)));
+    let queue = || Waiters::queued(nodes, &[Kind::Exclusive; 5]);
+    let (holder, waiters) = Holder::ahead_of(nodes, nodes.builder(), keep_alive, queue);
+    assert!(checks_during(nodes, holder, &waiters, 10) <= 15);
+}
+
+on_nodes!(waiters_check_at_most_once_per_extension: plain);
+
+fn waiters_check_at_most_once_per_extension(nodes: &Nodes) {
+    if lacks(&nodes.servers()[0], TRACKING) {
+        return;
+    }
+    let holder = Holder::acquire(nodes.builder(), Some(KeepAlive::default().every(ms(100))));
+    let waiters = Waiters::queued(nodes, &[Kind::Exclusive; 5]);
+    assert!(checks_during(nodes, holder, &waiters, 10) <= 5 * 12);
+}
+
+/// Runs `jobs` jobs with their own lockers on five permits, and checks the calls per job and node.
+fn run_crowd(nodes: &Nodes, jobs: usize, work: Duration) {
+    const PERMITS: Kind = Kind::Permit(5);
+    let owner = connect(nodes.builder());
+    let permits = [(); 5].map(|()| request(&owner, PERMITS).acquire().unwrap());
+    let lockers: Vec<_> = (0..jobs).map(|_| nodes.builder().connect().unwrap()).collect();
+    let (running, peak) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    nodes.take_commands(0);
+    thread::scope(|scope| {
+        for locker in &lockers {
+            let (future, running, peak) =
+                (request(locker, PERMITS).acquire_async(), &running, &peak);
+            scope.spawn(move || {
+                let guard = block_on(future).unwrap();
+                peak.fetch_max(running.fetch_add(1, SeqCst) + 1, SeqCst);
+                thread::sleep(work);
+                running.fetch_sub(1, SeqCst);
+                guard.release().unwrap();
+            });
+        }
+        nodes.wait_for_queue_len(jobs);
+        drop(permits);
+    });
+    let calls = nodes.take_commands(0).iter().filter(|it| it.contains("\"EVAL")).count();
+    println!("{calls} script calls for {jobs} jobs");
+    assert!((2..=5).contains(&peak.into_inner()));
+    assert!(calls <= CALLS_PER_JOB_MAX * jobs, "{calls} script calls for {jobs} jobs");
+    nodes.assert_keys(&[]);
+}
+
+/// Racing for the permits took about 400 calls per job in a crowd of 250.
+const CALLS_PER_JOB_MAX: usize = 40;
+
+fn crowd_for_permits_costs_few_calls_per_job(nodes: &Nodes) {
+    run_crowd(nodes, 30, ms(50));
+}
+
+#[test]
+#[ignore = "long: `make test-all`"]
+fn long_alone_crowd_of_250_for_permits_costs_few_calls_per_job() {
+    let nodes = Nodes::plain();
+    if !lacks(&nodes.servers()[0], TRACKING) {
+        run_crowd(&nodes, 250, ms(200));
+    }
+}
+
+on_nodes!(waiters_do_not_spin_beside_a_holder_on_a_bare_quorum: plain, without_tracking);
+
+/// The free node calls the first waiter whenever it asks, although that waiter cannot get a quorum.
+fn waiters_do_not_spin_beside_a_holder_on_a_bare_quorum(nodes: &Nodes) {
+    let holder = Holder::uncontended(nodes);
+    all_have(nodes.servers(), KEY);
+    nodes.servers()[2].command(&["DEL", KEY]).unwrap();
+    let waiters = Waiters::queued(nodes, &[Kind::Exclusive, Kind::Confirmed, Kind::Shared]);
+    let start = Instant::now();
+    nodes.take_commands(0);
+    thread::sleep(secs(2));
+    let count = nodes.take_commands(0).iter().filter(|it| it.contains(KEY)).count();
+    println!("{count} commands in {:?}", start.elapsed());
+    // This allows a few commands per waiter for each call that lapses.
+    assert!(count as u128 <= start.elapsed().as_millis() / 15, "{count} commands");
+    holder.release();
+    waiters.serve_all();
+    nodes.assert_keys(&[]);
+}

@@ -1,0 +1,7 @@
+//! Compares the Lua scripts with their model, which the simulation and the model checks rely on.
+
+mod counters;
+mod exclusive;
+mod lock_kinds;
+mod queue;
+mod short_paths;

@@ -1,0 +1,122 @@
+//! Compares the batch script and the short fencing paths with the general scripts, on real servers.
+
+use quorlock::{
+    internal::script::Script,
+    testing::{Answer, Server},
+};
+use test_support::{calls, model::batch, programs, random::Random};
+
+use crate::scripts::counters::{MAX, run_id, sum_up};
+
+/// Starts the default server and the other versions that `make setup` fetched.
+fn servers() -> impl Iterator<Item = Server> {
+    let others = programs().into_iter().map(|program| Server::builder().binary(program));
+    [Server::builder()].into_iter().chain(others).map(|builder| builder.start().unwrap())
+}
+
+fn eval(server: &Server, source: &str, keys: &[&str], args: &[&str]) -> Answer {
+    let count = keys.len().to_string();
+    server.command(&[&["EVAL", source, &count], keys, args].concat()).unwrap()
+}
+
+/// Returns the type and contents of `key`, and its TTL rounded up to minutes.
+fn state(server: &Server, key: &str) -> String {
+    let ask = |words: &[&str]| server.command(words).unwrap();
+    let Answer::Integer(ttl) = ask(&["TTL", key]) else { panic!() };
+    let contents = (ask(&["GET", key]), ask(&["HMGET", key, "count", "run"]));
+    format!("{contents:?} {}", if ttl < 0 { ttl } else { (ttl + 59) / 60 })
+}
+
+/// Gives two keys the same random contents.
+fn fill(server: &Server, keys: [&str; 2], random: &mut Random) {
+    let (labelled, longer) = (format!("{TOKEN} me@here"), format!("{TOKEN}0"));
+    let listed = format!("shared:1\nr 0 0 {TOKEN}");
+    let value = random.pick(&[TOKEN, TOKEN, TOKEN, TOKEN, &labelled, &longer, &listed, OTHER, ""]);
+    let way = random.below(12);
+    for key in keys {
+        server.command(&["DEL", key]).unwrap();
+        match way {
+            0 => {}
+            1 => drop(server.command(&["HSET", key, "count", TOKEN]).unwrap()),
+            _ => drop(server.command(&["SET", key, value, "EX", "60"]).unwrap()),
+        }
+    }
+}
+
+#[test]
+fn batch_has_the_effect_of_its_extensions_and_releases() {
+    // A command that does not exist fails like one that the ACL denies.
+    let without_mget = Script::Batch.source().replace("'MGET'", "'NO-MGET'");
+    for server in servers() {
+        let mut random = Random(1);
+        for round in 0..60 {
+            let count = 1 + random.below(4) as usize;
+            let extended = random.below(count as u64 + 1) as usize;
+            let (batched, single) = (&["a", "b", "c", "d"][..count], ["A", "B", "C", "D"]);
+            let ttls = &["600000", "1200000", "1800000", "2400000"][..extended];
+            let run_single = |index: usize| {
+                fill(&server, [batched[index], single[index]], &mut random);
+                let script = if index < extended { Script::Extend } else { Script::Release };
+                let args = [&[TOKEN], ttls.get(index..=index).unwrap_or_default()].concat();
+                match eval(&server, script.source(), &single[index..=index], &args) {
+                    Answer::Integer(code) => format!(":{code}\r\n"),
+                    _ => "-ERR\r\n".into(),
+                }
+            };
+            let expected = batch::reply((0..count).map(run_single));
+            let source = if round % 2 == 0 { Script::Batch.source() } else { &without_mget };
+            let args = [&[TOKEN; 4][..count], ttls].concat();
+            let reply = match eval(&server, source, batched, &args) {
+                Answer::Integer(code) => format!(":{code}\r\n"),
+                Answer::Text(text) => format!("${}\r\n{text}\r\n", text.len()),
+                reply => panic!("{reply:?}"),
+            };
+            assert_eq!(reply, String::from_utf8(expected).unwrap(), "round {round}");
+            for (batched, single) in batched.iter().zip(single) {
+                assert_eq!(state(&server, batched), state(&server, single), "round {round}");
+            }
+        }
+    }
+}
+
+#[test]
+fn short_fenced_acquire_has_the_effect_of_the_general_one() {
+    let without_hincrby = Script::Acquire.source().replace("'HINCRBY'", "'NO-HINCRBY'");
+    let (usual, last, beyond) = ("1766000000000099", (MAX - 1).to_string(), (MAX + 2).to_string());
+    for server in servers() {
+        let run = run_id(&server);
+        for count in
+            [usual, &last, &beyond, "7", "-100000000000000", "sixteen letters.", "0000000000000007"]
+        {
+            for (step, is_taken, source) in [
+                ("1", false, Script::Acquire.source()),
+                ("8", false, Script::Acquire.source()),
+                ("8", true, Script::Acquire.source()),
+                ("1", false, &without_hincrby),
+            ] {
+                let outcome = |args: &[&str]| {
+                    server.command(&["FLUSHALL"]).unwrap();
+                    server.command(&["HSET", "c", "count", count, "run", &run]).unwrap();
+                    if is_taken {
+                        server.command(&["SET", "k", OTHER]).unwrap();
+                    }
+                    let reply = eval(&server, source, &["k", "c"], args);
+                    let reply = match reply {
+                        Answer::Text(text) => sum_up(&text),
+                        error => format!("{error:?}"),
+                    };
+                    (reply, state(&server, "k"), state(&server, "c"))
+                };
+                let general = outcome(&[TOKEN, "60000", "600000", step, "0", &run]);
+                let before = calls(&server, "exists");
+                assert_eq!(outcome(&[TOKEN, "60000", "600000", step, &run]), general, "{count}");
+                if count == usual && source != without_hincrby {
+                    assert_eq!(calls(&server, "exists"), before, "the general path ran");
+                }
+            }
+        }
+    }
+}
+
+const TOKEN: &str = "a000000000000000000000000000000000000000";
+const OTHER: &str = "b000000000000000000000000000000000000000";
