@@ -153,13 +153,15 @@ fn check_names_what_would_make_waiting_faster(nodes: &Nodes) {
 on_nodes!(waiters_killed_before_the_live_one_joins_are_skipped: old_acl; long: plain);
 on_nodes!(waiters_killed_after_the_live_one_joins_are_skipped: plain; long: old_acl);
 
-fn waiters_killed_before_the_live_one_joins_are_skipped(nodes: &Nodes) {
+fn waiters_killed_before_the_live_one_joins_are_skipped(nodes: &mut Nodes) {
+    nodes.stop_monitors();
     let holder = Holder::uncontended(nodes);
     kill(nodes, hundred_waiters(nodes));
     assert_served_promptly(nodes, holder, &Waiters::queued(nodes, &[Kind::Exclusive]));
 }
 
-fn waiters_killed_after_the_live_one_joins_are_skipped(nodes: &Nodes) {
+fn waiters_killed_after_the_live_one_joins_are_skipped(nodes: &mut Nodes) {
+    nodes.stop_monitors();
     let (holder, (processes, live)) = Holder::ahead_of(nodes, nodes.builder(), None, || {
         (hundred_waiters(nodes), Waiters::queued(nodes, &[Kind::Exclusive]))
     });

@@ -2,6 +2,8 @@
 
 use std::{
     io::{BufRead, BufReader},
+    net::Shutdown,
+    os::unix::net::UnixStream,
     sync::{
         Arc, Mutex,
         atomic::{AtomicUsize, Ordering},
@@ -17,19 +19,21 @@ use crate::queue::nodes::wait_until;
 /// A `MONITOR` connection. It prints the latest commands if the test fails.
 pub(crate) struct Monitor {
     port: u16,
+    stream: UnixStream,
     lines: Arc<Mutex<Vec<String>>>,
 }
 
 impl Monitor {
     pub(crate) fn start(server: &Server) -> Self {
-        let mut input = BufReader::new(send(server, &["MONITOR"])).lines();
+        let stream = send(server, &["MONITOR"]);
+        let mut input = BufReader::new(stream.try_clone().unwrap()).lines();
         assert_eq!(input.next().unwrap().unwrap(), "+OK");
         let lines = Arc::new(Mutex::new(Vec::new()));
         let output = lines.clone();
         thread::spawn(move || {
             input.map_while(Result::ok).for_each(|line| output.lock().unwrap().push(line));
         });
-        Self { port: server.port(), lines }
+        Self { port: server.port(), stream, lines }
     }
 
     /// Returns the commands that lockers have sent to `server` since the previous call.
@@ -51,6 +55,8 @@ fn is_from_locker(line: &str) -> bool {
 
 impl Drop for Monitor {
     fn drop(&mut self) {
+        // This fails if the server has already closed the connection.
+        let _ = self.stream.shutdown(Shutdown::Both);
         let Some(lines) = self.lines.lock().ok().filter(|_| thread::panicking()) else {
             return;
         };

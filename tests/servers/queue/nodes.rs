@@ -172,6 +172,12 @@ impl Nodes {
         builder.linger(secs(2)).ttl(TTL).timeout(LIMIT * 2).recheck(secs(3600))
     }
 
+    /// Stops recording commands. For a monitor, a server escapes the whole queue each time that a
+    /// script stores it, which dominates the cost of a long queue.
+    pub(crate) fn stop_monitors(&mut self) {
+        self.monitors.clear();
+    }
+
     /// Returns the commands that lockers have sent to a server since the previous call.
     pub(crate) fn take_commands(&self, server: usize) -> Vec<String> {
         self.monitors[server].take(&self.servers()[server])
