@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use quorlock::{
     AcquireError, Builder, Fencing, FencingToken, Leader, LocalGuard, LocalLocker, LockGuard,
-    LockRequest, Locker, Term,
+    LockRequest, Locker, Term, Token,
 };
 use test_support::is_ready;
 
@@ -131,6 +131,15 @@ impl Guard {
             Self::Locker(guard) => guard.fencing_token(),
             Self::LocalLocker(guard) => guard.fencing_token(),
             Self::Leader(_, term) => Some(term.fencing_token()),
+        }
+    }
+
+    /// Returns the lock's token, which a leader does not report.
+    pub(crate) fn token(&self) -> Option<Token> {
+        match self {
+            Self::Locker(guard) => Some(*guard.token()),
+            Self::LocalLocker(guard) => Some(*guard.token()),
+            Self::Leader(..) => None,
         }
     }
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use quorlock::{
-    Builder,
+    Builder, Token,
     testing::{self, Answer, Server, Servers},
 };
 use test_support::{
@@ -188,6 +188,15 @@ impl Nodes {
         let nodes = unhurried().nodes(&self.observed).key_prefix(PREFIX).status(resource).unwrap();
         let label = |waiter: &quorlock::Waiter| waiter.label.as_deref().unwrap_or("").to_owned();
         nodes.iter().map(|node| node.queue().unwrap_or(&[]).iter().map(label).collect()).collect()
+    }
+
+    /// Returns `true` if every observed node lists each of `tokens` as a holder of [`RESOURCE`].
+    pub(crate) fn all_list(&self, tokens: &[Token]) -> bool {
+        let nodes = unhurried().nodes(&self.observed).key_prefix(PREFIX).status(RESOURCE).unwrap();
+        nodes.iter().all(|node| {
+            let holders = node.state().holders();
+            tokens.iter().all(|token| holders.iter().any(|it| &*it.token == token.as_str()))
+        })
     }
 
     /// Waits until a quorum of all nodes has a queue for `resource` that satisfies `is_expected`.

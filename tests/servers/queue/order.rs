@@ -6,7 +6,7 @@ use test_support::{block_on, ms, on_all, secs};
 
 use crate::queue::{
     client::{Kind, connect, request},
-    nodes::{KEY, Nodes, RESOURCE},
+    nodes::{KEY, Nodes, RESOURCE, wait_until},
     stalls::assert_order,
     waiters::{Holder, Waiters},
 };
@@ -15,7 +15,8 @@ on_nodes!(ten_exclusive_waiters);
 on_nodes!(ten_waiters_of_mixed_kinds: plain, sentinel, cluster, old_acl, old_acl_cluster,
     without_tracking, limited_proxy);
 on_nodes!(multi_resource_waiters: plain; long: cluster);
-on_nodes!(each_free_permit_or_slot_admits_the_next_waiter);
+on_nodes!(each_free_permit_or_slot_admits_the_next_waiter: plain, single, old_acl;
+    long: sentinel, cluster, old_acl_cluster, without_tracking, limited_proxy);
 
 fn assert_served_in_order(nodes: &Nodes, holder: Holder, kinds: &[Kind]) {
     let waiters = Waiters::queued(nodes, kinds);
@@ -91,22 +92,32 @@ fn multi_resource_waiters(nodes: &Nodes) {
     println!("skipped: the machine is too busy to serve four waiters within a second");
 }
 
+/// A node that lacks a holder sees another free permit and calls another waiter. G18 then promises
+/// only that one of the first three waiters is next. A single node never lacks a holder.
 fn each_free_permit_or_slot_admits_the_next_waiter(nodes: &Nodes) {
     let locker = connect(nodes.builder());
     for kind in [Kind::Permit(3), Kind::Slot(3)] {
-        println!("{kind:?}");
-        // Nodes that lack a holder's permit see one more free permit, and call two waiters.
-        crate::queue::stalls::set_order_may_vary(matches!(kind, Kind::Permit(_)));
-        let holders = [(); 3].map(|()| request(&locker, kind).acquire().unwrap());
+        let guards = [(); 3].map(|()| request(&locker, kind).acquire().unwrap());
+        let mut tokens: Vec<_> = guards.iter().map(|guard| *guard.token()).collect();
+        let is_strict = |tokens: &[_]| kind == Kind::Slot(3) || nodes.all_list(tokens);
+        wait_until("every node lists the holders", || is_strict(&tokens));
         let waiters = Waiters::queued(nodes, &[kind; 6]);
-        let mut grants = Vec::new();
-        for (index, holder) in holders.into_iter().enumerate() {
-            holder.release().unwrap();
-            grants.extend(waiters.expect(&[index]));
-        }
-        for index in 3..6 {
-            grants.remove(0);
-            grants.extend(waiters.expect(&[index]));
+        let (mut guards, mut grants) = (guards.into_iter(), Vec::new());
+        let mut waiting: Vec<_> = (0..6).collect();
+        while !waiting.is_empty() {
+            let eligible = if is_strict(&tokens) { 1 } else { 3 };
+            match guards.next() {
+                Some(guard) => guard.release().unwrap(),
+                None => drop(grants.remove(0)),
+            }
+            let grant = waiters.next();
+            let is_eligible = waiting.iter().take(eligible).any(|index| *index == grant.index);
+            assert_order(is_eligible, (kind, grant.index, &waiting, eligible));
+            waiters.assert_waiting();
+            waiting.retain(|index| *index != grant.index);
+            tokens.remove(0);
+            tokens.push(grant.token.unwrap());
+            grants.push(grant);
         }
         drop(grants);
         nodes.assert_keys(&[]);

@@ -3,7 +3,6 @@
 //! The order is only guaranteed if each waiter responds to its turn within 300 ms.
 
 use std::{
-    cell::Cell,
     fmt::Debug,
     panic::{self, RefUnwindSafe},
     sync::atomic::{AtomicBool, Ordering::SeqCst},
@@ -24,18 +23,8 @@ pub(crate) fn assert_order(is_in_order: bool, observed: impl Debug) {
     assert!(is_in_order, "{OUT_OF_ORDER}: {observed:?}");
 }
 
-thread_local! {
-    static MAY_VARY: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Declares whether the order that the test asserts next has a rare, documented exception. A test
-/// that fails there is repeated even without a stall.
-pub(crate) fn set_order_may_vary(may_vary: bool) {
-    MAY_VARY.set(may_vary);
-}
-
 /// Runs `test` up to four times. It is repeated only if [`assert_order`] has failed and the machine
-/// has stalled in the same run, or the order [may vary](set_order_may_vary).
+/// has stalled in the same run.
 pub(crate) fn repeat_if_stalled(test: impl Fn() + RefUnwindSafe) {
     for remaining in (0..4).rev() {
         let is_done = AtomicBool::new(false);
@@ -49,7 +38,7 @@ pub(crate) fn repeat_if_stalled(test: impl Fn() + RefUnwindSafe) {
         let is_order =
             payload.downcast_ref::<String>().is_some_and(|it| it.starts_with(OUT_OF_ORDER));
         println!("the longest stall was {stall:?}");
-        if !is_order || stall < STALL && !MAY_VARY.get() || remaining == 0 {
+        if !is_order || stall < STALL || remaining == 0 {
             panic::resume_unwind(payload);
         }
     }

@@ -6,7 +6,7 @@ use std::{
     time::Instant,
 };
 
-use quorlock::{Builder, FencingToken, KeepAlive, LockGuard, Locker};
+use quorlock::{Builder, FencingToken, KeepAlive, LockGuard, Locker, Token};
 
 use crate::queue::{
     client::{Api, Client, Kind, connect},
@@ -66,6 +66,7 @@ impl Holder {
 pub(crate) struct Grant {
     /// The waiter's position in the order of arrival.
     pub(crate) index: usize,
+    pub(crate) token: Option<Token>,
     pub(crate) fencing_token: Option<FencingToken>,
     /// A lower and an upper bound of the end of the lock's validity.
     pub(crate) valid_until: Option<(Instant, Instant)>,
@@ -113,8 +114,8 @@ impl Waiters {
             let before = Instant::now();
             let valid_until = guard.validity().map(|it| (before + it, Instant::now() + it));
             let (_release, released) = mpsc::channel();
-            let fencing_token = guard.fencing_token();
-            let _ = grants.send(Grant { index, fencing_token, valid_until, _release });
+            let (token, fencing_token) = (guard.token(), guard.fencing_token());
+            let _ = grants.send(Grant { index, token, fencing_token, valid_until, _release });
             let _ = released.recv();
             guard.release();
             client.flush();
