@@ -9,6 +9,7 @@ pub mod fake;
 pub mod features;
 pub mod files;
 pub mod kinds;
+pub mod occupancy;
 pub mod preload;
 pub mod watchdog;
 pub mod world;

@@ -8,6 +8,7 @@ use std::{
 use quorlock::testing::Servers;
 use test_support::{
     features::{TRACKING, lacks},
+    occupancy::Occupancy,
     patient_shared, secs,
 };
 
@@ -22,11 +23,13 @@ fn two_lockers_that_reacquire_immediately_both_get_a_share() {
     }
     let lockers = [(); 2].map(|()| patient_shared(servers.tcp_urls()));
     let (all, got) = (AtomicUsize::new(0), [const { AtomicUsize::new(0) }; 2]);
+    let occupancy = Occupancy::new(1);
     thread::scope(|scope| {
         for (locker, got) in lockers.iter().zip(&got) {
             scope.spawn(|| {
                 while all.fetch_add(1, SeqCst) < LOCKS {
                     let guard = locker.lock("r").timeout(secs(60)).acquire().unwrap();
+                    occupancy.hold();
                     got.fetch_add(1, SeqCst);
                     drop(guard);
                 }

@@ -1,6 +1,7 @@
 //! Multi-resource locks, reader-writer locks, semaphores and slots.
 
 use std::{
+    sync::RwLock,
     thread,
     time::{Duration, Instant},
 };
@@ -9,7 +10,10 @@ use quorlock::{
     AcquireError, Fencing, InvalidRequest, KeepAlive, LocalLocker, LockGuard, Locker,
     testing::{Answer, Server, Servers},
 };
-use test_support::{block_on, calls, on_all, patient_shared, reset_calls, values};
+use test_support::{
+    block_on, calls, ms, occupancy::Occupancy, on_all, patient_shared, reset_calls, unhurried,
+    values,
+};
 
 const TTL: Duration = Duration::from_secs(10);
 
@@ -87,19 +91,20 @@ fn multi_resource_lock_is_lost_with_any_of_its_keys() {
 #[test]
 fn overlapping_resource_sets_do_not_deadlock() {
     let (servers, one, other) = lockers(3);
-    let workers: Vec<_> = [["a", "b"], ["b", "c"], ["c", "a"], ["b", "a"]]
-        .into_iter()
-        .zip([&one, &other, &one, &other])
-        .map(|(set, locker)| {
-            let locker = locker.clone();
-            thread::spawn(move || {
+    let [a, b, c] = [const { Occupancy::new(1) }; 3];
+    let (a, b, c) = (("a", &a), ("b", &b), ("c", &c));
+    thread::scope(|scope| {
+        for (set, locker) in [([a, b], &one), ([b, c], &other), ([c, a], &one), ([b, a], &other)] {
+            scope.spawn(move || {
                 for _ in 0..50 {
-                    locker.lock_all(set).timeout(TTL).acquire().unwrap().release().unwrap();
+                    let request = locker.lock_all(set.map(|(name, _)| name));
+                    let guard = request.timeout(TTL).acquire().unwrap();
+                    set.iter().for_each(|(_, occupancy)| occupancy.hold());
+                    guard.release().unwrap();
                 }
-            })
-        })
-        .collect();
-    workers.into_iter().for_each(|worker| worker.join().unwrap());
+            });
+        }
+    });
     assert_nothing_is_left(&servers, [&one, &other]);
 }
 
@@ -145,22 +150,32 @@ fn readers_share_and_writers_exclude() {
 fn overlapping_readers_do_not_starve_a_writer() {
     let (servers, one, other) = lockers(3);
     let is_over = std::sync::atomic::AtomicBool::new(false);
-    thread::scope(|scope| {
+    let data = RwLock::new(());
+    let writes = thread::scope(|scope| {
         for _ in 0..3 {
             scope.spawn(|| {
                 while !is_over.load(std::sync::atomic::Ordering::Relaxed) {
                     let reader = one.lock("r").shared().timeout(TTL).acquire().unwrap();
+                    let reading = data.try_read().expect("no writer holds the lock");
                     thread::sleep(Duration::from_millis(20));
-                    drop(reader);
+                    drop((reading, reader));
                 }
             });
         }
         thread::sleep(Duration::from_millis(50));
-        for _ in 0..5 {
-            other.lock("r").timeout(TTL).acquire().unwrap().release().unwrap();
-        }
+        // The writer has its own thread, so that the readers also stop if it panics.
+        let writer = scope.spawn(|| {
+            for _ in 0..5 {
+                let writer = other.lock("r").timeout(TTL).acquire().unwrap();
+                assert!(data.try_write().is_ok(), "a reader holds the lock");
+                writer.release().unwrap();
+            }
+        });
+        let writes = writer.join();
         is_over.store(true, std::sync::atomic::Ordering::Relaxed);
+        writes
     });
+    writes.unwrap();
     thread::sleep(Duration::from_millis(500)); // Let the last writer intent expire.
     assert_nothing_is_left(&servers, [&one, &other]);
 }
@@ -247,17 +262,20 @@ fn handoff_after_release_one_locks_every_resource() {
 
 #[test]
 fn multi_resource_waiter_is_woken_after_a_partial_release() {
-    let (_servers, one, _) = lockers(3);
-    let request = one.lock_all(["a", "b"]).ttl(Duration::from_secs(2)).timeout(TTL * 6);
+    let servers = Servers::start(3).unwrap();
+    // Neither an expiry nor a recheck may make up for a missed wake-up.
+    let one = unhurried().nodes(servers.tcp_urls()).recheck(TTL * 60).connect().unwrap();
+    let request = one.lock_all(["a", "b"]).ttl(TTL * 60).timeout(TTL * 6);
+    let b = Occupancy::new(1);
     let first = request.clone().acquire().unwrap();
     let begun = Instant::now();
     thread::scope(|scope| {
         for _ in 0..3 {
             scope.spawn(|| {
                 let mut both = request.clone().acquire().unwrap();
-                thread::sleep(Duration::from_millis(20));
+                b.hold_for(ms(20));
                 both.release_one("a").unwrap();
-                thread::sleep(Duration::from_millis(20));
+                b.hold_for(ms(20));
             });
         }
         thread::sleep(Duration::from_millis(100));
@@ -349,12 +367,15 @@ fn slots_are_interchangeable_numbered_locks() {
 #[test]
 fn contended_slots_serve_every_waiter() {
     let (_servers, one, other) = lockers(3);
+    // Two slots with one holder each imply the limit of two.
+    let slots = &[const { Occupancy::new(1) }; 2];
     thread::scope(|scope| {
         for locker in [&one, &other, &one, &other] {
             scope.spawn(move || {
                 for _ in 0..20 {
                     let slot = locker.slots("s", 2).timeout(TTL).acquire().unwrap();
-                    thread::sleep(Duration::from_millis(1));
+                    let index = [b"s:0", b"s:1"].iter().position(|name| *name == slot.resource());
+                    slots[index.expect("one of the two slots")].hold_for(ms(1));
                     slot.release().unwrap();
                 }
             });

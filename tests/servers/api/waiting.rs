@@ -17,7 +17,9 @@ use test_support::{
     all_have, all_vote, block_on, calls, eventually,
     fake::{Act, Command, Fake},
     features::{TRACKING, lacks},
-    is_ready, ms, patient_shared, proxies,
+    is_ready, ms,
+    occupancy::Occupancy,
+    patient_shared, proxies,
     proxy::{Plan, Proxy},
     reset_calls, secs, unhurried, values,
 };
@@ -211,6 +213,9 @@ fn waiter_checks_the_ttl_once_per_extension() {
 #[test]
 fn recheck_recovers_from_missing_notifications() {
     let servers = Servers::start(3).unwrap();
+    if lacks(&servers[0], TRACKING) {
+        return;
+    }
     let promise = |command: &Command| match &command[..] {
         [client, name, ..]
             if client == b"CLIENT" && (name == b"TRACKING" || name == b"CACHING") =>
@@ -224,13 +229,12 @@ fn recheck_recovers_from_missing_notifications() {
     let urls: Vec<_> = fakes.iter().map(Fake::url).collect();
     let ours = patient_shared(servers.tcp_urls());
     let theirs = unhurried().nodes(&urls).recheck(ms(500)).connect().unwrap();
-    if !theirs.stats().unwrap().nodes[0].tells {
-        return; // The server does not support tracking.
-    }
+    eventually("all are connected", || is_ready(&theirs));
     let told_by = |locker: &Locker| {
         let nodes = locker.stats().unwrap().nodes;
         nodes.iter().filter(|node| node.tells).count()
     };
+    assert_eq!(told_by(&theirs), 3, "every node promises notifications");
     // Each round may expose only two nodes, because the third node's reply is not awaited.
     for _ in 0..6 {
         let looks = theirs.stats().unwrap().looks;
@@ -274,7 +278,7 @@ fn waiter_without_tracking_polls_after_the_retry_delay() {
     thread::scope(|scope| {
         let waiter = wait_for(scope, &often, LONG);
         guard.release().unwrap();
-        waiter.join().unwrap().unwrap().release().unwrap();
+        is_told(waiter).release().unwrap();
     });
 }
 
@@ -282,17 +286,17 @@ fn waiter_without_tracking_polls_after_the_retry_delay() {
 fn local_release_serves_the_next_waiter() {
     let servers = Servers::start(3).unwrap();
     let locker = patient(&servers.tcp_urls()).tracking(false).connect().unwrap();
-    let served = AtomicUsize::new(0);
+    let (occupancy, started) = (Occupancy::new(1), Instant::now());
     thread::scope(|scope| {
         for _ in 0..10 {
             scope.spawn(|| {
                 let guard = locker.lock("r").timeout(LONG).acquire().unwrap();
-                served.fetch_add(1, Ordering::SeqCst);
+                occupancy.hold_for(ms(1));
                 drop(guard);
             });
         }
     });
-    assert_eq!(served.into_inner(), 10);
+    assert!(started.elapsed() < LONG / 2, "a waiter was served only at its deadline");
     eventually("the last release arrives", || values(&servers, "r") == [None, None, None]);
 }
 
@@ -414,7 +418,7 @@ fn waiter_survives_dropped_connections() {
             proxy.set(Plan::default());
         }
         guard.release().unwrap();
-        waiter.join().unwrap().unwrap().release().unwrap();
+        is_told(waiter).release().unwrap();
     });
 }
 
@@ -428,13 +432,16 @@ fn each_of_two_lockers_gets_its_share() {
     }
     let (all, got) = (AtomicUsize::new(0), [const { AtomicUsize::new(0) }; 2]);
     let lockers = [(); 2].map(|()| patient_shared(servers.tcp_urls()));
+    let occupancy = &Occupancy::new(1);
     thread::scope(|scope| {
         for (locker, got) in lockers.iter().zip(&got) {
             for _ in 0..3 {
                 let (locker, all) = (locker.clone(), &all);
                 scope.spawn(move || {
                     while all.fetch_add(1, Ordering::SeqCst) < LOCKS {
-                        drop(locker.lock("r").timeout(LONG).acquire().unwrap());
+                        let guard = locker.lock("r").timeout(LONG).acquire().unwrap();
+                        occupancy.hold();
+                        drop(guard);
                         got.fetch_add(1, Ordering::SeqCst);
                     }
                 });

@@ -2,12 +2,15 @@
 //! locks.
 
 use std::{
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
     thread,
     time::{Duration, Instant},
 };
 
-use quorlock::{Builder, KeepAlive, Locker, NodeStats, Vote};
+use quorlock::{Builder, KeepAlive, Locker, LostSignal, NodeStats, Vote};
 use test_support::{calls, eventually, is_ready, ms, secs};
 
 use crate::failover::fleet::Pair;
@@ -29,6 +32,26 @@ fn first(locker: &Locker) -> NodeStats {
     locker.stats().unwrap().nodes.remove(0)
 }
 
+/// Takes turns on one lock until `is_over`, and returns their number. `holder` stores the signal of
+/// the guard that is in use.
+fn pass(locker: &Locker, holder: &Mutex<Option<LostSignal>>, is_over: &AtomicBool) -> usize {
+    let mut turns = 0;
+    while !is_over.load(Ordering::SeqCst) {
+        let guard = locker.lock("passed").timeout(secs(20)).acquire().unwrap();
+        // A paused thread can outlast the short TTL, so only two valid guards are an overlap.
+        let other = holder.lock().unwrap().replace(guard.lost_signal());
+        let is_other_valid = other.is_some_and(|signal| signal.reason().is_none());
+        assert!(!(is_other_valid && guard.is_valid()), "two holders");
+        thread::sleep(ms(1));
+        holder.lock().unwrap().take();
+        drop(guard);
+        // Give a waiter that has to poll a chance to find the lock free.
+        thread::sleep(ms(20));
+        turns += 1;
+    }
+    turns
+}
+
 /// Applies `how` to the first of three services. Asserts that locks keep working and that the new
 /// master eventually votes.
 fn fails_over(how: fn(&mut Pair)) {
@@ -37,6 +60,7 @@ fn fails_over(how: fn(&mut Pair)) {
     let held = ours.lock("held").keep_alive(KeepAlive::default()).try_acquire().unwrap();
     let (is_over, before) = (AtomicBool::new(false), pairs[0].address(0));
     assert_eq!(first(&ours).master.unwrap().to_string(), before);
+    let holder = Mutex::new(None);
     thread::scope(|scope| {
         let fast = scope.spawn(|| {
             let mut taken = 0;
@@ -48,21 +72,7 @@ fn fails_over(how: fn(&mut Pair)) {
             taken
         });
         // Two lockers pass a lock back and forth through the nodes.
-        let passed = [&ours, &theirs].map(|locker| {
-            let is_over = &is_over;
-            scope.spawn(move || {
-                let mut passed = 0;
-                while !is_over.load(Ordering::SeqCst) {
-                    let guard = locker.lock("passed").timeout(secs(20)).acquire().unwrap();
-                    thread::sleep(ms(1));
-                    drop(guard);
-                    // Give a waiter that has to poll a chance to find the lock free.
-                    thread::sleep(ms(20));
-                    passed += 1;
-                }
-                passed
-            })
-        });
+        let passed = [&ours, &theirs].map(|locker| scope.spawn(|| pass(locker, &holder, &is_over)));
         let begun = Instant::now();
         how(&mut pairs[0]);
         let after = pairs[0].address(1);

@@ -13,7 +13,9 @@ use quorlock::{
     testing::{Answer, Network, Servers},
 };
 use test_support::{
-    eventually, is_ready, ms, proxies,
+    eventually, is_ready, ms,
+    occupancy::Occupancy,
+    proxies,
     proxy::{Plan, Proxy},
     secs, size, values,
 };
@@ -141,8 +143,10 @@ fn l8_split_votes_leave_no_keys_and_resolve_quickly() {
             _ => false,
         })
     });
+    let occupancy = Occupancy::new(1);
     let attempts = together(&|locker| {
         let guard = locker.lock("r").timeout(secs(120)).acquire()?;
+        occupancy.hold_for(ms(10));
         let number = guard.attempt().number();
         guard.release().map(|()| number).map_err(|error| panic!("{error}"))
     });
