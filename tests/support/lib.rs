@@ -5,6 +5,7 @@ pub mod asked;
 pub mod authority;
 pub mod child;
 pub mod cluster;
+pub mod extending;
 pub mod fake;
 pub mod features;
 pub mod files;

@@ -1,13 +1,14 @@
 //! Permissions on a cluster node, including slot migration and the keys of fencing counters.
 
 use quorlock::{
-    FindingKind, Severity,
+    Attempt, FindingKind, NodeError, Severity,
     internal::{acl::Scope, hash_slot::slot_of},
     testing::Server,
 };
 use test_support::{
     cluster::Cluster,
     eventually,
+    extending::extend_despite,
     features::{ACL, lacks},
     on_all, secs, size,
 };
@@ -74,7 +75,10 @@ fn lock_in_a_migrating_slot_needs_asking() {
         node.builder().connect().unwrap().lock("r").try_acquire().unwrap_err();
 
         node.grant_all_except("nothing");
-        eventually("the lock is extended", || guard.extend(secs(600)).is_ok());
+        let is_denied = |attempt: &Attempt| {
+            attempt.votes().any(|(_, vote)| matches!(vote.error(), Some(NodeError::Auth(_))))
+        };
+        extend_despite(is_denied, || guard.extend(secs(600)));
         let before = size(&cluster.servers[to]);
         guard.release().unwrap();
         assert_eq!(size(&cluster.servers[to]), before - 1);
@@ -87,8 +91,11 @@ fn granted_permission_takes_effect_without_a_reconnect() {
         node.grant_all_except("+pttl");
         let locker = node.builder().connect().unwrap();
         locker.lock("r").shared().try_acquire().unwrap_err();
+        let connections = node.connections();
         on_all(node.servers, &["ACL", "SETUSER", "q", "+pttl"]);
         eventually("the locker recovers", || locker.lock("r").shared().try_acquire().is_ok());
+        // The locker may connect to further masters in the meantime.
+        assert!(node.connections().is_superset(&connections), "a connection was closed");
         assert!(locker.stats().unwrap().nodes[0].last_error.is_none());
     });
 }

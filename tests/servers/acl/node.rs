@@ -1,6 +1,6 @@
 //! Runs every kind of lock as an ACL user with one permission removed, on any type of node.
 
-use std::thread;
+use std::{collections::BTreeSet, thread};
 
 use quorlock::{
     Builder, Fencing, FindingKind, LockRequest, Locker,
@@ -51,6 +51,21 @@ impl Node<'_> {
     pub(crate) fn connect(&self) -> Result<[Locker; 2], String> {
         let connect = || self.builder().connect().map_err(|error| error.to_string());
         Ok([connect()?, connect()?])
+    }
+
+    /// Returns the user's connections, each as its server's port and its client ID.
+    pub(crate) fn connections(&self) -> BTreeSet<(u16, String)> {
+        let mut connections = BTreeSet::new();
+        for server in self.servers {
+            let Answer::Text(clients) = server.command(&["CLIENT", "LIST"]).unwrap() else {
+                panic!("no list");
+            };
+            let own = clients.lines().filter(|line| line.split(' ').any(|it| it == "user=q"));
+            let ids = own.filter_map(|line| line.split(' ').next());
+            connections.extend(ids.map(|id| (server.port(), id.to_owned())));
+        }
+        assert!(!connections.is_empty(), "the user is not connected");
+        connections
     }
 
     /// Replaces the user's permissions with `rules`.

@@ -65,10 +65,12 @@ fn granted_permission_takes_effect_without_a_reconnect() {
         let mut guard = downgrading.lock("w").try_acquire().unwrap();
         guard.downgrade(secs(600)).unwrap_err();
 
+        let connections = node.connections();
         on_all(node.servers, &["ACL", "SETUSER", "q", "+time"]);
         eventually("Locker recovers", || locker.lock("r").shared().try_acquire().is_ok());
         eventually("LocalLocker recovers", || local.lock("r").shared().try_acquire().is_ok());
         eventually("the downgrade succeeds", || guard.downgrade(secs(600)).is_ok());
+        assert_eq!(node.connections(), connections);
         assert!(locker.stats().unwrap().nodes[0].last_error.is_none());
     });
 }

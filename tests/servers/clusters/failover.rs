@@ -11,7 +11,12 @@ use quorlock::{
     internal::hash_slot::slot_of,
     testing::{Server, Servers},
 };
-use test_support::{cluster::Cluster, eventually, ms, no_quorum, said, secs, unhurried};
+use test_support::{
+    cluster::Cluster,
+    eventually,
+    extending::{extend_despite, outage},
+    ms, no_quorum, said, secs, unhurried,
+};
 
 /// Waits until `replica` has become a master and the cluster is healthy.
 fn promoted(cluster: &Cluster, replica: usize) {
@@ -67,7 +72,7 @@ fn new_master_extends_only_a_lock_that_outlasts_the_old_master() {
         let (_, vote) = attempt.votes().next().unwrap();
         matches!(vote, Vote::Failed(NodeError::Restarted { .. }))
     };
-    eventually("the lock is extended", || held.extend(secs(30)).is_ok());
+    extend_despite(|attempt| outage(attempt) || is_doubted(attempt), || held.extend(secs(30)));
     // Clients may use the old master for five seconds, so a lock that ends sooner is in doubt.
     let error = held.extend(secs(1)).unwrap_err();
     assert!(
@@ -172,7 +177,7 @@ fn removing_a_master_does_not_affect_locks() {
     cluster.await_ok();
     cluster.servers[2].kill().unwrap();
     // The first extension may go to the dead server.
-    eventually("it is extended", || held.extend(secs(60)).is_ok());
+    extend_despite(outage, || held.extend(secs(60)));
     held.release().unwrap();
     for _ in 0..10 {
         locker.lock(&name).try_acquire().unwrap().release().unwrap();

@@ -1,7 +1,12 @@
 //! Locks on a single Sentinel or cluster node that are held across its failover.
 
-use quorlock::{ExtendError, Fencing, NodeError, testing::Server};
-use test_support::{cluster::Cluster, eventually, secs, unhurried};
+use quorlock::{Fencing, testing::Server};
+use test_support::{
+    cluster::Cluster,
+    eventually,
+    extending::{extend_despite, outage},
+    secs, unhurried,
+};
 
 use crate::failover::fleet::Pair;
 
@@ -40,13 +45,6 @@ fn assert_extended(url: &str, replica: &Server, tag: &str, fail_over: impl FnOnc
         locker.stats().unwrap().nodes[0].stays_away.is_some()
     });
     for guard in guards.iter().chain(&guards) {
-        eventually("the lock is extended", || match guard.extend(secs(600)) {
-            Err(ExtendError::NoQuorum { attempt, .. }) => {
-                let (_, vote) = attempt.votes().next().unwrap();
-                assert!(!matches!(vote.error(), Some(NodeError::Restarted { .. })), "{attempt}");
-                false
-            }
-            result => result.map(|_| true).unwrap(),
-        });
+        extend_despite(outage, || guard.extend(secs(600)));
     }
 }

@@ -1,9 +1,11 @@
 //! Repair of every lock kind on Sentinel and cluster nodes.
 
-use quorlock::testing::Servers;
+use quorlock::{Attempt, NodeError, testing::Servers};
 use test_support::{
     cluster::Cluster,
-    eventually, is_ready,
+    eventually,
+    extending::{extend_despite, is_outage},
+    is_ready,
     kinds::{hold_every_kind, key_of},
     secs, unhurried,
 };
@@ -18,9 +20,14 @@ fn repaired_sentinel_and_cluster_nodes_keep_every_kind_without_the_plain_node() 
     let locker = unhurried().nodes(urls).ttl(secs(600)).connect().unwrap();
     eventually("all nodes are connected", || is_ready(&locker));
     let guards = hold_every_kind(&locker);
+    // On a busy machine, the second or third node can be reported as down, or join late.
+    let is_interrupted = |attempt: &Attempt| {
+        let mut errors = attempt.votes().skip(1).filter_map(|(_, vote)| vote.error());
+        errors.any(|error| is_outage(error) || matches!(error, NodeError::Joining))
+    };
     let extend_all = || {
         for guard in &guards {
-            eventually(key_of(guard), || guard.extend(secs(600)).is_ok());
+            extend_despite(is_interrupted, || guard.extend(secs(600)));
         }
     };
     let await_repair = || {

@@ -8,8 +8,11 @@ use quorlock::{
     testing::{Data, Servers},
 };
 use test_support::{
-    connected_by, eventually, ms, no_quorum, patient, patient_shared, preload::Preload, pttl, said,
-    secs, values,
+    connected_by, eventually,
+    extending::{disconnection, extend_despite},
+    ms, no_quorum, patient, patient_shared,
+    preload::Preload,
+    pttl, said, secs, values,
 };
 
 /// Returns a locker without a restart guard, so that tests see what restarted servers remember.
@@ -57,7 +60,7 @@ fn c4_clean_restart_keeps_the_lock_and_its_expiry() {
         assert!((1..before).contains(&pttl(server, "r")));
     }
     refused(&theirs);
-    eventually("it is extended", || guard.extend(secs(60)).is_ok());
+    extend_despite(disconnection, || guard.extend(secs(60)));
     guard.release().unwrap();
     assert_eq!(ours.flush(secs(5)), 0);
     assert_eq!(values(&servers, "r"), [None, None, None]);

@@ -12,6 +12,7 @@ use quorlock::{
 };
 use test_support::{
     all_have, connected_by, eventually,
+    extending::{disconnection, extend_despite},
     features::{ACL, lacks},
     ms, patient_shared, secs, unhurried, values,
 };
@@ -163,7 +164,7 @@ fn quarantined_node_still_extends_and_releases() {
         servers[i].kill().unwrap();
         servers[i].restart(Data::Keep).unwrap();
     }
-    eventually("the nodes are connected again", || held.extend(LONG).is_ok());
+    extend_despite(disconnection, || held.extend(LONG));
     let error = locker.lock("other").try_acquire().unwrap_err();
     assert!(error.attempt().is_some_and(restarted), "{error}");
     held.release().unwrap();

@@ -7,11 +7,14 @@ use std::{
     thread,
 };
 
-use quorlock::{ConfigError, ExtendError, KeepAlive, KeyState, Locker, testing::Servers};
+use quorlock::{ConfigError, KeepAlive, KeyState, Locker, testing::Servers};
 use test_support::{
     connected_by, eventually,
+    extending::{disconnection_or_login, extend_despite},
     features::{ACL, lacks},
-    is_ready, ms, on_all, secs, size, unhurried, values,
+    is_ready, ms,
+    occupancy::Occupancy,
+    on_all, secs, size, unhurried, values,
 };
 
 /// Starts three servers whose user `locks` has this password. Returns `None` without ACL support.
@@ -60,7 +63,7 @@ fn rotating_the_password_every_second_loses_no_lock() {
     let request = locker.lock("held").ttl(secs(10)).keep_alive(KeepAlive::default().every(ms(100)));
     let held = request.try_acquire().unwrap();
     let rotations = std::env::var("ROTATIONS").map_or(5, |count| count.parse().unwrap());
-    let is_over = AtomicBool::new(false);
+    let (is_over, occupancy) = (AtomicBool::new(false), Occupancy::new(1));
     let pairs = thread::scope(|scope| {
         let workers = [(); 2].map(|()| {
             scope.spawn(|| {
@@ -68,10 +71,8 @@ fn rotating_the_password_every_second_loses_no_lock() {
                 while !is_over.load(Ordering::SeqCst) {
                     let guard = locker.lock("r").timeout(secs(60)).acquire().unwrap();
                     // The queue can grant a bare quorum, which may include the reconnecting node.
-                    eventually("the lock is extended", || match guard.extend(secs(60)) {
-                        Err(ExtendError::NoQuorum { .. }) => false,
-                        result => result.map(|_| true).unwrap(),
-                    });
+                    extend_despite(disconnection_or_login, || guard.extend(secs(60)));
+                    occupancy.hold();
                     guard.release().unwrap();
                     pairs += 1;
                 }
@@ -90,7 +91,7 @@ fn rotating_the_password_every_second_loses_no_lock() {
         is_over.store(true, Ordering::SeqCst);
         workers.map(|worker| worker.join().unwrap())
     });
-    println!("{pairs:?} pairs");
+    assert!(pairs.iter().all(|count| *count > 0), "{pairs:?} pairs");
     assert!(held.is_valid());
     assert!(locker.stats().unwrap().nodes.iter().all(|node| node.login_error.is_none()));
     held.release().unwrap();
@@ -138,7 +139,7 @@ fn local_locker_accepts_new_credentials() {
     rotate(&servers, "second");
     locker.set_credentials("locks", "second").unwrap();
     on_all(&servers, &["CLIENT", "KILL", "USER", "locks"]);
-    eventually("it goes on", || guard.extend(secs(600)).is_ok());
+    extend_despite(disconnection_or_login, || guard.extend(secs(600)));
     guard.release().unwrap();
     assert_refusals(
         &servers,
@@ -189,7 +190,7 @@ fn a_password_in_a_file_is_read_at_each_login() {
     rotate(&servers, "second");
     fs::write(&path, "second").unwrap();
     on_all(&servers, &["CLIENT", "KILL", "USER", "locks"]);
-    eventually("it goes on", || guard.extend(secs(600)).is_ok());
+    extend_despite(disconnection_or_login, || guard.extend(secs(600)));
     let status = builder.connect_timeout(secs(10)).status("r").unwrap();
     assert!(status.iter().all(|node| matches!(node.state(), KeyState::Held { .. })), "{status:?}");
     guard.release().unwrap();
