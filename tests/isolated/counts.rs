@@ -715,13 +715,20 @@ fn commands_of_a_fenced_pair() {
             counters(&servers).windows(2).any(|two| two[0] != two[1])
         } {}
         let books = Books::new(&locker, &servers);
-        let cost = || {
-            let cost = books.of(pair);
+        let is_exact = |_: &u32| {
+            let mut elapsed = Duration::ZERO;
+            let cost = books.of(|| {
+                let guard = request().try_acquire().unwrap();
+                elapsed = guard.attempt().elapsed();
+                guard.release().unwrap();
+            });
             assert!(cost.iter().all(|entry| entry.set == 1), "{cost:?}");
-            cost.iter().map(|entry| entry.scripts).sum::<u64>()
+            let scripts = cost.iter().map(|entry| entry.scripts).sum::<u64>();
+            // A confirmation that takes a millisecond may be repeated with the third node.
+            let is_slow = fencing == Fencing::Confirmed && elapsed >= Duration::from_millis(1);
+            assert!(scripts == runs || scripts > runs && is_slow, "{cost:?} in {elapsed:?}");
+            scripts == runs
         };
-        // On a busy machine a slow confirmation causes another round, so take the minimum.
-        let least = (0..100).map(|_| cost()).min();
-        assert_eq!(least, Some(runs), "{fencing:?}");
+        assert_ne!((0..100).filter(is_exact).count(), 0, "every confirmation was repeated");
     }
 }

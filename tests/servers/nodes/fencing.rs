@@ -297,6 +297,22 @@ fn run_where(server: &Server, info: &str, script: Script, args: &[&str]) -> Answ
     server.command(&[&["EVAL", &source, "2", "r", COUNTER], args].concat()).unwrap()
 }
 
+/// Returns the result of a run of `work` during which the server's clock stayed in one second. With
+/// a stubbed uptime, the server's identity changes every second.
+fn within_one_second(server: &Server, work: impl Fn() -> bool) -> bool {
+    let second = || match server.command(&["TIME"]).unwrap() {
+        Answer::Array(mut time) => time.remove(0),
+        answer => panic!("{answer:?}"),
+    };
+    let mut result = false;
+    eventually("a run fits into one second", || {
+        let before = second();
+        result = work();
+        second() == before
+    });
+    result
+}
+
 #[test]
 fn server_without_a_run_id_is_identified_by_uptime_or_replication_id() {
     let server = Server::start().unwrap();
@@ -318,11 +334,10 @@ fn server_without_a_run_id_is_identified_by_uptime_or_replication_id() {
         // The uptimes differ so much that the exact second of the query does not matter.
         ["uptime_in_seconds:1000000", "uptime_in_seconds:0"],
     ] {
-        // The counter increments by one while the identity is unchanged. Try twice, because the
-        // clock may tick in between.
-        let steady = (0..2).any(|_| acquire(before) + 1 == acquire(before));
-        assert!(steady, "{before}");
-        assert!((0..2).any(|_| confirm(before, acquire(before))), "{before}");
+        // The counter increments by one while the identity is unchanged.
+        let is_steady = within_one_second(&server, || acquire(before) + 1 == acquire(before));
+        assert!(is_steady, "{before}");
+        assert!(within_one_second(&server, || confirm(before, acquire(before))), "{before}");
         let count = acquire(before);
         assert!(!confirm(after, count), "{after} confirms what {before} has counted");
         assert!(acquire(after) > count + 1, "{after} does not go on from the clock");
