@@ -115,7 +115,7 @@ fn key_that_the_acl_no_longer_allows_fails_alone() {
 fn server_with_compare_and_delete_gets_no_batched_releases() {
     let servers = Servers::start(1).unwrap();
     let Some(command) = own_release(&servers[0]) else {
-        return;
+        return println!("skipped: this server knows neither DELEX nor DELIFEQ");
     };
     let locker = patient_shared(servers.tcp_urls());
     let _guards = hold_all(&locker);

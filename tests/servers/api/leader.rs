@@ -76,8 +76,10 @@ fn election_wakes_waiters_and_drops_cancelled_wakers() {
     thread::scope(|scope| {
         let waiting: Vec<_> = (0..4).map(|_| scope.spawn(|| leader.elected(secs(60)))).collect();
         holder.release().unwrap();
+        let released_at = std::time::Instant::now();
         let terms = waiting.into_iter().map(|thread| number(&thread.join().unwrap().unwrap()));
         assert_eq!(terms.collect::<Vec<_>>(), [number(&leader.term().unwrap()); 4]);
+        assert!(released_at.elapsed() < secs(30), "a waiter woke only at its deadline");
     });
     locker.close(secs(60)).unwrap();
     assert!(!leader.is_leader());

@@ -7,6 +7,7 @@ use std::{
         atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
     },
     thread,
+    time::Instant,
 };
 
 use quorlock::{Fencing, KeepAlive, Locker, internal::hash_slot::slot_of};
@@ -46,16 +47,20 @@ fn locks_work_at_every_stage_of_a_migration() {
 #[test]
 fn waiter_is_woken_after_its_slot_migrates() {
     let cluster = Cluster::start(3, &[]);
-    let lockers = [(); 2].map(|()| unhurried().node(cluster.url()).connect().unwrap());
+    // Neither a recheck nor the last attempt may make up for a missed wake-up.
+    let builder = unhurried().node(cluster.url()).recheck(secs(3600));
+    let lockers = [(); 2].map(|()| builder.clone().connect().unwrap());
     let name = cluster.name_at(2);
     let held = lockers[0].lock(&name).ttl(secs(600)).try_acquire().unwrap();
     thread::scope(|scope| {
-        let wait = || lockers[1].lock(&name).timeout(secs(600)).acquire().unwrap().release();
+        let wait = || lockers[1].lock(&name).timeout(secs(120)).acquire().unwrap().release();
         let waiter = scope.spawn(wait);
         eventually("it has tried", || lockers[1].stats().unwrap().attempts > 0);
         cluster.move_slots(&[slot(&name)], 0);
         held.release().unwrap();
+        let released_at = Instant::now();
         waiter.join().unwrap().unwrap();
+        assert!(released_at.elapsed() < secs(60), "the waiter woke only at its deadline");
     });
 }
 

@@ -16,7 +16,7 @@ use test_support::{
     eventually,
     fake::{Act, Command, Fake, Speaker},
     features::{ACL, lacks},
-    no_quorum, secs, unhurried,
+    info, no_quorum, secs, unhurried,
 };
 
 /// Starts a fake in front of `server` that handles commands with `instead`.
@@ -69,7 +69,10 @@ fn busy_reply_to_select_is_retried() {
         _ => Act::Forward,
     });
     let builder = unhurried().node(format!("{}/3", fake.url())).connect_timeout(secs(10));
-    builder.connect().unwrap().lock("r").try_acquire().unwrap().release().unwrap();
+    let guard = builder.connect().unwrap().lock("r").try_acquire().unwrap();
+    let keyspace = info(&server, "keyspace");
+    assert!(keyspace.contains("db3:keys=1,") && !keyspace.contains("db0:"), "{keyspace}");
+    guard.release().unwrap();
 }
 
 /// Starts a proxy that disconnects at any command that starts with an entry of `refused`.
@@ -146,7 +149,7 @@ fn identified_node_has_no_vote_until_it_answers_info_again() {
         cuts.load(Ordering::SeqCst) >= 6
     });
     refuses.store(false, Ordering::SeqCst);
-    eventually("it has a vote", || locker.lock("r").timeout(secs(5)).acquire().is_ok());
+    locker.lock("r").timeout(secs(120)).acquire().unwrap().release().unwrap();
     assert!(node().identified);
 }
 
