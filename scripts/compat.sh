@@ -10,10 +10,13 @@
 #   quorlock   the command
 #   probe      tests/compat/probe, linked with that version of the library
 #   api-*.json rustdoc's output (only for the newest release and the working tree)
+#
+# The files of a release are kept until the probe, the compiler or the way of building them changes.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 root=$PWD
 work=$root/target/compat
+manifest=tests/compat/Cargo.toml
 
 # One target directory and one profile, so that the builds share their dependencies.
 export CARGO_TARGET_DIR=$work/cargo CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0
@@ -44,28 +47,19 @@ require_openssl() {
 extract() { # commit
     local tree=$work/sources/$1
     [ -d "$tree" ] && return
-    rm -rf "$tree.partial"
-    mkdir -p "$tree.partial"
-    git archive "$1" | tar -x -C "$tree.partial"
-    mv "$tree.partial" "$tree"
+    rm -rf "$tree.partial" && mkdir -p "$tree.partial" &&
+        git archive "$1" | tar -x -C "$tree.partial" &&
+        mv "$tree.partial" "$tree"
 }
 
-# Builds a version as a dependency of a generated package. Built directly, all versions would have the same
-# fingerprint in the shared target directory, and cargo could take one for another.
-build() { # name, source tree, format
-    local name=$1 tree=$2 format=$3 out=$work/builds/$1 features
-    local probe_features='' probe_dependencies=''
-    if [ "$format" != 1 ]; then
-        probe_features='"format-2"'
-        probe_dependencies=$'metrics = "0.25"\nserde_json = "1"'
-    fi
-    log "building $name"
-    mkdir -p "$out/package"
-    ln -sfn "$tree" "$out/source"
-    features=$(sed -n '/^\[features\]/,/^\[/s/^\([a-z0-9_-]*\) *=.*/"\1",/p' "$tree/Cargo.toml")
-    cat >"$out/package/Cargo.toml" <<MANIFEST
+# Prints the manifest of a package that links the probe with a release. Built directly, all releases would
+# have the same fingerprint in the shared target directory, and cargo could take one for another.
+release_manifest() { # commit, format
+    local tree=$work/sources/$1 features
+    features=$(sed -n '/^\[features\]/,/^\[/s/^\([a-z0-9_-]*\) *=.*/"\1",/p' "$tree/Cargo.toml") || return
+    cat <<MANIFEST
 [package]
-name = "probe-$name"
+name = "probe-$1"
 edition = "2024"
 
 [workspace]
@@ -75,30 +69,81 @@ name = "probe"
 path = "$root/tests/compat/probe/main.rs"
 
 [features]
-default = [$probe_features]
-format-2 = []
+default = ["format-$2"]
+$(grep '^format-' "$manifest")
 
 [dependencies]
 quorlock = { path = "$tree", features = [$features] }
-$probe_dependencies
+$(sed -n '/^\[dependencies\]/,/^\[/{/^[a-z]/p;}' "$manifest" | grep -v '^quorlock ')
 MANIFEST
-    cp "$tree/Cargo.lock" "$out/package/Cargo.lock"
-    cargo build --manifest-path "$out/package/Cargo.toml" -p "probe-$name" -p quorlock --bins
-    cp -f "$CARGO_TARGET_DIR"/debug/{quorlock,probe} "$out"
+}
+
+# Copies the programs that cargo has just built, before the next build replaces them.
+collect() { # name, source tree
+    local out=$work/builds/$1
+    mkdir -p "$out" && ln -sfn "$2" "$out/source" && cp -f "$CARGO_TARGET_DIR"/debug/{quorlock,probe} "$out"
+}
+
+build_release() { # commit, format
+    local out=$work/builds/$1 inputs
+    extract "$1" || return
+    inputs=$({ rustc -vV && release_manifest "$@" && cat scripts/compat.sh tests/compat/probe/*; } | cksum) || return
+    if [ -x "$out/quorlock" ] && [ -x "$out/probe" ] && [ "$(cat "$out/inputs" 2>/dev/null)" = "$inputs" ]; then
+        log "$1 is up to date"
+        return
+    fi
+    rm -rf "$out" && mkdir -p "$out/package" &&
+        release_manifest "$@" >"$out/package/Cargo.toml" &&
+        cp tests/compat/Cargo.lock "$out/package" &&
+        cargo build --manifest-path "$out/package/Cargo.toml" -p "probe-$1" -p quorlock --bins &&
+        collect "$1" "$work/sources/$1" &&
+        echo "$inputs" >"$out/inputs"
+}
+
+# Runs cargo with clippy as the compiler of tests/compat, whose manifest denies warnings. `cargo clippy`
+# would process every dependency a second time.
+cargo_with_clippy() { # subcommand, arguments...
+    RUSTC_WORKSPACE_WRAPPER=clippy-driver cargo "$1" --manifest-path "$manifest" "${@:2}"
+}
+
+build_current() {
+    cargo_with_clippy build -p compat -p quorlock --bins && collect current "$root"
+}
+
+build_tests() { cargo_with_clippy test --lib --no-run; }
+
+rustdoc_json() { # output file, cargo arguments...
+    local json=$CARGO_TARGET_DIR/doc/quorlock.json
+    # Without its output file, cargo cannot take another version's run for this one.
+    rm -f "$json" &&
+        cargo rustdoc -p quorlock --lib "${@:2}" -- -Z unstable-options --output-format json --cap-lints allow &&
+        mv "$json" "$1"
 }
 
 document() { # name
-    local out=$work/builds/$1 json=$CARGO_TARGET_DIR/doc/quorlock.json features flags
-    log "listing the API of $1"
-    for features in all default; do
-        flags=(--lib --locked)
-        [ "$features" = default ] || flags+=(--all-features)
-        # Without its output file, cargo cannot take another version's run for this one.
-        rm -f "$json"
-        (cd -P "$out/source" &&
-            cargo rustdoc "${flags[@]}" -- -Z unstable-options --output-format json --cap-lints allow)
-        mv "$json" "$out/api-$features.json"
-    done
+    local out=$work/builds/$1 package=$work/builds/$1/package/Cargo.toml
+    if [ "$1" = current ]; then
+        package=$manifest
+    elif [ -s "$out/api-all.json" ] && [ -s "$out/api-default.json" ]; then
+        log "the API of $1 is up to date"
+        return
+    fi
+    rustdoc_json "$out/api-all.json" --manifest-path "$package" &&
+        (cd -P "$out/source" && rustdoc_json "$out/api-default.json" --locked)
+}
+
+check_format() { cargo fmt --manifest-path "$manifest" --check; }
+
+# The tests mostly wait for other processes, so there are more threads than cores.
+run_tests() { # test filter...
+    COMPAT_BUILDS=$work/builds RUST_TEST_THREADS=${RUST_TEST_THREADS:-8} cargo_with_clippy test --lib -- "$@"
+}
+
+# Runs a step, prints its elapsed and CPU time, and exits if it fails, because later steps need its files.
+required_step() { # command...
+    local TIMEFORMAT='   CPU: %0U s user, %0S s system'
+    time step "$@"
+    [ ${#failed_steps[@]} = 0 ] || die "failed: $*"
 }
 
 commits=() formats=()
@@ -109,20 +154,15 @@ done < <(grep '^[^#]' tests/compat/releases.txt)
 
 require_openssl
 scripts/setup.sh
-export QUORLOCK_SERVER=${QUORLOCK_SERVER:-$(cat .tools/server)}
+# shellcheck source=scripts/results.sh
+source scripts/results.sh
 
-cargo fmt --manifest-path tests/compat/Cargo.toml --check
-rustfmt --edition 2024 --check tests/compat/probe/main.rs
-
+required_step check_format
+required_step build_current
 for i in "${!commits[@]}"; do
-    extract "${commits[i]}"
-    build "${commits[i]}" "$work/sources/${commits[i]}" "${formats[i]}"
+    required_step build_release "${commits[i]}" "${formats[i]}"
 done
-build current "$root" latest
-document "${commits[${#commits[@]} - 1]}"
-document current
-
-cargo clippy --manifest-path "$work/builds/current/package/Cargo.toml" -- \
-    -D warnings -A clippy::disallowed_methods -A clippy::disallowed_types
-cargo clippy --manifest-path tests/compat/Cargo.toml --all-targets -- -D warnings
-COMPAT_BUILDS=$work/builds cargo test --manifest-path tests/compat/Cargo.toml -- "$@"
+required_step document "${commits[${#commits[@]} - 1]}"
+required_step document current
+required_step build_tests
+required_step run_tests "$@"

@@ -52,6 +52,16 @@ fn features_are_preserved() {
     });
 }
 
+/// The tests' manifest selects the features of the current command, probe and API listing.
+#[test]
+fn current_build_has_every_feature() {
+    let manifest: toml::Table = include_str!("../Cargo.toml").parse().unwrap();
+    let enabled = manifest["dependencies"]["quorlock"]["features"].as_array().unwrap();
+    for name in features(Build::current()).keys().filter(|name| *name != "default") {
+        assert!(enabled.contains(&name.as_str().into()), "add {name} to tests/compat/Cargo.toml");
+    }
+}
+
 /// An optional dependency can only be named by code that its feature enables.
 #[test]
 fn only_optional_dependencies_appear_in_the_api() {
