@@ -1,7 +1,8 @@
 //! A library client that the tests control through standard input. It is compiled once per version.
 //!
-//! The arguments are node URLs, or `--sharded` followed by pairs of a group name and a URL. The
-//! probe prints `ready` once it is connected, then answers each command with one line:
+//! The arguments are node URLs, or `--sharded` followed by pairs of a group name and a URL.
+//! `--label NAME` may come first. The probe prints `ready` once it is connected, then answers each
+//! command with one line:
 //!
 //! | Command | Reply |
 //! | --- | --- |
@@ -12,6 +13,7 @@
 //! | `extend`, `release` | `ok`; applies to all locks that the probe holds |
 //! | `group RESOURCE` | the name of the resource's group |
 //! | `metrics`, `stats` | JSON |
+//! | `waiters RESOURCE` | the resource's wait queue, as JSON |
 //!
 //! Any failure is answered with `error` and a description.
 
@@ -40,6 +42,8 @@ enum Client {
 
 struct Probe {
     client: Client,
+    #[cfg(feature = "format-3")]
+    builder: Builder,
     guards: Vec<LockGuard>,
     #[cfg(feature = "format-2")]
     leaders: Vec<quorlock::Leader>,
@@ -49,8 +53,11 @@ fn main() -> Result<()> {
     #[cfg(feature = "format-2")]
     recorder::install();
     let args: Vec<_> = env::args().skip(1).collect();
+    let (builder, args) = configure(&args);
     let mut probe = Probe {
-        client: connect(&args)?,
+        #[cfg(feature = "format-3")]
+        builder: builder.clone().nodes(args),
+        client: connect(builder, args)?,
         guards: Vec::new(),
         #[cfg(feature = "format-2")]
         leaders: Vec::new(),
@@ -69,7 +76,8 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-fn connect(args: &[String]) -> Result<Client> {
+/// Returns the settings, and the arguments that name the nodes.
+fn configure(args: &[String]) -> (Builder, &[String]) {
     let builder = Builder::new()
         .key_prefix("locks/")
         .ttl(TTL)
@@ -77,6 +85,14 @@ fn connect(args: &[String]) -> Result<Client> {
         .connect_timeout(NODE_TIMEOUT);
     #[cfg(feature = "format-2")]
     let builder = builder.resource_in_metrics(|_| Some("any".into()));
+    match args {
+        #[cfg(feature = "format-2")]
+        [flag, label, nodes @ ..] if flag == "--label" => (builder.label(&**label), nodes),
+        nodes => (builder, nodes),
+    }
+}
+
+fn connect(builder: Builder, args: &[String]) -> Result<Client> {
     Ok(match args {
         [flag, groups @ ..] if flag == "--sharded" => {
             let sharded = ShardedLocker::builder().settings(builder);
@@ -124,6 +140,11 @@ impl Probe {
             (["stats"], Client::Plain(locker)) => {
                 return Ok(serde_json::to_string(&locker.stats())?);
             }
+            #[cfg(feature = "format-3")]
+            (["waiters", resource], Client::Plain(_)) => {
+                let nodes = self.builder.clone().status(resource)?;
+                return Ok(serde_json::to_string(&quorlock::NodeStatus::waiters(&nodes))?);
+            }
             _ => return Err(format!("unknown command {command:?}").into()),
         }
         Ok("ok".into())
@@ -143,6 +164,8 @@ impl Probe {
                 "shared" => locker.lock(name).shared(),
                 "permit" => locker.semaphore(name, CAPACITY),
                 "slot" => locker.slots(name, CAPACITY),
+                "only-permit" => locker.semaphore(name, 1),
+                "only-slot" => locker.slots(name, 1),
                 "multi" => locker.lock_all(names.iter().copied()),
                 "leader" => {
                     let leader = locker.lock(name.to_owned()).campaign()?;

@@ -20,16 +20,35 @@ const URLS: &str = r#"[
 /// Defaults of a release that were changed on purpose. `CHANGELOG.md` gives the upgrade step.
 const CHANGED_DEFAULTS: &[(&str, &str)] = &[("82c5225", "default: repair = false")];
 
-pub fn settings() -> toml::Table {
-    include_str!("../settings.toml").parse().unwrap()
+/// URL parameters, and the spellings of other clients, that format 3 documents.
+const URLS_FORMAT_3: &[&str] = &[
+    "'redis://a.example'",
+    "valkey://a.example",
+    "redis+unix:///nonexistent/socket",
+    "redis://a.example?username=user&password=secret&protocol=3",
+    "redis://a.example?ssl=true&ssl_ca_certs=/nonexistent/ca.pem&ssl_cert_reqs=required",
+    "rediss://a.example?pin=5f1c5f1c5f1c5f1c5f1c5f1c5f1c5f1c5f1c5f1c5f1c5f1c5f1c5f1c5f1c5f1c",
+    "redis://a.example;redis://b.example",
+];
+
+/// Returns a value for every setting of the given format.
+pub fn settings(format: u32) -> toml::Table {
+    let tables: toml::Table = include_str!("../settings.toml").parse().unwrap();
+    let tables = tables.into_iter().filter(|(added, _)| added.parse::<u32>().unwrap() <= format);
+    tables.flat_map(|(_, table)| table.as_table().unwrap().clone()).collect()
+}
+
+/// Asserts that the current build treats the settings of each release as that release does.
+fn assert_settings_preserved(observe: impl Fn(&Build, toml::Table) -> Facts) {
+    for release in Build::releases(2) {
+        let [old, current] =
+            [release, Build::current()].map(|build| observe(build, settings(release.format)));
+        assert_subset(release, &old, &current);
+    }
 }
 
 pub fn variable(setting: &str) -> String {
     format!("QUORLOCK_{}", setting.to_uppercase())
-}
-
-fn full_file() -> String {
-    format!("[group.main]\nnodes = {URLS}\n{}", settings())
 }
 
 /// Returns the effective settings, each prefixed with the name of the case.
@@ -44,17 +63,18 @@ fn the_sample_has_every_released_setting() {
     let api = api::list(&release.path("api-all.json"));
     let fields = api.iter().filter_map(|line| line.strip_prefix("pub quorlock::Settings::"));
     let fields: Facts = fields.map(|field| field.split(':').next().unwrap().into()).collect();
-    let sample = settings().into_iter().map(|(key, _)| key);
+    let sample = settings(release.format).into_iter().map(|(key, _)| key);
     assert_eq!(sample.chain(["nodes".into(), "groups".into()]).collect::<Facts>(), fields);
 }
 
 #[test]
 fn files_are_read_alike() {
-    assert_preserved(2, |build| {
+    assert_settings_preserved(|build, settings| {
         let cli = Cli::new(build);
+        let full = format!("[group.main]\nnodes = {URLS}\n{settings}");
         let sharded = "[group.main.groups]\na = ['redis://a.example']\nb = ['redis://b.example']";
         let mut facts = Facts::new();
-        for (name, text) in [("full.toml", &*full_file()), ("sharded.toml", sharded)] {
+        for (name, text) in [("full.toml", &*full), ("sharded.toml", sharded)] {
             cli.home.write(name, text);
             let resolved = resolve(name, &cli, &["--config", name]);
             facts.extend(
@@ -66,12 +86,22 @@ fn files_are_read_alike() {
 }
 
 #[test]
-fn defaults_of_the_newest_release_are_preserved() {
-    let release = Build::newest_release();
-    let [mut old, current] = [release, Build::current()]
-        .map(|build| resolve("default", &Cli::new(build), &["-N", "redis://a.example"]));
-    old.retain(|fact| !CHANGED_DEFAULTS.contains(&(release.name, fact)));
-    assert_subset(release, &old, &current);
+fn spellings_of_urls_are_read_alike() {
+    assert_preserved(3, |build| {
+        let cli = |url| Cli::new(build).env("QUORLOCK_NODES", url);
+        let facts = URLS_FORMAT_3.iter().flat_map(|url| resolve(url, &cli(url), &[]));
+        facts.filter(|fact| fact.contains(": nodes =")).collect()
+    });
+}
+
+#[test]
+fn defaults_are_preserved() {
+    for release in Build::releases(2) {
+        let [mut old, current] = [release, Build::current()]
+            .map(|build| resolve("default", &Cli::new(build), &["-N", "redis://a.example"]));
+        old.retain(|fact| !CHANGED_DEFAULTS.contains(&(release.name, fact)));
+        assert_subset(release, &old, &current);
+    }
 }
 
 #[test]
@@ -80,7 +110,7 @@ fn saved_output_of_a_release_is_a_valid_file() {
         let old = Cli::new(release);
         old.home.write(
             "old.toml",
-            &format!("[group.main]\nnodes = ['redis://a.example']\n{}", settings()),
+            &format!("[group.main]\nnodes = ['redis://a.example']\n{}", settings(release.format)),
         );
         let saved = old.stdout(&["config", "--config", "old.toml"]);
         let current = Cli::new(Build::current());
@@ -92,9 +122,9 @@ fn saved_output_of_a_release_is_a_valid_file() {
 
 #[test]
 fn every_setting_has_its_variable() {
-    assert_preserved(2, |build| {
+    assert_settings_preserved(|build, settings| {
         let mut cli = Cli::new(build).env("QUORLOCK_NODES", "redis://a.example, redis://b.example");
-        for (key, value) in settings() {
+        for (key, value) in settings {
             let text = value.as_str().map_or_else(|| value.to_string(), String::from);
             cli = cli.env(&variable(&key), &text);
         }

@@ -107,7 +107,8 @@ fn credentials_are_read() {
 fn every_released_variable_is_covered() {
     let mut covered = names(include_str!("environment.rs"));
     covered.extend(names(include_str!("config.rs")));
-    covered.extend(crate::config::settings().keys().map(|key| crate::config::variable(key)));
+    let settings = crate::config::settings(Build::newest_release().format);
+    covered.extend(settings.keys().map(|key| crate::config::variable(key)));
     for release in Build::releases(1) {
         covered.extend(exported(release).iter().flat_map(|fact| names(fact)));
         let used = names_below(&release.path("source/src/bin"));

@@ -75,6 +75,25 @@ fn other_subcommands() {
     );
 }
 
+/// The help does not list `--nonblocking`, `-F` and `-u`.
+#[test]
+fn options_of_flock() {
+    check(
+        3,
+        &[
+            (0, &["run", "-e", "-o", "free", "--command", "true"]),
+            (1, &["run", "--nb", "held", "true"]),
+            (1, &["run", "--nonblock", "held", "true"]),
+            (1, &["run", "--nonblocking", "held", "true"]),
+            (1, &["run", "--timeout", "0", "held", "true"]),
+            (1, &["run", "-w", "600", "-n", "held", "true"]),
+            (9, &["run", "-n", "-E", "8", "-E", "9", "held", "true"]),
+            (64, &["run", "-F", "free", "true"]),
+            (64, &["run", "-u", "free", "true"]),
+        ],
+    );
+}
+
 #[test]
 fn no_quorum() {
     let handle = &format!("{ABSENT_TOKEN}:30000ms:job");

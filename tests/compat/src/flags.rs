@@ -1,6 +1,6 @@
 //! Subcommands and their options, read from each build's help.
 
-use crate::support::{Build, Cli, Facts, assert_preserved, assert_subset};
+use crate::support::{Build, Cli, Facts, assert_preserved};
 
 #[test]
 fn subcommands_and_options_are_preserved() {
@@ -11,16 +11,14 @@ fn subcommands_and_options_are_preserved() {
     });
 }
 
-/// Older releases spell the same defaults differently, or apply them without listing them.
+/// Format 1 spells the same defaults differently, or applies them without listing them.
 #[test]
-fn defaults_of_the_newest_release_are_preserved() {
-    let release = Build::newest_release();
-    let [old, current] = [release, Build::current()].map(|build| {
+fn defaults_are_preserved() {
+    assert_preserved(2, |build| {
         let mut facts = describe(build);
         facts.retain(|fact| fact.contains(DEFAULT));
         facts
     });
-    assert_subset(release, &old, &current);
 }
 
 const DEFAULT: &str = " defaults to ";
@@ -39,6 +37,8 @@ fn describe(build: &Build) -> Facts {
     }
     let known = "run --ttl has the short form -t";
     assert!(facts.contains(known), "cannot parse the help of {build}: {facts:#?}");
+    let known = "run --no-wait has the alias --nb";
+    assert!(build.format < 3 || facts.contains(known), "no aliases of {build}: {facts:#?}");
     facts
 }
 
@@ -76,6 +76,9 @@ fn options(command: &str, help: &str) -> Facts {
         }
         let bracketed = |label| description.split_once(label)?.1.split(']').next();
         facts.extend(bracketed("[default: ").map(|value| format!("{name}{DEFAULT}{value}")));
+        let aliases = bracketed("[aliases: ").or_else(|| bracketed("[alias: "));
+        let aliases = aliases.into_iter().flat_map(|list| list.split(", "));
+        facts.extend(aliases.map(|alias| format!("{name} has the alias {alias}")));
         // clap lists possible values inline, or as `- value: description` items.
         let inline = bracketed("[possible values: ").into_iter().flat_map(|it| it.split(", "));
         let items = description.split_once("Possible values:").map_or("", |(_, items)| items);

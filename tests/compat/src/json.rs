@@ -8,7 +8,8 @@ use quorlock::testing::Server;
 use serde_json::Value;
 
 use crate::support::{
-    Build, Cli, Deployment, Facts, Probe, Process, TempDir, assert_preserved, eventually, execute,
+    Build, Cli, Deployment, Facts, Probe, Process, TempDir, assert_preserved, assert_subset,
+    eventually, execute,
 };
 
 /// Fields whose values scripts compare, so the values are pinned as well.
@@ -16,6 +17,7 @@ const ENUMERATIONS: &[&str] = &[
     "exit_code",
     "kind",
     "lost",
+    "mode",
     "outcome",
     "reached",
     "role",
@@ -100,9 +102,52 @@ fn status_and_watch() {
             // A writer is listed after it has been woken and refused again.
             cli.stdout(&["extend", reader.trim_end()]);
             let facts = describe("status waiting", &status(&["shared"]));
-            let is_listed = facts.contains("status waiting.waiting[]: object");
+            let has = |list| facts.contains(&format!("status waiting.{list}[]: object"));
+            let is_listed = has("waiting") && (build.format < 3 || has("queue"));
             is_listed.then_some(facts).ok_or_else(|| format!("{build} lists no waiting writer"))
         }));
+        facts
+    });
+}
+
+#[test]
+fn wait_queue() {
+    assert_preserved(3, |build| {
+        let server = Server::start().unwrap();
+        let urls = [server.tcp_url()];
+        let cli = Cli::with_nodes(build, &urls).env("QUORLOCK_KEY_PREFIX", "locks/");
+        cli.stdout(&["acquire", "-t", "10m", "job"]);
+        let modes: [&[&str]; 3] = [&["--no-label"], &["--shared"], &["--permits", "2"]];
+        let _waiters = modes.map(|mode| cli.spawn(&[&["acquire"], mode, &["job"]].concat()));
+        let mut probe = Probe::start(build, &urls);
+        let mut facts = eventually(|| {
+            let waiters = probe.request("waiters job");
+            let count = serde_json::from_str::<Vec<Value>>(&waiters).unwrap().len();
+            (count == modes.len()).then(|| describe("waiters", &waiters)).ok_or(waiters)
+        });
+        facts.extend(describe("status", &cli.stdout(&["status", "--json", "job"])));
+        facts.extend(describe("status --all", &cli.stdout(&["status", "--json", "--all"])));
+        facts
+    });
+}
+
+#[test]
+fn names_and_tokens_that_are_not_utf8() {
+    assert_preserved(3, |build| {
+        let server = Server::start().unwrap();
+        let cli = Cli::with_nodes(build, &[server.tcp_url()]);
+        execute(&server, &["EVAL", r"return redis.call('SET', '\255', '\254', 'EX', 600)", "0"]);
+        // Only a shell can pass these names, because the tests' arguments are strings.
+        let in_shell = |args| {
+            let script = format!("'{}' {args}", build.path("quorlock").display());
+            cli.stdout(&["run", "outer", "-c", &script])
+        };
+        let mut facts = describe("status", &in_shell(r#"status --json "$(printf '\377')""#));
+        in_shell(r#"run --report report "$(printf '\375')" true"#);
+        facts.extend(describe("report", &cli.home.read("report")));
+        for field in ["status.resource_hex", "status.holder.token_hex", "report.resources_hex[]"] {
+            assert!(facts.contains(&format!("{field}: string")), "{build}: {facts:#?}");
+        }
         facts
     });
 }
@@ -142,17 +187,8 @@ fn check() {
     let plain = Server::start().unwrap();
     execute(&plain, &["CONFIG", "SET", "maxmemory", "1gb"]);
     execute(&plain, &["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
-    let restricted = Deployment::independent(Build::newest_release(), 1);
-    execute(&restricted.servers[0], &["ACL", "SETUSER", "quorlock", "-time"]);
-    let sentinel = Deployment::sentinel(Build::newest_release());
     assert_preserved(2, |build| {
-        let cases = [
-            ("evicting", &*plain.tcp_url()),
-            ("restricted", &restricted.urls[0]),
-            ("sentinel", &sentinel.urls[0]),
-        ];
-        let mut facts: Facts =
-            cases.iter().flat_map(|(case, url)| check_node(build, case, url)).collect();
+        let mut facts = check_node(build, "evicting", &plain.tcp_url());
         let cli = Cli::unreachable(build);
         facts.extend(describe("unreachable", &cli.run(&["check", "--json"]).stdout));
         cli.home.write("sharded.toml", "[group.main.groups]\na = ['unix:/nonexistent/socket']");
@@ -160,6 +196,25 @@ fn check() {
         facts.extend(describe("sharded", &output));
         facts
     });
+}
+
+#[test]
+fn check_under_the_acl_of_a_release() {
+    for release in Build::releases(2) {
+        let restricted = Deployment::independent(release, 1);
+        execute(&restricted.servers[0], &["ACL", "SETUSER", "quorlock", "-time"]);
+        let mut cases =
+            vec![("restricted", restricted), ("sentinel", Deployment::sentinel(release))];
+        // A cluster produces the finding `slow-handoff`.
+        if release.format >= 3 {
+            cases.push(("cluster", Deployment::cluster(release)));
+        }
+        for (case, deployment) in &cases {
+            let [old, current] =
+                [release, Build::current()].map(|it| check_node(it, case, &deployment.urls[0]));
+            assert_subset(release, &old, &current);
+        }
+    }
 }
 
 #[test]

@@ -108,7 +108,9 @@ fn releases_keep_the_stored_number_of_permits() {
         let with = |step, output: &Output| {
             old.stdout(&[step, "--key-prefix", "locks/", output.stdout.trim_end()]);
         };
-        let (first, second) = (acquire(&new, "3"), acquire(&old, "4"));
+        // Format 2 stores no number, so its own cannot cause a warning.
+        let permits = if release.format == 2 { "4" } else { "3" };
+        let (first, second) = (acquire(&new, "3"), acquire(&old, permits));
         with("extend", &first);
         with("extend", &second);
         let status = old.stdout(&["status", "--key-prefix", "locks/", "job"]);
@@ -124,6 +126,22 @@ fn releases_keep_the_stored_number_of_permits() {
         with("release", &differing);
         with("release", &first);
         old.stdout(&["run", "-n", "--key-prefix", "locks/", "job", "--", "true"]);
+    }
+}
+
+#[test]
+fn each_version_reads_the_number_of_permits_of_the_other() {
+    for release in Build::releases(3) {
+        let deployment = Deployment::independent(release, 1);
+        let cli = |it| Cli::with_nodes(it, &deployment.urls).env("QUORLOCK_KEY_PREFIX", "locks/");
+        for (writer, reader) in release.pairs() {
+            let resource = resource();
+            let handle = cli(writer).stdout(&["acquire", "-t", "10m", "--permits", "3", &resource]);
+            cli(reader).stdout(&["extend", "--permits", "3", handle.trim_end()]);
+            let differing = cli(reader).run(&["acquire", "--permits", "5", &resource]);
+            let warning = differing.expect_code(0).stderr;
+            assert!(warning.contains("uses --permits 3"), "{reader}: {warning}");
+        }
     }
 }
 

@@ -29,6 +29,9 @@ fn documented(release: &Build) -> Facts {
         facts.extend(labels.split(", ").map(|label| format!("{kind} {name} label {label}")));
     }
     assert!(!facts.is_empty(), "{release} documents no metrics");
+    if release.format >= 3 {
+        facts.extend(facts.clone().iter().map(|fact| format!("0.24 {fact}")));
+    }
     facts
 }
 
@@ -47,6 +50,21 @@ fn record(build: &Build, expected: &Facts) -> Facts {
         let is_counted = probe.request("metrics").contains("outcome=timed_out");
         is_counted.then_some(()).ok_or(format!("{build} does not record outcome=timed_out"))
     });
+
+    // A lock is only granted by the queue if the waiter's offer is still fresh.
+    if build.format >= 3 {
+        eventually(|| {
+            probe.send("wait exclusive contended");
+            let is_queued = |waiters: String| (waiters != "[]").then_some(());
+            eventually(|| is_queued(rival.request("waiters contended")).ok_or("no waiter".into()));
+            rival.release();
+            probe.expect_held();
+            probe.release();
+            rival.acquire("exclusive contended");
+            let is_counted = !probe.request("stats").contains(r#""queue_grants":0,"#);
+            is_counted.then_some(()).ok_or(format!("{build} gets no lock from the queue"))
+        });
+    }
 
     probe.acquire("exclusive lost");
     server.take_away("locks/lost").unwrap();

@@ -8,6 +8,8 @@ use std::{
     thread,
 };
 
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
+
 use super::{Build, TIMEOUT, eventually};
 
 /// A child process that is killed on drop.
@@ -130,6 +132,27 @@ impl Probe {
             panic!("{}: {:?}: {reply}", self.process.description, self.history);
         };
         token.trim().parse().ok()
+    }
+
+    /// Returns `true` if the reply to a `wait` command has arrived. That command must succeed.
+    #[track_caller]
+    pub fn poll_held(&mut self) -> bool {
+        let Ok(reply) = self.process.stdout.try_recv() else { return false };
+        let description = &self.process.description;
+        assert!(reply.starts_with("held"), "{description}: {:?}: {reply}", self.history);
+        true
+    }
+
+    /// Stops the process, and waits until all of its threads have stopped.
+    pub fn pause(&self) {
+        let pid = Pid::from_child(&self.process.child);
+        kill_process(pid, Signal::STOP).unwrap();
+        let (_, status) = waitpid(Some(pid), WaitOptions::UNTRACED).unwrap().unwrap();
+        assert!(status.stopped(), "{}: {status:?}", self.process.description);
+    }
+
+    pub fn resume(&self) {
+        kill_process(Pid::from_child(&self.process.child), Signal::CONT).unwrap();
     }
 
     /// Waits for a lock, given as `KIND RESOURCE...`, and returns its fencing token.

@@ -1,0 +1,239 @@
+//! One wait queue, shared by a release and the current build.
+
+use std::{
+    thread,
+    time::{Duration, Instant},
+};
+
+use serde_json::Value;
+
+use crate::support::{Build, Cli, Deployment, Probe, eventually, execute, unique};
+
+/// Defines a module that runs a check on each type of deployment, with each version as the first
+/// holder in turn.
+macro_rules! on_every_deployment {
+    ($check:ident) => {
+        mod $check {
+            use super::{Deployment, for_each_pair, without_pubsub, $check};
+
+            #[test]
+            fn independent_nodes() {
+                for_each_pair(|release| Deployment::independent(release, 3), $check);
+            }
+
+            #[test]
+            fn independent_nodes_without_pubsub() {
+                for_each_pair(without_pubsub, $check);
+            }
+
+            #[test]
+            fn sentinel() {
+                for_each_pair(Deployment::sentinel, $check);
+            }
+
+            #[test]
+            fn cluster() {
+                for_each_pair(Deployment::cluster, $check);
+            }
+        }
+    };
+}
+
+on_every_deployment!(waiters_are_served_in_arrival_order);
+on_every_deployment!(status_lists_the_waiters_of_both_versions);
+
+#[test]
+fn release_of_a_lock_grants_it_to_the_other_version() {
+    for_each_pair(|release| Deployment::independent(release, 1), grant_reaches_a_paused_waiter);
+    for_each_pair(Deployment::sentinel, grant_reaches_a_paused_waiter);
+}
+
+fn for_each_pair(deploy: impl Fn(&Build) -> Deployment, check: impl Fn(&Deployment, [&Build; 2])) {
+    for release in Build::releases(3) {
+        let deployment = deploy(release);
+        release.pairs().into_iter().for_each(|pair| check(&deployment, pair.into()));
+    }
+}
+
+fn without_pubsub(release: &Build) -> Deployment {
+    let deployment = Deployment::independent(release, 3);
+    for server in &deployment.servers {
+        execute(server, &["ACL", "SETUSER", "quorlock", "-publish", "-subscribe"]);
+    }
+    deployment
+}
+
+/// A probe with a label, by which it is found in a queue.
+struct Client {
+    label: String,
+    probe: Probe,
+    /// A second probe of the same version, which reads the queue while the first one is blocked.
+    observer: Probe,
+}
+
+impl Client {
+    fn start(build: &Build, deployment: &Deployment) -> Self {
+        let label = format!("{build}-{}", unique());
+        let args = [&["--label".into(), label.clone()], &deployment.urls[..]].concat();
+        Self { label, probe: Probe::start(build, &args), observer: Probe::start(build, &args) }
+    }
+
+    /// Requests a lock on `resource`, and waits until the client's own version lists the request.
+    fn join(&mut self, kind: &str, resource: &str) {
+        self.probe.send(&format!("wait {}", lock(kind, resource)));
+        eventually(|| {
+            let reply = self.observer.request(&format!("waiters {resource}"));
+            let waiters: Vec<Value> = serde_json::from_str(&reply).unwrap();
+            let is_listed = waiters.iter().any(|waiter| waiter["label"] == *self.label);
+            is_listed.then_some(()).ok_or(format!("{kind} of {} is not in {reply}", self.label))
+        });
+    }
+}
+
+/// Returns an unused name that is also the first slot of another, so that all kinds share its key.
+/// In a cluster, the key of the queue depends on whether the name has a hash tag.
+fn resource(has_hash_tag: bool) -> String {
+    match has_hash_tag {
+        true => format!("{{{}}}job:0", unique()),
+        false => format!("{}job:0", unique()),
+    }
+}
+
+/// Returns the probe's description of a lock that competes for `resource`.
+fn lock(kind: &str, resource: &str) -> String {
+    match kind {
+        "only-slot" => format!("{kind} {}", resource.strip_suffix(":0").unwrap()),
+        "multi" => format!("{kind} {resource} {resource}-other"),
+        _ => format!("{kind} {resource}"),
+    }
+}
+
+/// The kinds of a holder and of its four waiters. No two neighbours can hold the lock together.
+const LINES: &[[&str; 5]] = &[
+    ["exclusive"; 5],
+    ["fenced-exclusive"; 5],
+    ["fenced-leader"; 5],
+    ["only-permit"; 5],
+    ["only-slot"; 5],
+    ["exclusive", "shared", "exclusive", "fenced-shared", "exclusive"],
+    ["shared", "only-permit", "fenced-leader", "only-slot", "shared"],
+    // A multi-resource request stands aside after a second, so only the last place is certain.
+    ["multi", "exclusive", "shared", "exclusive", "multi"],
+];
+
+/// The versions alternate, so every handoff passes from one to the other.
+fn waiters_are_served_in_arrival_order(deployment: &Deployment, builds: [&Build; 2]) {
+    let mut clients = [0, 1, 0, 1, 0].map(|version| Client::start(builds[version], deployment));
+    let lines = LINES.iter().map(|kinds| (kinds, true)).chain([(&LINES[0], false)]);
+    for (kinds, has_hash_tag) in lines {
+        // The order is only guaranteed if each waiter answers its turn within 300 ms.
+        for remaining in (0..4).rev() {
+            let resource = resource(has_hash_tag);
+            let (order, stall) = with_longest_stall(|| serve(&mut clients, kinds, &resource));
+            if order.is_sorted() {
+                break;
+            }
+            let summary = format!(
+                "{kinds:?} on {resource}, first held by {}: order {order:?}, stall {stall:?}",
+                builds[0]
+            );
+            assert!(stall >= STALL && remaining > 0, "{summary}");
+            println!("repeating {summary}");
+        }
+    }
+}
+
+/// Queues all other clients behind the first, and returns their indices in the order of service.
+fn serve(clients: &mut [Client; 5], kinds: &[&str; 5], resource: &str) -> Vec<usize> {
+    clients[0].probe.acquire(&lock(kinds[0], resource));
+    for (client, kind) in clients.iter_mut().zip(kinds).skip(1) {
+        client.join(kind, resource);
+    }
+    clients[0].probe.release();
+    let mut order = Vec::new();
+    for _ in 1..clients.len() {
+        let next = eventually(|| {
+            let next = clients.iter_mut().position(|client| client.probe.poll_held());
+            next.ok_or_else(|| format!("{kinds:?}: no waiter is served after {order:?}"))
+        });
+        clients[next].probe.release();
+        order.push(next);
+    }
+    order
+}
+
+/// An answer takes several wake-ups, so a few stalls of this length add up to a missed turn.
+const STALL: Duration = Duration::from_millis(75);
+
+/// Runs `work`, and measures the longest time for which the machine delayed a sleeping thread.
+fn with_longest_stall<T: Send>(work: impl FnOnce() -> T + Send) -> (T, Duration) {
+    const TICK: Duration = Duration::from_millis(10);
+    thread::scope(|scope| {
+        let (worker, mut longest) = (scope.spawn(work), Duration::ZERO);
+        while !worker.is_finished() {
+            let start = Instant::now();
+            thread::sleep(TICK);
+            longest = longest.max(start.elapsed().saturating_sub(TICK));
+        }
+        (worker.join().unwrap(), longest)
+    })
+}
+
+fn status_lists_the_waiters_of_both_versions(deployment: &Deployment, builds: [&Build; 2]) {
+    // The probe's kinds, and the modes that `status` reports for them.
+    let kinds = [("exclusive", "exclusive"), ("shared", "shared"), ("only-permit", "permit")];
+    let cli = Cli::with_nodes(builds[0], &deployment.urls);
+    let mut holder = Probe::start(builds[0], &deployment.urls);
+    for has_hash_tag in [true, false] {
+        let resource = resource(has_hash_tag);
+        holder.acquire(&lock("exclusive", &resource));
+        let (mut waiters, mut expected) = (Vec::new(), Vec::new());
+        for ((kind, mode), version) in kinds.into_iter().cycle().zip([1, 1, 0, 1, 0, 1]) {
+            let mut waiter = Client::start(builds[version], deployment);
+            waiter.join(kind, &resource);
+            expected.push(serde_json::json!([waiter.label, mode]));
+            waiters.push(waiter);
+        }
+        eventually(|| {
+            let status = cli.stdout(&["status", "--json", "--key-prefix", "locks/", &resource]);
+            let status: Value = serde_json::from_str(&status).unwrap();
+            let queue = status["queue"].as_array().unwrap().iter();
+            let listed: Vec<_> =
+                queue.map(|it| serde_json::json!([it["label"], it["mode"]])).collect();
+            let error = format!("{} lists {listed:?}, not {expected:?}", builds[0]);
+            (listed == expected).then_some(()).ok_or(error)
+        });
+    }
+}
+
+/// A paused waiter cannot take the lock itself. It becomes the holder only if the other version
+/// reads its offer and finds its channel.
+fn grant_reaches_a_paused_waiter(deployment: &Deployment, builds: [&Build; 2]) {
+    let [mut holder, mut waiter] = builds.map(|build| Client::start(build, deployment));
+    // An offer is valid for half a second, which a busy machine can miss.
+    eventually(|| {
+        let resource = resource(true);
+        // Only a holder that has waited serves the queue when it releases.
+        waiter.probe.acquire(&lock("exclusive", &resource));
+        holder.join("fenced-exclusive", &resource);
+        waiter.probe.release();
+        let before = holder.probe.expect_held().unwrap();
+
+        waiter.join("fenced-exclusive", &resource);
+        waiter.probe.pause();
+        holder.probe.release();
+        // The round trip of this request ends after the commands of the release.
+        let is_taken = holder.probe.request(&format!("try exclusive {resource}")) == "taken";
+        holder.probe.release();
+        let cli = Cli::with_nodes(builds[0], &deployment.urls);
+        let status = cli.run(&["status", "--json", "--key-prefix", "locks/", &resource]).stdout;
+        waiter.probe.resume();
+
+        let after = waiter.probe.expect_held().unwrap();
+        waiter.probe.release();
+        assert!(before < after, "fencing token {after} follows {before}");
+        let label = &serde_json::from_str::<Value>(&status).unwrap()["holder"]["label"];
+        let error = format!("{} did not grant the lock to {}: {status}", builds[0], waiter.label);
+        (is_taken && *label == *waiter.label).then_some(()).ok_or(error)
+    });
+}
