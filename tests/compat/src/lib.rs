@@ -17,4 +17,5 @@ mod metrics;
 mod queue;
 mod sharding;
 mod support;
+mod version;
 mod waiting;
