@@ -11,7 +11,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 options=(--sanitizer none --no-trace-compares)
 [ "${DEV:-}" != 1 ] || [ "${1:-}" = build ] || options+=(--dev)
-targets=${TARGET:-decode round_trip session sentinel cluster engine url duration nodes queue status}
+targets=${TARGET:-$(basename -s .rs fuzz/fuzz_targets/*.rs)}
 seconds=${SECONDS_EACH:-60}
 
 # Without a nightly toolchain, RUSTC_BOOTSTRAP lets the stable compiler accept libFuzzer's options.
