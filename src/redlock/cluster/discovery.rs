@@ -255,9 +255,16 @@ impl Cluster {
 impl Cluster {
     /// Handles all timeouts that are due at `now`.
     pub fn handle_timeout(&mut self, now: Time) {
-        if self.poll_timeout().is_none_or(|due| due > now) {
-            return;
+        for _ in 0..TIMEOUT_PASSES_MAX {
+            if self.poll_timeout().is_none_or(|due| due > now) {
+                return;
+            }
+            self.run_timers(now);
         }
+    }
+
+    /// Runs each timer that is due. That can start another whose time has already passed.
+    fn run_timers(&mut self, now: Time) {
         self.is_timer_stale = true;
         if self.next_replacement().is_some_and(|due| due <= now) {
             return self.end(now, NodeError::Timeout);
@@ -345,6 +352,11 @@ impl Cluster {
 fn is_due(server: &Server, now: Time) -> bool {
     matches!(server.connection.state(), State::Disconnected { retry_at } if retry_at <= now)
 }
+
+/// The most passes over the timers in one call of `handle_timeout`. A second is needed if opening
+/// the router makes a map refresh overdue, or if a local answer stalls an older command. The rest
+/// is a margin, and anything that is still due waits for the next call.
+const TIMEOUT_PASSES_MAX: usize = 4;
 
 /// The push message that invalidates all tracked keys, as a server sends after `FLUSHALL`.
 const ALL_CHANGED: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
