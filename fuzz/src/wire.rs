@@ -2,7 +2,7 @@
 //!
 //! It is written independently of the session that it checks. The two share only the RESP decoder.
 
-use std::collections::VecDeque;
+use std::{borrow::Cow, collections::VecDeque};
 
 use quorlock::internal::{
     queue::{Answer, Message},
@@ -37,6 +37,8 @@ pub struct Sent {
     pub asked: Command,
     /// The time at which the command's first byte was written.
     pub at: Time,
+    /// Whether the command was sent as a member of a batch.
+    pub is_member: bool,
     /// The equivalent exclusive-lock command, if `asked` is a script of another lock kind that has
     /// one.
     exclusive: Option<Command>,
@@ -47,10 +49,20 @@ impl Sent {
     pub fn as_exclusive(&self) -> &Command {
         self.exclusive.as_ref().unwrap_or(&self.asked)
     }
+
+    /// Returns the members if this is a batch, and otherwise the command itself.
+    pub fn commands(&self) -> Vec<Cow<'_, Self>> {
+        let Command::Batch(members) = &self.asked else {
+            return vec![Cow::Borrowed(self)];
+        };
+        let sent = |asked| Self { asked, at: self.at, is_member: true, exclusive: None };
+        members.iter().cloned().map(sent).map(Cow::Owned).collect()
+    }
 }
 
 /// A valid input from the server.
 pub enum Input<'a> {
+    /// The reply to a command, or the result for one member of a batch.
     Reply(&'a Sent, Meaning),
     /// A published notice from a wait queue.
     Message(Message),
@@ -70,7 +82,7 @@ pub enum Meaning {
     Granted,
     /// The server does not have the script in its cache.
     NoScript,
-    /// A release failed temporarily and must be retried.
+    /// A release failed temporarily or as a member of a batch, and must be retried.
     Deferred,
     Refused,
     /// A valid reply to a command other than a lock command.
@@ -111,7 +123,7 @@ impl Wire {
         while let Some(words) = RawCommand::next(&mut rest) {
             let asked = Command::parse(&words);
             let exclusive = lock_kinds::exclusive_equivalent(&asked);
-            complete.push(Sent { asked, at: self.since, exclusive });
+            complete.push(Sent { asked, at: self.since, is_member: false, exclusive });
             self.since = now;
         }
         self.partial = rest.to_vec();
@@ -154,6 +166,17 @@ impl Wire {
             let Some(front) = self.sent.front() else {
                 return false;
             };
+            if let Command::Batch(members) = &front.asked {
+                let Some(meanings) = batch_meanings(members, reply.kind()) else {
+                    return false;
+                };
+                for (member, meaning) in front.commands().iter().zip(meanings) {
+                    on_input(Input::Reply(member, meaning));
+                }
+                self.answered += members.len();
+                self.sent.pop_front();
+                continue;
+            }
             let Some(meaning) = meaning(&front.asked, reply, self.checks_token_ids) else {
                 return false;
             };
@@ -217,6 +240,29 @@ fn meaning(asked: &Command, reply: Reply<'_>, checks_token_ids: bool) -> Option<
         | (Command::Remaining { .. }, ReplyKind::Integer(-2..)) => Some(Meaning::Other),
         _ => None,
     }
+}
+
+/// Interprets the reply to a batch for each of its `members`, or returns `None` if it is not valid.
+///
+/// An error need not concern every member, so it is never the final reply to a release.
+pub fn batch_meanings(members: &[Command], reply: ReplyKind<'_>) -> Option<Vec<Meaning>> {
+    let marks = match reply {
+        ReplyKind::Integer(6) => vec![b'1'; members.len()],
+        ReplyKind::Error(_) | ReplyKind::BulkError(_) => vec![b'?'; members.len()],
+        ReplyKind::Bulk(text) => text.strip_prefix(b"batch ")?.to_vec(),
+        _ => return None,
+    };
+    if marks.len() != members.len() {
+        return None;
+    }
+    let meaning = |(member, mark)| match mark {
+        b'1' => Some(Meaning::Granted),
+        b'0' => Some(Meaning::Refused),
+        b'?' if releases(member) => Some(Meaning::Deferred),
+        b'?' => Some(Meaning::Failed),
+        _ => None,
+    };
+    members.iter().zip(marks).map(meaning).collect()
 }
 
 fn failure(asked: &Command, text: &[u8]) -> Meaning {

@@ -5,12 +5,18 @@
 #[allow(dead_code, unreachable_pub)]
 mod checks;
 
-use std::{fs, panic, path::PathBuf, time::Duration};
+use std::{
+    fs,
+    panic::{self, RefUnwindSafe},
+    path::PathBuf,
+    sync::Mutex,
+    time::Duration,
+};
 
 use test_support::watchdog;
 
 /// Runs `check` on every input in the corpus of `target`, and lists the inputs that panic.
-fn replay(target: &str, check: fn(&[u8])) {
+fn replay(target: &str, check: impl Fn(&[u8]) + RefUnwindSafe) {
     let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus").join(target);
     let entries = fs::read_dir(&dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
     let paths: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
@@ -54,7 +60,17 @@ fn cluster() {
 
 #[test]
 fn engine() {
-    replay("engine", checks::engine::check);
+    let total = Mutex::new(checks::engine::Coverage::default());
+    replay("engine", |input| {
+        let coverage = checks::engine::run(input);
+        *total.lock().unwrap() += coverage;
+    });
+    let total = total.into_inner().unwrap();
+    println!("{total:?}");
+    let batches = [total.batches, total.members_done, total.members_refused, total.members_failed];
+    assert!(!batches.contains(&0), "the corpus misses a path of batches: {total:?}");
+    let offers = [total.offers_won, total.grants_published, total.grants_refreshed];
+    assert!(!offers.contains(&0), "the corpus misses a path of offers: {total:?}");
 }
 
 #[test]

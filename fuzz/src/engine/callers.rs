@@ -21,7 +21,20 @@ use super::{
 impl World {
     pub(super) fn acquire(&mut self, c: usize, bytes: &mut Bytes<'_>) {
         let resource = self.key(bytes);
-        let (flags, short) = (bytes.byte(), u64::from(bytes.byte()));
+        self.request(c, resource, (bytes.byte(), bytes.byte()), None);
+    }
+
+    /// Starts a request with the options that `flags` and `short` select. If `patience` is set, the
+    /// request waits that long, whatever the options say.
+    pub(super) fn request(
+        &mut self,
+        c: usize,
+        resource: Vec<u8>,
+        (flags, short): (u8, u8),
+        patience: Option<Duration>,
+    ) {
+        let short = u64::from(short);
+        let patience = patience.or_else(|| (flags & 16 != 0).then(|| ms(short)));
         let ttl = ms(if flags & 1 == 0 { 1_000 } else { 30 + short });
         let ttl = Ttl::parse(ttl, self.drift).expect("in range");
         let validity = ttl.validity(self.drift);
@@ -35,7 +48,7 @@ impl World {
             resource: &resource,
             token: None,
             ttl,
-            deadline: (flags & 16 != 0).then(|| self.now.after(ms(short))),
+            deadline: patience.map(|patience| self.now.after(patience)),
             initial_delay: Duration::ZERO,
             retry: RetryPolicy::jittered(ms(1), ms(if flags & 32 == 0 { 20 } else { 200 })),
             min_validity: if flags & 32 == 0 { Duration::ZERO } else { validity / 2 },

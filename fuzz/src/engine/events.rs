@@ -13,7 +13,7 @@ use quorlock::{
 
 use super::{
     super::model::command::{Command, KeyAndToken},
-    CONNECT_TIMEOUT, Cause, Client, Link, Node, TrackedLock, World,
+    CONNECT_TIMEOUT, Cause, Client, Coverage, Link, Node, TrackedLock, World,
 };
 
 impl World {
@@ -35,7 +35,9 @@ impl World {
         // was just extended.
         let now = self.now;
         let client = &mut self.clients[c];
-        (0..client.nodes.len()).for_each(|node| client.write(now, node));
+        if !self.is_corked {
+            (0..client.nodes.len()).for_each(|node| client.write(now, node, &mut self.coverage));
+        }
         let (_, votes) = client.engine.connections();
         assert_eq!(votes.len(), client.nodes.len());
         for (node, vote) in client.nodes.iter_mut().zip(votes) {
@@ -80,7 +82,13 @@ impl World {
         let mut holds = None;
         match event {
             Event::Acquired { request, grant } => {
-                holds = Some(self.clients[c].acquired(now, request, grant))
+                let client = &mut self.clients[c];
+                let lease = client.acquired(now, request, grant);
+                let key = client.lock(lease).key.clone();
+                let is_genuine = !self.fencing_history.borrow().saw_forged_reply;
+                self.coverage.offers_won +=
+                    usize::from(is_genuine && client.ledger.get(&key).is_offer());
+                holds = Some(lease);
             }
             Event::Attempted { .. } | Event::Queued { .. } => {
                 unreachable!("attempt events are not enabled")
@@ -126,17 +134,21 @@ impl World {
 }
 
 impl Client {
-    fn write(&mut self, now: Time, node: usize) {
+    fn write(&mut self, now: Time, node: usize, coverage: &mut Coverage) {
         let Self { engine, nodes, ledger, locks, .. } = self;
         let Node { id, link, wire, window, awaits_reply, .. } = &mut nodes[node];
+        engine.form_batches(now, *id);
         let outgoing = engine.outgoing(*id);
         assert!(outgoing.is_empty() || *link == Link::Up, "bytes for no connection");
         let len = outgoing.len().min(*window);
         for sent in wire.wrote(now, &outgoing[..len]) {
-            ledger.wrote(node, &sent);
-            if let Command::Release { claim, .. } = sent.as_exclusive() {
-                let lock = locks.iter().find(|lock| lock.key == *claim);
-                assert!(lock.is_none_or(|lock| lock.released), "a held lock is released");
+            coverage.batches += usize::from(matches!(sent.asked, Command::Batch(_)));
+            for sent in sent.commands() {
+                ledger.wrote(node, &sent);
+                if let Command::Release { claim, .. } = sent.as_exclusive() {
+                    let lock = locks.iter().find(|lock| lock.key == *claim);
+                    assert!(lock.is_none_or(|lock| lock.released), "a held lock is released");
+                }
             }
         }
         *awaits_reply = !outgoing.is_empty() || !wire.sent.is_empty();

@@ -14,6 +14,8 @@
 //!   token (`fencing.rs`).
 //! - A grant from a wait queue counts from when its round of the offer was sent. An offer is marked
 //!   as new only if the node cannot have stored it. No notice causes the release of a valid lock.
+//! - A member of a batch counts as the command that it replaces. A release that fails in a batch is
+//!   sent again.
 //! - An attempt reports one vote per node, and every grant or refusal matches a reply.
 //! - An invalid reply closes its connection. Otherwise only a timeout or a rejection by the server
 //!   does.
@@ -25,6 +27,8 @@
 
 mod callers;
 mod clock;
+mod compound;
+mod coverage;
 mod events;
 mod nodes;
 mod notices;
@@ -47,6 +51,7 @@ use quorlock::{
     },
 };
 
+pub use self::coverage::Coverage;
 use super::{
     bytes::Bytes,
     fencing::FencingHistory,
@@ -56,12 +61,18 @@ use super::{
 };
 
 pub fn check(data: &[u8]) {
+    run(data);
+}
+
+/// Checks one input, and returns what it has reached.
+pub fn run(data: &[u8]) -> Coverage {
     let mut bytes = Bytes(data);
     let mut world = World::draw(&mut bytes);
     while !bytes.is_empty() {
         world.step(&mut bytes);
     }
     world.heal();
+    world.coverage
 }
 
 struct World {
@@ -76,6 +87,9 @@ struct World {
     keys_lost: bool,
     /// Whether flow control may postpone an operation, so that its `Deadline` does not apply.
     may_congest: bool,
+    /// Whether the clients postpone their writes, so that commands accumulate.
+    is_corked: bool,
+    coverage: Coverage,
 }
 
 struct Client {
@@ -192,6 +206,8 @@ impl World {
             fencing_history,
             keys_lost,
             may_congest,
+            is_corked: false,
+            coverage: Coverage::default(),
         };
         if flags & 64 == 0 {
             world.run_healthy(ms(1));
@@ -206,6 +222,9 @@ impl World {
         }
         if step / STEPS == EXTERNAL_CLIENT {
             return self.write_holder_list(bytes);
+        }
+        if step / STEPS == COMPOUND {
+            return self.compound_step(step % STEPS, bytes);
         }
         // The client that the event applies to.
         let c = usize::from(step / STEPS) % self.clients.len();
@@ -374,6 +393,8 @@ fn ms(millis: u64) -> Duration {
 
 /// The number of event types.
 const STEPS: u8 = 21;
+/// The value of `step / STEPS` that selects a compound event.
+const COMPOUND: u8 = 11;
 /// The value of `step / STEPS` that selects an event from an unmodelled client. It is the highest
 /// possible value, reached by bytes from 252 up.
 const EXTERNAL_CLIENT: u8 = 12;

@@ -118,10 +118,10 @@ impl World {
         self.feed(c, node, &invalidation(resource));
     }
 
-    fn feed(&mut self, c: usize, node: usize, bytes: &[u8]) {
+    pub(super) fn feed(&mut self, c: usize, node: usize, bytes: &[u8]) {
         // Give every delivery its own timestamp, so that the oracle can order them.
         self.advance_unobserved(Duration::from_nanos(1));
-        let Self { clients, fencing_history, now, .. } = self;
+        let Self { clients, fencing_history, now, coverage, .. } = self;
         let Client { engine, nodes, ledger, .. } = &mut clients[c];
         let Node { id, link, wire, late, forged, .. } = &mut nodes[node];
         if *link != Link::Up {
@@ -134,12 +134,16 @@ impl World {
         }
         let has_unwritten = !engine.outgoing(*id).is_empty();
         let legal = wire.receive(&input, |input| {
+            let is_published = matches!(input, Input::Message(_));
             let notice = match input {
                 Input::Reply(sent, meaning) => {
                     let is_decisive =
                         !matches!(meaning, Meaning::Failed | Meaning::NoScript | Meaning::Deferred);
                     fencing_history.borrow_mut().saw_forged_reply |=
                         *forged && is_decisive && sent.as_exclusive().claim().is_some();
+                    if sent.is_member {
+                        coverage.count_member(meaning);
+                    }
                     ledger.answered(*now, node, sent, meaning);
                     let Meaning::Queued(Answer::Notice { notice, .. }) = meaning else {
                         return;
@@ -150,6 +154,8 @@ impl World {
             };
             if let Notice::Grant { token, round, count } = notice {
                 fencing_history.borrow_mut().saw_forged_reply |= *forged;
+                coverage.grants_published += usize::from(!*forged && is_published);
+                coverage.grants_refreshed += usize::from(!*forged && round > 0);
                 ledger.offer_granted(*now, (node, has_unwritten), token, (round, count));
             }
         });

@@ -20,7 +20,10 @@ impl World {
         // Extensions run one at a time, each with its own timeout.
         let locks = self.clients.iter().flat_map(|client| &client.locks);
         let waiting = locks.map(|lock| lock.extending.len()).max().unwrap_or_default();
-        self.run_healthy(ms(400) + EXTENSION_TIMEOUT * u32::try_from(waiting).expect("few"));
+        let extending = ms(400) + EXTENSION_TIMEOUT * u32::try_from(waiting).expect("few");
+        let requests = self.clients.iter().flat_map(|client| &client.requests);
+        let last = requests.filter(|it| !it.finished).filter_map(|it| it.deadline).max();
+        self.run_healthy(extending.max(last.unwrap_or(self.now).since(self.now)));
         for client in &self.clients {
             assert!(
                 client.requests.iter().all(|request| request.finished),
