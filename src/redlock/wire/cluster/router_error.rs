@@ -51,9 +51,11 @@ pub(crate) fn parse(text: &[u8]) -> Option<(Fate, NodeError)> {
 
 fn parse_cause(text: &str) -> Option<NodeError> {
     let (kind, rest) = text.split_once(' ')?;
+    // A server can imitate the router. `sanitize` would escape the router's own text a second time.
+    let message = || rest.replace(char::is_control, "?");
     Some(match kind {
-        "away" => io::Error::new(io::ErrorKind::NotConnected, rest).into(),
-        "config" => NodeError::Config(rest.into()),
+        "away" => io::Error::new(io::ErrorKind::NotConnected, message()).into(),
+        "config" => NodeError::Config(message().into()),
         "restarted" => {
             NodeError::Restarted { stays_away: Duration::from_millis(rest.parse().ok()?) }
         }
