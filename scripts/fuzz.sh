@@ -30,7 +30,7 @@ missing() {
 longest() {
     case $1 in
     decode | duration) echo 64 ;;
-    url | nodes) echo 200 ;;
+    ballot | url | nodes) echo 200 ;;
     round_trip) echo 300 ;;
     *) echo 400 ;;
     esac

@@ -4,6 +4,7 @@
 //! libFuzzer calls the checks through `fuzz_targets/`. `tests/offline/corpus.rs` includes this file and
 //! replays the saved corpus.
 
+pub mod ballot;
 pub mod bytes;
 pub mod cluster;
 pub mod decode;

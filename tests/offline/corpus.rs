@@ -97,3 +97,8 @@ fn duration() {
 fn nodes() {
     replay("nodes", checks::nodes::check);
 }
+
+#[test]
+fn ballot() {
+    replay("ballot", checks::ballot::check);
+}
