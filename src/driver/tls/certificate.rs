@@ -173,7 +173,8 @@ fn name(mut parts: &[u8], oid: &[u8]) -> Option<String> {
     None
 }
 
-/// Parses `YYMMDDHHMMSSZ` or `YYYYMMDDHHMMSSZ` as a time since the Unix epoch.
+/// Parses `YYMMDDHHMMSSZ` or `YYYYMMDDHHMMSSZ` as a time since the Unix epoch. An earlier date
+/// yields zero.
 fn date(text: &[u8]) -> Option<Duration> {
     let text = std::str::from_utf8(text).ok()?.strip_suffix('Z')?;
     let (year, rest) = text.split_at_checked(text.len().checked_sub(10)?)?;
@@ -191,7 +192,7 @@ fn date(text: &[u8]) -> Option<Duration> {
         if month > 2 { (year, month - 3) } else { (year.checked_sub(1)?, month + 9) };
     let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day;
     let secs = (part(4)? * 60 + part(6)?) * 60 + part(8)?;
-    Some(Duration::from_secs(days.saturating_sub(DAYS_TO_1970) * 86_400 + secs))
+    Some(Duration::from_secs((days * 86_400 + secs).saturating_sub(DAYS_TO_1970 * 86_400)))
 }
 
 const VERSION: u8 = 0xa0;
@@ -235,6 +236,7 @@ mod tests {
             assert_eq!((&*issuer, from.as_secs(), to.as_secs()), ("It\u{e9}?", from_secs, to_secs));
         }
         assert_eq!(date(b"19700101000001Z"), Some(Duration::from_secs(1)));
+        assert_eq!(date(b"691231120000Z"), Some(Duration::ZERO));
         assert_eq!(date(b"991231235959Z"), Some(Duration::from_secs(946_684_799)));
     }
 
