@@ -32,6 +32,7 @@ longest() {
     decode | duration) echo 64 ;;
     ballot | url | nodes) echo 200 ;;
     round_trip) echo 300 ;;
+    certificate) echo 1200 ;;
     *) echo 400 ;;
     esac
 }

@@ -110,6 +110,8 @@ mod types;
 #[cfg(feature = "internals")]
 #[doc(hidden)]
 pub mod internal {
+    #[cfg(feature = "tls")]
+    pub use crate::driver::CertificateReading;
     pub use crate::{
         config::{Credentials, Secret},
         driver::{IoCounts, clock},

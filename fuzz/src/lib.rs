@@ -6,6 +6,8 @@
 
 pub mod ballot;
 pub mod bytes;
+#[cfg(feature = "tls")]
+pub mod certificate;
 pub mod cluster;
 pub mod decode;
 pub mod duration;

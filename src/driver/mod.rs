@@ -34,6 +34,8 @@ pub(crate) use self::poller::RuntimePoller;
 pub(crate) use self::poller::{Poller, PollerWaker};
 #[cfg(feature = "testing")]
 pub(crate) use self::socket::in_process;
+#[cfg(all(feature = "internals", feature = "tls"))]
+pub use self::tls::CertificateReading;
 use self::{
     clusters::Clusters,
     link::LinkConfig,

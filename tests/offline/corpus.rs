@@ -102,3 +102,9 @@ fn nodes() {
 fn ballot() {
     replay("ballot", checks::ballot::check);
 }
+
+#[cfg(feature = "tls")]
+#[test]
+fn certificate() {
+    replay("certificate", checks::certificate::check);
+}

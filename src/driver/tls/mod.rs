@@ -15,6 +15,8 @@ mod client;
 mod failure;
 #[cfg(feature = "tls")]
 mod pem;
+#[cfg(all(feature = "internals", feature = "tls"))]
+mod reading;
 #[cfg(feature = "tls")]
 mod rejection;
 #[cfg(feature = "tls")]
@@ -22,6 +24,8 @@ mod verifier;
 
 #[cfg(not(feature = "tls"))]
 pub(super) use self::absent::{Channel, Client, encryption, explained};
+#[cfg(all(feature = "internals", feature = "tls"))]
+pub use self::reading::CertificateReading;
 #[cfg(feature = "tls")]
 pub(super) use self::{
     certificate::encryption, channel::Channel, client::Client, failure::explained,

@@ -1,0 +1,4 @@
+//! The libFuzzer entry point for `checks::certificate`.
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|data: &[u8]| checks::certificate::check(data));
