@@ -207,7 +207,8 @@ fn releases(asked: &Command) -> bool {
 fn meaning(asked: &Command, reply: Reply<'_>, checks_token_ids: bool) -> Option<Meaning> {
     let kind = reply.kind();
     if let Command::Subscribe { .. } = asked {
-        return matches!(kind, ReplyKind::Error(_)).then_some(Meaning::Other);
+        let is_error = matches!(kind, ReplyKind::Error(_) | ReplyKind::BulkError(_));
+        return is_error.then_some(Meaning::Other);
     }
     if let ReplyKind::Error(text) | ReplyKind::BulkError(text) = kind {
         return Some(if is_lock_command(asked) { failure(asked, text) } else { Meaning::Other });

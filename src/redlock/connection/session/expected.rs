@@ -122,7 +122,7 @@ impl Expected {
 
     /// Interprets the reply to this command. Fails if the command cannot have such a reply.
     pub(super) fn interpret(&self, reply: Reply<'_>) -> Result<Output, ProtocolError> {
-        let is_error = matches!(reply.kind(), ReplyKind::Error(_));
+        let is_error = matches!(reply.kind(), ReplyKind::Error(_) | ReplyKind::BulkError(_));
         Ok(match self.purpose {
             Purpose::Command(command) => {
                 let ballot = ballot(command.kind, command.verb, self.by, reply)?;
