@@ -351,8 +351,9 @@ impl Ledger {
         let justified = self.justified(claim);
         assert!(justified >= Some(until), "{until:?} is more than {justified:?} of {claim:#?}");
         // Infer the extension's start time: it cannot be later than the send time of a command that
-        // a node granted.
-        let held = claim.on.iter().filter_map(|on| on.held.filter(|_| on.holds_lock()));
+        // a node granted. Its validity comes from that command's TTL, or from a shorter one that may
+        // still take effect on the node.
+        let held = claim.on.iter().flat_map(|on| on.grant().into_iter().chain(on.assured()));
         let begins = held.filter_map(|(at, ttl_ms)| {
             let begin = until.before(self.validity(ttl_ms));
             (begin <= at).then_some(begin)
@@ -405,10 +406,7 @@ impl Ledger {
     }
 
     fn held_until(&self, on: &NodeHistory) -> Option<Time> {
-        let (at, ttl_ms) = on.held.filter(|_| on.holds_lock())?;
-        // An unacknowledged extension with a shorter TTL may have run, or may still run.
-        let least = on.unanswered.iter().fold(ttl_ms, |least, ttl_ms| least.min(*ttl_ms));
-        Some(at.after(self.validity(least)))
+        on.assured().map(|(at, ttl_ms)| at.after(self.validity(ttl_ms)))
     }
 
     /// Asserts that every node on which a lock may have been set has also processed its release.
@@ -492,6 +490,18 @@ impl NodeHistory {
     /// Records that the node has granted an extension or a repair that was sent at `at`.
     fn hold(&mut self, at: Time, ttl_ms: u64) {
         (self.held, self.is_held_by_offer) = (Some((at, ttl_ms)), false);
+    }
+
+    /// Returns the send time and TTL of the last granted command, if the node holds the lock.
+    fn grant(&self) -> Option<(Time, u64)> {
+        self.held.filter(|_| self.holds_lock())
+    }
+
+    /// Returns the [grant](Self::grant) with the TTL that can be relied on. An unacknowledged
+    /// extension with a shorter TTL may have run, or may still run.
+    fn assured(&self) -> Option<(Time, u64)> {
+        let (at, ttl_ms) = self.grant()?;
+        Some((at, self.unanswered.iter().fold(ttl_ms, |least, ttl_ms| least.min(*ttl_ms))))
     }
 
     /// Records the reply to an extension with this TTL.
