@@ -28,6 +28,9 @@ pub struct Wire {
     /// Whether an error reply has shown the server to be unusable, so that the client may close the
     /// connection.
     pub stale: bool,
+    /// Whether the handshake is known to have completed. It accepts any simple string in reply to a
+    /// tracking command, whereas only `OK` is valid afterwards.
+    pub is_ready: bool,
     /// Whether to check that the token ID in a reply matches the command's token.
     checks_token_ids: bool,
 }
@@ -98,6 +101,7 @@ impl Default for Wire {
             decoder: Decoder::new(Limits::default()),
             answered: 0,
             stale: false,
+            is_ready: false,
             checks_token_ids: false,
         }
     }
@@ -176,6 +180,10 @@ impl Wire {
                 self.answered += members.len();
                 self.sent.pop_front();
                 continue;
+            }
+            let is_strict = self.is_ready && matches!(front.asked, Command::Track(_));
+            if is_strict && matches!(reply.kind(), ReplyKind::Simple(text) if text != b"OK") {
+                return false;
             }
             let Some(meaning) = meaning(&front.asked, reply, self.checks_token_ids) else {
                 return false;

@@ -42,6 +42,7 @@ impl World {
         assert_eq!(votes.len(), client.nodes.len());
         for (node, vote) in client.nodes.iter_mut().zip(votes) {
             node.ready = matches!(vote, Vote::Granted);
+            node.wire.is_ready = node.ready;
             assert!(!node.ready || node.link == Link::Up, "ready without a connection");
         }
     }
