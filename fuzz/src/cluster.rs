@@ -2,8 +2,12 @@
 //!
 //! The input is a sequence of events: commands from the session, server replies (correct, wrong or
 //! arbitrary bytes), disconnects and elapsed time. The adapter must not panic, must behave the same
-//! however the replies are chunked, must not return more replies than there were commands, and must
+//! however each reply is chunked, must not return more replies than there were commands, and must
 //! not send `ASKING` more often than servers replied `ASK`.
+//!
+//! Whether two replies share a read may matter, because the adapter acts once per read. For example,
+//! it can open after the first reply, and then handles a failure differently. The runs that are
+//! compared therefore end a read at each line feed.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -32,9 +36,10 @@ use super::{
 };
 
 pub fn check(data: &[u8]) {
-    let whole = Scenario::new(0).run(Bytes(data));
+    Scenario::new(None).run(Bytes(data));
+    let by_line = Scenario::new(Some(usize::MAX)).run(Bytes(data));
     for piece in [1, 3, 7] {
-        assert_eq!(Scenario::new(piece).run(Bytes(data)), whole, "in pieces of {piece}");
+        assert_eq!(Scenario::new(Some(piece)).run(Bytes(data)), by_line, "in pieces of {piece}");
     }
 }
 
@@ -49,13 +54,13 @@ struct Scenario {
     asking: usize,
     outstanding: usize,
     answers: Decoder,
-    /// The chunk size in which replies are delivered, or 0 to deliver them whole.
-    piece: usize,
+    /// The chunk size in which each line is delivered, or `None` to deliver all bytes at once.
+    piece: Option<usize>,
     transcript: String,
 }
 
 impl Scenario {
-    fn new(piece: usize) -> Self {
+    fn new(piece: Option<usize>) -> Self {
         let handshake = HandshakeConfig {
             credentials: Credentials::default(),
             db: 0,
@@ -184,8 +189,8 @@ impl Scenario {
         }
         self.received[server].extend_from_slice(bytes);
         let server = ServerId::at(server).expect("a few");
-        let piece = if self.piece == 0 { bytes.len().max(1) } else { self.piece };
-        for piece in bytes.chunks(piece) {
+        let reads = bytes.split_inclusive(|byte| *byte == b'\n' && self.piece.is_some());
+        for piece in reads.flat_map(|read| read.chunks(self.piece.unwrap_or(usize::MAX))) {
             self.cluster.handle_input(self.now, server, piece);
         }
     }
