@@ -73,6 +73,9 @@ struct NodeHistory {
     offered: Option<u64>,
     /// Whether the node may have stored or granted the offer.
     may_have_offer: bool,
+    /// Whether a connection closed with unwritten bytes after the token was offered to any node. The
+    /// client treats an offer as sent once it is queued, so it may expect the token on this node.
+    may_have_lost_offer: bool,
     /// Whether `held` comes from a grant of the offer.
     is_held_by_offer: bool,
     /// The time at which the node's grant was received. `counts` has the fencing counter in that
@@ -146,7 +149,7 @@ impl Ledger {
             Command::Extend { claim, ttl_ms, .. } => {
                 let on = self.active_history(node, claim);
                 on.unanswered.push(*ttl_ms);
-                let asked = on.set_at.is_some() || on.repair_sent;
+                let asked = on.set_at.is_some() || on.repair_sent || on.may_have_lost_offer;
                 assert!(asked, "a node is asked to extend what it never had");
             }
             Command::Repair { claim, fence, .. } => {
@@ -306,8 +309,11 @@ impl Ledger {
     }
 
     /// Records that the connection to `node` closed, so its outstanding commands get no reply.
-    pub fn disconnected(&mut self, node: usize) {
-        self.by_key.values_mut().for_each(|claim| claim.on[node].setting = false);
+    pub fn disconnected(&mut self, node: usize, has_unwritten: bool) {
+        for claim in self.by_key.values_mut() {
+            claim.on[node].may_have_lost_offer |= has_unwritten && claim.is_offer();
+            claim.on[node].setting = false;
+        }
     }
 
     /// Records that `node` restarted and kept its keys. Extensions lost with earlier connections

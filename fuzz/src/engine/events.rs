@@ -43,6 +43,7 @@ impl World {
         for (node, vote) in client.nodes.iter_mut().zip(votes) {
             node.ready = matches!(vote, Vote::Granted);
             node.wire.is_ready = node.ready;
+            node.has_unwritten = !client.engine.outgoing(node.id).is_empty();
             assert!(!node.ready || node.link == Link::Up, "ready without a connection");
         }
     }
@@ -71,7 +72,7 @@ impl World {
                 }
             }
             node.hang_up();
-            ledger.disconnected(id.index());
+            ledger.disconnected(id.index(), node.has_unwritten);
         }
         if let Cause::Input { node, legal: false } = cause {
             assert!(closed & 1 << node != 0, "an invalid reply was accepted");

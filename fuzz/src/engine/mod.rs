@@ -109,6 +109,8 @@ struct Node {
     connecting_since: Time,
     /// Whether a command is waiting to be written or to get its reply.
     awaits_reply: bool,
+    /// Whether bytes were left to write when the output was last processed.
+    has_unwritten: bool,
     /// The maximum number of bytes that one write accepts.
     window: usize,
     wire: Wire,
@@ -364,6 +366,7 @@ impl Node {
             ready: false,
             connecting_since: now,
             awaits_reply: false,
+            has_unwritten: false,
             window: usize::MAX,
             wire: Wire::checking_token_ids(),
             is_subscribed: false,

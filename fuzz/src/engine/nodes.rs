@@ -170,7 +170,7 @@ impl World {
             return;
         }
         nodes[node].hang_up();
-        ledger.disconnected(node);
+        ledger.disconnected(node, nodes[node].has_unwritten);
         engine.handle_disconnected(self.now, nodes[node].id, NodeError::Closed);
         self.process_output(c, Cause::Caller);
     }
