@@ -1,8 +1,8 @@
 //! The checks behind the fuzz targets. Each target has a module with a `check` function that panics
 //! if an invariant is violated; the other modules are shared helpers and oracles.
 //!
-//! libFuzzer calls the checks through `fuzz_targets/`. `tests/offline/corpus.rs` includes this file and
-//! replays the saved corpus.
+//! libFuzzer calls the checks through `fuzz_targets/`. `tests/offline/corpus.rs` includes this
+//! file and replays the saved corpus.
 
 pub mod ballot;
 pub mod bytes;

@@ -23,13 +23,13 @@ use quorlock::{
     testing::{Answer, Server, Servers},
 };
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
-use test_support::world::{NODE_TIMEOUT, TTL, World, spec, ttl, watched};
 use test_support::{
     block_on, calls,
     child::{again_under, is_child},
     eventually,
     features::own_release,
     patient, patient_shared,
+    world::{NODE_TIMEOUT, TTL, World, spec, ttl, watched},
 };
 
 #[global_allocator]

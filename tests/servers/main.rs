@@ -12,6 +12,7 @@ mod interop;
 mod nodes;
 mod queue;
 mod scripts;
+mod snippets;
 #[cfg(feature = "tls-ring")]
 mod tls;
 mod workloads;

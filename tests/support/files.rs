@@ -2,6 +2,9 @@
 
 use std::{fs, path::Path};
 
+/// The root of the repository.
+pub const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+
 /// Returns the sorted relative paths of all files under `root`, except Git data, build output and
 /// downloaded tools.
 pub fn paths(root: &Path) -> Vec<String> {

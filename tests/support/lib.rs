@@ -10,6 +10,7 @@ pub mod fake;
 pub mod features;
 pub mod files;
 pub mod kinds;
+pub mod markdown;
 pub mod occupancy;
 pub mod preload;
 pub mod watchdog;
@@ -325,7 +326,7 @@ pub fn polled_once(future: impl Future) -> Weak<impl Wake> {
 /// Returns the paths of the additional server binaries in `.tools/`, and prints a `skipped:`
 /// line for each missing one.
 pub fn programs() -> Vec<PathBuf> {
-    let tools = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../.tools/bin");
+    let tools = PathBuf::from(files::ROOT).join(".tools/bin");
     let programs = ["valkey-server", "redis-server-5"].map(|name| tools.join(name));
     for missing in programs.iter().filter(|program| !program.exists()) {
         println!("skipped: {} is missing (scripts/setup.sh fetches it)", missing.display());

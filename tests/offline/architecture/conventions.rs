@@ -2,9 +2,7 @@
 
 use std::path::Path;
 
-use test_support::files::sources;
-
-use crate::architecture::ROOT;
+use test_support::files::{ROOT, sources};
 
 #[test]
 fn every_file_has_a_module_doc() {
@@ -29,6 +27,7 @@ fn every_ignored_test_is_run_by_the_target_that_it_names() {
                     path.ends_with("/long.rs") || function.starts_with("fn long_")
                 }
                 Some("make search") => path.contains("_model/"),
+                Some("make replay") => function.starts_with("fn replay()"),
                 Some("make soak") => function.starts_with("fn soak()"),
                 Some("make mutants") => {
                     path.starts_with("tests/mutants/") || path.ends_with("/sim/mutation.rs")

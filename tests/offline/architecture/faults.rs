@@ -5,9 +5,7 @@
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-use test_support::files::sources;
-
-use crate::architecture::ROOT;
+use test_support::files::{ROOT, sources};
 
 #[test]
 fn described_faults_are_exactly_the_tested_ones() {

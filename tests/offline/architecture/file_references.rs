@@ -2,9 +2,7 @@
 
 use std::{fs, path::Path};
 
-use test_support::files;
-
-use crate::architecture::ROOT;
+use test_support::files::{self, ROOT};
 
 #[test]
 fn every_referenced_file_exists() {

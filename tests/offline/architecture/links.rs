@@ -2,9 +2,10 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use test_support::files;
-
-use crate::architecture::{ROOT, markdown::Page};
+use test_support::{
+    files::{self, ROOT},
+    markdown::Page,
+};
 
 #[test]
 fn every_relative_link_resolves() {

@@ -1,20 +1,18 @@
 //! Checks on the source tree: the layer order, a protocol core (`src/redlock/`) without I/O, and
-//! the links, file references and code snippets in the documentation.
+//! the links and file references in the documentation.
 
 mod conventions;
 mod dependencies;
 mod faults;
 mod file_references;
 mod links;
-mod markdown;
 mod rule_tests;
 mod rules;
-mod snippets;
 mod syntax;
 
 use std::path::Path;
 
-use test_support::files;
+use test_support::files::{self, ROOT};
 
 /// The layers of `src/`, from highest to lowest. Each is a directory or a file.
 ///
@@ -55,8 +53,6 @@ const LAYERS: &[&str] = &[
     "error/",
     "text.rs",
 ];
-
-const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
 #[test]
 fn sources_follow_the_layer_rules() {

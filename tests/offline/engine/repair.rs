@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use quorlock::{ExtendError, Fencing, internal::engine::Grant};
+use test_support::world::{TTL, World, ms};
 
 use super::fencing::{commands, confirmed_by_two, counting, counts, fenced, set_to};
-use test_support::world::{TTL, World, ms};
 
 fn mending(counts: &[i64]) -> World {
     let greetings = World::greetings(counts.len());

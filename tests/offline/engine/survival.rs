@@ -9,9 +9,9 @@ use quorlock::{
         request::Spec,
     },
 };
+use test_support::world::{TTL, World, kept, ms, secs, spec, votes};
 
 use super::fencing::commands;
-use test_support::world::{TTL, World, kept, ms, secs, spec, votes};
 
 /// Runs `test` on three fresh nodes for every kind of kept-alive lock on "r".
 fn for_each_kind(test: impl Fn(&mut World, Spec<'_>)) {

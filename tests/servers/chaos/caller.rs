@@ -14,9 +14,9 @@ use quorlock::{
     Acquire, AcquireError, Attempt, ExtendError, LockGuard, Locker, NodeError, ReleaseError, Vote,
     testing::{Server, Servers},
 };
+use test_support::{block_on, ms, pttl, random::Random, secs};
 
 use super::counters::Seen;
-use test_support::{block_on, ms, pttl, random::Random, secs};
 
 pub(crate) const NODES: usize = 3;
 const QUORUM: usize = 2;

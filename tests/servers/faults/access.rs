@@ -8,8 +8,6 @@ use quorlock::{
     ReleaseError, Vote,
     testing::{Answer, Server, Servers},
 };
-
-use super::server::{assert_two_say, held, started};
 use test_support::{
     all_vote, eventually,
     fake::{Act, Fake, with_scripts},
@@ -18,6 +16,8 @@ use test_support::{
     proxy::Proxy,
     said, secs, unhurried, values,
 };
+
+use super::server::{assert_two_say, held, started};
 
 #[test]
 fn s7_refused_login_costs_one_vote_and_backs_off() {

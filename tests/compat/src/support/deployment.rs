@@ -25,7 +25,7 @@ impl Deployment {
     /// Starts a master and a sentinel that monitors it.
     pub fn sentinel(release: &Build) -> Self {
         let Self { mut servers, .. } = Self::independent(release, 1);
-        let wrapper = concat!(env!("CARGO_MANIFEST_DIR"), "/sentinel.sh");
+        let wrapper = concat!(env!("CARGO_MANIFEST_DIR"), "/../support/sentinel.sh");
         let sentinel = Server::builder().binary(wrapper).start().unwrap();
         let port = servers[0].port().to_string();
         execute(&sentinel, &["SENTINEL", "MONITOR", "service", "127.0.0.1", &port, "1"]);

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use quorlock::internal::request::Spec;
+use test_support::world::{KEY, Rival, World, ms, queue_call, spec, watched};
 
 use super::{herd::Herd, offers::offered, patient, world_with};
-use test_support::world::{KEY, Rival, World, ms, queue_call, spec, watched};
 
 /// Returns how many of 600 acquisitions go to each of two processes with `callers` callers each.
 fn shares(callers: usize, wanted: Spec<'_>, hold: Duration) -> [usize; 2] {

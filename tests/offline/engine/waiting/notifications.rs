@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use quorlock::internal::engine::Event;
+use test_support::world::{RECHECK, World, kept, ms, secs, watched};
 
 use super::{in_both_modes, patient, world_with};
-use test_support::world::{RECHECK, World, kept, ms, secs, watched};
 
 /// Gives the lock to another client for `ttl`, and makes one request wait for it.
 fn wait_for(world: &mut World, ttl: Duration) {

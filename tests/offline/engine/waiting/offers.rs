@@ -13,10 +13,9 @@ use quorlock::{
         token::Token,
     },
 };
-
-use super::patient;
 use test_support::world::{TTL, World, kept, ms, queue_call, secs, spec, ttl, watched};
 
+use super::patient;
 use crate::engine::fencing::set_to;
 
 /// Makes a request wait for another client's lock. Returns its ID and the token that it offers.

@@ -6,10 +6,9 @@ use quorlock::{
     Fencing,
     internal::{kind::LockKind, names, queue::Ticket, request::Spec},
 };
-
-use super::{in_both_modes, patient, world_with};
 use test_support::world::{Command, KEY, NODE_TIMEOUT, Rival, World, ms, queue_call, secs, ttl};
 
+use super::{in_both_modes, patient, world_with};
 use crate::engine::model::{NO_SCRIPT, command::RawCommand, scripts::Counter};
 
 /// Runs `world` for `time`, and returns the number of commands that node 0 has run meanwhile.

@@ -6,9 +6,9 @@ use quorlock::{
     AcquireError,
     internal::{engine::Event, ids::RequestId, request::Spec},
 };
+use test_support::world::{World, ms, secs, watched};
 
 use super::{in_both_modes, world_with};
-use test_support::world::{World, ms, secs, watched};
 
 /// Returns a request for "r" that waits for up to `timeout`.
 fn patient(world: &World, timeout: Duration) -> Spec<'static> {

@@ -10,9 +10,9 @@ use quorlock::{
         request::Spec,
     },
 };
+use test_support::world::{Command, World, ms, queue_call, secs, spec, ttl};
 
 use super::{in_both_modes, world_with};
-use test_support::world::{Command, World, ms, queue_call, secs, spec, ttl};
 
 /// A duration longer than any other delay in these tests.
 const LONG: Duration = Duration::from_secs(200);

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use quorlock::internal::{ids::LeaseId, script::Script};
+use test_support::world::{Rival, World, ms, queue_call, secs};
 
 use super::offers::{grant_on, offered};
-use test_support::world::{Rival, World, ms, queue_call, secs};
 
 /// Returns a world in which the engine holds the lock on all nodes, and a rival waits for it.
 fn held_before_a_rival() -> (World, LeaseId) {

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use quorlock::internal::request::Spec;
+use test_support::world::{KEY, NODE_TIMEOUT, Rival, World, ms, queue_call, secs, spec, watched};
 
 use super::{
     in_both_modes,
     offers::{grant_on, offer, offered},
     patient,
 };
-use test_support::world::{KEY, NODE_TIMEOUT, Rival, World, ms, queue_call, secs, spec, watched};
 
 #[test]
 fn minority_is_yielded_at_once_to_an_older_ticket_only() {

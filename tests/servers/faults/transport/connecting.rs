@@ -10,8 +10,6 @@ use rustix::{
     io::Errno,
     process::{Resource, Rlimit, getrlimit, setrlimit},
 };
-
-use super::{Full, pair, system_error};
 use test_support::{
     all_vote, behind_proxies,
     child::{apart, in_namespace, ip},
@@ -21,6 +19,8 @@ use test_support::{
     proxy::{Accept, Plan},
     said, secs, unhurried,
 };
+
+use super::{Full, pair, system_error};
 
 // T1: refused.
 

@@ -3,8 +3,6 @@
 use std::time::Duration;
 
 use quorlock::{Builder, LocalLocker, Vote, testing::Servers};
-
-use super::{comes_to_rest, pair};
 use test_support::{
     all_vote,
     asked::{RELEASE, SET, asked},
@@ -12,6 +10,8 @@ use test_support::{
     proxy::{Cut, Flow, Plan, Proxy},
     pttl, releases, reset_calls, said, scripts, secs, size, unhurried, values,
 };
+
+use super::{comes_to_rest, pair};
 
 // T3: connected, and silent.
 

@@ -6,8 +6,6 @@ use quorlock::{
     Builder, LocalLocker, NodeError, Vote,
     testing::{Network, Server, Servers},
 };
-
-use super::{all_grant, comes_to_rest, pair};
 use test_support::{
     all_vote,
     asked::{RELEASE, SET, asked},
@@ -19,6 +17,8 @@ use test_support::{
     proxy::{Cut, Flow, Plan},
     pttl, releases, reset_calls, said, secs, unhurried, values,
 };
+
+use super::{all_grant, comes_to_rest, pair};
 
 // T7: a connection that breaks.
 

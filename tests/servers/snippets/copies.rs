@@ -12,7 +12,7 @@ mod readme {
 
     fn main() -> Result<(), Box<dyn std::error::Error>> {
         // In production, list three or five independent servers.
-        let locker = Locker::connect([crate::architecture::snippets::node()])?;
+        let locker = Locker::connect([crate::snippets::node()])?;
 
         // Waits while another client holds the lock, by default for up to 10 s.
         let guard = locker.lock("orders/42").ttl(Duration::from_secs(30)).acquire()?;
@@ -67,7 +67,7 @@ mod fenced_service {
 
     #[tokio::main]
     async fn main() -> Result<(), Error> {
-        let locker = Locker::builder().nodes([crate::architecture::snippets::node()]).connect_async().await?;
+        let locker = Locker::builder().nodes([crate::snippets::node()]).connect_async().await?;
         let account = Arc::new(Mutex::default());
         let tasks = [(); 4].map(|()| tokio::spawn(deposit(locker.clone(), account.clone())));
         for task in tasks {

@@ -7,9 +7,10 @@ mod copies;
 use std::path::Path;
 
 use quorlock::testing::Servers;
-use test_support::files;
-
-use crate::architecture::{ROOT, markdown::Page};
+use test_support::{
+    files::{self, ROOT},
+    markdown::Page,
+};
 
 #[test]
 fn every_rust_snippet_has_a_copy() {
@@ -20,8 +21,7 @@ fn every_rust_snippet_has_a_copy() {
         // A doctest cannot run a program that needs the reader's own server.
         let is_doctest = |code: &str| page.path.starts_with("src/") && !code.contains(LOCAL_NODE);
         for code in page.code("rust").filter(|code| !is_doctest(code)) {
-            let code =
-                code.replace(&format!("{LOCAL_NODE:?}"), "crate::architecture::snippets::node()");
+            let code = code.replace(&format!("{LOCAL_NODE:?}"), "crate::snippets::node()");
             let is_copied = copies.contains(&normalize(&code));
             assert!(is_copied, "copy from {} to copies.rs:\n{code}", page.path);
         }

@@ -5,13 +5,11 @@
 
 use std::{fs, path::Path};
 
-use test_support::files;
+use crate::files::{self, ROOT};
 
-use crate::architecture::ROOT;
-
-pub(crate) struct Page {
+pub struct Page {
     /// The path, relative to the repository's root.
-    pub(crate) path: String,
+    pub path: String,
     /// The numbered lines outside code blocks.
     prose: Vec<(usize, String)>,
     /// The info string and the contents of each code block.
@@ -19,16 +17,16 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    pub(crate) fn all() -> Vec<Self> {
+    pub fn all() -> Vec<Self> {
         let paths = files::paths(Path::new(ROOT));
         paths.iter().filter(|path| path.ends_with(".md")).map(|path| Self::read(path)).collect()
     }
 
-    pub(crate) fn read(path: &str) -> Self {
+    pub fn read(path: &str) -> Self {
         Self::parse(path, &fs::read_to_string(Path::new(ROOT).join(path)).unwrap())
     }
 
-    pub(crate) fn parse(path: &str, text: &str) -> Self {
+    pub fn parse(path: &str, text: &str) -> Self {
         let mut page = Self { path: path.into(), prose: Vec::new(), blocks: Vec::new() };
         let mut lines = (1..).zip(text.lines());
         while let Some((number, line)) = lines.next() {
@@ -43,13 +41,13 @@ impl Page {
     }
 
     /// Returns the code blocks in `language`, whatever attributes follow it.
-    pub(crate) fn code<'a>(&'a self, language: &'a str) -> impl Iterator<Item = &'a str> {
+    pub fn code<'a>(&'a self, language: &'a str) -> impl Iterator<Item = &'a str> {
         let blocks = self.blocks.iter();
         blocks.filter(move |(info, _)| info.split(',').next() == Some(language)).map(|it| &*it.1)
     }
 
     /// Returns the line number and target of each inline link, image and link definition.
-    pub(crate) fn links(&self) -> Vec<(usize, String)> {
+    pub fn links(&self) -> Vec<(usize, String)> {
         let mut links = Vec::new();
         for (number, line) in &self.prose {
             let text: String = line.split('`').step_by(2).collect();
@@ -61,13 +59,13 @@ impl Page {
     }
 
     /// Returns the label, in lower case, and the target of each link definition.
-    pub(crate) fn definitions(&self) -> impl Iterator<Item = (String, &str)> {
+    pub fn definitions(&self) -> impl Iterator<Item = (String, &str)> {
         let definitions = self.prose.iter().filter_map(|(_, line)| definition(line));
         definitions.map(|(label, target)| (label.to_lowercase(), target))
     }
 
     /// Returns the anchors that GitHub generates for the headings.
-    pub(crate) fn anchors(&self) -> Vec<String> {
+    pub fn anchors(&self) -> Vec<String> {
         let mut anchors = Vec::new();
         for (_, line) in self.prose.iter().filter(|(_, line)| line.starts_with('#')) {
             let title = line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
