@@ -11,20 +11,29 @@ use quorlock::{
     ConnectError, KeyState, LocalLocker, RestartGuard, Vote,
     testing::{Server, Servers},
 };
-
-use super::{Full, pair};
 use test_support::{
     calls,
     child::{black_hole, in_namespace, ip, overlay},
     eventually, ms, said, secs, unhurried,
 };
 
+use super::{Full, pair};
+
 #[test]
 fn t16_a_name_that_does_not_resolve_is_one_failed_node() {
-    let servers = Servers::start(2).unwrap();
-    let urls = [servers[0].tcp_url(), servers[1].tcp_url(), "redis://no-such-host.invalid".into()];
-    let locker = unhurried().nodes(urls).connect_timeout(secs(1)).connect_local().unwrap();
-    locker.lock("r").try_acquire().unwrap().release().unwrap();
+    in_namespace(|| {
+        let servers = Servers::start(2).unwrap();
+        let urls = [servers[0].tcp_url(), servers[1].tcp_url(), "redis://nowhere.invalid".into()];
+        let locker = unhurried().nodes(urls).connect().unwrap();
+        let error = || locker.stats().unwrap().nodes.remove(2).last_error;
+        eventually("the lookup has failed", || error().is_some());
+        let error = error().unwrap().to_string();
+        assert!(error.contains("lookup"), "{error}");
+        let guard = locker.lock("r").try_acquire().unwrap();
+        let votes = said(guard.attempt());
+        assert!(votes[2].starts_with("not sent: "), "{votes:?}");
+        guard.release().unwrap();
+    });
 }
 
 /// Maps `node.test` to these addresses in the current namespace.
