@@ -6,7 +6,6 @@ use std::{
         atomic::{AtomicUsize, Ordering::SeqCst},
     },
     thread,
-    time::Instant,
 };
 
 use quorlock::Builder;
@@ -14,7 +13,7 @@ use test_support::ms;
 
 use crate::queue::{
     client::{Api, Client, Kind},
-    nodes::{LIMIT, Nodes, RESOURCE},
+    nodes::{Nodes, RESOURCE},
     stalls::assert_order,
 };
 
@@ -69,17 +68,20 @@ fn no_kind_of_retaking_loop_starves_a_writer(nodes: &Nodes) {
     }
 }
 
+/// The number of further turns that one client may take while another has not finished. Unlike a
+/// time limit, it does not depend on the speed of the machine.
+const TURNS_AHEAD_MAX: usize = 10_000;
+
 /// Runs one looping client per kind until each has had `turns` turns. Returns the clients' indices
 /// in the order of their turns.
 pub(crate) fn saturate(builder: &Builder, kinds: &[Kind], turns: usize) -> Vec<usize> {
     let (holders, unfinished) = (AtomicUsize::new(0), AtomicUsize::new(kinds.len()));
-    let (history, ready, start) =
-        (Mutex::new(Vec::new()), Barrier::new(kinds.len()), Instant::now());
+    let (history, ready) = (Mutex::new(Vec::new()), Barrier::new(kinds.len()));
     let run = |index: usize, kind: Kind| {
         let client = Client::connect(builder.clone(), Api::alternating(index, kind));
         ready.wait();
         for turn in (1..).take_while(|_| unfinished.load(SeqCst) > 0) {
-            assert!(start.elapsed() < LIMIT * 2, "a client starves");
+            assert!(turn <= turns + TURNS_AHEAD_MAX, "a client starves");
             let guard = client.acquire(kind);
             assert_eq!(holders.fetch_add(1, SeqCst), 0, "{kind:?} overlaps another holder");
             history.lock().unwrap().push((index, guard.fencing_token()));

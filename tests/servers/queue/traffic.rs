@@ -8,9 +8,9 @@ use std::{
 
 use quorlock::KeepAlive;
 use test_support::{
-    all_have, block_on,
+    all_have, block_on, calls,
     features::{TRACKING, lacks},
-    ms, secs,
+    ms, reset_calls, secs,
 };
 
 use crate::queue::{
@@ -118,13 +118,14 @@ fn waiters_check_at_most_once_per_extension(nodes: &Nodes) {
 }
 
 /// Runs `jobs` jobs with their own lockers on five permits, and checks the calls per job and node.
-fn run_crowd(nodes: &Nodes, jobs: usize, work: Duration) {
+fn run_crowd(nodes: &mut Nodes, jobs: usize, work: Duration) {
     const PERMITS: Kind = Kind::Permit(5);
+    nodes.stop_monitors();
     let owner = connect(nodes.builder());
     let permits = [(); 5].map(|()| request(&owner, PERMITS).acquire().unwrap());
     let lockers: Vec<_> = (0..jobs).map(|_| nodes.builder().connect().unwrap()).collect();
     let (running, peak) = (AtomicUsize::new(0), AtomicUsize::new(0));
-    nodes.take_commands(0);
+    reset_calls(nodes.servers());
     thread::scope(|scope| {
         for locker in &lockers {
             let (future, running, peak) =
@@ -140,26 +141,30 @@ fn run_crowd(nodes: &Nodes, jobs: usize, work: Duration) {
         nodes.wait_for_queue_len(jobs);
         drop(permits);
     });
-    let calls = nodes.take_commands(0).iter().filter(|it| it.contains("\"EVAL")).count();
+    let calls = calls(&nodes.servers()[0], "eval") + calls(&nodes.servers()[0], "evalsha");
+    let calls = usize::try_from(calls).unwrap();
     println!("{calls} script calls for {jobs} jobs");
     assert!((2..=5).contains(&peak.into_inner()));
-    assert!(calls <= CALLS_PER_JOB_MAX * jobs, "{calls} script calls for {jobs} jobs");
+    assert!(
+        (jobs..=CALLS_PER_JOB_MAX * jobs).contains(&calls),
+        "{calls} script calls for {jobs} jobs"
+    );
     nodes.assert_keys(&[]);
 }
 
 /// Racing for the permits took about 400 calls per job in a crowd of 250.
 const CALLS_PER_JOB_MAX: usize = 40;
 
-fn crowd_for_permits_costs_few_calls_per_job(nodes: &Nodes) {
+fn crowd_for_permits_costs_few_calls_per_job(nodes: &mut Nodes) {
     run_crowd(nodes, 30, ms(50));
 }
 
 #[test]
 #[ignore = "long: `make test-all`"]
 fn long_alone_crowd_of_250_for_permits_costs_few_calls_per_job() {
-    let nodes = Nodes::plain();
+    let mut nodes = Nodes::plain();
     if !lacks(&nodes.servers()[0], TRACKING) {
-        run_crowd(&nodes, 250, ms(200));
+        run_crowd(&mut nodes, 250, ms(200));
     }
 }
 
