@@ -1,6 +1,6 @@
 //! Mutation tests: deliberate protocol bugs that the simulation must detect.
 //!
-//! Each mutant is a table in a `.toml` file in this directory, with a name, a description (`wrong`)
+//! Each mutant is a table in a `.toml` file in `patches/`, with a name, a description (`wrong`)
 //! and `edits`, which are pairs of old and new text. Each old text must occur exactly once in the
 //! sources, in any file, so a mutant survives file moves. If an edit no longer applies, update it
 //! to break the same rule in the new code. Mutants in `lock_kinds.toml` run against schedules with

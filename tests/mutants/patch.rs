@@ -38,12 +38,16 @@ impl Sources {
     }
 
     fn edit(&mut self, old: &str, new: &str) -> Result<(), String> {
-        let places: usize = self.0.values().map(|text| text.matches(old).count()).sum();
+        let mut places = 0;
+        for text in self.0.values_mut() {
+            let count = text.matches(old).count();
+            if count > 0 {
+                *text = text.replace(old, new);
+            }
+            places += count;
+        }
         if places != 1 {
             return Err(format!("this stands in {places} places instead of one: {old}"));
-        }
-        for text in self.0.values_mut().filter(|text| text.contains(old)) {
-            *text = text.replace(old, new);
         }
         Ok(())
     }
@@ -52,7 +56,7 @@ impl Sources {
 impl Mutant {
     /// Reads all mutants, sorted by name.
     pub fn all() -> Vec<Self> {
-        let files = files(Path::new("tests/mutants"));
+        let files = files(Path::new("tests/mutants/patches"));
         let patches = files.iter().filter(|path| path.extension().is_some_and(|end| end == "toml"));
         let mut all: Vec<_> = patches
             .flat_map(|path| {
