@@ -4,7 +4,7 @@
 QUORLOCK_SERVER ?= $(shell cat .tools/server 2>/dev/null)
 export QUORLOCK_SERVER
 
-.PHONY: search setup setup-tests demo check test test-all compat interop matrix fuzz bench bench-contention bench-test soak mutants cargo-mutants examples release-check
+.PHONY: replay search setup setup-tests demo check test test-all compat interop matrix fuzz bench bench-contention bench-test soak mutants cargo-mutants examples release-check
 
 setup:
 	scripts/setup.sh
@@ -19,9 +19,9 @@ test: setup-tests
 
 check: test
 
-# Adds the long tests, the exhaustive searches, each feature alone, and builds of the benchmarks and other packages.
+# Adds the long tests and searches, and lints each feature alone, the benchmarks, the other packages and the scripts.
 test-all: test
-	scripts/setup.sh cargo-tools shellcheck
+	scripts/setup.sh cargo-tools shellcheck luacheck
 	scripts/test-all.sh
 
 # Checks the API, the command and the stored formats against earlier releases, which it builds from git history.
@@ -34,15 +34,15 @@ setup-tests: setup
 # Whether locks exclude those of redlock-py, pottery and node-redlock, which it installs.
 interop: setup
 	scripts/peers.sh
-	cargo test --all-features --test interop -- --show-output
+	cargo test --all-features --test servers interop:: -- --show-output
 
 # The examples with a web server and databases. PostgreSQL is tested where there is one.
 examples: setup
 	cargo clippy --manifest-path examples/service/Cargo.toml --target-dir target/packages --all-targets -- -D warnings
 	cargo test --manifest-path examples/service/Cargo.toml --target-dir target/packages -- --show-output
 
-# The tests that start real servers on every server version that can be had (twenty minutes), or on one: ONLY=7.0.
-matrix:
+# The tests that start real servers on every server version that can be had, or on one: ONLY=7.0.
+matrix: setup-tests
 	scripts/setup.sh cargo-tools
 	scripts/matrix.sh $(if $(ONLY),ONLY=$(ONLY))
 
@@ -67,24 +67,29 @@ bench-test: setup
 
 # A million simulated schedules, or SCHEDULES=…; or SECONDS=…, a third of them simulated, the rest processes on real
 # servers. Then a hundred thousand timeouts and cancels on real servers, or TIMEOUTS=…, and two thousand commands.
-soak: setup
+soak:
+	scripts/setup.sh cargo-tools
 	scripts/soak.sh $(if $(SECONDS),SECONDS=$(SECONDS),SCHEDULES=$(or $(SCHEDULES),1000000)) \
 		TIMEOUTS=$(or $(TIMEOUTS),100000)
 
+# Replays one simulated schedule with a trace: SEED=…, or SLOTS=… for a cluster schedule.
+replay:
+	cargo test --config .cargo/optimized.toml --test offline sim::replay -- --ignored --nocapture
+
 # Every order of events that a few nodes and clients can have: also the searches that take minutes. Prints how many states.
 search:
-	cargo test --release --test fencing_model --test holders_model --test queue_model -- --include-ignored --show-output
+	cargo test --release --test offline _model:: -- --include-ignored --show-output
 
 # Every way to get the protocol wrong that is known (tests/mutants), and how soon the simulation sees it. WRITE=1 writes
 # the table, ONLY="Name Other" looks at those that are called so.
 mutants:
-	cargo test --quiet --test mutants -- --ignored --nocapture
+	cargo test --quiet --package mutants -- --ignored --nocapture
 
 # Whether the unit tests or the simulation see what cargo-mutants makes of the rules and the wire. What they miss is listed.
 cargo-mutants:
 	scripts/cargo-mutants.sh
 
 # What a release is held to beyond `make test-all`: the oldest compiler, the lowest versions, pairs of features, the package, installing,
-# other systems, licences. Half an hour the first time; ONLY="msrv deny" is some of it.
+# other systems, licences, and the tests with fewer features. ONLY="msrv deny" is some of it.
 release-check:
 	scripts/release.sh $(ONLY)

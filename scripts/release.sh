@@ -4,7 +4,7 @@
 #
 #   scripts/release.sh [STEP …]
 #
-# Steps: msrv minimal features docs package install systems deny. What they build is in target/release-check.
+# Steps: msrv minimal features docs package install systems deny repeat. What they build is in target/release-check.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 export CARGO_TARGET_DIR=$PWD/target/release-check
@@ -24,7 +24,13 @@ field() { sed -n "s/^$1 = \"\(.*\)\"/\1/p" Cargo.toml | head -n 1; }
 msrv() {
     local version
     version=$(field rust-version)
-    toolchain "$version" && cargo "+$version" check --quiet --all-features --lib --bins
+    local check=(check --quiet --all-features --lib --bins) home=$PWD/.tools/conda/rust-$version
+    if toolchain "$version"; then
+        cargo "+$version" "${check[@]}"
+    else
+        forged "$home" "rust=$version" || return 75
+        PATH=$home/bin:$PATH cargo "${check[@]}"
+    fi
 }
 
 # The lowest version of each direct dependency that Cargo.toml allows. The tree is a copy, as its Cargo.lock is written.
@@ -61,6 +67,8 @@ package() {
 
 install() { scripts/install-check.sh; }
 
+repeat() { scripts/repeat.sh; }
+
 # The library for other systems, without what takes their C compiler.
 systems() {
     local target
@@ -83,12 +91,16 @@ deny() {
 
 fetched_deny() {
     local home=$PWD/.tools/conda/cargo-deny
-    [ -x "$home/bin/cargo-deny" ] || { command -v micromamba &&
-        micromamba create --yes --quiet --prefix "$home" --channel conda-forge cargo-deny; } >&2 || return
-    echo "$home/bin/cargo-deny"
+    forged "$home" cargo-deny && echo "$home/bin/cargo-deny"
 }
 
-[ $# -gt 0 ] || set -- msrv minimal features docs package install systems deny
+# Installs a package from conda-forge, unless it is already there.
+forged() { # directory, package
+    [ -d "$1/bin" ] || { command -v micromamba &&
+        micromamba create --yes --quiet --prefix "$1" --override-channels --channel conda-forge "$2"; } >&2
+}
+
+[ $# -gt 0 ] || set -- msrv minimal features docs package install systems deny repeat
 for step in "$@"; do
     printf '\n== %s\n' "$step"
     begun=$SECONDS

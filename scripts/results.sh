@@ -7,6 +7,10 @@
 export PATH=$PATH:$PWD/.tools/bin
 export QUORLOCK_SERVER=${QUORLOCK_SERVER:-$(cat .tools/server 2>/dev/null || true)}
 
+# The linters' build directory. Cargo locks a directory, so builds in one cannot overlap.
+# shellcheck disable=SC2034 # used by the scripts that source this file
+lint_directory=$PWD/target/lint
+
 # Restores default signal handling for a command. Background jobs and `nohup` ignore some signals,
 # and the signal tests would inherit that.
 with_default_signals() {
@@ -75,10 +79,29 @@ step() { # command...
     printf '   %s s\n' $((SECONDS - started))
 }
 
-# Prints the summary and the failed steps, and fails if there are any.
-finish() { # result file...
-    summarize "$@" || failed_steps+=(setup)
+# Starts a command whose output and status `wait_for_background` reports.
+start_in_background() { # log file, command...
+    background_log=$1
+    with_default_signals "${@:2}" >"$background_log" 2>&1 </dev/null &
+    background_pid=$!
+}
+
+wait_for_background() {
+    local status=0
+    wait "$background_pid" || status=$?
+    cat "$background_log"
+    return $status
+}
+
+# Prints the failed steps, and fails if there are any.
+report_failed_steps() {
     [ ${#failed_steps[@]} = 0 ] && return
     printf 'FAILED: %s\n' "${failed_steps[@]}"
     return 1
+}
+
+# Prints the summary and the failed steps, and fails if there are any.
+finish() { # result file...
+    summarize "$@" || failed_steps+=(setup)
+    report_failed_steps
 }

@@ -8,24 +8,29 @@
 # soak.sh [SCHEDULES=1000000 | SECONDS=600] [TIMEOUTS=100000]
 set -euo pipefail
 cd "$(dirname "$0")/.."
-export QUORLOCK_SERVER=${QUORLOCK_SERVER:-$(cat .tools/server 2>/dev/null || true)}
+. scripts/results.sh
 
-soak() { # a program, a test in it, and how much of that
-    env "$3" cargo test --quiet --release --test "$1" -- "$2" --ignored --exact --nocapture
+# Runs the `soak` test of one module. Unlike `cargo test`, nextest fails if there is no such test.
+soak() { # test program, module, variable that sets the amount...
+    # The simulation only computes. The other tests mostly wait, and a full optimization would take longer than they run.
+    local build=(--workspace --all-features --config .cargo/optimized.toml)
+    [ "$1" != offline ] || build=(--release)
+    env "${@:3}" cargo nextest run --profile soak "${build[@]}" --test "$1" \
+        --run-ignored only --no-capture -- --exact "$2::soak"
 }
 
 case ${1:-SCHEDULES=1000000} in
 SECONDS=*)
     seconds=${1#SECONDS=}
-    soak sim soak "SECONDS=$((seconds / 3 - seconds / 15))"
-    soak sim slots::soak "SECONDS=$((seconds / 15))"
-    soak workloads soak "SECONDS=$((seconds - seconds / 3))"
+    soak offline sim "SECONDS=$((seconds / 3 - seconds / 15))"
+    soak offline sim::slots "SECONDS=$((seconds / 15))"
+    soak servers workloads "SECONDS=$((seconds - seconds / 3))"
     ;;
 *)
     schedules=${1:-SCHEDULES=1000000}
-    soak sim soak "$schedules"
-    soak sim slots::soak "SCHEDULES=$((${schedules#SCHEDULES=} / 100))"
+    soak offline sim "$schedules"
+    soak offline sim::slots "SCHEDULES=$((${schedules#SCHEDULES=} / 100))"
     ;;
 esac
-soak chaos shared::soak "${2:-TIMEOUTS=100000}"
-cargo test --quiet --release --features cli --test cli -- exclusion::soak --ignored --exact --nocapture
+soak servers chaos::shared "${2:-TIMEOUTS=100000}"
+soak cli exclusion

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# `make test`: runs every test that is not ignored once, with all features, and then rustfmt and clippy.
+# `make test`: runs every test that is not ignored once, with all features, and rustfmt and clippy.
 #
 # Uses cargo-nextest if it is installed, and the slower `cargo test` otherwise. Results are kept in
 # target/test.
@@ -44,8 +44,14 @@ tests() {
 
 rm -rf "$results"
 mkdir -p "$results"
-cargo test "${packages[@]}" --no-run
+# This test does not need quorlock to be compiled, so an outdated mutant stops the run at once.
+step cargo test --quiet "${packages[@]}" --test mutants
+report_failed_steps
+step cargo test "${packages[@]}" --no-run
+report_failed_steps
+start_in_background "$results/clippy.log" \
+    cargo clippy --target-dir "$lint_directory" "${packages[@]}" --lib --bins --tests --examples -- -D warnings
 step tests
 step cargo fmt --all --check
-step cargo clippy "${packages[@]}" --lib --bins --tests --examples -- -D warnings
+step wait_for_background
 finish "$results"/*

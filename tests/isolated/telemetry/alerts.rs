@@ -133,7 +133,8 @@ fn node_problems_fire_despite_failed_scrapes() {
 }
 
 #[test]
-fn timeouts_are_compared_with_the_day_before() {
+#[ignore = "long: `make test-all`"]
+fn long_timeouts_are_compared_with_the_day_before() {
     let successor = r#"quorlock_requests_total{instance="b",outcome="timed_out"}"#;
     let retired = (TIMEOUTS, "0+1x1400 stale");
     for (series, fires) in [

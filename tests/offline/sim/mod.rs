@@ -108,13 +108,12 @@ fn fresh() -> u64 {
 }
 
 #[test]
+#[ignore = "needs SEED or SLOTS: `make replay`"]
 fn replay() {
     if let Some(seed) = number("SLOTS") {
-        slots::run(seed, None, true).unwrap();
+        return slots::run(seed, None, true).unwrap();
     }
-    let Some(seed) = number("SEED") else {
-        return;
-    };
+    let seed = number("SEED").expect("set SEED, or SLOTS for a cluster schedule");
     let (result, tally) = run(mode(seed), seed, true);
     println!("{tally}");
     if let Err(violation) = result {

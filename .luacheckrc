@@ -1,0 +1,39 @@
+-- The scripts run in the server's Lua 5.1 sandbox. A script that is joined to parts names their
+-- functions in a comment: `-- luacheck: read globals NAME`.
+std = "lua51"
+read_globals = { "ARGV", "KEYS", "bit", "cjson", "cmsgpack", "redis", "struct" }
+
+-- These files predate luacheck. Do not add to the list.
+exclude_files = {
+  "lua/acquire.lua",
+  "lua/acquire_counted.lua",
+  "lua/acquire_one.lua",
+  "lua/acquire_shared.lua",
+  "lua/acquire_shared_among.lua",
+  "lua/batch.lua",
+  "lua/confirm.lua",
+  "lua/confirm_one.lua",
+  "lua/confirm_shared.lua",
+  "lua/extend.lua",
+  "lua/extend_all.lua",
+  "lua/extend_listed.lua",
+  "lua/extend_permit.lua",
+  "lua/mark.lua",
+  "lua/parts/count.lua",
+  "lua/parts/entered.lua",
+  "lua/parts/list.lua",
+  "lua/parts/raise.lua",
+  "lua/parts/run.lua",
+  "lua/parts/vacant.lua",
+  "lua/parts/waiters.lua",
+  "lua/permit.lua",
+  "lua/permit_among.lua",
+  "lua/queue.lua",
+  "lua/release.lua",
+  "lua/release_all.lua",
+  "lua/release_any.lua",
+  "lua/release_listed.lua",
+  "lua/release_listed_among.lua",
+  "lua/repair.lua",
+  "lua/repair_listed.lua",
+}
