@@ -17,5 +17,5 @@ mutants() {
 
 command -v cargo-mutants >/dev/null || cargo install --locked cargo-mutants
 mutants "$@" --cargo-arg=--lib
-[ ! -s "$missed" ] || mutants "$@" --iterate --cargo-arg=--test=sim -- -- --ignored fixed_seeds
+[ ! -s "$missed" ] || mutants "$@" --iterate --cargo-arg=--test=offline -- -- --ignored fixed_seeds
 [ ! -s "$missed" ]

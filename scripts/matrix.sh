@@ -1,47 +1,38 @@
 #!/usr/bin/env bash
-# The tests that start real servers, on every version of them that can be had, one after another. Ends with a table.
+# Runs the tests that start real servers on each supported server version, and prints a table.
 #
 #   scripts/matrix.sh [ONLY=7.0]
 #
-# Fails if a test does, or if no version could be had. Where micromamba is not on the PATH the Redis 8 is an 8.2, as the table says.
+# The `matrix` profiles in .config/nextest.toml list the tests. The oldest and the newest version also
+# run the long tests and the doctests. Fails if a test fails, or if no version could be fetched.
+# Without micromamba, Redis 8.2 replaces 8.8, as the table shows.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 only=${1:-}
 only=${only#ONLY=}
-logs=$PWD/target/matrix
-rm -rf "$logs"
-mkdir -p "$logs"
+all=$PWD/target/matrix
+rm -rf "$all"
+mkdir -p "$all"
 . scripts/results.sh
 
-# Those that start a server say so by what they use, in a file or in any file of their directory.
-targets() {
-    local target
-    for target in tests/*.rs tests/*/main.rs; do
-        target=${target%/main.rs}
-        # These use only the model of a server, so the version makes no difference to them.
-        case $target in tests/engine | tests/sim) continue ;; esac
-        if grep -rqE '\btesting::' "$target"; then basename "$target" .rs; fi
-    done
-}
+# These are the options of `make test`, so that its build is reused.
+packages=(--workspace --all-features)
+programs=("${packages[@]}" --test cli --test counts --test exit --test servers --test telemetry)
 
-chosen=()
-for target in $(targets); do chosen+=(--test "$target"); done
+run_middle() { nextest "$logs/tests.xml" matrix "${programs[@]}"; }
 
-# Runs their tests, including the long ones, and the doctests.
-run_all() {
+run_end() {
     local status=0
-    nextest "$logs/tests.xml" default --all-features "${chosen[@]}" || status=1
-    # The long fencing tests either need no server or try several versions themselves.
-    nextest "$logs/long.xml" long --all-features --run-ignored only "${chosen[@]}" -E 'not binary(fencing_model)' || status=1
-    logged "$logs/doctests.log" cargo test --all-features --doc || status=1
+    start_in_background "$logs/doctests.log" cargo test "${packages[@]}" --doc
+    nextest "$logs/tests.xml" matrix-ends "${programs[@]}" --run-ignored all || status=1
+    wait_for_background >/dev/null || { cat "$logs/doctests.log" && status=1; }
     return $status
 }
 
-all=$logs
 table=()
 ran=0
 failed=0
-while read -r name kind version; do
+while read -r name kind version place; do
     [ -z "$only" ] || [ "$only" = "$version" ] || continue
     IFS=$'\t' read -r _ program origin < <(scripts/setup.sh "$name" | tail -n 1)
     if [ "$program" = - ]; then
@@ -53,16 +44,17 @@ while read -r name kind version; do
     mkdir "$logs"
     printf '\n== %s (%s)\n' "$label" "$program"
     ran=$((ran + 1))
-    QUORLOCK_SERVER=$program run_all || failed=$((failed + 1))
+    started=$SECONDS
+    QUORLOCK_SERVER=$program "run_$place" </dev/null || failed=$((failed + 1))
     skips "$logs"/* | sed 's/^/skipped: /'
-    table+=("$label" "$origin" "$(totals "$logs"/*)")
+    table+=("$label" "$origin" "$(totals "$logs"/*), $((SECONDS - started)) s")
 done <<'VERSIONS'
-redis5 Redis 5.0
-redis6 Redis 6.2
-redis7 Redis 7.0
-redis8 Redis 8.8
-valkey8 Valkey 8.1
-valkey Valkey 9.1
+redis5 Redis 5.0 end
+redis6 Redis 6.2 middle
+redis7 Redis 7.0 middle
+redis8 Redis 8.8 middle
+valkey8 Valkey 8.1 middle
+valkey Valkey 9.1 end
 VERSIONS
 
 printf '\n'
