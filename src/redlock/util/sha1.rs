@@ -1,5 +1,8 @@
 //! Compile-time SHA-1 (FIPS 180-4), used to compute script digests for `EVALSHA`. Not suitable for
 //! security purposes.
+//!
+//! The 32-bit words are held in `u64` and masked. The compiler interprets this code in every build,
+//! and calls to `wrapping_add` and `rotate_left` would make that three times slower.
 
 /// Returns the SHA-1 digest of `message` as 40 lower-case hex digits.
 pub const fn hex_digest(message: &[u8]) -> [u8; 40] {
@@ -33,55 +36,51 @@ const fn padded_block(message: &[u8], block: usize, blocks: usize) -> [u8; 64] {
     bytes
 }
 
-const fn compress(state: [u32; 5], block: [u8; 64]) -> [u32; 5] {
+const fn compress(state: [u64; 5], block: [u8; 64]) -> [u64; 5] {
     let words = schedule(block);
     let [mut a, mut b, mut c, mut d, mut e] = state;
     let mut round = 0;
     while round < 80 {
-        let (mixed, constant) = match round {
-            0..20 => ((b & c) | (!b & d), 0x5A82_7999),
-            20..40 => (b ^ c ^ d, 0x6ED9_EBA1),
-            40..60 => ((b & c) | (b & d) | (c & d), 0x8F1B_BCDC),
-            _ => (b ^ c ^ d, 0xCA62_C1D6_u32),
+        let mixed = match round {
+            0..20 => ((b & c) | (!b & d)) + 0x5A82_7999,
+            20..40 => (b ^ c ^ d) + 0x6ED9_EBA1,
+            40..60 => ((b & c) | (b & d) | (c & d)) + 0x8F1B_BCDC,
+            _ => (b ^ c ^ d) + 0xCA62_C1D6,
         };
-        let next = a
-            .rotate_left(5)
-            .wrapping_add(mixed)
-            .wrapping_add(e)
-            .wrapping_add(constant)
-            .wrapping_add(words[round]);
-        (e, d, c, b, a) = (d, c, b.rotate_left(30), a, next);
+        let next = ((a << 5 | a >> 27) + mixed + e + words[round]) & WORD;
+        (e, d, c, b, a) = (d, c, (b << 30 | b >> 2) & WORD, a, next);
         round += 1;
     }
     [
-        state[0].wrapping_add(a),
-        state[1].wrapping_add(b),
-        state[2].wrapping_add(c),
-        state[3].wrapping_add(d),
-        state[4].wrapping_add(e),
+        (state[0] + a) & WORD,
+        (state[1] + b) & WORD,
+        (state[2] + c) & WORD,
+        (state[3] + d) & WORD,
+        (state[4] + e) & WORD,
     ]
 }
 
-const fn schedule(block: [u8; 64]) -> [u32; 80] {
+#[allow(clippy::as_conversions)] // The casts widen, and `From` is not const.
+const fn schedule(block: [u8; 64]) -> [u64; 80] {
     let mut words = [0; 80];
     let mut i = 0;
     while i < 16 {
-        words[i] = u32::from_be_bytes([
-            block[4 * i],
-            block[4 * i + 1],
-            block[4 * i + 2],
-            block[4 * i + 3],
-        ]);
+        let at = 4 * i;
+        words[i] = (block[at] as u64) << 24
+            | (block[at + 1] as u64) << 16
+            | (block[at + 2] as u64) << 8
+            | block[at + 3] as u64;
         i += 1;
     }
     while i < 80 {
-        words[i] = (words[i - 3] ^ words[i - 8] ^ words[i - 14] ^ words[i - 16]).rotate_left(1);
+        let word = words[i - 3] ^ words[i - 8] ^ words[i - 14] ^ words[i - 16];
+        words[i] = (word << 1 | word >> 31) & WORD;
         i += 1;
     }
     words
 }
 
-const fn hex(state: [u32; 5]) -> [u8; 40] {
+const fn hex(state: [u64; 5]) -> [u8; 40] {
     let mut digits = [0; 40];
     let mut i = 0;
     while i < 40 {
@@ -93,6 +92,9 @@ const fn hex(state: [u32; 5]) -> [u8; 40] {
     }
     digits
 }
+
+/// The bits of one word.
+const WORD: u64 = 0xFFFF_FFFF;
 
 #[cfg(test)]
 mod tests {
