@@ -424,7 +424,8 @@ fn with_forgotten_guards(check: impl FnOnce(&mut dyn FnMut(u64) -> u64)) {
     let mut forget_batch = || {
         let ttl = Duration::from_secs(2);
         let begin = |i: u64| locker.lock(i.to_string()).ttl(ttl).try_acquire_async();
-        let begun: Vec<_> = (0..GUARDS).map(begin).collect();
+        // Each batch has its own names, because a key outlasts its guard by the drift allowance.
+        let begun: Vec<_> = (forgotten..forgotten + GUARDS).map(begin).collect();
         begun.into_iter().for_each(|lock| mem::forget(block_on(lock).unwrap()));
         forgotten += GUARDS;
         eventually("all are lost", || locker.stats().unwrap().lost == forgotten);
