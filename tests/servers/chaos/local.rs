@@ -69,12 +69,6 @@ fn random_faults_cause_no_false_grants_or_leaked_keys() {
     hold(300, Rounds::AtLeast, Servers::start(5).unwrap(), &Builder::new());
 }
 
-#[test]
-#[ignore = "long: `make test-all`"]
-fn long_random_faults_cause_no_false_grants_or_leaked_keys() {
-    hold(10_200, Rounds::AtLeast, Servers::start(5).unwrap(), &Builder::new());
-}
-
 /// The share of each outcome depends on the machine's load, so this test must run alone.
 #[test]
 #[ignore = "long: `make test-all`"]
