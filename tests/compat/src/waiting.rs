@@ -53,9 +53,10 @@ fn assert_both_get_turns(
         }
     });
     let (turns, tokens) = (turns.into_inner().unwrap(), tokens.into_inner().unwrap());
-    let (changes, turns) = (changes(&turns), turns.len());
+    let old = turns.iter().filter(|version| **version == 0).count();
+    let (changes, new) = (changes(&turns), turns.len() - old);
     let summary = format!(
-        "{kind}, {clients:?} clients of {release} and current: {changes} changes in {turns} turns"
+        "{kind}, {clients:?} clients of {release} and current: {changes} changes, {old} and {new} turns"
     );
     println!("{summary}");
     assert!(changes >= CHANGES, "{summary}");
