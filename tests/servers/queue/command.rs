@@ -8,9 +8,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorlock::{KeepAlive, testing::Answer};
+use quorlock::{
+    KeepAlive,
+    testing::{Answer, Server},
+};
 use rustix::process::{Pid, Signal, kill_process};
-use test_support::{ms, secs};
+use test_support::{ms, pttl, secs};
 
 use crate::queue::{
     client::{Kind, connect},
@@ -204,7 +207,29 @@ fn assert_served_promptly(nodes: &Nodes, holder: Holder, live: &Waiters) {
     println!("served after {:?}", start.elapsed());
     // One reservation for each dead waiter would take 30 s.
     assert!(start.elapsed() < secs(10), "{:?}", start.elapsed());
+    expire_killed_pollers(nodes);
     nodes.assert_keys(&[]);
+}
+
+/// Deletes a queue that only has killed waiters without a subscription, and would expire.
+///
+/// A node drops such waiters at the first call after their turn has lapsed. The live waiter needs
+/// only a quorum, so it may leave before the turn lapses on the last node.
+fn expire_killed_pollers(nodes: &Nodes) {
+    let is_killed = |label: &String| label == "doomed";
+    wait_until("the live waiter has left", || {
+        nodes.queues(RESOURCE).iter().flatten().all(is_killed)
+    });
+    let key = format!("{KEY}:wait-queue");
+    let has_pollers = |server: &&Server| {
+        let queue = server.get(&key).unwrap().unwrap_or_default();
+        queue.contains('\n') && queue.lines().skip(1).all(|entry| entry.contains(" pull "))
+    };
+    if let Some(server) = nodes.servers().iter().find(has_pollers) {
+        println!("killed waiters remain on port {}", server.port());
+        assert!(pttl(server, &key) > 0, "the queue never expires");
+        server.take_away(&key).unwrap();
+    }
 }
 
 on_nodes!(live_waiter_notices_the_expiry_of_a_dead_holder_behind_killed_waiters: plain);
