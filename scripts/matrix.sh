@@ -11,8 +11,6 @@ cd "$(dirname "$0")/.."
 only=${1:-}
 only=${only#ONLY=}
 all=$PWD/target/matrix
-rm -rf "$all"
-mkdir -p "$all"
 . scripts/results.sh
 
 # These are the options of `make test`, so that its build is reused.
@@ -41,7 +39,9 @@ while read -r name kind version place; do
     fi
     label="$kind $("$program" --version | sed -E 's/.* v=([^ ]+).*/\1/')"
     logs=$all/$version
-    mkdir "$logs"
+    rm -rf "$logs"
+    mkdir -p "$logs"
+    touch "$logs/doctests.log" # The summary needs a file even if the build fails.
     printf '\n== %s (%s)\n' "$label" "$program"
     ran=$((ran + 1))
     started=$SECONDS

@@ -7,6 +7,9 @@
 export PATH=$PATH:$PWD/.tools/bin
 export QUORLOCK_SERVER=${QUORLOCK_SERVER:-$(cat .tools/server 2>/dev/null || true)}
 
+# nextest handles Ctrl-C and exits normally, after which the next step would start.
+trap 'exit 130' INT
+
 # The linters' build directory. Cargo locks a directory, so builds in one cannot overlap.
 # shellcheck disable=SC2034 # used by the scripts that source this file
 lint_directory=$PWD/target/lint
