@@ -12,8 +12,8 @@ cd "$(dirname "$0")/.."
 
 # Runs the `soak` test of one module. Unlike `cargo test`, nextest fails if there is no such test.
 soak() { # test program, module, variable that sets the amount...
-    # The simulation only computes. The other tests mostly wait, and a full optimization would take longer than they run.
-    local build=(--workspace --all-features --config .cargo/optimized.toml)
+    # The simulation only computes. The other tests mostly wait, so they reuse the build of `make test`.
+    local build=(--workspace --all-features)
     [ "$1" != offline ] || build=(--release)
     env "${@:3}" cargo nextest run --profile soak "${build[@]}" --test "$1" \
         --run-ignored only --no-capture -- --exact "$2::soak"

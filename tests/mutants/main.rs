@@ -27,7 +27,8 @@ fn every_patch_applies() {
     let sources = Sources::read();
     let gone: Vec<_> =
         Mutant::all().iter().filter_map(|mutant| mutant.applied_to(&sources).err()).collect();
-    assert!(gone.is_empty(), "\n{}", gone.join("\n"));
+    let advice = "update these mutants in tests/mutants/patches, so that they break the same rules";
+    assert!(gone.is_empty(), "{advice}:\n{}", gone.join("\n"));
 }
 
 #[test]
@@ -40,7 +41,7 @@ fn docs_list_exactly_the_defined_mutants() {
     let names: Vec<_> = all.iter().map(|mutant| format!("| `{}`", mutant.name)).collect();
     let known: Vec<_> =
         names.iter().zip(&all).map(|(name, mutant)| vec![name.as_str(), &mutant.wrong]).collect();
-    assert_eq!(told, known, "make mutants WRITE=1");
+    assert_eq!(told, known, "add the row to docs/mutants.md, or run `make mutants WRITE=1`");
 }
 
 #[test]
@@ -86,7 +87,8 @@ fn every_mutant_is_caught() {
 fn row(Mutant { name, wrong, .. }: &Mutant, found: &Found) -> Result<String, String> {
     let missed = || format!("{name} is not caught in {SCHEDULES_MAX} schedules");
     let (schedules, by) = found.caught.as_ref().ok_or_else(missed)?;
-    let doubled = found.doubled.as_deref().unwrap_or("–");
+    let none = if std::env::var_os("WRITE").is_some() { "–" } else { "not searched" };
+    let doubled = found.doubled.as_deref().unwrap_or(none);
     Ok(format!("| `{name}` | {wrong} | {schedules} | {by} | {doubled} |"))
 }
 

@@ -47,7 +47,7 @@ impl Sources {
             places += count;
         }
         if places != 1 {
-            return Err(format!("this stands in {places} places instead of one: {old}"));
+            return Err(format!("the old text occurs {places} times instead of once: {old}"));
         }
         Ok(())
     }

@@ -32,15 +32,17 @@ fn hunt(only: Option<Check>, seeds: u64) -> Option<(u64, String)> {
     })
 }
 
-/// Prints `caught N CHECK` if schedule N fails a check, and `doubled N` if schedule N has two
-/// simultaneous holders. If the `COMPANY` variable is set, schedules use all lock kinds.
+/// Prints `caught N CHECK` if schedule N fails a check, and with the `WRITE` variable, `doubled N`
+/// if schedule N has two simultaneous holders. With `COMPANY`, schedules use all lock kinds.
 #[test]
 #[ignore = "for mutated builds: `make mutants`"]
 fn report_first_violation() {
     set_hook(Box::new(|_| {})); // Mutants are expected to panic.
     let caught = hunt(None, number("SCHEDULES").unwrap_or(1000));
-    // A short search suffices, because most mutants fail another check first.
-    let doubled = caught.as_ref().and_then(|_| hunt(Some(Check::Exclusion), 2000));
+    // A short search suffices, because most mutants fail another check first. It still takes longer
+    // than the first, and only the table needs it.
+    let is_for_table = caught.is_some() && std::env::var_os("WRITE").is_some();
+    let doubled = is_for_table.then(|| hunt(Some(Check::Exclusion), 2000)).flatten();
     let _ = take_hook();
     if let Some((schedules, by)) = caught {
         println!("caught {schedules} {by}");
