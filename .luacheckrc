@@ -3,6 +3,9 @@
 std = "lua51"
 read_globals = { "ARGV", "KEYS", "bit", "cjson", "cmsgpack", "redis", "struct" }
 
+-- A part defines local functions for the scripts that it is joined to.
+files["lua/parts"] = { ignore = { "211" } }
+
 -- These files predate luacheck. Do not add to the list.
 exclude_files = {
   "lua/acquire.lua",

@@ -26,6 +26,9 @@ dependency_budget() {
 step shell_scripts
 step luacheck --quiet --no-color lua src tests/{cli,isolated,mutants,offline,servers,support} .luacheckrc
 step dependency_budget
+for package in benches/peers examples/service fuzz; do
+    step cargo fmt --manifest-path "$package/Cargo.toml" --check
+done
 step cargo clippy --workspace --all-features --benches -- -D warnings
 step cargo hack clippy --each-feature --exclude-all-features --exclude-features default -- -D warnings
 RUSTDOCFLAGS='-D warnings' step cargo doc --all-features --no-deps --document-private-items

@@ -14,4 +14,5 @@ step cargo build --all-features --benches
 for package in benches/peers examples/service; do
     step cargo build --manifest-path "$package/Cargo.toml" --all-targets
 done
+step cargo test --manifest-path benches/peers/Cargo.toml --bins
 report_failed_steps

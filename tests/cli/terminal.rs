@@ -24,7 +24,7 @@ impl Terminal {
         script.env("Q", env!("CARGO_BIN_EXE_quorlock")).current_dir(scratch.path(""));
         script.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         let Ok(mut child) = script.spawn() else {
-            println!("skipped: {test} needs `script` to make a terminal with");
+            println!("skipped: there is no `script` to make a terminal for {test}");
             return None;
         };
         let keys = child.stdin.take().expect("a pipe");

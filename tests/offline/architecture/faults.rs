@@ -22,7 +22,7 @@ fn described_faults_are_exactly_the_tested_ones() {
     let sources = sources(Path::new(ROOT));
     let tested: BTreeSet<_> = sources.iter().flat_map(|(_, text)| claimed(text)).collect();
     let untested: Vec<_> = described.difference(&tested).collect();
-    assert!(untested.is_empty(), "no test covers {untested:?}");
+    assert!(untested.is_empty(), "no test name or comment claims {untested:?} of docs/faults.md");
     let unknown: Vec<_> = tested.difference(&described).collect();
     assert!(unknown.is_empty(), "docs/faults.md lacks {unknown:?}");
 }
@@ -30,13 +30,16 @@ fn described_faults_are_exactly_the_tested_ones() {
 /// Returns the IDs of the faults that the tests in `text` claim.
 fn claimed(text: &str) -> Vec<String> {
     let mut ids = Vec::new();
+    let mut is_test = false;
     for line in text.lines().map(str::trim) {
         if let Some(rest) = line.strip_prefix("/// Covers fault") {
             ids.extend(rest.split([' ', ',', '.']).filter(|word| is_id(word)).map(str::to_owned));
-        } else if let Some(name) = line.strip_prefix("fn ").and_then(|it| it.strip_suffix("() {")) {
-            let first = name.trim_start_matches("long_").split('_').next().unwrap().to_uppercase();
+        } else if let Some(name) = line.strip_prefix("fn ").filter(|_| is_test) {
+            let name = name.trim_start_matches("long_").trim_start_matches("alone_");
+            let first = name.split('_').next().unwrap().to_uppercase();
             ids.extend(is_id(&first).then_some(first));
         }
+        is_test = line == "#[test]" || is_test && line.starts_with("#[");
     }
     ids
 }

@@ -1,4 +1,4 @@
-//! Basic lock operations on the additional servers that `make setup` fetches, and on fake proxies.
+//! Basic lock operations on the additional servers that `make test` fetches, and on fake proxies.
 //!
 //! The servers are Valkey 9.1 and Redis 5.0. Redis 5.0 has no `HELLO`, ACLs or RESP3.
 

@@ -171,7 +171,7 @@ fn micros() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_micros() as i64
 }
 
-/// Runs on the default server and on the other versions that `make setup` fetched.
+/// Runs on the default server and on the other versions that `make test` fetched.
 #[test]
 #[ignore = "long: `make test-all`"]
 fn long_model_matches_the_scripts_for_exclusive_locks() {

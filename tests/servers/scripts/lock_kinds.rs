@@ -337,7 +337,7 @@ fn error(text: &str) -> String {
     known.unwrap_or_else(|| panic!("{text}")).into()
 }
 
-/// Runs on the default server and on the other versions that `make setup` fetched.
+/// Runs on the default server and on the other versions that `make test` fetched.
 #[test]
 #[ignore = "long: `make test-all`"]
 fn long_model_matches_the_scripts_for_all_lock_kinds() {

@@ -384,7 +384,7 @@ fn model_matches_the_queue_script() {
     assert_eq!(compare(None, 1, 3_000), expected.map(String::from).collect());
 }
 
-/// Runs on the default server and on the other versions that `make setup` fetched.
+/// Runs on the default server and on the other versions that `make test` fetched.
 #[test]
 #[ignore = "long: `make test-all`"]
 fn long_model_matches_the_queue_script_on_all_servers() {

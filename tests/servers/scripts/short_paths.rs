@@ -8,7 +8,7 @@ use test_support::{calls, model::batch, programs, random::Random};
 
 use crate::scripts::counters::{MAX, run_id, sum_up};
 
-/// Starts the default server and the other versions that `make setup` fetched.
+/// Starts the default server and the other versions that `make test` fetched.
 fn servers() -> impl Iterator<Item = Server> {
     let others = programs().into_iter().map(|program| Server::builder().binary(program));
     [Server::builder()].into_iter().chain(others).map(|builder| builder.start().unwrap())
