@@ -85,8 +85,8 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
     let mut words: SmallVec<[&[u8]; WORDS]> = match by {
         Invocation::DelEx => return command(out, &[b"DELEX", key, b"IFEQ", value]),
         Invocation::DelIfEq => return command(out, &[b"DELIFEQ", key, value]),
-        Invocation::Digest => SmallVec::from_slice(&[b"EVALSHA", &script.digest()[..]]),
-        Invocation::Source => SmallVec::from_slice(&[b"EVAL", script.source().as_bytes()]),
+        Invocation::Digest => SmallVec::from_slice(&[&b"EVALSHA"[..], &script.digest()[..]]),
+        Invocation::Source => SmallVec::from_slice(&[&b"EVAL"[..], script.source().as_bytes()]),
     };
     words.push(count_of_keys.as_bytes());
     words.extend(keys);
