@@ -1,4 +1,4 @@
-//! Checks that contending threads never exceed a lock's number of holders.
+//! Checks that contending threads never hold a lock together.
 
 use std::{
     sync::atomic::{AtomicUsize, Ordering::SeqCst},
@@ -6,25 +6,18 @@ use std::{
     time::Duration,
 };
 
-/// The number of threads that are using one lock.
-pub struct Occupancy {
-    limit: usize,
-    holders: AtomicUsize,
-}
+/// The number of threads that are using one exclusive lock.
+#[derive(Default)]
+pub struct Occupancy(AtomicUsize);
 
 impl Occupancy {
-    /// Creates the count for a lock that admits `limit` holders.
-    pub const fn new(limit: usize) -> Self {
-        Self { limit, holders: AtomicUsize::new(0) }
-    }
-
-    /// Counts the caller as a holder for `duration`. Panics if that exceeds the limit.
+    /// Counts the caller as a holder for `duration`. Panics if there is another one.
     #[track_caller]
     pub fn hold_for(&self, duration: Duration) {
-        let holders = self.holders.fetch_add(1, SeqCst) + 1;
+        let others = self.0.fetch_add(1, SeqCst);
         thread::sleep(duration);
-        self.holders.fetch_sub(1, SeqCst);
-        assert!(holders <= self.limit, "{holders} holders exceed the limit of {}", self.limit);
+        self.0.fetch_sub(1, SeqCst);
+        assert_eq!(others, 0, "other threads hold the lock");
     }
 
     /// Counts the caller as a holder just long enough for another thread to run.

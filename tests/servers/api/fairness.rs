@@ -23,7 +23,7 @@ fn two_lockers_that_reacquire_immediately_both_get_a_share() {
     }
     let lockers = [(); 2].map(|()| patient_shared(servers.tcp_urls()));
     let (all, got) = (AtomicUsize::new(0), [const { AtomicUsize::new(0) }; 2]);
-    let occupancy = Occupancy::new(1);
+    let occupancy = Occupancy::default();
     thread::scope(|scope| {
         for (locker, got) in lockers.iter().zip(&got) {
             scope.spawn(|| {

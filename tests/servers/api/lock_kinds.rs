@@ -91,7 +91,7 @@ fn multi_resource_lock_is_lost_with_any_of_its_keys() {
 #[test]
 fn overlapping_resource_sets_do_not_deadlock() {
     let (servers, one, other) = lockers(3);
-    let [a, b, c] = [const { Occupancy::new(1) }; 3];
+    let [a, b, c] = <[Occupancy; 3]>::default();
     let (a, b, c) = (("a", &a), ("b", &b), ("c", &c));
     thread::scope(|scope| {
         for (set, locker) in [([a, b], &one), ([b, c], &other), ([c, a], &one), ([b, a], &other)] {
@@ -266,7 +266,7 @@ fn multi_resource_waiter_is_woken_after_a_partial_release() {
     // Neither an expiry nor a recheck may make up for a missed wake-up.
     let one = unhurried().nodes(servers.tcp_urls()).recheck(TTL * 60).connect().unwrap();
     let request = one.lock_all(["a", "b"]).ttl(TTL * 60).timeout(TTL * 6);
-    let b = Occupancy::new(1);
+    let b = Occupancy::default();
     let first = request.clone().acquire().unwrap();
     let begun = Instant::now();
     thread::scope(|scope| {
@@ -368,7 +368,7 @@ fn slots_are_interchangeable_numbered_locks() {
 fn contended_slots_serve_every_waiter() {
     let (_servers, one, other) = lockers(3);
     // Two slots with one holder each imply the limit of two.
-    let slots = &[const { Occupancy::new(1) }; 2];
+    let slots = &<[Occupancy; 2]>::default();
     thread::scope(|scope| {
         for locker in [&one, &other, &one, &other] {
             scope.spawn(move || {

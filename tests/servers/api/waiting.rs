@@ -286,7 +286,7 @@ fn waiter_without_tracking_polls_after_the_retry_delay() {
 fn local_release_serves_the_next_waiter() {
     let servers = Servers::start(3).unwrap();
     let locker = patient(&servers.tcp_urls()).tracking(false).connect().unwrap();
-    let (occupancy, started) = (Occupancy::new(1), Instant::now());
+    let (occupancy, started) = (Occupancy::default(), Instant::now());
     thread::scope(|scope| {
         for _ in 0..10 {
             scope.spawn(|| {
@@ -432,7 +432,7 @@ fn each_of_two_lockers_gets_its_share() {
     }
     let (all, got) = (AtomicUsize::new(0), [const { AtomicUsize::new(0) }; 2]);
     let lockers = [(); 2].map(|()| patient_shared(servers.tcp_urls()));
-    let occupancy = &Occupancy::new(1);
+    let occupancy = &Occupancy::default();
     thread::scope(|scope| {
         for (locker, got) in lockers.iter().zip(&got) {
             for _ in 0..3 {

@@ -143,7 +143,7 @@ fn l8_split_votes_leave_no_keys_and_resolve_quickly() {
             _ => false,
         })
     });
-    let occupancy = Occupancy::new(1);
+    let occupancy = Occupancy::default();
     let attempts = together(&|locker| {
         let guard = locker.lock("r").timeout(secs(120)).acquire()?;
         occupancy.hold_for(ms(10));

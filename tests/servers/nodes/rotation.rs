@@ -63,7 +63,7 @@ fn rotating_the_password_every_second_loses_no_lock() {
     let request = locker.lock("held").ttl(secs(10)).keep_alive(KeepAlive::default().every(ms(100)));
     let held = request.try_acquire().unwrap();
     let rotations = std::env::var("ROTATIONS").map_or(5, |count| count.parse().unwrap());
-    let (is_over, occupancy) = (AtomicBool::new(false), Occupancy::new(1));
+    let (is_over, occupancy) = (AtomicBool::new(false), Occupancy::default());
     let pairs = thread::scope(|scope| {
         let workers = [(); 2].map(|()| {
             scope.spawn(|| {
