@@ -13,6 +13,7 @@ pub mod kinds;
 pub mod markdown;
 pub mod occupancy;
 pub mod preload;
+pub mod stalls;
 pub mod watchdog;
 pub mod world;
 

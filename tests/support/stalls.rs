@@ -1,36 +1,35 @@
 //! Separates a wrong order from a stalled machine.
 //!
 //! The order is only guaranteed if each waiter responds to its turn within 300 ms.
+//! `tests/compat` includes this file, so it may use only the standard library.
 
 use std::{
     fmt::Debug,
-    panic::{self, RefUnwindSafe},
+    panic::{self, AssertUnwindSafe},
     sync::atomic::{AtomicBool, Ordering::SeqCst},
     thread,
     time::{Duration, Instant},
 };
 
-use test_support::ms;
-
 const OUT_OF_ORDER: &str = "out of order";
 
 /// A response takes several wake-ups, so a few stalls of this length add up to a missed turn.
-const STALL: Duration = ms(75);
+const STALL: Duration = Duration::from_millis(75);
 
 /// Asserts a property that holds only if no waiter has missed its turn.
 #[track_caller]
-pub(crate) fn assert_order(is_in_order: bool, observed: impl Debug) {
+pub fn assert_order(is_in_order: bool, observed: impl Debug) {
     assert!(is_in_order, "{OUT_OF_ORDER}: {observed:?}");
 }
 
 /// Runs `test` up to four times. It is repeated only if [`assert_order`] has failed and the machine
 /// has stalled in the same run.
-pub(crate) fn repeat_if_stalled(test: impl Fn() + RefUnwindSafe) {
+pub fn repeat_if_stalled(mut test: impl FnMut()) {
     for remaining in (0..4).rev() {
         let is_done = AtomicBool::new(false);
         let (result, stall) = thread::scope(|scope| {
             let stall = scope.spawn(|| longest_stall(&is_done));
-            let result = panic::catch_unwind(&test);
+            let result = panic::catch_unwind(AssertUnwindSafe(&mut test));
             is_done.store(true, SeqCst);
             (result, stall.join().unwrap())
         });
@@ -45,11 +44,12 @@ pub(crate) fn repeat_if_stalled(test: impl Fn() + RefUnwindSafe) {
 }
 
 fn longest_stall(is_done: &AtomicBool) -> Duration {
+    const TICK: Duration = Duration::from_millis(10);
     let mut longest = Duration::ZERO;
     while !is_done.load(SeqCst) {
         let start = Instant::now();
-        thread::sleep(ms(10));
-        longest = longest.max(start.elapsed().saturating_sub(ms(10)));
+        thread::sleep(TICK);
+        longest = longest.max(start.elapsed().saturating_sub(TICK));
     }
     longest
 }

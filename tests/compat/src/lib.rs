@@ -16,6 +16,8 @@ mod locks;
 mod metrics;
 mod queue;
 mod sharding;
+#[path = "../../support/stalls.rs"]
+mod stalls;
 mod support;
 mod version;
 mod waiting;

@@ -1,8 +1,11 @@
 //! Metric names, kinds, units and labels, as a recorder receives them.
 
-use quorlock::testing::{Data, Server};
+use std::time::{Duration, Instant};
 
-use crate::support::{Build, Facts, Probe, assert_subset, eventually};
+use quorlock::testing::{Data, Server};
+use serde_json::Value;
+
+use crate::support::{Build, Facts, Probe, assert_granted, assert_subset, eventually};
 
 #[test]
 fn metrics_are_preserved() {
@@ -51,18 +54,15 @@ fn record(build: &Build, expected: &Facts) -> Facts {
         is_counted.then_some(()).ok_or(format!("{build} does not record outcome=timed_out"))
     });
 
-    // A lock is only granted by the queue if the waiter's offer is still fresh.
     if build.format >= 3 {
-        eventually(|| {
-            probe.send("wait exclusive contended");
-            let is_queued = |waiters: String| (waiters != "[]").then_some(());
-            eventually(|| is_queued(rival.request("waiters contended")).ok_or("no waiter".into()));
-            rival.release();
-            probe.expect_held();
-            probe.release();
-            rival.acquire("exclusive contended");
-            let is_counted = !probe.request("stats").contains(r#""queue_grants":0,"#);
-            is_counted.then_some(()).ok_or(format!("{build} gets no lock from the queue"))
+        // Only a holder that has waited serves the queue when it releases.
+        pass_lock(&mut rival, &mut probe);
+        assert_granted(|| {
+            pass_lock(&mut probe, &mut rival);
+            let before = queue_grants(&mut probe);
+            let age = pass_lock(&mut rival, &mut probe);
+            let is_granted = queue_grants(&mut probe) > before;
+            is_granted.then_some(()).ok_or((format!("{build} gets no lock from the queue"), age))
         });
     }
 
@@ -79,4 +79,20 @@ fn record(build: &Build, expected: &Facts) -> Facts {
         let missing: Vec<_> = expected.difference(&facts).cloned().collect();
         missing.is_empty().then_some(facts).ok_or(format!("{build} does not record {missing:#?}"))
     })
+}
+
+/// Queues `waiter` behind `holder`, which then releases the lock. Returns how long that took.
+fn pass_lock(holder: &mut Probe, waiter: &mut Probe) -> Duration {
+    let start = Instant::now();
+    waiter.send("wait exclusive contended");
+    let is_queued = |waiters: String| (waiters != "[]").then_some(());
+    eventually(|| is_queued(holder.request("waiters contended")).ok_or("no waiter".into()));
+    holder.release();
+    waiter.expect_held();
+    start.elapsed()
+}
+
+fn queue_grants(probe: &mut Probe) -> u64 {
+    let stats: Value = serde_json::from_str(&probe.request("stats")).unwrap();
+    stats["queue_grants"].as_u64().unwrap_or_else(|| panic!("no queue_grants in {stats}"))
 }

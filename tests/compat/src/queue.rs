@@ -1,13 +1,13 @@
 //! One wait queue, shared by a release and the current build.
 
-use std::{
-    thread,
-    time::{Duration, Instant},
-};
+use std::time::Instant;
 
 use serde_json::Value;
 
-use crate::support::{Build, Cli, Deployment, Probe, eventually, execute, unique};
+use crate::{
+    stalls::{assert_order, repeat_if_stalled},
+    support::{Build, Cli, Deployment, Probe, assert_granted, eventually, execute, unique},
+};
 
 /// Defines a module that runs a check on each type of deployment, with each version as the first
 /// holder in turn.
@@ -126,20 +126,11 @@ fn waiters_are_served_in_arrival_order(deployment: &Deployment, builds: [&Build;
     let mut clients = [0, 1, 0, 1, 0].map(|version| Client::start(builds[version], deployment));
     let lines = LINES.iter().map(|kinds| (kinds, true)).chain([(&LINES[0], false)]);
     for (kinds, has_hash_tag) in lines {
-        // The order is only guaranteed if each waiter answers its turn within 300 ms.
-        for remaining in (0..4).rev() {
+        repeat_if_stalled(|| {
             let resource = resource(has_hash_tag);
-            let (order, stall) = with_longest_stall(|| serve(&mut clients, kinds, &resource));
-            if order.is_sorted() {
-                break;
-            }
-            let summary = format!(
-                "{kinds:?} on {resource}, first held by {}: order {order:?}, stall {stall:?}",
-                builds[0]
-            );
-            assert!(stall >= STALL && remaining > 0, "{summary}");
-            println!("repeating {summary}");
-        }
+            let order = serve(&mut clients, kinds, &resource);
+            assert_order(order.is_sorted(), (kinds, resource, builds[0].name, order));
+        });
     }
 }
 
@@ -160,23 +151,6 @@ fn serve(clients: &mut [Client; 5], kinds: &[&str; 5], resource: &str) -> Vec<us
         order.push(next);
     }
     order
-}
-
-/// An answer takes several wake-ups, so a few stalls of this length add up to a missed turn.
-const STALL: Duration = Duration::from_millis(75);
-
-/// Runs `work`, and measures the longest time for which the machine delayed a sleeping thread.
-fn with_longest_stall<T: Send>(work: impl FnOnce() -> T + Send) -> (T, Duration) {
-    const TICK: Duration = Duration::from_millis(10);
-    thread::scope(|scope| {
-        let (worker, mut longest) = (scope.spawn(work), Duration::ZERO);
-        while !worker.is_finished() {
-            let start = Instant::now();
-            thread::sleep(TICK);
-            longest = longest.max(start.elapsed().saturating_sub(TICK));
-        }
-        (worker.join().unwrap(), longest)
-    })
 }
 
 fn status_lists_the_waiters_of_both_versions(deployment: &Deployment, builds: [&Build; 2]) {
@@ -210,8 +184,7 @@ fn status_lists_the_waiters_of_both_versions(deployment: &Deployment, builds: [&
 /// reads its offer and finds its channel.
 fn grant_reaches_a_paused_waiter(deployment: &Deployment, builds: [&Build; 2]) {
     let [mut holder, mut waiter] = builds.map(|build| Client::start(build, deployment));
-    // An offer is valid for half a second, which a busy machine can miss.
-    eventually(|| {
+    assert_granted(|| {
         let resource = resource(true);
         // Only a holder that has waited serves the queue when it releases.
         waiter.probe.acquire(&lock("exclusive", &resource));
@@ -219,11 +192,13 @@ fn grant_reaches_a_paused_waiter(deployment: &Deployment, builds: [&Build; 2]) {
         waiter.probe.release();
         let before = holder.probe.expect_held().unwrap();
 
+        let offered_at = Instant::now();
         waiter.join("fenced-exclusive", &resource);
         waiter.probe.pause();
         holder.probe.release();
         // The round trip of this request ends after the commands of the release.
         let is_taken = holder.probe.request(&format!("try exclusive {resource}")) == "taken";
+        let age = offered_at.elapsed();
         holder.probe.release();
         let cli = Cli::with_nodes(builds[0], &deployment.urls);
         let status = cli.run(&["status", "--json", "--key-prefix", "locks/", &resource]).stdout;
@@ -234,6 +209,6 @@ fn grant_reaches_a_paused_waiter(deployment: &Deployment, builds: [&Build; 2]) {
         assert!(before < after, "fencing token {after} follows {before}");
         let label = &serde_json::from_str::<Value>(&status).unwrap()["holder"]["label"];
         let error = format!("{} did not grant the lock to {}: {status}", builds[0], waiter.label);
-        (is_taken && *label == *waiter.label).then_some(()).ok_or(error)
+        (is_taken && *label == *waiter.label).then_some(()).ok_or((error, age))
     });
 }

@@ -4,13 +4,12 @@ use quorlock::{
     KeepAlive, RestartGuard,
     testing::{Data, Fault, Server},
 };
-use test_support::{all_have, ms, on_all, proxies, values};
+use test_support::{all_have, ms, on_all, proxies, stalls::assert_order, values};
 
 use crate::queue::{
     client::Kind,
     fairness::saturate,
     nodes::{KEY, Nodes, QUEUE_KEY, RESOURCE, TTL, wait_until},
-    stalls::assert_order,
     waiters::{Holder, Waiters},
 };
 

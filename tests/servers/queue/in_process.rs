@@ -1,11 +1,11 @@
 //! The order of waiters on a [`quorlock::testing::Cluster`].
 
 use std::{sync::mpsc, thread};
+use test_support::stalls::assert_order;
 
 use crate::queue::{
     client::{Client, Kind, connect},
     nodes::{Nodes, wait_until},
-    stalls::assert_order,
     waiters::Holder,
 };
 

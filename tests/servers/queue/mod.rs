@@ -41,12 +41,11 @@ mod multi_resource;
 mod nodes;
 mod order;
 mod readers;
-mod stalls;
 mod traffic;
 mod validity;
 mod waiters;
 
 /// Runs `check` on new nodes, unless the server lacks a feature that they need.
 fn run<T: Into<Option<nodes::Nodes>>>(start: fn() -> T, check: fn(&mut nodes::Nodes)) {
-    stalls::repeat_if_stalled(|| start().into().iter_mut().for_each(check));
+    test_support::stalls::repeat_if_stalled(|| start().into().iter_mut().for_each(check));
 }

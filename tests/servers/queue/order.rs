@@ -2,12 +2,11 @@
 
 use std::{thread, time::Instant};
 
-use test_support::{block_on, ms, on_all, secs};
+use test_support::{block_on, ms, on_all, secs, stalls::assert_order};
 
 use crate::queue::{
     client::{Kind, connect, request},
     nodes::{KEY, Nodes, RESOURCE, wait_until},
-    stalls::assert_order,
     waiters::{Holder, Waiters},
 };
 

@@ -7,11 +7,11 @@ use std::{
 };
 
 use quorlock::{Builder, FencingToken, KeepAlive, LockGuard, Locker, Token};
+use test_support::stalls::assert_order;
 
 use crate::queue::{
     client::{Api, Client, Kind, connect},
     nodes::{LIMIT, Nodes, RESOURCE},
-    stalls::assert_order,
 };
 
 /// An exclusive lock on [`RESOURCE`] with its own locker.

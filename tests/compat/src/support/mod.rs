@@ -55,6 +55,20 @@ pub fn eventually<T>(mut check: impl FnMut() -> Result<T, String>) -> T {
     }
 }
 
+/// Asserts that a node grants the lock to a waiter in `scenario`.
+///
+/// A failed scenario returns its error and the greatest age that the waiter's offer can have had at
+/// the release. It is repeated only if the offer can have expired, as on a busy machine.
+#[track_caller]
+pub fn assert_granted(mut scenario: impl FnMut() -> Result<(), (String, Duration)>) {
+    const OFFER_LIFETIME: Duration = Duration::from_millis(500);
+    for remaining in (0..4).rev() {
+        let Err((error, age)) = scenario() else { return };
+        assert!(age >= OFFER_LIFETIME && remaining > 0, "{error}; the offer's age was {age:?}");
+        println!("repeating, because the offer's age was {age:?}");
+    }
+}
+
 /// Returns a number that no other caller in this process gets.
 pub fn unique() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
