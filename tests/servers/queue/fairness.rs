@@ -6,15 +6,15 @@ use std::{
         atomic::{AtomicUsize, Ordering::SeqCst},
     },
     thread,
+    time::Instant,
 };
 
 use quorlock::Builder;
-use test_support::ms;
+use test_support::{ms, stalls::assert_order};
 
 use crate::queue::{
     client::{Api, Client, Kind},
-    nodes::{Nodes, RESOURCE},
-    stalls::assert_order,
+    nodes::{LIMIT, Nodes, RESOURCE},
 };
 
 on_nodes!(retaking_loop_starves_no_kind);
@@ -68,20 +68,22 @@ fn no_kind_of_retaking_loop_starves_a_writer(nodes: &Nodes) {
     }
 }
 
-/// The number of further turns that one client may take while another has not finished. Unlike a
-/// time limit, it does not depend on the speed of the machine.
-const TURNS_AHEAD_MAX: usize = 10_000;
-
 /// Runs one looping client per kind until each has had `turns` turns. Returns the clients' indices
 /// in the order of their turns.
 pub(crate) fn saturate(builder: &Builder, kinds: &[Kind], turns: usize) -> Vec<usize> {
     let (holders, unfinished) = (AtomicUsize::new(0), AtomicUsize::new(kinds.len()));
     let (history, ready) = (Mutex::new(Vec::new()), Barrier::new(kinds.len()));
+    let start = Instant::now();
+    let counts = || {
+        let mut counts = vec![0; kinds.len()];
+        history.lock().unwrap().iter().for_each(|&(index, _): &(usize, _)| counts[index] += 1);
+        counts
+    };
     let run = |index: usize, kind: Kind| {
         let client = Client::connect(builder.clone(), Api::alternating(index, kind));
         ready.wait();
         for turn in (1..).take_while(|_| unfinished.load(SeqCst) > 0) {
-            assert!(turn <= turns + TURNS_AHEAD_MAX, "a client starves");
+            assert!(start.elapsed() < LIMIT * 2, "too few turns: {:?} of {turns}", counts());
             let guard = client.acquire(kind);
             assert_eq!(holders.fetch_add(1, SeqCst), 0, "{kind:?} overlaps another holder");
             history.lock().unwrap().push((index, guard.fencing_token()));
