@@ -13,12 +13,11 @@ use quorlock::{
     testing::{Answer, Server},
 };
 use rustix::process::{Pid, Signal, kill_process};
-use test_support::{ms, pttl, secs};
+use test_support::{all_have, ms, pttl, secs, stalls::assert_order};
 
 use crate::queue::{
     client::{Kind, connect},
     nodes::{KEY, Nodes, OTHER, PREFIX, RESOURCE, wait_until},
-    stalls::assert_order,
     waiters::{Holder, Waiters},
 };
 
@@ -211,11 +210,30 @@ fn assert_served_promptly(nodes: &Nodes, holder: Holder, live: &Waiters) {
     nodes.assert_keys(&[]);
 }
 
-/// Deletes a queue that only has killed waiters without a subscription, and would expire.
+on_nodes!(killed_pollers_expire_on_a_node_that_sees_the_release_late: old_acl);
+
+fn killed_pollers_expire_on_a_node_that_sees_the_release_late(nodes: &Nodes) {
+    let holder = Holder::uncontended(nodes);
+    all_have(nodes.servers(), KEY);
+    let doomed = Process::queued(nodes, "doomed", &[]);
+    wait_until("every node lists it", || nodes.queues(RESOURCE).iter().all(|it| it.len() == 1));
+    kill(nodes, vec![doomed]);
+    let (live, late) = (Waiters::queued(nodes, &[Kind::Exclusive]), &nodes.servers()[2]);
+    late.pause().unwrap();
+    holder.guard.release().unwrap();
+    live.assert_served_in_order();
+    late.resume().unwrap();
+    let expired = expire_killed_pollers(nodes);
+    assert_order(expired == Some(late.port()), expired);
+    nodes.assert_keys(&[]);
+}
+
+/// Deletes a queue that only has killed waiters without a subscription, and would expire. Returns
+/// the port of its node.
 ///
 /// A node drops such waiters at the first call after their turn has lapsed. The live waiter needs
 /// only a quorum, so it may leave before the turn lapses on the last node.
-fn expire_killed_pollers(nodes: &Nodes) {
+fn expire_killed_pollers(nodes: &Nodes) -> Option<u16> {
     let is_killed = |label: &String| label == "doomed";
     wait_until("the live waiter has left", || {
         nodes.queues(RESOURCE).iter().flatten().all(is_killed)
@@ -225,11 +243,10 @@ fn expire_killed_pollers(nodes: &Nodes) {
         let queue = server.get(&key).unwrap().unwrap_or_default();
         queue.contains('\n') && queue.lines().skip(1).all(|entry| entry.contains(" pull "))
     };
-    if let Some(server) = nodes.servers().iter().find(has_pollers) {
-        println!("killed waiters remain on port {}", server.port());
-        assert!(pttl(server, &key) > 0, "the queue never expires");
-        server.take_away(&key).unwrap();
-    }
+    let server = nodes.servers().iter().find(has_pollers)?;
+    assert!(pttl(server, &key) > 0, "the queue never expires");
+    server.take_away(&key).unwrap();
+    Some(server.port())
 }
 
 on_nodes!(live_waiter_notices_the_expiry_of_a_dead_holder_behind_killed_waiters: plain);
