@@ -31,6 +31,18 @@ impl Credentials {
         self.user.is_some() && self.password.is_none() && password_file.is_none()
     }
 
+    /// Treats an empty password as none. A URL template yields one if its variable is unset.
+    ///
+    /// Without a `password_file`, the user `default` is removed too, because a connection starts as
+    /// that user. Any other user stays, so that it cannot silently turn into the default one.
+    pub(super) fn drop_empty_password(&mut self, password_file: Option<&Path>) {
+        if self.password.take_if(|password| password.is_empty()).is_some()
+            && password_file.is_none()
+        {
+            self.user.take_if(|user| user.as_bytes() == b"default");
+        }
+    }
+
     /// Converts a user name to a `Secret`. An empty name means the default user and yields `None`.
     pub(super) fn user(user: Vec<u8>) -> Option<Secret> {
         Some(Secret::new(user)).filter(|user| !user.is_empty())

@@ -22,6 +22,7 @@ use super::{
 /// | `redis://[fe80::1%25eth0]` | Link-local address, with its zone after `%25` |
 /// | `redis://user:pass@lock-1.example` | User and password |
 /// | `redis://:pass@lock-1.example` | Password only |
+/// | `redis://:@lock-1.example` | An empty password counts as none |
 /// | `valkey://10.0.0.1` | Same as `redis://` |
 /// | `rediss://10.0.0.1?ca=/etc/ca.pem` | TLS, also `valkeys://` (feature `tls-ring`) |
 /// | `unix:/run/redis.sock` | Unix socket, also `unix:///run/redis.sock` |

@@ -17,13 +17,12 @@ pub(super) const PARAMETERS: &[(&str, Setter)] = &[
     ("db", |node, value| Ok(node.db(parse_digits(value).ok_or(BAD_DB)?))),
     ("key", |node, value| tls(node, "key", value)),
     ("node_timeout", |node, value| Ok(node.node_timeout(time(value)?))),
-    ("pass", |node, value| Ok(node.password(password(value)?))),
+    ("pass", |node, value| Ok(node.password(percent_decoded(value)?))),
     ("password_file", |node, value| Ok(node.password_file(path(value)?))),
     ("pin", |node, value| tls(node, "pin", value)),
-    (
-        "sentinel_pass",
-        |node, value| Ok(require_sentinel(node)?.sentinel_password(password(value)?)),
-    ),
+    ("sentinel_pass", |node, value| {
+        Ok(require_sentinel(node)?.sentinel_password(percent_decoded(value)?))
+    }),
     ("sentinel_password_file", |node, value| {
         Ok(require_sentinel(node)?.sentinel_password_file(path(value)?))
     }),
@@ -73,8 +72,7 @@ impl Parameters {
             Some((_, password)) if is_port_and_password(password) => Err(BAD_QUERY_START.into()),
             Some(("", password)) => self.set("pass", password),
             Some((user, password)) => self.set("user", user)?.set("pass", password),
-            // An empty value usually comes from an unset variable.
-            None if user_info.is_empty() => Err(NO_PASSWORD.into()),
+            None if user_info.is_empty() => Ok(self),
             None => self.set("user", user_info),
         }
     }
@@ -83,8 +81,13 @@ impl Parameters {
     /// path. Rejects unknown parameters, and repeated ones except `pin`.
     pub(super) fn set(mut self, name: &str, value: &str) -> Result<Self, Reason> {
         let (name, set) = names::find(name).ok_or_else(|| names::advice(name))?;
+        let is_empty_password = value.is_empty() && matches!(name, "pass" | "sentinel_pass");
+        if is_empty_password && self.seen.contains(&name) {
+            return Ok(self);
+        }
         if !self.seen.contains(&name) {
-            self.seen.push(name);
+            // An empty password does not conflict with a real one.
+            self.seen.extend((!is_empty_password).then_some(name));
         } else if name != "pin" {
             return Err(format!("{name} is set twice; remove one of the values").into());
         }
@@ -105,7 +108,9 @@ impl Parameters {
         for (name, value) in pairs {
             self = self.set(name, value)?;
         }
-        let Self { node, .. } = self;
+        let Self { mut node, .. } = self;
+        node.credentials.drop_empty_password(node.password_file.as_deref());
+        node.sentinel_credentials.drop_empty_password(node.sentinel_password_file.as_deref());
         // Authentication needs a password, so a user alone is an error.
         if node.credentials.lacks_password(node.password_file.as_deref())
             || node.sentinel_credentials.lacks_password(node.sentinel_password_file.as_deref())
@@ -182,11 +187,6 @@ fn text(value: &str) -> Result<String, &'static str> {
 
 fn path(value: &str) -> Result<PathBuf, &'static str> {
     Ok(OsString::from_vec(percent_decoded(value)?).into())
-}
-
-/// Decodes a password. Rejects an empty one, which usually comes from an unset variable.
-fn password(value: &str) -> Result<Vec<u8>, &'static str> {
-    if value.is_empty() { Err(NO_PASSWORD) } else { percent_decoded(value) }
 }
 
 pub(super) const ALWAYS_VERIFIED: &str = "certificate verification cannot be disabled; remove this option, and use ca=FILE for a private authority or pin=SHA256 for a self-signed certificate";

@@ -288,15 +288,45 @@ fn bad_ports_and_databases() {
     ]);
 }
 
+/// Templates such as `redis://:${PASSWORD}@host` produce these URLs if the server has no password.
+#[test]
+fn empty_password_is_no_password() {
+    for url in [
+        "redis://:@a/0",
+        "redis://@a",
+        "redis://default:@a",
+        "valkey://:@[::1]:1",
+        "redis://a?password=",
+        "redis://a?username=&password=",
+        "redis+cluster://:@a,b",
+        "redis+sentinel://:@a,b/s?sentinel_pass=",
+        "redis+sentinel://a/s?sentinel_user=default&sentinel_pass=",
+        "unix://:@/a",
+        "unix:/a?pass=",
+        #[cfg(feature = "tls")]
+        "rediss://:@a",
+    ] {
+        let nodes = NodeConfig::parse_list(url).expect(url);
+        assert!(!nodes[0].has_login(), "{url}");
+        assert!(nodes[0].sentinels().iter().all(|sentinel| !sentinel.has_login()), "{url}");
+    }
+    for url in ["redis://u:@a?pass=p", "redis://u:p@a?pass="] {
+        assert_eq!(parts(url), (tcp("a", 6379), Some("u".into()), Some("p".into()), 0));
+    }
+    assert_eq!(parts("redis://u:@a?password_file=/p").1.as_deref(), Some("u"));
+    assert_rejected(&[
+        ("redis://default@a", NO_PASSWORD),
+        ("redis://a?sentinel_pass=", NO_SENTINELS),
+    ]);
+}
+
 #[test]
 fn bad_user_info() {
     assert_rejected(&[
-        ("redis://@a", NO_PASSWORD),
         ("redis://hunter2@a", NO_PASSWORD),
         ("redis://u:@a", NO_PASSWORD),
-        ("redis://:@a", NO_PASSWORD),
         ("unix:/a?user=u", NO_PASSWORD),
-        ("unix:/a?pass=", NO_PASSWORD),
+        ("unix:/a?user=u&pass=", NO_PASSWORD),
         ("redis://u:hunter2/x@a", BAD_USER_INFO),
         ("redis://u:x/hunter2@a", BAD_USER_INFO),
         ("redis://u:x?hunter2@a", BAD_USER_INFO),
