@@ -9,6 +9,8 @@ use super::{
     url::{SECRET, assert_round_trip, normalize},
 };
 
+const LINE_ENDINGS: [char; 5] = ['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}'];
+
 pub fn check(data: &[u8]) {
     let mut bytes = Bytes(data);
     match bytes.below(3) {
@@ -62,7 +64,7 @@ fn check_layout(mut bytes: Bytes<'_>) {
     while !bytes.is_empty() {
         let (url, quote) = (bytes.pick(URLS), bytes.pick(&["", "\"", "'"]));
         let separator = match bytes.pick(&[",", ", ", " ", ";", "\n", "\r\n", "\t", "#"]) {
-            "#" => format!(" #{}\n", text(bytes.field(0)).replace('\n', "")),
+            "#" => format!(" #{}\n", text(bytes.field(0)).replace(LINE_ENDINGS, "")),
             separator => separator.into(),
         };
         let separator = if list.is_empty() && separator == ";" { "" } else { &separator };

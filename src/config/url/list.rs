@@ -28,9 +28,10 @@ impl NodeConfig {
     /// # Ok::<(), quorlock::ConfigError>(())
     /// ```
     pub fn parse_list(list: &str) -> Result<Vec<Self>, ConfigError> {
+        let lines = || list.split(LINE_ENDINGS);
         // An `@` in a comment suggests that the comment has cut a password in two.
-        let may_be_cut = list.lines().any(|line| line[without_comment(line).len()..].contains('@'));
-        let list = list.lines().map(without_comment).collect::<Vec<_>>().join("\n");
+        let may_be_cut = lines().any(|line| line[without_comment(line).len()..].contains('@'));
+        let list = lines().map(without_comment).collect::<Vec<_>>().join("\n");
         let list = without_brackets(list.trim());
         let entries = entries(list)?;
         let Some(index) = entries.iter().position(|entry| Scheme::split(entry).is_none()) else {
@@ -134,6 +135,9 @@ fn hidden_url(reason: String) -> ConfigError {
     ConfigError::BadUrl { url: "***".into(), reason: reason.into() }
 }
 
+/// The characters that end a comment. `str::lines` would let it swallow the nodes after a lone CR.
+const LINE_ENDINGS: [char; 5] = ['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}'];
+
 const SPLIT_PASSWORD: &str =
     "if it is the rest of a password, write a comma as %2C and a space as %20";
 
@@ -164,6 +168,14 @@ mod tests {
         }
         for list in ["", " \n", "# nothing", "\"\""] {
             assert_eq!(urls(list), [""; 0], "{list}");
+        }
+    }
+
+    #[test]
+    fn every_line_ending_ends_a_comment() {
+        for end in ["\n", "\r\n", "\r", "\u{85}", "\u{2028}", "\u{2029}"] {
+            let list = ["# production", "redis://a # first", "redis://b", ""].join(end);
+            assert_eq!(urls(&list), ["redis://a:6379", "redis://b:6379"], "{end:?}");
         }
     }
 
