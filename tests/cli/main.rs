@@ -25,6 +25,7 @@ mod status;
 mod steps;
 mod terminal;
 mod tls;
+mod unused_settings;
 mod upgrades;
 mod usage;
 mod user_text;

@@ -181,7 +181,8 @@ Configuration file:
   If --node or QUORLOCK_NODES lists the nodes, the file is used only if --group
   or QUORLOCK_GROUP selects a group, which then supplies the other settings.
   However, the arguments --group and --config replace QUORLOCK_NODES with the
-  file's nodes. quorlock warns if it ignores a file that you named.
+  file's nodes. quorlock warns if it ignores a file that you named, or a default
+  file whose key_prefix, restart_guard or ttl_max no other source sets.
 
   default = "billing"
 

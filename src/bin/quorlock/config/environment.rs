@@ -8,7 +8,7 @@ use std::{
 
 use quorlock::{FileKind, NodeConfig, Settings};
 
-use super::explain;
+use super::{explain, unused};
 use crate::{exit::Failure, output::log};
 
 pub(crate) const NODES: &str = "QUORLOCK_NODES";
@@ -31,6 +31,10 @@ pub(super) fn settings(
     selects_nodes: bool,
 ) -> Result<Vec<(String, Settings)>, Failure> {
     let overridden = toml::Table::try_from(args).map_err(Failure::system)?;
+    unused::warn_about_misspelled_variables(|key| match key {
+        "config" | "group" | "nodes" | "nodes_file" => selects_nodes,
+        key => overridden.contains_key(key),
+    });
     let mut layers = Vec::new();
     if !selects_nodes {
         layers.extend(nodes()?);
@@ -87,9 +91,20 @@ pub(crate) fn normalize_variable(option: clap::Arg) -> clap::Arg {
     }
 }
 
-/// Warns if `QUORLOCK_KEY_PREFIX` ends in a carriage return. This version strips that character,
-/// but older versions of quorlock keep it and would lock different keys.
-pub(super) fn warn_if_prefix_stripped() {
+/// Warns if other clients may take a different `QUORLOCK_KEY_PREFIX` from the same env file, and so
+/// lock different keys.
+///
+/// Older versions of quorlock keep a trailing carriage return. A shell removes quotes and spaces
+/// around a value, but `docker run --env-file` does not.
+pub(super) fn warn_about_prefix() {
+    let prefix = text("QUORLOCK_KEY_PREFIX").unwrap_or_default();
+    let is_quoted = |quote| prefix.strip_prefix(quote).is_some_and(|rest| rest.ends_with(quote));
+    if prefix.trim() != prefix || ['"', '\''].into_iter().any(is_quoted) {
+        log(
+            "warning: the quotes or spaces around QUORLOCK_KEY_PREFIX are part of the keys, so clients \
+             without them are not excluded; remove them, or pass the prefix with --key-prefix",
+        );
+    }
     if has_carriage_return("QUORLOCK_KEY_PREFIX") {
         log(
             "warning: QUORLOCK_KEY_PREFIX ends in a carriage return, which is ignored. Older versions keep it \
@@ -137,7 +152,10 @@ fn nodes() -> Result<Option<(String, Settings)>, Failure> {
     let mut source = String::from(NODES);
     let mut list = text(NODES)?;
     let file = text(NODES_FILE)?;
-    if list.trim().is_empty() && !file.is_empty() {
+    let has_list = !list.trim().is_empty();
+    if has_list && !file.is_empty() {
+        log(format_args!("warning: {NODES_FILE} is ignored, because {NODES} is set"));
+    } else if !file.is_empty() {
         source = format!("{NODES_FILE}, {file}");
         list = FileKind::Nodes.read_to_string(&file).map_err(|error| {
             Failure::usage(format_args!("cannot read {file} ({NODES_FILE}): {error}"))
@@ -146,6 +164,11 @@ fn nodes() -> Result<Option<(String, Settings)>, Failure> {
     let mut settings = Settings::default();
     settings.nodes = NodeConfig::parse_list(&list)
         .map_err(|error| Failure::usage(format_args!("{source}: {error}")))?;
+    if settings.nodes.is_empty() && (has_list || !file.is_empty()) {
+        log(format_args!(
+            "warning: {source} lists no nodes, so those of the configuration file apply, if any"
+        ));
+    }
     Ok(Some((source, settings)).filter(|(_, settings)| !settings.nodes.is_empty()))
 }
 

@@ -68,15 +68,7 @@ pub(super) fn name(text: &str) -> String {
 fn key_advice(key: &str, known: &[&str]) -> String {
     let key = truncated(key).to_ascii_lowercase().replace('-', "_");
     let is_top_level = !known.contains(&"nodes");
-    let key = match &*key {
-        "wait" => "timeout",
-        "node" | "url" | "urls" | "host" | "hosts" | "servers" => "nodes",
-        "prefix" | "namespace" => "key_prefix",
-        "username" => "user",
-        "lease" | "expire" | "expiry" => "ttl",
-        "cacert" | "ca_cert" | "ca_file" => "ca",
-        "fingerprint" | "pins" => "pin",
-        "sni" => "server_name",
+    let key = match usual_name(&key) {
         "password" | "pass" => return "use password_file, or set QUORLOCK_PASSWORD".into(),
         "tls" | "ssl" => return "for TLS, use rediss:// URLs in nodes".into(),
         "db" | "database" | "port" => return "put it in the URL: redis://HOST:PORT/DB".into(),
@@ -97,12 +89,28 @@ fn key_advice(key: &str, known: &[&str]) -> String {
     }
 }
 
+/// Returns the setting that other programs call `key`, or else `key` itself.
+pub(super) fn usual_name(key: &str) -> &str {
+    match key {
+        "wait" => "timeout",
+        "node" | "url" | "urls" | "host" | "hosts" | "servers" => "nodes",
+        "prefix" | "namespace" => "key_prefix",
+        "username" => "user",
+        "lease" | "expire" | "expiry" => "ttl",
+        "cacert" | "ca_cert" | "ca_file" => "ca",
+        "fingerprint" | "pins" => "pin",
+        "sni" => "server_name",
+        key => key,
+    }
+}
+
 /// Options of `quorlock run` that have an environment variable but are not settings.
-const COMMAND_OPTIONS: [&str; 10] = [
+pub(super) const COMMAND_OPTIONS: [&str; 11] = [
     "at_least",
     "clear_env",
     "conflict_exit_code",
     "fencing",
+    "forward_signals",
     "kill_after",
     "max_hold",
     "on_lost",

@@ -8,6 +8,7 @@ mod explain;
 mod file;
 mod nodes;
 mod show;
+mod unused;
 
 use std::{
     ffi::OsString,
@@ -48,13 +49,13 @@ impl Config {
             !args.nodes.is_empty() || nodes.group.is_some() || nodes.config.is_some();
         let environment = environment::settings(&args, selects_nodes)?;
         if nodes.key_prefix.is_none() {
-            environment::warn_if_prefix_stripped();
+            environment::warn_about_prefix();
         }
         let mut layers = vec![(String::from("argument"), args)];
         layers.extend(environment);
-        // Nodes given elsewhere must not implicitly get the file's settings, such as its password.
-        let has_nodes = layers.iter().any(|(_, settings)| !settings.nodes.is_empty());
-        layers.extend(file::settings(nodes, has_nodes)?);
+        let given = layers.iter().map(|(_, settings)| settings.clone());
+        let given = given.fold(Settings::default(), Settings::or);
+        layers.extend(file::settings(nodes, given)?);
         let mut defaults = Settings::defaults();
         defaults.ttl = Some(DEFAULT_TTL);
         defaults.label = None; // The default label depends on the process.
