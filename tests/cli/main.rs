@@ -8,6 +8,7 @@ mod command_line;
 mod config;
 mod conflicts;
 mod demo;
+mod descendants;
 mod exclusion;
 mod exit_codes;
 mod flock;
@@ -30,6 +31,7 @@ mod upgrades;
 mod usage;
 mod user_text;
 mod watch;
+mod without_proc;
 
 use std::{
     fs,

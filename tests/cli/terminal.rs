@@ -199,6 +199,28 @@ fn ctrl_c_reaches_a_command_in_another_process_group() {
     assert_eq!(keys(&servers), 0);
 }
 
+/// A shell script's background processes ignore Ctrl-C, so they outlive it and keep the lock.
+#[test]
+fn wait_for_descendants_can_be_suspended_and_ended() {
+    let servers = servers(1);
+    let Some(mut terminal) = Terminal::start("descendants", &servers) else { return };
+    terminal.enter("$Q run r -c '(echo >ready; exec sleep 100) & echo $! >worker; wait'");
+    terminal.scratch.line("ready");
+    let worker = terminal.scratch.pid("worker");
+    terminal.press("\u{3}");
+    terminal.see("keeping the lock");
+    terminal.press("\u{1a}");
+    terminal.see("Stopped");
+    eventually("the worker to stop", || state(worker) == Some('T'));
+    terminal.enter("fg");
+    eventually("the worker to continue", || state(worker) == Some('S'));
+    assert_eq!(keys(&servers), 1);
+    terminal.press("\u{3}");
+    terminal.see_status(130);
+    assert!(!is_running(worker));
+    assert_eq!(keys(&servers), 0);
+}
+
 #[test]
 fn job_control_suspends_and_resumes_the_command() {
     let servers = servers(1);

@@ -3,13 +3,15 @@
 //! As with `flock(1)`, the command stays in quorlock's process group: both can use the terminal,
 //! both receive its signals, and killing the group kills both. To signal the command without
 //! signalling itself, quorlock therefore signals each descendant individually. On Linux it becomes
-//! a subreaper, so that orphaned descendants can still be found.
+//! a subreaper, so that orphaned descendants can still be found. Without `/proc`, a [`Tracker`]
+//! finds them instead.
 
 use std::{
     env,
     ffi::{OsStr, OsString},
     io,
     os::unix::ffi::OsStrExt,
+    time::Duration,
 };
 
 use quorlock::LockGuard;
@@ -21,7 +23,7 @@ use rustix::{
     },
 };
 
-use super::{exec, policy::HoldPolicy};
+use super::{exec, policy::HoldPolicy, tracker::Tracker};
 use crate::{
     exit::{self, Exit, Failure},
     system::processes::{self, Process, raw},
@@ -56,6 +58,8 @@ pub(crate) struct Child {
     /// Children of this process that do not belong to the command. A shell may have spawned them
     /// before it executed quorlock (`run … > >(tee log)`).
     unrelated: Vec<Pid>,
+    /// Set if `/proc` is not usable.
+    tracker: Option<Tracker>,
 }
 
 impl Child {
@@ -94,14 +98,18 @@ impl Child {
         for variable in hidden {
             builder.env_remove(variable);
         }
-        let process = builder.spawn().map_err(|error| match error.kind() {
+        let spawned = match processes::is_proc_usable() {
+            true => builder.spawn().map(|process| (Pid::from_child(&process), None)),
+            false => Tracker::spawn(&mut builder).map(|(pid, tracker)| (pid, Some(tracker))),
+        };
+        let (pid, tracker) = spawned.map_err(|error| match error.kind() {
             // The command was spawned directly: quorlock's own executable would have been found.
             io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied => {
                 exec::cannot_execute(command, &error)
             }
             _ => Failure::system(format_args!("cannot start a process: {error}")),
         })?;
-        Ok(Self { pid: Pid::from_child(&process), end: None, unrelated })
+        Ok(Self { pid, end: None, unrelated, tracker })
     }
 
     /// Reaps all exited children and returns the command's exit status, if it has exited.
@@ -112,14 +120,28 @@ impl Child {
             }
             self.unrelated.retain(|&other| other != pid);
         });
+        if let Some(tracker) = &mut self.tracker {
+            tracker.update(self.end.is_none());
+        }
         self.end
+    }
+
+    /// Returns the longest time for which an exit can go unnoticed without a call to
+    /// [`try_wait`](Self::try_wait). Only the exit of quorlock's own child raises a signal.
+    pub(crate) fn poll_interval(&self) -> Duration {
+        if self.tracker.is_some() && self.end.is_some() { ORPHAN_POLL } else { Duration::MAX }
     }
 
     /// Sends `signal` to the command and its descendants, except those that have daemonized.
     /// Returns `false` if quorlock lacks permission to signal the command itself.
-    pub(crate) fn signal(&self, signal: Signal) -> bool {
+    pub(crate) fn signal(&mut self, signal: Signal) -> bool {
+        if let Some(tracker) = &mut self.tracker {
+            tracker.scan_before(signal);
+            tracker.signal(signal, |_| true);
+            return self.can_signal();
+        }
         // Signal the command first, because listing its descendants takes a moment.
-        let is_permitted = self.end.is_some() || kill_process(self.pid, signal) != Err(Errno::PERM);
+        let is_permitted = self.signal_command(signal);
         for member in self.members().iter().filter(|member| member.pid != self.pid) {
             // The process may have exited in the meantime.
             let _ = kill_process(member.pid, signal);
@@ -127,12 +149,25 @@ impl Child {
         is_permitted
     }
 
+    /// Sends `signal` to the command alone, if it is running. Returns `false` if quorlock lacks
+    /// permission.
+    pub(crate) fn signal_command(&mut self, signal: Signal) -> bool {
+        if let Some(tracker) = &mut self.tracker {
+            tracker.scan_before(signal);
+        }
+        self.end.is_some() || kill_process(self.pid, signal) != Err(Errno::PERM)
+    }
+
     /// Sends a stop signal to the command and its descendants, except those that are in a different
     /// Unix session than quorlock.
     ///
     /// Processes on a separate pseudo-terminal are skipped. Their parent (such as `sudo`) suspends
     /// them itself and misbehaves if they are also stopped from outside.
-    pub(crate) fn stop(&self, signal: Signal) {
+    pub(crate) fn stop(&mut self, signal: Signal) {
+        if let Some(tracker) = &mut self.tracker {
+            tracker.scan_before(signal);
+            return tracker.signal(signal, |process| process.shares_terminal);
+        }
         let ours = processes::find(getpid()).map(|process| process.session);
         let members = self.members().into_iter();
         for member in members.filter(|member| ours.is_none_or(|ours| member.session == ours)) {
@@ -149,20 +184,40 @@ impl Child {
     /// Returns `true` if the command and its descendants have exited. Ignores daemonized processes
     /// and those that quorlock may not signal.
     pub(crate) fn is_gone(&self) -> bool {
-        !self.members().iter().map(|member| member.pid).any(|pid| test_kill_process(pid).is_ok())
+        !self.probe().iter().any(Result::is_ok)
+    }
+
+    /// Returns `true` if the command or a descendant still runs, even as another user. Ignores
+    /// daemonized processes.
+    pub(crate) fn has_processes(&self) -> bool {
+        self.probe().iter().any(|result| *result != Err(Errno::SRCH))
+    }
+
+    /// Returns the results of test signals for the command and its descendants.
+    fn probe(&self) -> Vec<Result<(), Errno>> {
+        match &self.tracker {
+            Some(tracker) => tracker.probe(),
+            None => self.members().iter().map(|member| test_kill_process(member.pid)).collect(),
+        }
     }
 
     /// Returns `true` if terminal signals such as Ctrl-C reach the command directly. They do not if
     /// it has created its own process group, as `timeout` does. Also returns `true` if the command
-    /// has exited or `/proc` is not usable.
+    /// has exited.
     pub(crate) fn receives_terminal_signals(&self) -> bool {
+        if let Some(tracker) = &self.tracker {
+            return tracker.is_in_our_group();
+        }
         let command = processes::find(self.pid).filter(|_| self.end.is_none());
         command.is_none_or(|command| command.group == processes::own_group())
     }
 
-    /// Returns `true` if the command is stopped, or is blocked in `vfork` on a stopped child.
-    /// Without `/proc`, any command that has not exited counts as stopped.
+    /// Returns `true` if the command has exited, is stopped, or is blocked in `vfork` on a stopped
+    /// child. Without `/proc`, the command always counts as stopped.
     pub(crate) fn is_stopped(&self) -> bool {
+        if self.end.is_some() || self.tracker.is_some() {
+            return true;
+        }
         let members = self.members();
         let command = members.iter().find(|member| member.pid == self.pid);
         command.is_some_and(|command| {
@@ -173,21 +228,16 @@ impl Child {
         })
     }
 
-    /// Returns the command and its descendants, parents first. Without `/proc`, returns only the
-    /// command.
+    /// Returns the command and its descendants from `/proc`, parents first.
     ///
     /// A process that has left quorlock's Unix session (`setsid`) is treated as a daemon and
-    /// omitted. It is still included if it shares a session with the running command, or if its
-    /// session has a terminal. `sudo` and `script` create sessions with a terminal to run part of
-    /// the job.
+    /// omitted. It is still included if the command itself started its session, or if the session
+    /// has a terminal. `sudo` and `script` create sessions with a terminal to run part of the job.
     fn members(&self) -> Vec<Process> {
         let all = processes::all();
-        if all.is_empty() {
-            return Vec::from_iter(self.end.is_none().then(|| Process::opaque(self.pid)));
-        }
-        let session = |of: Pid| all.iter().find(|process| process.pid == of).map(|of| of.session);
-        let command = Some(self.pid).filter(|_| self.end.is_none());
-        let sessions = [session(getpid()), command.and_then(session)];
+        let ours = all.iter().find(|process| process.pid == getpid());
+        // A session's ID is the PID of the process that started it, even after that has exited.
+        let sessions = [ours.map(|process| process.session), Some(raw(self.pid))];
         let is_excluded = |process: &Process| {
             let is_attached = process.has_terminal || sessions.contains(&Some(process.session));
             !is_attached || self.unrelated.contains(&process.pid)
@@ -220,3 +270,6 @@ fn exit_of(status: WaitStatus) -> Exit {
     code.or_else(|| status.terminating_signal().map(Exit::Signal))
         .unwrap_or(Exit::Code(exit::SYSTEM))
 }
+
+/// The interval for checking whether orphans have exited, which adds little to the lock's handoff.
+const ORPHAN_POLL: Duration = Duration::from_millis(50);

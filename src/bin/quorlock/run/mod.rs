@@ -11,7 +11,9 @@ pub(crate) mod options;
 mod policy;
 pub(crate) mod report;
 mod supervise;
+mod tracker;
 pub(crate) mod wait;
+mod watchdog;
 
 use std::{
     future::Future,

@@ -8,7 +8,7 @@ use quorlock::{KeepAlive, Settings};
 use super::{
     flock::DescriptorArgs,
     lock_args::LockArgs,
-    policy::{HoldPolicy, OnLost, after},
+    policy::{ForwardSignals, HoldPolicy, OnLost, after},
     report,
 };
 use crate::{config::Config, exit, exit::Failure, parse};
@@ -37,6 +37,12 @@ pub(crate) struct Options {
     /// expires.
     #[arg(long, value_name = "DURATION", default_value = "5s", allow_negative_numbers = true, value_parser = parse::duration, env = "QUORLOCK_KILL_AFTER", hide_env = true)]
     pub(crate) kill_after: Duration,
+
+    /// Which processes receive the signals that are sent to quorlock. Use `command` for a daemon
+    /// that reloads on HUP or stops its own workers. A lost lock and Ctrl-Z affect all of them in
+    /// either case.
+    #[arg(long, value_enum, value_name = "WHOM", default_value_t = ForwardSignals::All, env = "QUORLOCK_FORWARD_SIGNALS", hide_env = true)]
+    forward_signals: ForwardSignals,
 
     /// Restore the lock on nodes that lack it, so that it survives a rolling restart. This is the default;
     /// QUORLOCK_REPAIR=false turns it off.
@@ -100,8 +106,8 @@ impl Options {
     /// Returns the settings that determine when and how the child command is terminated. Call this
     /// right after acquiring the lock, because the `--max-hold` time counts from this call.
     pub(crate) fn policy(&self, ttl: Duration) -> HoldPolicy {
-        let &Self { on_lost, kill_after, max_hold, .. } = self;
-        HoldPolicy { ttl, on_lost, kill_after, hold_until: max_hold.map(after) }
+        let &Self { on_lost, kill_after, forward_signals, max_hold, .. } = self;
+        HoldPolicy { ttl, on_lost, kill_after, forward_signals, hold_until: max_hold.map(after) }
     }
 
     /// Returns the configuration for extending the lock automatically. If `--max-hold` is set, the

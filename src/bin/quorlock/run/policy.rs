@@ -10,6 +10,7 @@ pub(crate) struct HoldPolicy {
     pub(crate) ttl: Duration,
     pub(crate) on_lost: OnLost,
     pub(crate) kill_after: Duration,
+    pub(crate) forward_signals: ForwardSignals,
     /// The time at which `--max-hold` is reached, if it is set.
     pub(crate) hold_until: Option<Instant>,
 }
@@ -20,6 +21,14 @@ pub(crate) enum OnLost {
     Kill,
     /// Let the command keep running without the lock.
     Ignore,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
+pub(crate) enum ForwardSignals {
+    /// Signal the command and its descendants.
+    All,
+    /// Signal only the command, or its descendants once it has exited.
+    Command,
 }
 
 impl HoldPolicy {

@@ -16,14 +16,17 @@ use rustix::process::Signal;
 
 use super::{
     child::Child,
-    policy::{HoldPolicy, OnLost, after, time_until},
+    policy::{ForwardSignals, HoldPolicy, OnLost, after, time_until},
     report::Loss,
     wait::Wait,
 };
 use crate::{
     exit::Exit,
     output::log,
-    system::{signals::Event, terminal},
+    system::{
+        signals::{self, Event},
+        terminal,
+    },
 };
 
 /// The event loop of `quorlock run`, which watches the child command and its lock until the command
@@ -35,6 +38,7 @@ pub(crate) struct Supervisor<'a> {
     child: Child,
     policy: HoldPolicy,
     phase: Phase,
+    aftermath: Option<Aftermath>,
     loss: Option<Loss>,
     outage: Outage,
     final_extension: Option<FinalExtension>,
@@ -45,6 +49,13 @@ pub(crate) struct Supervisor<'a> {
     /// once the child command has stopped.
     stop_pending: bool,
     warned_cannot_signal: bool,
+}
+
+/// The wait for the descendants of a command that has exited.
+#[derive(Clone, Copy, Debug)]
+struct Aftermath {
+    since: Instant,
+    is_logged: bool,
 }
 
 /// The counts of successful and failed lock extensions at the last check, and whether the current
@@ -103,6 +114,7 @@ impl<'a> Supervisor<'a> {
             child,
             policy,
             phase: Phase::Holding,
+            aftermath: None,
             loss: None,
             outage: Outage::default(),
             final_extension: None,
@@ -112,16 +124,17 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Runs the event loop until the child command exits. If quorlock terminated the command, also
-    /// waits for the command's descendants.
+    /// Runs the event loop until the child command exits. If quorlock terminated the command or
+    /// the job was signalled, also waits for the command's descendants.
     ///
     /// Returns the exit status, and the reason if the lock was lost. Reaching `--max-hold` counts
     /// as a loss, and so does terminating the command because extensions kept failing.
     pub(crate) fn supervise(mut self) -> (Exit, Option<Loss>) {
         let end = loop {
             match self.child.try_wait() {
-                Some(end) if !self.is_terminating() || self.child.is_gone() => break end,
-                _ => {}
+                Some(end) if !self.must_wait_for_descendants(end) => break end,
+                Some(_) => self.note_descendants(),
+                None => {}
             }
             self.phase = self.advance();
             // An error is a timeout, which means that a timer may be due. The channel cannot
@@ -138,6 +151,38 @@ impl<'a> Supervisor<'a> {
             self.loss = Some(reason.into());
         }
         (end, self.loss)
+    }
+
+    /// Returns `true` if processes of the job remain that must not outlive the lock. `end` is the
+    /// exit status of the command.
+    ///
+    /// After a signal, a shell exits at once while its programs are still shutting down. Any
+    /// earlier signal counts, because nothing shows whether it caused the exit. Otherwise the
+    /// command has left its descendants in the background on purpose, or has crashed.
+    fn must_wait_for_descendants(&self, end: Exit) -> bool {
+        match self.phase {
+            Phase::Holding => {
+                let is_cause = |signal: &Signal| end == Exit::Signal(signal.as_raw());
+                let was_signalled = signals::was_signalled() || EXIT_REQUESTS.iter().any(is_cause);
+                was_signalled && self.child.has_processes()
+            }
+            Phase::Terminating { .. } | Phase::Killing => !self.child.is_gone(),
+            Phase::Ignoring => false,
+        }
+    }
+
+    /// Records that the command has exited before its descendants, and logs once if they take long.
+    fn note_descendants(&mut self) {
+        let is_terminating = self.is_terminating();
+        let aftermath = self.aftermath.get_or_insert_with(|| {
+            // A command that ignored Ctrl-Z must not get its descendants suspended now.
+            self.stop_pending = false;
+            Aftermath { since: Instant::now(), is_logged: false }
+        });
+        if !is_terminating && !aftermath.is_logged && aftermath.since.elapsed() >= QUIET_WAIT {
+            aftermath.is_logged = true;
+            log("the command has exited; keeping the lock until its descendants have exited too");
+        }
     }
 
     fn is_terminating(&self) -> bool {
@@ -162,7 +207,7 @@ impl<'a> Supervisor<'a> {
             Phase::Terminating { kill_at, .. } => time_until(kill_at),
             Phase::Killing | Phase::Ignoring => Duration::MAX,
         };
-        due.min(SLEEP_MAX)
+        due.min(self.child.poll_interval()).min(SLEEP_MAX)
     }
 
     /// Acts on expired timers and on a lost lock, and returns the next phase.
@@ -302,7 +347,7 @@ impl<'a> Supervisor<'a> {
 
     /// Sends `TERM` to the command and schedules `KILL` after `grace`.
     fn terminate(&mut self, grace: Duration, in_time: bool) -> Phase {
-        self.forward(Signal::TERM);
+        self.send(Signal::TERM, Child::signal);
         Phase::Terminating { kill_at: after(grace), in_time }
     }
 
@@ -318,6 +363,11 @@ impl<'a> Supervisor<'a> {
                         self.child.stop(signal);
                     }
                 }
+            }
+            // What remains ignores the terminal's signals, as a script's background processes do,
+            // or is in another process group.
+            Event::Terminal(_) if self.aftermath.is_some_and(|aftermath| aftermath.is_logged) => {
+                self.send(Signal::TERM, Child::signal);
             }
             Event::Terminal(_) if self.reached_command(event) => {
                 if self.child.is_stopped() {
@@ -338,17 +388,26 @@ impl<'a> Supervisor<'a> {
         matches!(event, Event::Terminal(_)) && self.child.receives_terminal_signals()
     }
 
-    /// Forwards `signal` to the command and its descendants.
+    /// Forwards `signal` as `--forward-signals` specifies. `CONT` always reaches the descendants,
+    /// because the stop signals do.
     fn forward(&mut self, signal: Signal) {
         if signal == Signal::CONT {
             self.stop_pending = false;
         }
-        if !self.child.signal(signal) {
+        let is_for_command = self.policy.forward_signals == ForwardSignals::Command
+            && signals::can_terminate(signal)
+            && self.aftermath.is_none();
+        self.send(signal, if is_for_command { Child::signal_command } else { Child::signal });
+    }
+
+    /// Sends `signal` with `deliver`, which selects the recipients.
+    fn send(&mut self, signal: Signal, deliver: fn(&mut Child, Signal) -> bool) {
+        if !deliver(&mut self.child, signal) {
             self.warn_cannot_signal();
         }
         // A stopped process does not act on these signals until it is continued.
-        if matches!(signal, Signal::HUP | Signal::INT | Signal::QUIT | Signal::TERM) {
-            self.child.signal(Signal::CONT);
+        if EXIT_REQUESTS.contains(&signal) {
+            deliver(&mut self.child, Signal::CONT);
         }
     }
 
@@ -388,6 +447,12 @@ fn describe_disconnected(stats: &Stats) -> String {
         .filter_map(|node| Some(format!("; {}: {}", node.name, node.last_error.as_ref()?)))
         .collect()
 }
+
+/// The signals with which users and service managers ask a process to exit.
+const EXIT_REQUESTS: [Signal; 4] = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM];
+
+/// How long quorlock waits for descendants before it says so. Most exit within moments.
+const QUIET_WAIT: Duration = Duration::from_secs(1);
 
 const MAX_HOLD_REACHED: &str = "the --max-hold limit was reached";
 

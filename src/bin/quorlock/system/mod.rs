@@ -3,5 +3,6 @@
 
 pub(crate) mod identity;
 pub(crate) mod processes;
+pub(crate) mod ps;
 pub(crate) mod signals;
 pub(crate) mod terminal;

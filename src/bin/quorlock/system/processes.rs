@@ -1,6 +1,9 @@
 //! The process tree, read from `/proc`.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use rustix::process::{Pid, getpgrp, getpid};
 
@@ -93,10 +96,10 @@ pub(crate) fn is_orphaned(all: &[Process], group: i32) -> bool {
     !parents.any(|(member, parent)| parent.session == member.session && parent.group != group)
 }
 
-/// Returns `true` if `/proc` is mounted and belongs to this process's PID namespace.
-fn is_proc_usable() -> bool {
-    let ours = fs::read_link("/proc/self");
-    ours.is_ok_and(|link| link == Path::new(&raw(getpid()).to_string()))
+/// Returns `true` if Linux's `/proc` is mounted and belongs to this process's PID namespace.
+pub(crate) fn is_proc_usable() -> bool {
+    let is_ours = |link: PathBuf| link == Path::new(&raw(getpid()).to_string());
+    cfg!(target_os = "linux") && fs::read_link("/proc/self").is_ok_and(is_ours)
 }
 
 pub(crate) fn raw(pid: Pid) -> i32 {
@@ -104,14 +107,8 @@ pub(crate) fn raw(pid: Pid) -> i32 {
 }
 
 impl Process {
-    /// Returns a placeholder for a process of which only the PID is known.
-    pub(crate) fn opaque(pid: Pid) -> Self {
-        Self { pid, parent: 0, group: 0, session: 0, has_terminal: false, state: b'?' }
-    }
-
-    /// Returns `true` if the process is stopped or its state is unknown.
     pub(crate) fn is_stopped(&self) -> bool {
-        matches!(self.state, b'T' | b'?')
+        self.state == b'T'
     }
 
     /// Returns `true` if the process is in uninterruptible sleep. A parent is in that state, and

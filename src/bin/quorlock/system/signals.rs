@@ -2,14 +2,21 @@
 //! wake-ups from futures.
 
 use std::{
-    io,
-    sync::{Arc, mpsc::Sender},
+    io::{self, Read},
+    process::{Command, Stdio},
+    sync::{
+        Arc, LazyLock,
+        atomic::{AtomicBool, Ordering},
+        mpsc::Sender,
+    },
     task::{Wake, Waker},
     thread,
 };
 
 use rustix::process::Signal;
 use signal_hook::iterator::{SignalsInfo, exfiltrator::origin::WithOrigin};
+
+use super::terminal;
 
 /// An event that wakes the main thread while it waits for or holds a lock.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -30,14 +37,15 @@ pub(crate) enum Event {
 /// signals are not handled.
 ///
 /// A signal that was ignored at startup (`nohup`) gets no handler, so that it stays ignored for the
-/// command too. Detecting such signals needs `/proc`. `CHLD` is always handled, because ignoring it
-/// discards the exit status of children.
+/// command too. `CHLD` is always handled, because ignoring it discards the exit status of children.
 pub(crate) fn listen(events: Sender<Event>) -> io::Result<()> {
-    let ignored = ignored_mask();
-    let signals = HANDLED.iter().copied().map(Signal::as_raw);
-    let handled = signals.filter(|signal| ignored >> (signal - 1) & 1 == 0);
-    let handled = handled.chain([Signal::CHILD.as_raw()]);
-    let mut signals = SignalsInfo::<WithOrigin>::new(handled)?;
+    let ignored = read_ignored_mask().or_else(probe_ignored_mask).unwrap_or(0);
+    let handled = HANDLED.iter().copied().filter(|&signal| ignored & bit(signal.as_raw()) == 0);
+    let numbers = handled.clone().chain([Signal::CHILD]).map(Signal::as_raw);
+    let mut signals = SignalsInfo::<WithOrigin>::new(numbers)?;
+    for signal in handled.filter(|&signal| can_terminate(signal)) {
+        signal_hook::flag::register(signal.as_raw(), Arc::clone(&WAS_SIGNALLED))?;
+    }
     let forward = move || {
         for origin in signals.forever() {
             let event = match Signal::from_named_raw(origin.signal) {
@@ -59,6 +67,20 @@ pub(crate) fn listen(events: Sender<Event>) -> io::Result<()> {
     Ok(())
 }
 
+/// Returns `true` if a signal that [can terminate](can_terminate) a process has arrived, even if its
+/// event is still on its way. A signal for the whole group can end the command that quickly.
+pub(crate) fn was_signalled() -> bool {
+    WAS_SIGNALLED.load(Ordering::SeqCst)
+}
+
+static WAS_SIGNALLED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
+
+/// Returns `true` if the handled `signal` terminates a process by default, that is, unless it is
+/// for job control.
+pub(crate) fn can_terminate(signal: Signal) -> bool {
+    signal != Signal::CONT && !terminal::is_stop(signal)
+}
+
 /// Returns a waker that sends [`Event::Woken`] to `events`.
 pub(crate) fn waker(events: Sender<Event>) -> Waker {
     Waker::from(Arc::new(ChannelWaker(events)))
@@ -73,12 +95,36 @@ impl Wake for ChannelWaker {
     }
 }
 
-/// Returns the mask of ignored signals, with signal 1 in the lowest bit. Returns zero if `/proc` is
-/// unavailable.
-fn ignored_mask() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
+/// Returns the mask of ignored signals from `/proc`.
+fn read_ignored_mask() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?;
+    u64::from_str_radix(mask.trim(), 16).ok()
+}
+
+/// Returns the mask of ignored signals as a shell finds them, because `sigaction` is unsafe.
+///
+/// The shell inherits the ignored signals, and POSIX does not let it trap those. Stop signals are
+/// not tested, because a shell that fails to trap one would never exit.
+fn probe_ignored_mask() -> Option<u64> {
+    const SCRIPT: &str =
+        r#"for n do got=; trap got=1 "$n"; kill "-$n" $$; [ "$got" ] || echo "$n"; done"#;
+    let signals = HANDLED.iter().filter(|&&signal| can_terminate(signal));
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", SCRIPT, "sh"]).args(signals.map(|signal| signal.as_raw().to_string()));
+    let mut shell = shell.env_clear().stdin(Stdio::null()).stdout(Stdio::piped()).spawn().ok()?;
+    let mut ignored = String::new();
+    let read = shell.stdout.take().map(|mut output| output.read_to_string(&mut ignored));
+    // This fails if `CHLD` is ignored, but the output is still valid.
+    let _ = shell.wait();
+    read?.ok()?;
+    ignored.lines().try_fold(0, |mask, line| Some(mask | bit(line.parse().ok()?)))
+}
+
+/// Returns the bit of a signal in a mask, where signal 1 is the lowest.
+fn bit(signal: i32) -> u64 {
+    let shift = u32::try_from(signal.saturating_sub(1)).ok();
+    shift.and_then(|shift| 1_u64.checked_shl(shift)).unwrap_or(0)
 }
 
 const HANDLED: &[Signal] = &[

@@ -30,6 +30,12 @@ pub(crate) fn has_job_control() -> bool {
     all.is_empty() || !processes::is_orphaned(&all, processes::own_group())
 }
 
+/// Returns `true` if this process has a controlling terminal.
+pub(crate) fn is_attached() -> bool {
+    // A `chroot` may lack the device.
+    File::open("/dev/tty").is_ok() || tcgetpgrp(stdin()).is_ok()
+}
+
 /// Stops this process, and returns once it has been continued.
 pub(crate) fn stop_self() {
     // A process always has permission to signal itself.

@@ -1,0 +1,213 @@
+//! Tracking of the command's descendants on systems without Linux's `/proc`, such as macOS.
+//!
+//! An orphan there is not reparented to quorlock, so the process tree does not lead to it. Two
+//! things identify it instead:
+//!
+//! - Without a terminal, the job gets a process group of its own, which its orphans stay in. On a
+//!   terminal it must share quorlock's group, or it could not read its input.
+//! - Descendants outside the job's groups are found with `ps` and remembered. That happens before
+//!   each signal and, on a terminal, periodically. A process that starts and loses its parent
+//!   between two scans is missed.
+
+use std::{
+    io, mem,
+    os::unix::process::CommandExt,
+    process::Command,
+    time::{Duration, Instant},
+};
+
+use rustix::{
+    io::Errno,
+    process::{
+        Pid, Signal, kill_process, kill_process_group, test_kill_process, test_kill_process_group,
+    },
+};
+
+use super::watchdog::{Watchdog, create_group};
+use crate::{
+    output::log,
+    system::{
+        processes::raw,
+        ps::{self, Entry},
+        terminal,
+    },
+};
+
+/// The known processes and process groups of a job.
+#[derive(Debug)]
+pub(super) struct Tracker {
+    /// The command, until it has been reaped.
+    command: Option<Pid>,
+    /// The groups that contain only processes of the job: the one that quorlock created, if any,
+    /// and the one that the command may create. A group is removed once its ID could be reused.
+    groups: Vec<Pid>,
+    /// The descendants outside `groups`, as of the last scan.
+    others: Vec<Entry>,
+    /// Whether the command was started in quorlock's own process group.
+    shares_group: bool,
+    scanned_at: Instant,
+    was_killed: bool,
+    warned_cannot_scan: bool,
+    watchdog: Option<Watchdog>,
+}
+
+impl Tracker {
+    /// Spawns `command`, and returns its PID with its tracker.
+    pub(super) fn spawn(command: &mut Command) -> io::Result<(Pid, Self)> {
+        let mut watchdog = Watchdog::start().ok();
+        // Without the watchdog, a job in another group would survive a `KILL` for quorlock's group.
+        let may_separate = watchdog.is_some() && !terminal::is_attached();
+        let (group, _leader) = may_separate.then(create_group).and_then(Result::ok).unzip();
+        if let (Some(group), Some(watchdog)) = (group, &mut watchdog) {
+            watchdog.aim([-raw(group)].into_iter());
+            command.process_group(raw(group));
+        }
+        let pid = Pid::from_child(&command.spawn()?);
+        let mut tracker = Self {
+            command: Some(pid),
+            groups: group.into_iter().chain([pid]).collect(),
+            others: Vec::new(),
+            shares_group: group.is_none(),
+            scanned_at: Instant::now(),
+            was_killed: false,
+            warned_cannot_scan: false,
+            watchdog,
+        };
+        tracker.update(true);
+        Ok((pid, tracker))
+    }
+
+    /// Forgets what has exited, and scans for descendants if that is due. `is_running` is `false`
+    /// once the command has been reaped.
+    pub(super) fn update(&mut self, is_running: bool) {
+        self.command = self.command.filter(|_| is_running);
+        let exists = |group: Pid| test_kill_process_group(group) != Err(Errno::SRCH);
+        self.groups.retain(|&group| Some(group) == self.command || exists(group));
+        self.others.retain(|other| test_kill_process(other.pid) != Err(Errno::SRCH));
+        let needs_scans = self.shares_group || !self.others.is_empty();
+        if needs_scans && self.scanned_at.elapsed() >= SCAN_INTERVAL {
+            self.scan();
+        }
+        if let Some(watchdog) = &mut self.watchdog {
+            let groups = self.groups.iter().map(|&group| -raw(group));
+            watchdog.aim(groups.chain(self.command.map(raw)));
+        }
+    }
+
+    /// Scans for descendants if `signal` can turn them into orphans or must not miss any.
+    pub(super) fn scan_before(&mut self, signal: Signal) {
+        // The supervisor repeats `KILL` whenever a child exits, so `ps` would keep it spinning.
+        let is_repeated = signal == Signal::KILL && mem::replace(&mut self.was_killed, true);
+        if signal != Signal::CONT && !is_repeated {
+            self.scan();
+        }
+    }
+
+    fn scan(&mut self) {
+        match ps::list() {
+            Some(all) => self.others = self.find_others(all),
+            None if self.shares_group && !self.warned_cannot_scan => {
+                self.warned_cannot_scan = true;
+                log(
+                    "warning: neither /proc nor ps lists the command's descendants, so they can outlive the lock",
+                );
+            }
+            None => {}
+        }
+        self.scanned_at = Instant::now();
+    }
+
+    /// Sends `signal` once to the command, to its groups and to each other descendant that passes
+    /// `filter`.
+    pub(super) fn signal(&self, signal: Signal, filter: impl Fn(&Entry) -> bool) {
+        let reached =
+            self.groups.iter().filter(|&&group| kill_process_group(group, signal).is_ok());
+        // While the command runs, it is in one of these groups if any of them exists.
+        let reached_command = reached.count() > 0;
+        let command = self.command.filter(|_| !reached_command || signal == Signal::KILL);
+        let others = self.others.iter().filter(|other| filter(other)).map(|other| other.pid);
+        for pid in command.into_iter().chain(others) {
+            // The process may have exited in the meantime.
+            let _ = kill_process(pid, signal);
+        }
+    }
+
+    /// Returns the result of a test signal for each process and group of the job.
+    pub(super) fn probe(&self) -> Vec<Result<(), Errno>> {
+        let processes = self.command.into_iter().chain(self.others.iter().map(|other| other.pid));
+        let groups = self.groups.iter().copied().map(test_kill_process_group);
+        processes.map(test_kill_process).chain(groups).collect()
+    }
+
+    /// Returns `true` if the command is in quorlock's process group, or was until it exited.
+    pub(super) fn is_in_our_group(&self) -> bool {
+        let leads_group = |command| test_kill_process_group(command) != Err(Errno::SRCH);
+        self.shares_group && !self.command.is_some_and(leads_group)
+    }
+
+    /// Returns the job's processes in `all`, except the command, the members of its groups, and
+    /// daemons with their descendants.
+    fn find_others(&self, mut all: Vec<Entry>) -> Vec<Entry> {
+        let is_covered = |entry: &Entry| {
+            Some(entry.pid) == self.command
+                || self.groups.iter().any(|&group| raw(group) == entry.group)
+        };
+        // Comparing the group too guards against a reused PID.
+        let is_known = |entry: &Entry| {
+            self.others.iter().any(|known| (known.pid, known.group) == (entry.pid, entry.group))
+        };
+        all.retain(|entry| !entry.is_daemon || is_covered(entry));
+        let (mut found, mut rest): (Vec<_>, Vec<_>) =
+            all.into_iter().partition(|entry| is_covered(entry) || is_known(entry));
+        let mut next = 0;
+        while let Some(parent) = found.get(next).map(|entry| raw(entry.pid)) {
+            found.extend(rest.iter().filter(|entry| entry.parent == parent));
+            rest.retain(|entry| entry.parent != parent);
+            next += 1;
+        }
+        found.retain(|entry| !is_covered(entry));
+        found
+    }
+}
+
+/// The time between periodic scans. Each starts a `ps` process, so a much shorter interval would
+/// cost noticeable CPU time.
+const SCAN_INTERVAL: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry((pid, parent, group): (i32, i32, i32)) -> Entry {
+        let pid = Pid::from_raw(pid).unwrap();
+        Entry { pid, parent, group, is_daemon: false, shares_terminal: true }
+    }
+
+    #[test]
+    fn descendants_are_remembered_after_their_parent_exits() {
+        let command = Pid::from_raw(10);
+        let mut tracker = Tracker {
+            command,
+            groups: Vec::from_iter(command),
+            others: Vec::new(),
+            shares_group: true,
+            scanned_at: Instant::now(),
+            was_killed: false,
+            warned_cannot_scan: false,
+            watchdog: None,
+        };
+        // Process 6 is another member of quorlock's pipeline, and 13 is a daemon.
+        let all = [(5, 2, 5), (6, 2, 5), (10, 5, 5), (11, 10, 5), (12, 11, 12), (14, 13, 13)];
+        let daemon = Entry { is_daemon: true, ..entry((13, 10, 13)) };
+        tracker.others = tracker.find_others(all.map(entry).into_iter().chain([daemon]).collect());
+        assert_eq!(tracker.others, [(11, 10, 5), (12, 11, 12)].map(entry));
+
+        // The command has exited, 11 has started a child, and an unrelated process has reused 12.
+        tracker.command = None;
+        let all = [(5, 2, 5), (6, 2, 5), (11, 1, 5), (12, 1, 7), (15, 11, 5)];
+        assert_eq!(
+            tracker.find_others(all.map(entry).into()),
+            [(11, 1, 5), (15, 11, 5)].map(entry)
+        );
+    }
+}

@@ -1,0 +1,114 @@
+//! The process table as `ps` prints it, for systems without Linux's `/proc`.
+//!
+//! The native interfaces of macOS and the BSDs need unsafe code.
+
+use std::{
+    io::Read,
+    os::unix::process::CommandExt,
+    process::{ChildStdout, Command, Stdio},
+    time::{Duration, Instant},
+};
+
+use rustix::{
+    event::{PollFd, PollFlags, Timespec, poll},
+    io::retry_on_intr,
+    process::{Pid, getpid},
+};
+
+use super::processes::raw;
+
+/// A process that has not exited.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct Entry {
+    pub(crate) pid: Pid,
+    pub(crate) parent: i32,
+    pub(crate) group: i32,
+    /// Whether the process leads a session that has no terminal.
+    pub(crate) is_daemon: bool,
+    /// Whether the process has the same terminal as this one, or both have none.
+    pub(crate) shares_terminal: bool,
+}
+
+/// Returns all processes, or `None` if `ps` is missing, fails or takes too long.
+pub(crate) fn list() -> Option<Vec<Entry>> {
+    let mut ps = Command::new("ps");
+    // In POSIX, a column's title extends to the end of its argument.
+    ps.args(["-A", "-o", "pid=", "-o", "ppid=", "-o", "pgid=", "-o", "stat=", "-o", "tty="]);
+    // A group of its own keeps Ctrl-C from interrupting it.
+    ps.env_remove("COLUMNS").process_group(0);
+    let mut ps =
+        ps.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().ok()?;
+    let Some(text) = ps.stdout.take().and_then(read_in_time) else {
+        // The supervisor reaps it later, like every other child.
+        let _ = ps.kill();
+        return None;
+    };
+    let all = parse(&text, getpid()).filter(|_| ps.wait().is_ok_and(|status| status.success()))?;
+    // With the `/proc` of another PID namespace, the numbers would mean other processes.
+    let is_ps = |entry: &Entry| entry.pid == Pid::from_child(&ps) && entry.parent == raw(getpid());
+    all.iter().any(is_ps).then_some(all)
+}
+
+/// Reads `output` to its end. Returns `None` if that takes longer than [`TIMEOUT`].
+fn read_in_time(mut output: ChildStdout) -> Option<String> {
+    let started = Instant::now();
+    let (mut text, mut buffer) = (Vec::new(), [0; 4096]);
+    loop {
+        let timeout = Timespec::try_from(TIMEOUT.checked_sub(started.elapsed())?).ok()?;
+        let wait = || poll(&mut [PollFd::new(&output, PollFlags::IN)], Some(&timeout));
+        retry_on_intr(wait).ok().filter(|ready| *ready > 0)?;
+        match output.read(&mut buffer).ok()? {
+            0 => return String::from_utf8(text).ok(),
+            len => text.extend_from_slice(&buffer[..len]),
+        }
+    }
+}
+
+/// Parses lines of the form `PID PARENT GROUP STATE TERMINAL`, and omits zombies. Returns `None` if
+/// the process `this` is not listed.
+fn parse(text: &str, this: Pid) -> Option<Vec<Entry>> {
+    let columns = |line| <[&str; 5]>::try_from(Vec::from_iter(str::split_whitespace(line))).ok();
+    let rows: Vec<_> = text.lines().filter_map(columns).collect();
+    let &[.., our_terminal] = rows.iter().find(|[pid, ..]| pid.parse() == Ok(raw(this)))?;
+    let living = rows.into_iter().filter(|[.., state, _]| !state.starts_with('Z'));
+    let entries = living.filter_map(|[pid, parent, group, state, terminal]| {
+        Some(Entry {
+            pid: Pid::from_raw(pid.parse().ok().filter(|pid| *pid > 0)?)?,
+            parent: parent.parse().ok()?,
+            group: group.parse().ok()?,
+            is_daemon: state.contains('s') && NO_TERMINAL.contains(&terminal),
+            shares_terminal: terminal == our_terminal,
+        })
+    });
+    Some(entries.collect())
+}
+
+/// The spellings of "no terminal" on Linux, macOS and FreeBSD.
+const NO_TERMINAL: [&str; 3] = ["?", "??", "-"];
+
+/// The longest wait for `ps`. It delays the next signal, so it is less than the margin between
+/// `KILL` and the expiry of a lock with the default TTL.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn daemons_and_zombies_are_recognized() {
+        let text = "    0     0     0 DLs  -\n    1     0     1 Ss   ??\n   20     1    20 S+   ttys000\n\
+            21 20 20 Z+ ttys000\n22 20 22 Ss+ ttys001\n23 1 23 Is -\n24 23 23 S ?\n";
+        let all = parse(text, Pid::from_raw(20).unwrap()).unwrap();
+        let all: Vec<_> =
+            all.iter().map(|it| (raw(it.pid), it.is_daemon, it.shares_terminal)).collect();
+        let expected = [
+            (1, true, false),
+            (20, false, true),
+            (22, false, false),
+            (23, true, false),
+            (24, false, false),
+        ];
+        assert_eq!(all, expected);
+        assert_eq!(parse(text, Pid::from_raw(9).unwrap()), None);
+    }
+}
