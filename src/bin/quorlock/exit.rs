@@ -143,7 +143,8 @@ Compatibility with flock(1):
   (-w) are accepted. If a single-valued option is repeated, the last one applies.
   The resource is a name, not a file. -F, -u and file descriptors are not
   supported; use `quorlock acquire` and `quorlock release`. The lock is released
-  when the command exits, even if it leaves processes in the background.
+  when the command exits, even if it leaves processes in the background, unless
+  the job was signalled.
 
 Nested locks:
   A nested quorlock that requests the same resource needs --no-wait, --wait or
@@ -153,13 +154,19 @@ Nested locks:
 
 Signals:
   The command stays in quorlock's process group and receives terminal signals
-  directly. quorlock forwards other signals to the command and its descendants,
-  even if they were sent to the whole group. Ctrl-Z suspends both. The lock is
-  not extended while quorlock is suspended or stopped. If it expires meanwhile,
-  quorlock applies --on-lost when the job resumes.
+  directly. quorlock forwards other signals as --forward-signals specifies, even
+  if they were sent to the whole group. Ctrl-Z suspends the whole job. The lock
+  is not extended while quorlock is suspended or stopped. If it expires
+  meanwhile, quorlock applies --on-lost when the job resumes.
 
-  If quorlock is killed with KILL, Linux kills the command too, unless it is a
-  set-user-ID program. The command's own children keep running.
+  After a signal that can end a process, the lock is kept until the command and
+  its descendants have exited. Further signals go to those that remain.
+
+  If quorlock is killed with KILL, the command is killed too, unless it is a
+  set-user-ID program. The command's own children may keep running.
+
+  Without /proc (macOS, BSD), a job that has no terminal gets its own process
+  group, and quorlock finds other descendants with ps.
 
 Losing the lock:
   With --on-lost kill, quorlock terminates the command and its descendants,
