@@ -4,7 +4,7 @@
 #
 #   scripts/release.sh [STEP …]
 #
-# Steps: msrv minimal features docs package install systems deny repeat. What they build is in target/release-check.
+# Steps: msrv minimal features docs package install macos freebsd deny repeat. What they build is in target/release-check.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 export CARGO_TARGET_DIR=$PWD/target/release-check
@@ -69,14 +69,28 @@ install() { scripts/install-check.sh; }
 
 repeat() { scripts/repeat.sh; }
 
-# The library for other systems, without what takes their C compiler.
-systems() {
-    local target
-    for target in x86_64-apple-darwin x86_64-unknown-freebsd; do
-        timeout 120 rustup target add "$target" >/dev/null 2>&1 || { why="no std for $target" && return 75; }
-        cargo check --quiet --lib --features metrics,serde,testing,tokio,tracing --target "$target" ||
-            { echo "for $target" && return 1; }
-    done
+# conda-forge's standard library for a target works only with conda-forge's compiler of the same version.
+macos() {
+    local version target=aarch64-apple-darwin
+    version=$(field rust-version)
+    local home=$PWD/.tools/conda/rust-$version-$target
+    if forged "$home" "rust=$version" "rust-std-$target=$version"; then
+        PATH=$home/bin:$PATH check_for "$target"
+    else
+        standard_library "$target" && check_for "$target"
+    fi
+}
+
+freebsd() { standard_library x86_64-unknown-freebsd && check_for x86_64-unknown-freebsd; }
+
+standard_library() { # target
+    timeout 120 rustup target add "$1" >/dev/null 2>&1 || { why="no std for $1" && return 75; }
+}
+
+# Checks the library and the command for another system. Nothing is linked, so `true` can replace the C compiler and the SDK, which
+# ring and signal-hook would need. Their C code is therefore not checked.
+check_for() { # target
+    env "CC_${1//-/_}=true" "AR_${1//-/_}=true" SDKROOT=/ cargo check --quiet --all-features --lib --bins --target "$1"
 }
 
 # Licences, sources, doubles and known weaknesses (deny.toml), the last as far as the database can be fetched.
@@ -94,13 +108,13 @@ fetched_deny() {
     forged "$home" cargo-deny && echo "$home/bin/cargo-deny"
 }
 
-# Installs a package from conda-forge, unless it is already there.
-forged() { # directory, package
+# Installs packages from conda-forge, unless they are already there.
+forged() { # directory, packages
     [ -d "$1/bin" ] || { command -v micromamba &&
-        micromamba create --yes --quiet --prefix "$1" --override-channels --channel conda-forge "$2"; } >&2
+        micromamba create --yes --quiet --prefix "$1" --override-channels --channel conda-forge "${@:2}"; } >&2
 }
 
-[ $# -gt 0 ] || set -- msrv minimal features docs package install systems deny repeat
+[ $# -gt 0 ] || set -- msrv minimal features docs package install macos freebsd deny repeat
 for step in "$@"; do
     printf '\n== %s\n' "$step"
     begun=$SECONDS
