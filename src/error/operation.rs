@@ -30,7 +30,8 @@ pub enum AcquireError {
     /// the attempt before it.
     #[doc(alias("Timeout", "TimedOut"))]
     DeadlineExceeded(Option<Box<Attempt>>),
-    /// A quorum granted the lock too late: no validity was left, or less than the requested
+    /// A quorum granted the lock too late, or the caller [took it](crate::Acquire#late-polling) too
+    /// late: no validity was left, or less than the requested
     /// [minimum](crate::LockRequest::min_validity).
     Expired(Box<Attempt>),
     /// The request is invalid. Nothing was sent.
@@ -90,7 +91,7 @@ impl fmt::Display for AcquireError {
             Self::Expired(attempt) => {
                 write!(
                     f,
-                    "expired: the quorum replied too late to leave enough validity; raise the ttl: {attempt}"
+                    "expired: the lock reached its caller too late to leave enough validity; raise the ttl: {attempt}"
                 )
             }
             Self::InvalidRequest(invalid) => invalid.fmt(f),
@@ -136,7 +137,7 @@ pub enum ExtendError {
     NoQuorum {
         /// The nodes' votes.
         attempt: Box<Attempt>,
-        /// The lock's remaining validity when the extension failed.
+        /// The lock's remaining validity when the caller received this error.
         validity: Duration,
     },
 }
@@ -197,6 +198,8 @@ pub enum ReleaseError {
     /// A quorum of nodes reported that it no longer held the lock, which had already expired or
     /// been deleted.
     NotHeld(Box<Attempt>),
+    /// The request to [release by token](crate::LockRequest::release) is invalid. Nothing was sent.
+    InvalidRequest(Box<InvalidRequest>),
 }
 
 impl fmt::Display for ReleaseError {
@@ -207,6 +210,7 @@ impl fmt::Display for ReleaseError {
                 write!(f, "release not confirmed: {attempt}{}", attempt.timeout_hint())
             }
             Self::NotHeld(attempt) => write!(f, "no longer held when released: {attempt}"),
+            Self::InvalidRequest(invalid) => invalid.fmt(f),
         }
     }
 }

@@ -50,7 +50,7 @@ fn display_is_one_line_with_vote_counts() {
         ),
         (
             AcquireError::Expired(attempt(vec![Granted])).into(),
-            "expired: the quorum replied too late to leave enough validity; raise the ttl: \
+            "expired: the lock reached its caller too late to leave enough validity; raise the ttl: \
              1 of 1 nodes granted (need 1) in 4.1ms"
                 .into(),
         ),

@@ -83,6 +83,7 @@ impl ErrorLabel for ReleaseError {
     fn label(&self) -> &'static str {
         match self {
             Self::Closed => "closed",
+            Self::InvalidRequest(_) => "invalid",
             Self::NoQuorum(_) => "no_quorum",
             Self::NotHeld(_) => "not_held",
         }
