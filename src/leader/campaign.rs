@@ -113,7 +113,8 @@ impl Campaign {
         let mut state = self.state();
         match &mut state.stage {
             Stage::Acquiring(acquire) => {
-                let result = ready!(Pin::new(acquire).poll(context));
+                // The state mutex is held. The next step notices if the guard has already expired.
+                let result = ready!(acquire.poll_unchecked(context));
                 self.handle_result(state, result);
             }
             Stage::Leading(_, lost) => {

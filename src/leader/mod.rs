@@ -6,6 +6,7 @@ use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
 
 use self::campaign::Campaign;
 use crate::{
+    driver::clock,
     error::{AcquireError, InvalidRequest},
     lock_request::LockRequest,
     locker::{LockGuard, Locker, LostSignal},
@@ -130,8 +131,8 @@ impl Leader {
 
     /// Waits until this candidate is the leader, and returns its term.
     ///
-    /// Returns immediately if it already leads. Use [`Term::lost_signal`] to detect the end of the
-    /// term.
+    /// Returns immediately if it already leads. A term that ends before the caller receives it is
+    /// skipped. Use [`Term::lost_signal`] to detect the end of the returned term.
     ///
     /// # Errors
     ///
@@ -145,11 +146,18 @@ impl Leader {
     ///
     /// Blocks for at most `timeout`.
     pub fn elected(&self, timeout: Duration) -> Result<Term, AcquireError> {
-        let outcome = self.campaign.outcome();
-        outcome.wait_for(timeout).unwrap_or_else(|| match outcome.abandon() {
-            Poll::Pending => Err(AcquireError::DeadlineExceeded(None)),
-            Poll::Ready(outcome) => outcome.unwrap_or(Err(AcquireError::Closed)),
-        })
+        let deadline = clock::now().after(timeout);
+        loop {
+            let outcome = self.campaign.outcome();
+            let waited = outcome.wait_for(deadline.since(clock::now()));
+            let term = waited.unwrap_or_else(|| match outcome.abandon() {
+                Poll::Pending => Err(AcquireError::DeadlineExceeded(None)),
+                Poll::Ready(outcome) => outcome.unwrap_or(Err(AcquireError::Closed)),
+            })?;
+            if !term.lost.is_lost() {
+                return Ok(term);
+            }
+        }
     }
 
     /// Waits without a timeout until this candidate is the leader, and returns its term.
@@ -160,8 +168,14 @@ impl Leader {
     ///
     /// Dropping the future does not withdraw the candidate from the election.
     pub async fn elected_async(&self) -> Result<Term, AcquireError> {
-        let outcome = self.campaign.outcome();
-        poll_fn(|context| outcome.poll(context)).await.unwrap_or(Err(AcquireError::Closed))
+        loop {
+            let outcome = self.campaign.outcome();
+            let polled = poll_fn(|context| outcome.poll(context)).await;
+            let term = polled.unwrap_or(Err(AcquireError::Closed))?;
+            if !term.lost.is_lost() {
+                return Ok(term);
+            }
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use super::Shared;
 use crate::{
     driver::clock,
     error::{Attempt, ExtendError, InvalidRequest, LostReason, ReleaseError},
-    lock_request::GuardState,
+    lock_request::{GuardState, delivery},
     redlock::{
         engine::{Event, Grant},
         kind::LockKind,
@@ -160,8 +160,9 @@ impl LocalGuard {
         );
         self.valid_until.set(driver.engine().valid_until(self.state.lease));
         match event {
-            Event::Extended { result: Ok(_), .. } => Ok(self.validity()),
-            Event::Extended { result: Err(error), .. } => Err(error),
+            Event::Extended { result, .. } => {
+                delivery::extension_result(result, self.validity(), || LostReason::Expired)
+            }
             _ => Err(ExtendError::Closed),
         }
     }

@@ -4,7 +4,7 @@ use super::{LocalLocker, guard::LocalGuard};
 use crate::{
     driver::clock,
     error::AcquireError,
-    lock_request::LockRequest,
+    lock_request::{LockRequest, delivery},
     redlock::{engine::Event, request::Spec},
     telemetry::LockTelemetry,
     types::Token,
@@ -22,7 +22,7 @@ impl LockRequest<'_, LocalLocker> {
     ///
     /// - [`AcquireError::Contended`] if the lock is held, or another attempt is competing for it.
     /// - [`AcquireError::NoQuorum`] if too many nodes did not reply or could not vote.
-    /// - [`AcquireError::Expired`] if the quorum came too late to leave enough validity.
+    /// - [`AcquireError::Expired`] if the lock came too late to leave enough validity.
     /// - [`AcquireError::InvalidRequest`] if the request is invalid. Nothing is sent.
     /// - [`AcquireError::Closed`] if the locker was inherited across a `fork`.
     ///
@@ -49,6 +49,8 @@ impl LockRequest<'_, LocalLocker> {
     /// # Errors
     ///
     /// - [`AcquireError::DeadlineExceeded`], with the last attempt, if the timeout expires.
+    /// - [`AcquireError::Expired`] if the lock was granted in time, but the caller was delayed past
+    ///   the timeout and too little validity is left.
     /// - [`AcquireError::NoQuorum`], without waiting, if [permanent
     ///   errors](crate::NodeError::is_permanent) such as rejected credentials rule out a quorum.
     /// - [`AcquireError::InvalidRequest`] if the request is invalid. Nothing is sent.
@@ -88,9 +90,28 @@ impl LockRequest<'_, LocalLocker> {
 }
 
 impl LocalLocker {
-    /// Submits the validated lock request `spec`, and runs the event loop until the request
-    /// succeeds or fails.
+    /// Runs the validated lock request `spec`. Runs it again if this thread was delayed after the
+    /// grant for so long that too little validity is left.
     fn acquire(&self, spec: Spec<'_>) -> Result<LocalGuard, AcquireError> {
+        loop {
+            let guard = self.run_request(spec)?;
+            if delivery::is_acceptable(&spec, guard.validity()) {
+                return Ok(guard);
+            }
+            let attempt = Box::new(guard.attempt().clone());
+            match spec.token {
+                // A failed adoption releases nothing.
+                Some(_) => _ = guard.into_token(),
+                None => drop(guard),
+            }
+            if !delivery::may_retry(&spec) {
+                return Err(AcquireError::Expired(attempt));
+            }
+        }
+    }
+
+    /// Submits `spec` to the engine, and runs the event loop until the request succeeds or fails.
+    fn run_request(&self, spec: Spec<'_>) -> Result<LocalGuard, AcquireError> {
         let mut driver = self.shared.driver.borrow_mut();
         if driver.is_inherited() {
             return Err(AcquireError::Closed);

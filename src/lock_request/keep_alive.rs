@@ -15,7 +15,8 @@ use crate::{
 /// with no time limit.
 ///
 /// The extensions continue even if the code that holds the lock hangs. Use
-/// [`at_most`](Self::at_most) to limit how long the lock is kept.
+/// [`at_most`](Self::at_most) to limit how long the lock is kept. A lock whose future is
+/// [not polled](crate::Acquire#late-polling) has no guard, and is given up after its first TTL.
 ///
 /// The lock can still be lost while the process runs, for example if the nodes are unreachable for
 /// longer than its validity. Watch the [`LostSignal`](crate::LostSignal) to detect this.

@@ -2,6 +2,7 @@
 //!
 //! This module performs no I/O. Each locker implements the acquire methods in its own module.
 
+pub(crate) mod delivery;
 mod guard_state;
 mod keep_alive;
 
@@ -209,9 +210,9 @@ impl<'a, L> LockRequest<'a, L> {
 
     /// Sets the minimum validity that a newly acquired lock must have.
     ///
-    /// If `ttl - elapsed - drift` is less than `min` when a quorum has granted the lock, the lock
-    /// is released and the attempt counts as expired. By default, any validity above zero is
-    /// accepted. A minimum greater than `ttl - drift` makes the request
+    /// If the lock has less validity than `min` when a quorum has granted it, or when the caller
+    /// would receive its guard, the lock is released and the attempt counts as expired. By default,
+    /// any validity above zero is accepted. A minimum greater than `ttl - drift` makes the request
     /// [invalid](InvalidRequest::MinValidity).
     ///
     /// The minimum also applies to a lock that is [handed over](crate::Builder::hand_overs) by

@@ -2,21 +2,22 @@
 //!
 //! The blocking methods create the same futures and call `wait` on them.
 //!
-//! Invariant: every lock that the event loop grants either becomes a guard here or is returned to
-//! the event loop when its [`Acquire`] is dropped.
+//! Invariant: every lock that the event loop grants becomes a guard here, is returned to the event
+//! loop when its [`Acquire`] is dropped, or is given up by the event loop because nobody took it.
 
 use std::{
     future::Future,
     pin::Pin,
     sync::Arc,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
 use super::guard::LockGuard;
 use crate::{
     driver::clock,
-    error::{AcquireError, ExtendError, InvalidRequest, ReleaseError},
+    error::{AcquireError, ExtendError, InvalidRequest, LostReason, ReleaseError},
+    lock_request::delivery,
     redlock::{request::Spec, rules::Supervision},
     service::{
         Acquired, Acquisition, CallerKind, Completion, Extended, Handle, Held, Message, Released,
@@ -35,6 +36,16 @@ use crate::{
 /// the locker is idle, the call that creates the future usually also writes the command to the
 /// nodes.
 ///
+/// # Late polling
+///
+/// The lock's validity runs from the grant, even if the future is not polled. Until the future has
+/// yielded its guard, [keep-alive](crate::KeepAlive) holds the lock only for its first TTL.
+///
+/// The future checks the validity when it is polled. If the lock has ended by then, or has less
+/// than the [minimum validity](crate::LockRequest::min_validity), a request whose timeout has not
+/// expired releases it and waits for it again. Any other request fails with
+/// [`AcquireError::Expired`].
+///
 /// # Cancel safety
 ///
 /// Dropping the future cancels the acquisition, and a release is sent to every node that may have
@@ -48,6 +59,8 @@ use crate::{
 pub struct Acquire {
     handle: Arc<Handle>,
     acquisition: Arc<Acquisition>,
+    /// The request's parameters, without the resource name, which `acquisition` stores.
+    spec: Spec<'static>,
 }
 
 impl Acquire {
@@ -60,7 +73,7 @@ impl Acquire {
     ) -> Self {
         let resource = spec.as_ref().map_or(&[][..], |spec| spec.resource);
         let (promise, acquisition) = Acquisition::for_resource(resource);
-        match spec {
+        let spec = match spec {
             Ok(spec) => {
                 let (naming, inherits_span) =
                     (&handle.config().naming, caller != CallerKind::Detached);
@@ -73,28 +86,75 @@ impl Acquire {
                 };
                 let message = Message::Acquire { spec, answer: promise, telemetry };
                 handle.request(message, acquisition.answer(), caller);
+                spec
             }
-            Err(invalid) => promise.complete(Err(AcquireError::InvalidRequest(invalid))),
-        }
-        Self { handle: handle.clone(), acquisition }
+            Err(invalid) => {
+                promise.complete(Err(AcquireError::InvalidRequest(invalid)));
+                Spec::default()
+            }
+        };
+        Self { handle: handle.clone(), acquisition, spec }
     }
 
-    pub(super) fn wait(self) -> Result<LockGuard, AcquireError> {
-        self.finish(self.acquisition.answer().wait())
+    pub(super) fn wait(mut self) -> Result<LockGuard, AcquireError> {
+        loop {
+            let guard = self.guard(self.acquisition.answer().wait())?;
+            if delivery::is_acceptable(&self.spec, guard.validity()) {
+                return Ok(guard);
+            }
+            self.retry(guard, CallerKind::Blocking)?;
+        }
+    }
+
+    /// Polls for the guard without checking its validity. Unlike [`Future::poll`], this never calls
+    /// the event loop.
+    pub(crate) fn poll_unchecked(
+        &self,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<LockGuard, AcquireError>> {
+        self.acquisition.answer().poll(context).map(|result| self.guard(result))
     }
 
     /// Converts the event loop's result into a guard. `None` means that the locker is closed.
-    fn finish(&self, result: Option<Acquired>) -> Result<LockGuard, AcquireError> {
+    fn guard(&self, result: Option<Acquired>) -> Result<LockGuard, AcquireError> {
         let granted = result.unwrap_or(Err(AcquireError::Closed))?;
         Ok(LockGuard::new(self.handle.clone(), granted))
+    }
+
+    /// Gives up a lock that was delivered too `late`, and starts the request again. Fails if the
+    /// request cannot wait any longer.
+    #[cold]
+    fn retry(&mut self, late: LockGuard, caller: CallerKind) -> Result<(), AcquireError> {
+        if late.lost_signal().reason() == Some(LostReason::Closed) {
+            return Err(AcquireError::Closed);
+        }
+        let attempt = Box::new(late.attempt().clone());
+        match self.spec.token {
+            // A failed adoption releases nothing.
+            Some(_) => _ = late.into_token(),
+            None => drop(late),
+        }
+        if !delivery::may_retry(&self.spec) {
+            return Err(AcquireError::Expired(attempt));
+        }
+        let spec = Spec { resource: self.acquisition.resource(), ..self.spec };
+        *self = Self::start(&self.handle, Ok(spec), caller);
+        Ok(())
     }
 }
 
 impl Future for Acquire {
     type Output = Result<LockGuard, AcquireError>;
 
-    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        self.acquisition.answer().poll(context).map(|result| self.finish(result))
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let guard = ready!(self.poll_unchecked(context))?;
+        if delivery::is_acceptable(&self.spec, guard.validity()) {
+            return Poll::Ready(Ok(guard));
+        }
+        self.retry(guard, CallerKind::Task)?;
+        // Yield instead of looping, so that a request that keeps being late cannot block its thread.
+        context.waker().wake_by_ref();
+        Poll::Pending
     }
 }
 
@@ -105,7 +165,9 @@ impl Drop for Acquire {
                 self.handle.send(Message::Cancel { acquisition: self.acquisition.clone() });
             }
             // The lock was granted, but the caller never received the guard.
-            Poll::Ready(Some(Ok(granted))) => self.handle.send(Message::decline(granted)),
+            Poll::Ready(Some(Ok(granted))) if granted.held.claim() => {
+                self.handle.send(Message::decline(granted));
+            }
             Poll::Ready(_) => {}
         }
     }
@@ -123,7 +185,8 @@ fn with_expiry_tracking(supervision: Supervision) -> Supervision {
 /// A future that extends a lock and yields its new validity.
 ///
 /// Returned by [`LockGuard::extend_async`] and [`LockGuard::downgrade_async`]. The extension starts
-/// when the future is created.
+/// when the future is created. The result describes the lock at the time of the last poll, so it is
+/// an error if the lock has ended since the extension.
 ///
 /// # Cancel safety
 ///
@@ -146,8 +209,10 @@ impl Extend {
     /// the locker is closed.
     fn finish(&mut self, result: Option<Extended>) -> Result<Duration, ExtendError> {
         let result = result.unwrap_or(Err(ExtendError::Closed));
+        let reason = || self.held.reason().unwrap_or(LostReason::Expired);
+        let result = delivery::extension_result(result, self.held.validity(), reason);
         self.step.end(&result);
-        result.map(|_| self.held.validity())
+        result
     }
 }
 

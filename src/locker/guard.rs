@@ -46,9 +46,16 @@ pub struct LockGuard {
 }
 
 impl LockGuard {
+    /// Creates the guard for a grant. If the event loop has already given up the lock, the guard is
+    /// invalid and releases nothing.
     pub(super) fn new(handle: Arc<Handle>, granted: Granted) -> Self {
         let Granted { grant, held } = granted;
-        Self { handle, state: GuardState::new(grant), remaining: None, held }
+        let mut state = GuardState::new(grant);
+        if !held.claim() {
+            state.released = true;
+            held.end(LostReason::Expired);
+        }
+        Self { handle, state, remaining: None, held }
     }
 
     /// Returns how much longer the lock can be relied on.

@@ -33,7 +33,7 @@ impl LockRequest<'_, Locker> {
     ///
     /// - [`AcquireError::Contended`] if the lock is held, or another attempt is competing for it.
     /// - [`AcquireError::NoQuorum`] if too many nodes did not reply or could not vote.
-    /// - [`AcquireError::Expired`] if the quorum came too late to leave enough validity.
+    /// - [`AcquireError::Expired`] if the lock came too late to leave enough validity.
     /// - [`AcquireError::InvalidRequest`] if the request is invalid. Nothing is sent.
     /// - [`AcquireError::Closed`] if the locker is closed.
     ///
@@ -62,6 +62,8 @@ impl LockRequest<'_, Locker> {
     /// # Errors
     ///
     /// - [`AcquireError::DeadlineExceeded`], with the last attempt, if the timeout expires.
+    /// - [`AcquireError::Expired`] if the lock was granted in time, but the caller was delayed past
+    ///   the timeout and too little validity is left.
     /// - [`AcquireError::NoQuorum`], without waiting, if [permanent
     ///   errors](crate::NodeError::is_permanent) such as rejected credentials rule out a quorum.
     /// - [`AcquireError::InvalidRequest`] if the request is invalid. Nothing is sent.
@@ -90,7 +92,8 @@ impl LockRequest<'_, Locker> {
     /// Starts acquiring the lock, and returns a future that waits for it.
     ///
     /// This is the async version of [`acquire`](Self::acquire). The timeout runs from this call,
-    /// not from the first poll.
+    /// not from the first poll. A future that is [polled late](Acquire#late-polling) may have to
+    /// acquire the lock again.
     ///
     /// # Cancel safety
     ///
@@ -135,7 +138,7 @@ impl LockRequest<'_, Locker> {
     ///
     /// - [`AcquireError::NotHeld`] if the token does not hold the lock on a quorum of nodes.
     /// - [`AcquireError::NoQuorum`] if too many nodes did not reply or could not vote.
-    /// - [`AcquireError::Expired`] if the quorum came too late to leave enough validity.
+    /// - [`AcquireError::Expired`] if the lock came too late to leave enough validity.
     /// - [`AcquireError::InvalidRequest`] if the request is invalid. Nothing is sent.
     /// - [`AcquireError::Closed`] if the locker is closed.
     ///

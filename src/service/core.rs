@@ -21,7 +21,7 @@ use crate::{
         kind::LockKind,
         lease::Ownership,
         request::Spec,
-        util::{BySlot, LeaseId, RequestId},
+        util::{BySlot, LeaseId, RequestId, Timers},
     },
     telemetry::LockTelemetry,
     types::{Time, Ttl},
@@ -74,6 +74,9 @@ pub(super) struct Core {
     awaited_results: usize,
     /// The record of each held lock, indexed by the slab slot of its [`LeaseId`].
     holders: BySlot<Option<Holder>>,
+    /// When to give up each lock that was kept alive before its caller took the grant. Indexed like
+    /// `holders`. A timer can outlive its lock.
+    unclaimed: Timers,
     /// The callers waiting for each held lock's extensions, in the order in which the engine
     /// completes them. Indexed like `holders`.
     extending: BySlot<VecDeque<Promise<Extended>>>,
@@ -105,6 +108,7 @@ impl Core {
             pending: BySlot::default(),
             awaited_results: 0,
             holders: BySlot::default(),
+            unclaimed: Timers::default(),
             extending: BySlot::default(),
             held_pool: ArcPool::new(),
             releasing: BySlot::default(),
@@ -133,6 +137,7 @@ impl Core {
         }
         if !is_done() {
             self.handle_messages(inbox);
+            self.decline_unclaimed();
         }
         if self.messages.is_empty() && !self.flushes.is_empty() && self.end_flushes(inbox) {
             return None;
@@ -192,7 +197,8 @@ impl Core {
     }
 
     fn due(&self) -> Option<Time> {
-        Time::earliest(self.driver.due(), self.flushes.deadline())
+        let own = Time::earliest(self.flushes.deadline(), self.unclaimed.next());
+        Time::earliest(self.driver.due(), own)
     }
 
     /// Returns `true` if the nodes' replies must be read as they arrive.
@@ -424,6 +430,7 @@ impl Core {
         telemetry.acquired(&grant.attempt, grant.is_queue_grant);
         let (resource, until) = (grant.resource(answer.target.resource()), grant.valid_until);
         let held = self.held_pool.claim(|spare| spare.reset(resource, until));
+        let is_adopted = grant.adopted;
         let undelivered = answer.offer(Ok(Granted { grant, held: held.clone() }));
         if let Some(Ok(granted)) = undelivered {
             telemetry.ended(|| LostReason::Released);
@@ -431,8 +438,30 @@ impl Core {
             // dropped the lease as lost while nodes can still grant it.
             return self.handle_message(Message::decline(granted));
         }
-        let holder = Holder { lease, held, telemetry };
+        let holder = Holder { lease, held, telemetry, claim_by: until, is_adopted };
         *self.holders.at(lease.slot()) = Some(holder);
+    }
+
+    /// Gives up the kept-alive locks whose callers have not taken their grants in time.
+    fn decline_unclaimed(&mut self) {
+        if self.unclaimed.next().is_none() {
+            return;
+        }
+        let now = clock::now();
+        while let Some(slot) = self.unclaimed.pop_due(now) {
+            let holder = self.holders.at(slot).as_ref();
+            let Some(&Holder { lease, is_adopted, .. }) =
+                holder.filter(|holder| holder.claim_by <= now && holder.held.claim())
+            else {
+                continue;
+            };
+            self.end(lease, LostReason::Expired);
+            match is_adopted {
+                true => self.driver.engine().detach(now, lease),
+                false => self.driver.engine().release(now, lease, false),
+            }
+            self.dispatch_events();
+        }
     }
 
     fn extended(&mut self, lease: LeaseId, is_requested: bool, result: Extended) {
@@ -441,6 +470,10 @@ impl Core {
         };
         // Update the shared state first, because the woken caller reads it next.
         holder.held.extended(&result);
+        if !holder.held.is_claimed() {
+            let claim_by = holder.claim_by;
+            self.unclaimed.set(lease.slot(), claim_by);
+        }
         if is_requested {
             if let Some(answer) = self.extending.at(lease.slot()).pop_front() {
                 self.awaited_results -= 1;
@@ -478,6 +511,10 @@ struct Holder {
     lease: LeaseId,
     held: Arc<Held>,
     telemetry: LockTelemetry,
+    /// The end of the validity with which the lock was granted. Keep-alive runs until then without
+    /// a guard, so that a caller that is a little late does not get a lock that is about to expire.
+    claim_by: Time,
+    is_adopted: bool,
 }
 
 impl Holder {

@@ -7,7 +7,7 @@ use std::{
     fmt, mem,
     sync::{
         Arc, Condvar, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     task::{Context, Poll, Waker},
     time::{Duration, Instant},
@@ -34,6 +34,8 @@ pub(crate) struct Held {
     /// marked as ended. To avoid overstating the validity, it is lowered before a shorter TTL is
     /// sent to the nodes, and raised only after a quorum has confirmed an extension.
     valid_until: AtomicU64,
+    /// Whether the caller or the event loop has [claimed](Self::claim) the lock.
+    is_claimed: AtomicBool,
     state: Mutex<State>,
     ended: Condvar,
     released: Completion<Released>,
@@ -84,6 +86,7 @@ impl Held {
         self.resource.clear();
         self.resource.extend_from_slice(resource);
         *self.valid_until.get_mut() = valid_until.as_nanos();
+        *self.is_claimed.get_mut() = false;
         let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
         state.extensions.as_deref_mut().map(mem::take);
         *state = State { extensions: state.extensions.take(), ..State::default() };
@@ -92,6 +95,19 @@ impl Held {
 
     pub(crate) fn resource(&self) -> &[u8] {
         &self.resource
+    }
+
+    /// Takes responsibility for releasing the lock. Returns `true` only for the first call.
+    ///
+    /// The caller claims the lock when it takes the grant, and the event loop when it stops waiting
+    /// for that. They must not both release it, because a handoff passes the token to another
+    /// holder.
+    pub(crate) fn claim(&self) -> bool {
+        !self.is_claimed.swap(true, Ordering::SeqCst)
+    }
+
+    pub(super) fn is_claimed(&self) -> bool {
+        self.is_claimed.load(Ordering::SeqCst)
     }
 
     pub(crate) fn released(&self) -> &Completion<Released> {

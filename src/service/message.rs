@@ -180,7 +180,7 @@ pub(crate) type Acquirer = Promise<Acquired, Acquisition>;
 pub(crate) type Acquired = Result<Granted, AcquireError>;
 
 /// A granted lock on its way to the caller. Dropping this value does not release the lock; its
-/// receiver must create a guard or send [`Message::decline`].
+/// receiver must [claim](Held::claim) it, and then create a guard or send [`Message::decline`].
 #[derive(Debug)]
 pub(crate) struct Granted {
     pub(crate) grant: Grant,

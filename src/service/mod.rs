@@ -51,7 +51,8 @@
 //!   the core is held for one iteration at a time.
 //! - The inbox may be locked while the core is locked, never the other way round.
 //! - Every wait ends. Dropping a message or a [`Promise`] wakes its caller without a result.
-//! - A granted lock is either delivered to its caller or released.
+//! - A granted lock is either delivered to its caller or released. Until it is delivered, it is not
+//!   kept beyond its first validity.
 //! - Guards read validity and loss from [`Held`] and the clock, so a stalled loop cannot make a
 //!   lock look valid.
 //! - A panic in an iteration closes the locker and does not unwind into the thread that ran it.

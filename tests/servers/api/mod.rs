@@ -10,6 +10,7 @@ mod futures;
 mod guard_run;
 mod inspect;
 mod invalid_input;
+mod late_results;
 mod leader;
 mod local;
 mod local_waiters;
