@@ -300,6 +300,10 @@ impl Lease {
                 Verdict::Won if self.kind().has_admission_rule() => self.admission_verdict(quorum),
                 // Denials of earlier extensions count too.
                 _ if self.is_denied(quorum) => Verdict::Contended,
+                // The holder must learn of a loss, whatever the order of the replies.
+                _ if quorum.is_met_by(self.nodes.refused() | self.change.pending()) => {
+                    Verdict::Open
+                }
                 verdict => verdict,
             },
             Phase::Releasing { reported: true } if self.deferred().is_none() => {
@@ -352,9 +356,10 @@ impl Lease {
         self.claim.has_refusal() && !quorum.is_met_by(self.claim.granted() | may_grant.collect())
     }
 
-    /// Returns `true` if a quorum of nodes has replied that it does not have the lock.
+    /// Returns `true` if a quorum of nodes has replied that it does not have the lock. A repaired
+    /// node is part of that quorum until it may vote again.
     pub fn is_denied(&self, quorum: Quorum) -> bool {
-        quorum.is_met_by(self.nodes.with(Membership::Denied))
+        quorum.is_met_by(self.nodes.refused())
     }
 
     /// Returns the time at which the lease's timer must fire, for example to time out a command,

@@ -12,6 +12,7 @@
 //! A node that gets the lock late cannot vote at once, because another client may have held it
 //! there in the meantime. It votes after an extension by the other nodes, started after its grant,
 //! has shown that the lock was held throughout. `tests/offline/fencing_model` checks that this is needed.
+//! For the same reason, a node's refusal counts towards the loss of the lock until the node votes.
 
 use std::mem;
 
@@ -30,8 +31,7 @@ pub enum Membership {
     /// The node has neither granted nor refused the lock.
     #[default]
     Absent,
-    /// The node refused to grant, confirm or extend the lock. It counts as lacking the lock until a
-    /// repair command writes the lock to it.
+    /// The node refused to grant, confirm or extend the lock, and has not been repaired since.
     Denied,
     /// The node has the lock, but cannot vote on extensions yet. Either a repair command wrote the
     /// lock to it afterwards, or the fencing token was chosen without this node. Another client may
@@ -59,6 +59,9 @@ pub(super) struct NodeStates {
     late: NodeSet,
     joining: NodeSet,
     voting: NodeSet,
+    /// The nodes that have refused the lock and have not become `Voting` since. A repair does not
+    /// remove a node, because the key that it writes says nothing about the time before.
+    refused: NodeSet,
     /// The nodes that need a release, because an acquire or repair may have reached them.
     ///
     /// This is every node if the lock was taken over from another process, or if the lease was
@@ -116,6 +119,11 @@ impl NodeStates {
     /// Returns the nodes that have the lock, whether or not they may vote.
     pub(super) fn holders(&self) -> NodeSet {
         self.late | self.joining | self.voting
+    }
+
+    /// Returns the nodes whose refusals count towards the loss of the lock.
+    pub(super) fn refused(&self) -> NodeSet {
+        self.refused
     }
 
     pub(super) fn reached(&self) -> NodeSet {
@@ -201,6 +209,7 @@ impl NodeStates {
 
     /// Records that `node` has refused to grant, confirm or extend the lock.
     pub(super) fn deny(&mut self, node: NodeId) {
+        self.refused.insert(node);
         self.set_membership(node.into(), Membership::Denied);
     }
 
@@ -271,6 +280,7 @@ impl NodeStates {
     /// extension's success proves that the lock was held throughout.
     pub(super) fn join(&mut self) {
         self.set_membership(self.joining, Membership::Voting);
+        self.refused = self.refused.without(self.voting);
     }
 
     /// Marks the release as pending on the nodes on which the key may exist, and returns them.

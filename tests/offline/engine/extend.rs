@@ -193,3 +193,20 @@ fn late_denials_from_a_quorum_end_the_lock() {
     world.settle();
     assert!(world.engine.valid_until(grant.lease) <= world.now);
 }
+
+/// The first denial already rules out a quorum of grants, but only the second proves the loss.
+#[test]
+fn failed_extension_waits_for_a_reply_that_can_prove_the_loss() {
+    for is_lost in [true, false] {
+        let mut world = World::new(3);
+        let grant = world.acquired("r");
+        world.nodes[2].up = false;
+        world.cut(2);
+        world.nodes[..=usize::from(is_lost)].iter_mut().for_each(|node| node.keys.clear());
+        world.extend(grant.lease, TTL).unwrap();
+        world.pass(ms(1));
+        [0, 1].into_iter().for_each(|node| world.answer(node));
+        let error = world.extended().unwrap_err();
+        assert_eq!(matches!(error, ExtendError::Lost(_)), is_lost, "{error}");
+    }
+}

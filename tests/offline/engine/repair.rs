@@ -129,6 +129,32 @@ fn late_node_must_join_again_after_a_repair() {
     extend_by_two_of_three(&mut world, &grant).unwrap();
 }
 
+/// Node 2 has denied the lock and answers its repair first. Node 1 stays silent.
+#[test]
+fn repair_does_not_hide_a_loss() {
+    for is_denial_late in [false, true] {
+        let mut world = mending(&[0, 0, 0]);
+        let grant = lost_on_one(&mut world, Fencing::Off);
+        world.nodes.iter_mut().for_each(|node| node.keys.clear());
+        if is_denial_late {
+            let timed_out = world.extended_by(grant.lease, &[2]);
+            assert!(matches!(timed_out, Err(ExtendError::NoQuorum { .. })));
+        }
+        let result = world.extended_by(grant.lease, &[2, 0]);
+        assert!(matches!(result, Err(ExtendError::Lost(_))), "{result:?}");
+        assert!(world.engine.valid_until(grant.lease) <= world.now);
+    }
+}
+
+#[test]
+fn denial_is_forgotten_once_the_repaired_node_votes() {
+    let mut world = mending(&[0, 0, 0]);
+    let grant = lost_on_one(&mut world, Fencing::Off);
+    (0..2).for_each(|_| world.extended_by_all(grant.lease).unwrap());
+    world.nodes[0].keys.clear();
+    world.extended_by_all(grant.lease).unwrap();
+}
+
 /// Extends the lock with timely replies from nodes 0 and 2 only.
 fn extend_by_two_of_three(world: &mut World, grant: &Grant) -> Result<(), ExtendError> {
     let result = world.extended_by(grant.lease, &[0, 2]);

@@ -58,10 +58,7 @@ fn exclusive_outcome_excludes_and_wakes_waiters() {
     let third = wait(ann);
     cluster.take_away("r");
     assert!(third.join().unwrap().unwrap().fencing_token() > second.fencing_token());
-    // The extension can fail before a quorum of denials has been counted.
-    let extended = second.extend(secs(600));
-    assert!(matches!(extended, Err(ExtendError::Lost(_) | ExtendError::NoQuorum { .. })));
-    eventually("the loss is reported", || second.validity().is_zero());
+    assert!(matches!(second.extend(secs(9)), Err(ExtendError::Lost(_))));
     assert!(matches!(second.release(), Err(ReleaseError::NotHeld(_))));
 }
 

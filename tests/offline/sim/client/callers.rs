@@ -289,7 +289,7 @@ impl World {
             }
             Err(_) => {
                 self.clients[c].extended(hold.lease, false);
-                if hold.is_believed(self.now) && !self.is_denied(hold.token) {
+                if hold.is_believed(self.now) && !self.may_be_denied(hold.token) {
                     let what = format!("c{c} may not extend t{}, which it holds", hold.token);
                     self.violated(Check::Extension, what);
                 }
@@ -375,6 +375,9 @@ impl World {
                 if let Some(i) = self.clients[c].holds.iter().position(of) {
                     self.clients[c].holds[i].extending -= u32::from(is_requested);
                     let hold = self.clients[c].holds[i];
+                    if result.is_ok() {
+                        self.oracle.tokens[hold.token].extension_succeeded();
+                    }
                     if !hold.watched {
                         self.check_extended(hold.token, result.is_ok());
                     } else if result.is_ok() {

@@ -42,7 +42,7 @@ impl World {
     pub fn told_lost(&mut self, c: usize, lease: LeaseId, reason: LostReason) {
         let now = self.clients[c].time(self.now);
         let lost = self.clients[c].holds.iter().find(|hold| hold.lease == lease);
-        let denied = lost.is_some_and(|hold| self.is_denied(hold.token));
+        let denied = lost.is_some_and(|hold| self.may_be_denied(hold.token));
         let Some(hold) = self.clients[c].holds.iter_mut().find(|hold| hold.lease == lease) else {
             return;
         };
@@ -64,8 +64,14 @@ impl World {
 
     /// Returns `true` if the client has read from a quorum of nodes that they do not have token
     /// `t`.
-    pub fn is_denied(&self, t: usize) -> bool {
+    fn is_denied(&self, t: usize) -> bool {
         self.oracle.tokens[t].is_denied(self.quorum())
+    }
+
+    /// Returns `true` if token `t` is denied by a quorum that may include repaired nodes of which
+    /// the oracle cannot tell whether they vote again.
+    pub fn may_be_denied(&self, t: usize) -> bool {
+        self.oracle.tokens[t].may_be_denied(self.quorum())
     }
 
     /// Checks, after each engine call, that losses are reported and that no operation is overdue.

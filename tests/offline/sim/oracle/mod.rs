@@ -145,6 +145,10 @@ pub struct Token {
     heard_deleted: u8,
     /// Whether a quorum had denied the lock before a repair. A loss is permanent.
     lost: bool,
+    /// The nodes that denied the lock and were then repaired, by the number of extensions that have
+    /// succeeded since. A denial counts until its node votes again. That takes one extension or, if
+    /// the repair's reply crosses their starts, up to three.
+    repaired_denials: [u8; 3],
     /// The count that the client has read from each node's acquire reply, or 0.
     heard_counts: [u64; NODES_MAX],
     /// The number of fencing tokens that the acquire reserves for local handoffs. `last` is the
@@ -184,12 +188,27 @@ impl Token {
     }
 
     fn is_denied(&self, quorum: u32) -> bool {
-        self.lost || (self.heard_denied | self.heard_refused).count_ones() >= quorum
+        self.is_denied_with(self.repaired_denials[0], quorum)
     }
 
-    /// Records a repair on the node `bit`, which clears that node's earlier denials.
+    fn may_be_denied(&self, quorum: u32) -> bool {
+        self.is_denied_with(self.repaired_denials.iter().fold(0, |all, it| all | it), quorum)
+    }
+
+    fn is_denied_with(&self, repaired: u8, quorum: u32) -> bool {
+        self.lost || (self.heard_denied | self.heard_refused | repaired).count_ones() >= quorum
+    }
+
+    /// Records a successful extension, which may let repaired nodes vote.
+    pub fn extension_succeeded(&mut self) {
+        let [first, second, _] = self.repaired_denials;
+        self.repaired_denials = [0, first, second];
+    }
+
+    /// Records a repair on the node `bit`.
     fn repaired(&mut self, bit: u8, quorum: u32) {
         self.lost |= self.is_denied(quorum);
+        self.repaired_denials[0] |= bit & (self.heard_denied | self.heard_refused);
         self.heard_refused &= !bit;
         self.heard_failed &= !bit;
         self.heard_denied &= !bit;
