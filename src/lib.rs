@@ -121,7 +121,9 @@ pub mod internal {
             engine,
             kind::{self, script, semaphore},
             lease, quorum, request,
-            rules::{fence, handoff_streak, keep_alive, master, offer, quarantine, restart},
+            rules::{
+                fence, handoff_streak, keep_alive, master, min_holds, offer, quarantine, restart,
+            },
             util::{hash_slot, ids, names, nodes, random, sha1, slab, timers},
             wire::{
                 acl, ballot, batch, command, compare_commands, failover, handshake, notification,

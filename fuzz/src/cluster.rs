@@ -17,6 +17,7 @@ use quorlock::{
         Credentials,
         cluster::{Cluster, Endpoint, Event, IoAction, ServerId, Settings},
         handshake::HandshakeConfig,
+        min_holds::MinHolds,
         quarantine::QuarantinePolicy,
         resp::{
             decode::{Decoder, Limits},
@@ -133,7 +134,8 @@ impl Scenario {
         };
         let mut written = Vec::new();
         command(&mut written, words);
-        let taken = self.cluster.write(self.now, &written, QuarantinePolicy::default());
+        let (policy, min_holds) = (QuarantinePolicy::default(), MinHolds::default());
+        let taken = self.cluster.write(self.now, &written, policy, &min_holds);
         assert!(taken == 0 || taken == written.len());
         self.outstanding += usize::from(taken > 0);
     }

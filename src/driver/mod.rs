@@ -169,7 +169,7 @@ impl Driver {
         let (now, nodes) = (clock::now(), self.engine.nodes());
         for (node, id) in stats.nodes.iter_mut().zip(nodes) {
             if let Some(cluster) = self.clusters.get(id) {
-                let policy = self.engine.quarantine_rule();
+                let policy = self.engine.quarantine_rule(now);
                 node.stays_away = cluster.router.quarantine_remaining(now, policy);
                 node.restarts = cluster.router.restarts();
                 node.stale_certificates = cluster.stale_certificates(&self.network);
@@ -285,7 +285,7 @@ impl Driver {
         }
         if self.clusters.is_empty() {
             self.engine
-                .write_output(self.checked_at, |node, bytes| self.network.write(node, bytes));
+                .write_output(self.checked_at, |node, bytes, _| self.network.write(node, bytes));
         } else {
             self.write_with_clusters();
         }
@@ -293,10 +293,10 @@ impl Driver {
 
     #[inline(never)] // Keeps `flush` small.
     fn write_with_clusters(&mut self) {
-        let rule = self.engine.quarantine_rule();
-        self.engine.write_output(self.checked_at, |node, bytes| {
+        let rule = self.engine.quarantine_rule(self.checked_at);
+        self.engine.write_output(self.checked_at, |node, bytes, min_holds| {
             match self.clusters.get_mut(node) {
-                Some(cluster) => cluster.router.write(clock::now(), bytes, rule),
+                Some(cluster) => cluster.router.write(clock::now(), bytes, rule, min_holds),
                 None => self.network.write(node, bytes),
             }
         });

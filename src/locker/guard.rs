@@ -165,6 +165,10 @@ impl LockGuard {
     /// extend the lock while it is held, and has no effect on a lock that was lost. Closing the
     /// locker while the guard is alive frees the lock immediately.
     ///
+    /// If a node restarts later, this locker [quarantines](crate::RestartGuard) it for `hold`, but
+    /// only for this resource or group of slots. A locker keeps track of 16,384 resources. If more
+    /// are held this way at once, the holds that end first count for all resources.
+    ///
     /// Each call replaces the previous value. Pass zero to cancel the minimum, for example so that
     /// another client can retry a failed job.
     ///

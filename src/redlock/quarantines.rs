@@ -6,7 +6,7 @@ use crate::{
     error::NodeError,
     redlock::{
         kind::Verb,
-        rules::{ExtendedTtls, QuarantinePolicy, Restarts},
+        rules::{ExtendedTtls, MinHolds, QuarantinePolicy, Restarts},
         settings::Settings,
         util::NodeId,
         wire::handshake::Identity,
@@ -17,10 +17,12 @@ use crate::{
 /// Each node's restart history, and the TTLs of the locks that a node may have forgotten.
 ///
 /// After a restart or failover, a node can be *quarantined*. It then may not grant new locks until
-/// those TTLs have run out.
+/// those TTLs have run out. A minimum hold time counts only for its own keys, so each query names
+/// the `keys` of the lock in question.
 #[derive(Debug)]
 pub(super) struct Quarantines {
     rule: QuarantinePolicy,
+    min_holds: MinHolds,
     nodes: Vec<Restarts>,
 }
 
@@ -29,16 +31,23 @@ impl Quarantines {
         let rule = QuarantinePolicy {
             longest_ttl: settings.longest_ttl,
             extended_ttls: ExtendedTtls::default(),
+            min_hold: None,
             drift: settings.drift,
             stale_master_window: settings.failover_window,
             has_other_nodes: settings.names.len() > 1,
         };
         let restarts = |_| Restarts::new(settings.restart_guard, now);
-        Self { rule, nodes: settings.names.iter().map(restarts).collect() }
+        let nodes = settings.names.iter().map(restarts).collect();
+        Self { rule, min_holds: MinHolds::default(), nodes }
     }
 
-    pub(super) fn rule(&self) -> QuarantinePolicy {
-        self.rule
+    /// Returns the rule for a lock on `keys`.
+    pub(super) fn rule<'a>(&self, now: Time, keys: impl Keys<'a>) -> QuarantinePolicy {
+        QuarantinePolicy { min_hold: self.min_holds.of(now, keys), ..self.rule }
+    }
+
+    pub(super) fn min_holds(&self) -> &MinHolds {
+        &self.min_holds
     }
 
     /// Records the TTL of an acquire. If a node is barred from granting locks because it restarted,
@@ -50,13 +59,22 @@ impl Quarantines {
         self.rule.longest_ttl = self.rule.longest_ttl.max(ttl);
     }
 
-    /// Records that a lock may stay on the nodes for `ttl` from `now`. `ttl` comes from an
-    /// extension, or is the minimum hold time of a released lock.
+    /// Records that a lock is extended to `ttl` at `now`.
     ///
     /// A node that restarts after `now` may forget that lock, so it is barred from granting new
     /// locks until the lock would have expired. Earlier restarts are not affected.
     pub(super) fn record_extension(&mut self, now: Time, ttl: Ttl) {
         self.rule.extended_ttls.record(now, ttl);
+    }
+
+    /// Records that a lock on `keys` is released with a minimum hold time. This acts like an
+    /// extension, but only for those keys.
+    pub(super) fn record_min_hold<'a>(&mut self, now: Time, keys: impl Keys<'a>, min_hold: Ttl) {
+        if min_hold > self.rule.longest_ttl {
+            for key in keys {
+                self.min_holds.record(now, key, min_hold, self.rule.drift);
+            }
+        }
     }
 
     /// Records that `node` was alive at `now`.
@@ -81,14 +99,27 @@ impl Quarantines {
 
     /// Returns how much longer `node` is barred from granting new locks after a restart or
     /// failover, or `None` if it may grant them now.
-    pub(super) fn remaining(&self, now: Time, node: NodeId) -> Option<Duration> {
-        self.rule.quarantine_remaining(now, &self.nodes[node.index()])
+    #[inline]
+    pub(super) fn remaining<'a>(
+        &self,
+        now: Time,
+        node: NodeId,
+        keys: impl Keys<'a>,
+    ) -> Option<Duration> {
+        let restarts =
+            Some(&self.nodes[node.index()]).filter(|it| it.is_subject_to_quarantine())?;
+        self.rule(now, keys).quarantine_remaining(now, restarts)
     }
 
     /// Returns the error to report for `node` if it is barred from granting new locks after a
     /// recent restart or failover.
-    pub(super) fn error(&self, now: Time, node: NodeId) -> Option<NodeError> {
-        self.remaining(now, node).map(|stays_away| NodeError::Restarted { stays_away })
+    pub(super) fn error<'a>(
+        &self,
+        now: Time,
+        node: NodeId,
+        keys: impl Keys<'a>,
+    ) -> Option<NodeError> {
+        self.remaining(now, node, keys).map(|stays_away| NodeError::Restarted { stays_away })
     }
 
     /// Returns an error if `node` failed over so recently that it cannot be trusted to confirm that
@@ -97,8 +128,20 @@ impl Quarantines {
     ///
     /// Only two commands ask for such a confirmation: an extension, and the second round of an
     /// acquire. For any other `verb`, this returns `None`.
-    pub(super) fn doubt(&self, now: Time, node: NodeId, verb: Verb) -> Option<NodeError> {
-        let keeps_lock = matches!(verb, Verb::Confirm | Verb::Extend);
-        keeps_lock.then(|| self.rule.failover_error(now, &self.nodes[node.index()]))?
+    pub(super) fn doubt<'a>(
+        &self,
+        now: Time,
+        node: NodeId,
+        verb: Verb,
+        keys: impl Keys<'a>,
+    ) -> Option<NodeError> {
+        let restarts = &self.nodes[node.index()];
+        let is_checked = matches!(verb, Verb::Confirm | Verb::Extend) && restarts.fails_over();
+        is_checked.then(|| self.rule(now, keys).failover_error(now, restarts))?
     }
 }
+
+/// The keys of a lock, including the key prefix.
+pub(super) trait Keys<'a>: IntoIterator<Item = &'a [u8]> {}
+
+impl<'a, T: IntoIterator<Item = &'a [u8]>> Keys<'a> for T {}

@@ -10,7 +10,13 @@ use super::{
     ids::{CommandNumber, ServerId},
     parse::{Effect, ParsedCommand, Target},
 };
-use crate::{redlock::wire::cluster::CLAIM, types::Time};
+use crate::{
+    redlock::{
+        rules::{MinHold, MinHolds},
+        wire::cluster::CLAIM,
+    },
+    types::Time,
+};
 
 /// One command for a Redis Cluster: where it must go, how far it has got, and which redirections it
 /// has followed.
@@ -18,6 +24,8 @@ use crate::{redlock::wire::cluster::CLAIM, types::Time};
 pub(super) struct Command {
     pub(super) target: Target,
     pub(super) effect: Effect,
+    /// The minimum hold time of the command's keys, which can lengthen a quarantine for it.
+    pub(super) min_hold: Option<MinHold>,
     pub(super) status: Status,
     /// Whether the command is off its normal route: it is waiting to be sent or was redirected,
     /// instead of being outstanding at its slot's owner. Later commands for the slot wait for it,
@@ -125,16 +133,18 @@ impl Commands {
     }
 
     /// Parses and queues the next command. Returns `None` if no complete command is left.
-    pub(super) fn next(&mut self) -> Option<CommandNumber> {
+    pub(super) fn next(&mut self, now: Time, min_holds: &MinHolds) -> Option<CommandNumber> {
         let is_claim = self.bytes.get(self.at(self.end)) == Some(&CLAIM);
         let start = self.end + u64::from(is_claim);
         let parsed = ParsedCommand::read(&self.bytes[self.at(start)..])?;
         let effect = if is_claim { Effect::Acquires } else { parsed.effect() };
-        let target = parsed.target();
+        let (target, min_hold) =
+            (parsed.target(), min_holds.of(now, parsed.keys().iter().copied()));
         self.end = start + count(parsed.len);
         self.commands.push_back(Command {
             target,
             effect,
+            min_hold,
             status: Status::Unsent,
             is_detoured: false,
             followed_ask: false,
@@ -363,7 +373,7 @@ mod tests {
         let mut bytes = BytesMut::new();
         keys.iter().for_each(|key| command(&mut bytes, &[b"GET", key.as_bytes()]));
         commands.add(&bytes);
-        std::iter::from_fn(|| commands.next()).collect()
+        std::iter::from_fn(|| commands.next(Time::default(), &MinHolds::default())).collect()
     }
 
     #[test]

@@ -43,7 +43,7 @@ use crate::{
     error::{NodeError, ProtocolError},
     redlock::{
         connection::{Input, State},
-        rules::QuarantinePolicy,
+        rules::{MinHolds, QuarantinePolicy},
         wire::{
             cluster::{map::parse_shards, probe::Step},
             handshake::{HandshakeConfig, NodeCapabilities, Progress},
@@ -229,14 +229,20 @@ impl Cluster {
     /// full.
     ///
     /// A server may lose locks in a restart or failover. `quarantine_policy` determines how long it
-    /// is then barred from voting.
-    pub fn write(&mut self, now: Time, bytes: &[u8], quarantine_policy: QuarantinePolicy) -> usize {
+    /// is then barred from voting, and `min_holds` lengthens that time for some keys.
+    pub fn write(
+        &mut self,
+        now: Time,
+        bytes: &[u8],
+        quarantine_policy: QuarantinePolicy,
+        min_holds: &MinHolds,
+    ) -> usize {
         if self.stage != Stage::Open || self.is_full() {
             return 0;
         }
         self.quarantine_policy = quarantine_policy;
         self.commands.add(bytes);
-        while let Some(number) = self.commands.next() {
+        while let Some(number) = self.commands.next(now, min_holds) {
             self.route(now, number);
         }
         self.advance(now);

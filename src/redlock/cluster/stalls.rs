@@ -75,9 +75,10 @@ impl Cluster {
         while let Some((number, _)) = self.next_stall().filter(|(_, due)| *due <= now) {
             self.servers.iter_mut().for_each(|server| server.abandon(number));
             let command = self.commands.get(number);
+            let min_hold = command.min_hold;
             match (command.status, command.effect) {
                 (Status::Held(route, answered_at), effect) => {
-                    let reason = match self.verdict(route, effect, answered_at) {
+                    let reason = match self.verdict(route, effect, min_hold, answered_at) {
                         Verdict::Pending(id, missing) => unavailable(self.describe(id, missing)),
                         Verdict::Rejected(reason) => reason,
                         Verdict::Counts => NodeError::Timeout,

@@ -24,7 +24,7 @@ use super::{
 use crate::{
     config::RestartGuard,
     error::NodeError,
-    redlock::rules::{QuarantinePolicy, Restarts, STALE_MASTER_WINDOW},
+    redlock::rules::{MinHold, QuarantinePolicy, Restarts, STALE_MASTER_WINDOW},
     types::Time,
 };
 
@@ -56,7 +56,13 @@ impl Cluster {
     /// Decides whether a cluster server's reply, which arrived at `answered_at`, can be trusted as
     /// the node's vote. It is not trusted if a server on `route` may have been replaced, or may
     /// have lost locks in a recent restart or failover.
-    pub(super) fn verdict(&self, route: Route, effect: Effect, answered_at: Time) -> Verdict {
+    pub(super) fn verdict(
+        &self,
+        route: Route,
+        effect: Effect,
+        min_hold: Option<MinHold>,
+        answered_at: Time,
+    ) -> Verdict {
         for id in route.servers() {
             let server = &self.servers[id.index()];
             if server.is_disconnected() {
@@ -79,7 +85,8 @@ impl Cluster {
         }
         let assumed = route.servers().map(|id| self.servers[id.index()].history.assumed_failover);
         let failover = self.known_failover(route).max(assumed.max().flatten());
-        self.quarantine(failover, effect, route.sent_at).map_or(Verdict::Counts, Verdict::Rejected)
+        self.quarantine(failover, effect, min_hold, route.sent_at)
+            .map_or(Verdict::Counts, Verdict::Rejected)
     }
 
     /// Prepares to send a command along `route`. Requests new evidence that the route's servers are
@@ -87,7 +94,12 @@ impl Cluster {
     ///
     /// Fails if the command acquires a lock too soon after a known restart or failover, because its
     /// reply could not be trusted.
-    pub(super) fn prepare(&mut self, route: Route, effect: Effect) -> Result<(), NodeError> {
+    pub(super) fn prepare(
+        &mut self,
+        route: Route,
+        effect: Effect,
+        min_hold: Option<MinHold>,
+    ) -> Result<(), NodeError> {
         if effect == Effect::None {
             return Ok(());
         }
@@ -101,7 +113,7 @@ impl Cluster {
         }
         // An extension is always sent, so that the key survives the quarantine.
         let failover = self.known_failover(route).filter(|_| effect == Effect::Acquires);
-        self.quarantine(failover, effect, now).map_or(Ok(()), Err)
+        self.quarantine(failover, effect, min_hold, now).map_or(Ok(()), Err)
     }
 
     /// Reviews all held-back replies. A reply is held back while there is too little evidence to
@@ -123,10 +135,11 @@ impl Cluster {
         let Some(command) = self.commands.find(number) else {
             return;
         };
-        let (Status::Held(route, answered_at), effect) = (command.status, command.effect) else {
+        let (effect, min_hold) = (command.effect, command.min_hold);
+        let Status::Held(route, answered_at) = command.status else {
             return;
         };
-        match self.verdict(route, effect, answered_at) {
+        match self.verdict(route, effect, min_hold, answered_at) {
             Verdict::Counts => {
                 let reply = self.commands.take_reply(number);
                 self.settle(now, number, &reply);
@@ -186,12 +199,19 @@ impl Cluster {
 
     /// Returns an error if a command with this `effect`, sent at the time `at`, comes too soon
     /// after `failover` for its reply to be trusted as a vote.
-    fn quarantine(&self, failover: Option<Moment>, effect: Effect, at: Time) -> Option<NodeError> {
+    fn quarantine(
+        &self,
+        failover: Option<Moment>,
+        effect: Effect,
+        min_hold: Option<MinHold>,
+        at: Time,
+    ) -> Option<NodeError> {
         let restarts = self.restart_state(failover, at)?;
+        let policy = QuarantinePolicy { min_hold, ..self.quarantine_policy };
         if effect == Effect::Keeps {
-            return self.quarantine_policy.failover_error(at, &restarts);
+            return policy.failover_error(at, &restarts);
         }
-        let stays_away = self.quarantine_policy.quarantine_remaining(at, &restarts)?;
+        let stays_away = policy.quarantine_remaining(at, &restarts)?;
         Some(NodeError::Restarted { stays_away })
     }
 

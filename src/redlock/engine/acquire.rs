@@ -99,7 +99,8 @@ impl Engine {
         let (command, mut targets) =
             (lease.command(lease_id, lease.claim_verb()), NodeSet::default());
         for node in nodes {
-            match self.quarantines.error(now, node) {
+            // All slots of a request count, so that it does not keep choosing a quarantined one.
+            match self.quarantines.error(now, node, request.kind().split(request.key())) {
                 None => targets.insert(node),
                 Some(error) => lease.record_vote(node, command, Vote::NotSent(error), None),
             }

@@ -188,15 +188,16 @@ impl Engine {
         self.nodes().filter(|node| self.sessions[node.index()].is_disconnected()).collect()
     }
 
-    /// Returns the time until a restarted node may grant new locks, or `None` if it may now.
+    /// Returns the time until a restarted node may grant new locks, or `None` if it may now. A
+    /// resource with a minimum hold time may have to wait for longer.
     pub fn quarantine_remaining(&self, now: Time, node: NodeId) -> Option<Duration> {
-        self.quarantines.remaining(now, node)
+        self.quarantines.remaining(now, node, [])
     }
 
     /// Returns the current rule for how long a restarted server is barred from granting new locks.
     /// If a node is a whole Redis Cluster, the rule applies to each of its servers separately.
-    pub fn quarantine_rule(&self) -> QuarantinePolicy {
-        self.quarantines.rule()
+    pub fn quarantine_rule(&self, now: Time) -> QuarantinePolicy {
+        self.quarantines.rule(now, [])
     }
 
     /// Schedules the replacement of unresponsive connections, so that pending releases can finish

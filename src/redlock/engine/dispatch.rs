@@ -116,7 +116,8 @@ impl Engine {
     /// needed. Returns `true` in that case.
     fn resend(&mut self, now: Time, node: NodeId, command: Command) -> bool {
         let command = self.current(command);
-        if let Some(error) = self.quarantines.error(now, node).filter(|_| command.verb.is_claim()) {
+        let quarantine = self.quarantines.error(now, node, self.keys_of(command.lease));
+        if let Some(error) = quarantine.filter(|_| command.verb.is_claim()) {
             self.record_vote(now, node, command, Vote::NotSent(error));
             return false;
         }
@@ -262,7 +263,7 @@ impl Engine {
                     lease.record_conflict(node, detail);
                     lease.record_listed(now, node, round, drift);
                     // A quarantined node may have forgotten other holders.
-                    if self.quarantines.remaining(now, node).is_none() {
+                    if self.quarantines.remaining(now, node, lease.keys()).is_none() {
                         lease.record_holders(node, *entry, self.quorum);
                     }
                 }
@@ -320,7 +321,7 @@ impl Engine {
     /// [`outlasts`](Self::outlasts) exempts some extensions.
     fn doubt(&self, now: Time, node: NodeId, command: Command) -> Option<NodeError> {
         self.quarantines
-            .doubt(now, node, command.verb)
+            .doubt(now, node, command.verb, self.keys_of(command.lease))
             .filter(|it| !self.outlasts(now, command, it))
     }
 
@@ -387,7 +388,8 @@ impl Engine {
         if let Some(lease) = self.leases.get_mut(command.lease) {
             let is_upkeep =
                 matches!((command.verb, &vote), (Verb::Extend | Verb::Repair, Vote::Granted));
-            let quarantine = is_upkeep.then(|| self.quarantines.error(now, node)).flatten();
+            let quarantine =
+                is_upkeep.then(|| self.quarantines.error(now, node, lease.keys())).flatten();
             lease.record_vote(node, command, vote, quarantine);
             self.settle(now, command.lease);
         }

@@ -7,9 +7,9 @@ use crate::{
     error::{Attempt, ExtendError, LostReason, NodeError, Vote},
     redlock::{
         kind::{Verb, rwlock},
-        lease::{Extension, Phase},
+        lease::{Extension, Lease, Phase},
         quorum::Verdict,
-        util::{LeaseId, NodeSet},
+        util::{LeaseId, NodeId, NodeSet},
     },
     types::{Time, Ttl, node_timeout::widen},
 };
@@ -178,8 +178,8 @@ impl Engine {
     /// extension, because a node that got the lock late may vote only after an extension.
     pub(super) fn spread(&mut self, now: Time, id: LeaseId) {
         let missing = self.repair_targets(id);
-        let can_vote = |node| {
-            self.quarantines.remaining(now, node).is_none()
+        let can_vote = |lease: &Lease, node: NodeId| {
+            self.quarantines.remaining(now, node, lease.keys()).is_none()
                 && self.sessions[node.index()].is_ready()
         };
         if self.leases.get_mut(id).is_some_and(|lease| lease.spread(now, missing, can_vote)) {

@@ -41,6 +41,7 @@ use crate::{
         quarantines::Quarantines,
         quorum::Quorum,
         request::Request,
+        rules::MinHolds,
         util::{LeaseId, LeaseTag, NodeId, NodeSet, RequestTag, Slab, Timers, TokenSource},
         wait::{Waiters, Waiting},
         wire::handshake::HandshakeConfig,
@@ -172,13 +173,18 @@ impl Engine {
     }
 
     /// Calls `write` with the outgoing bytes of each node that has some, after merging its releases
-    /// and extensions into batches. `write` returns the number of bytes that it has written.
+    /// and extensions into batches. `write` returns the number of bytes that it has written. It
+    /// also gets the minimum hold times, which a cluster router needs for its quarantines.
     #[inline]
-    pub fn write_output(&mut self, now: Time, mut write: impl FnMut(NodeId, &[u8]) -> usize) {
+    pub fn write_output(
+        &mut self,
+        now: Time,
+        mut write: impl FnMut(NodeId, &[u8], &MinHolds) -> usize,
+    ) {
         for (node, session) in self.nodes().zip(&mut self.sessions) {
             if !session.outgoing().is_empty() {
                 session.form_batches(now);
-                let written = write(node, session.outgoing());
+                let written = write(node, session.outgoing(), self.quarantines.min_holds());
                 session.wrote(written);
             }
         }
@@ -281,6 +287,11 @@ impl Engine {
 
     fn emit(&mut self, event: Event) {
         self.output.events.push_back(event);
+    }
+
+    /// Iterates over the keys of lease `id`. There are none if the lease has been freed.
+    fn keys_of(&self, id: LeaseId) -> impl Iterator<Item = &[u8]> {
+        self.leases.get(id).into_iter().flat_map(Lease::keys)
     }
 
     fn select_leases(&self, is_wanted: impl Fn(&Lease) -> bool) -> impl Iterator<Item = LeaseId> {

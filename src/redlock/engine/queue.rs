@@ -266,7 +266,7 @@ impl Engine {
         let Some(id) = self.offer_lease(&token) else {
             return;
         };
-        let may_vote = self.quarantines.remaining(now, node).is_none();
+        let may_vote = self.quarantines.remaining(now, node, self.keys_of(id)).is_none();
         let Some(lease) = self.leases.get_mut(id).filter(|it| !it.phase().is_given_up()) else {
             return;
         };

@@ -11,7 +11,7 @@ use crate::{
         util::{LeaseId, NodeSet, RequestId},
         wait::Succession,
     },
-    types::{Time, node_timeout::widen},
+    types::{Time, Ttl, node_timeout::widen},
 };
 
 impl Engine {
@@ -41,7 +41,7 @@ impl Engine {
         owner: Ownership<'_>,
         reported: bool,
     ) -> LeaseId {
-        self.quarantines.record_extension(now, owner.min_hold);
+        self.record_min_hold(now, owner);
         if let Some(lease) = self.leases.get_mut(id) {
             lease.keep_at_least(now, (lease.held_since(), lease.valid_until()), owner.min_hold);
         }
@@ -56,6 +56,15 @@ impl Engine {
         id
     }
 
+    /// Records the minimum hold time of a lock that is being released, for later quarantines.
+    fn record_min_hold(&mut self, now: Time, owner: Ownership<'_>) {
+        let Ownership { kind, resource, min_hold, .. } = owner;
+        if min_hold != Ttl::NONE {
+            kind.write_keys(&mut self.scratch, &self.settings.key_prefix, resource, b"");
+            self.quarantines.record_min_hold(now, kind.split(&self.scratch), min_hold);
+        }
+    }
+
     /// Creates a lease for a lock that the engine does not know, so that it can be released.
     pub fn recover(&mut self, now: Time, owner: Ownership<'_>) -> LeaseId {
         // A release has no validity to protect, so no TTL limits its timeout.
@@ -68,7 +77,7 @@ impl Engine {
     /// Releases one resource of a multi-resource lock, the one named in `owner`. The other
     /// resources stay locked.
     pub fn release_one(&mut self, now: Time, id: LeaseId, owner: Ownership<'_>) {
-        self.quarantines.record_extension(now, owner.min_hold);
+        self.record_min_hold(now, owner);
         // A lease of its own keeps the release pending on nodes that do not reply.
         let part = self.recover(now, owner);
         let key = self.leases.get(part).map(|part| part.key().to_vec()).unwrap_or_default();

@@ -93,9 +93,10 @@ impl Lease {
         &mut self,
         now: Time,
         missing: NodeSet,
-        can_vote: impl Fn(NodeId) -> bool,
+        can_vote: impl Fn(&Self, NodeId) -> bool,
     ) -> bool {
-        let can_admit = self.unadmitted().without(self.nodes.changing()).any(can_vote);
+        let can_admit =
+            self.unadmitted().without(self.nodes.changing()).any(|node| can_vote(self, node));
         let can_join = !self.nodes.with(Membership::Late).is_empty();
         let is_valid = now < self.valid_until;
         let has_work = is_valid && (can_admit || !missing.is_empty());

@@ -4,6 +4,7 @@ pub mod fence;
 pub mod handoff_streak;
 pub mod keep_alive;
 pub mod master;
+pub mod min_holds;
 pub mod offer;
 pub mod quarantine;
 pub mod restart;
@@ -13,6 +14,7 @@ pub(crate) use self::{
     handoff_streak::HandoffStreak,
     keep_alive::{KeepAliveParams, RepairTimer, Schedule, Supervision},
     master::MasterReports,
+    min_holds::{MinHold, MinHolds},
     offer::Offering,
     quarantine::{ExtendedTtls, QuarantinePolicy},
     restart::{Restarts, STALE_MASTER_WINDOW},

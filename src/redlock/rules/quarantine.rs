@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use super::restart::{Restarts, STALE_MASTER_WINDOW};
+use super::{
+    MinHold,
+    restart::{Restarts, STALE_MASTER_WINDOW},
+};
 use crate::{
     error::NodeError,
     types::{Drift, Time, Ttl, max_lifetime},
@@ -16,9 +19,10 @@ pub struct QuarantinePolicy {
     /// The longest TTL that any client is assumed to use: the configured maximum, or the longest
     /// TTL with which this client has requested a lock.
     pub longest_ttl: Ttl,
-    /// The longest TTLs that this client has set on locks that it already held, for example by
-    /// extending them.
+    /// The longest TTLs to which this client has extended locks.
     pub extended_ttls: ExtendedTtls,
+    /// The minimum hold time that this client has used for the keys in question.
+    pub min_hold: Option<MinHold>,
     pub drift: Drift,
     /// The longest time for which clients may keep using a master after a failover has replaced it.
     pub stale_master_window: Duration,
@@ -32,6 +36,7 @@ impl Default for QuarantinePolicy {
         Self {
             longest_ttl: Ttl::NONE,
             extended_ttls: ExtendedTtls::default(),
+            min_hold: None,
             drift: Drift::default(),
             stale_master_window: STALE_MASTER_WINDOW,
             has_other_nodes: true,
@@ -77,10 +82,12 @@ impl QuarantinePolicy {
         // After a failover, the old master can grant locks until the last client has switched.
         // Their TTL starts only then.
         let window = if restarts.fails_over() { self.stale_master_window } else { Duration::ZERO };
-        let may_be_lost = |(since, _): &&(Time, Ttl)| {
+        let may_be_lost = |(since, _): &(Time, Ttl)| {
             restarts.quarantine_remaining(now, now.since(*since) + window + TICK).is_some()
         };
-        let extended = self.extended_ttls.0.iter().filter(may_be_lost).map(|(_, ttl)| *ttl);
+        let min_hold = self.min_hold.map(|hold| (hold.since, hold.ttl));
+        let used = self.extended_ttls.0.into_iter().chain(min_hold);
+        let extended = used.filter(may_be_lost).map(|(_, ttl)| ttl);
         let longest =
             if includes_ttl { extended.fold(self.longest_ttl, Ttl::max) } else { Ttl::NONE };
         let longest = Ttl::round_up(longest.duration() + window);
@@ -92,9 +99,7 @@ impl QuarantinePolicy {
 /// extension is treated as happening after the extension.
 const TICK: Duration = Duration::from_nanos(1);
 
-/// The longest TTLs that this client has set on locks that it already held, each with the time of
-/// its first use. An extension sets such a TTL. So does a release that leaves the key in place for
-/// a minimum hold time.
+/// The longest TTLs to which this client has extended locks, each with the time of its first use.
 ///
 /// These TTLs can lengthen a quarantine, in which a restarted node gets no acquires until the locks
 /// that it lost have expired. A TTL matters only if it was in use before the restart. For example,

@@ -91,7 +91,8 @@ impl Waiting<'_> {
         }
         let mut targets = NodeSet::default();
         for node in nodes {
-            let status = match self.quarantines.remaining(now, node) {
+            let keys = request.kind().split(request.key());
+            let status = match self.quarantines.remaining(now, node, keys) {
                 _ if granted.contains(node) => Status::Open,
                 _ if !self.sessions[node.index()].is_ready() => Status::Disconnected,
                 Some(remaining) => Status::Quarantined { until: now.after(remaining) },
@@ -241,7 +242,10 @@ impl Waiting<'_> {
         }
         let is_usable = |node: &NodeId| {
             self.sessions[node.index()].can_queue()
-                && self.quarantines.remaining(now, *node).is_none()
+                && self
+                    .quarantines
+                    .remaining(now, *node, request.kind().split(request.key()))
+                    .is_none()
         };
         let usable: NodeSet = nodes.filter(is_usable).collect();
         let usable = usable.without(membership.rejected_by);

@@ -5,6 +5,7 @@ use std::{cell::RefCell, rc::Rc, time::Duration};
 use quorlock::{ExtendError, NodeError, Vote, internal::failover::marker::MARKER_SCRIPT};
 use test_support::world::{World, ms, secs, spec, votes};
 
+use super::min_hold::{hold, is_quarantined};
 use crate::engine::model::bulk;
 
 /// Returns a world whose first node uses a failover marker, and that node's reply to the marker
@@ -131,4 +132,14 @@ fn marker_error_is_classified_as_transient_or_permanent() {
         let error = votes[0].error().unwrap();
         assert_eq!((&*error.to_string(), error.is_permanent()), (expected, is_permanent));
     }
+}
+
+#[test]
+fn min_hold_lengthens_a_failover_quarantine_only_for_its_resource() {
+    let (mut world, marker) = world(1);
+    hold(&mut world, spec("r"), secs(3600));
+    world.nodes[0].keys.clear();
+    fail_over(&mut world, &marker);
+    world.live(AWAY);
+    assert_eq!(["r", "other"].map(|name| is_quarantined(&mut world, spec(name))), [true, false]);
 }

@@ -3,23 +3,27 @@
 use std::time::Duration;
 
 use quorlock::{
-    AcquireError,
+    AcquireError, NodeError, Vote,
     internal::{
         engine::{Event, Grant, Settings},
         kind::LockKind,
         lease::Ownership,
+        names,
         request::Spec,
     },
 };
-use test_support::world::{NODE_TIMEOUT, TTL, World, ms, secs, ttl, watched};
+use test_support::world::{NODE_TIMEOUT, TTL, World, ms, secs, spec, ttl, watched};
 
 const AT_LEAST: Duration = Duration::from_secs(30);
 
 /// Releases the lock with a minimum hold time of `AT_LEAST`, counted from its acquisition.
 fn let_go(world: &mut World, grant: &Grant) {
-    let (token, node_timeout, min_hold) = (grant.token, NODE_TIMEOUT, ttl(AT_LEAST));
-    let own =
-        Ownership { kind: LockKind::Exclusive, resource: b"r", token, node_timeout, min_hold };
+    let_go_of(world, grant, b"r", AT_LEAST);
+}
+
+fn let_go_of(world: &mut World, grant: &Grant, resource: &[u8], min_hold: Duration) {
+    let (token, node_timeout, min_hold) = (grant.token, NODE_TIMEOUT, ttl(min_hold));
+    let own = Ownership { kind: grant.kind, resource, token, node_timeout, min_hold };
     world.engine.release_owned(world.now, grant.lease, own, true);
     world.carry();
 }
@@ -102,4 +106,100 @@ fn lost_lock_is_released_without_min_hold() {
     let_go(&mut world, &grant);
     world.settle();
     assert_eq!(is_held(&world), [false; 3]);
+}
+
+/// Node 2 grants the offer before it runs the release, and its notice arrives after the release.
+#[test]
+fn late_grant_from_the_queue_keeps_the_min_hold() {
+    for is_lease_freed in [false, true] {
+        let mut world = World::new(3);
+        world.taken_until(world.now.after(secs(600)));
+        world.acquire(Spec { deadline: Some(world.now.after(secs(60))), ..watched("r") });
+        world.live(Duration::ZERO);
+        (0..3).for_each(|node| world.release_as_other(node));
+        (0..2).for_each(|node| world.deliver(node));
+        let grant = world.granted();
+        let_go(&mut world, &grant);
+        if is_lease_freed {
+            let notice = std::mem::take(&mut world.nodes[2].outbox);
+            world.settle();
+            world.feed(2, &notice);
+        }
+        world.live(AT_LEAST);
+        assert_eq!(is_held(&world), [true; 3]);
+        world.live(ms(2));
+        assert_eq!(is_held(&world), [false; 3]);
+    }
+}
+
+/// Acquires a lock, and releases it with a minimum hold time of `min_hold`.
+pub(super) fn hold(world: &mut World, spec: Spec<'_>, min_hold: Duration) {
+    let grant = world.acquired_by(spec);
+    let_go_of(world, &grant, spec.resource, min_hold);
+    world.settle();
+    world.events.clear();
+}
+
+/// Restarts node 0 without its data, and waits until the quarantine for `TTL` has ended.
+fn restart(world: &mut World) {
+    world.nodes[0].run_id = "another".into();
+    world.nodes[0].keys.clear();
+    world.cut(0);
+    world.live(2 * TTL);
+}
+
+/// Returns `true` if the only node is quarantined for `spec`. It must otherwise grant the lock.
+pub(super) fn is_quarantined(world: &mut World, spec: Spec<'_>) -> bool {
+    world.acquire(spec);
+    world.settle();
+    if matches!(world.events[..], [Event::Acquired { .. }]) {
+        let grant = world.granted();
+        world.engine.release(world.now, grant.lease, false);
+        world.carry();
+        world.settle();
+        return false;
+    }
+    let attempt = world.no_quorum();
+    let is_restart = |vote: &Vote| matches!(vote.error(), Some(NodeError::Restarted { .. }));
+    assert!(attempt.votes().all(|(_, vote)| is_restart(vote)), "{attempt}");
+    true
+}
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+#[test]
+fn min_hold_lengthens_the_quarantine_only_for_its_resources() {
+    let list = |resources: [&[u8]; 2]| {
+        let mut list = Vec::new();
+        resources.iter().for_each(|resource| names::push(&mut list, &[resource]));
+        list
+    };
+    let (held, overlapping) = (list([b"a", b"b"]), list([b"free", b"r"]));
+    let all = |resource| Spec { kind: LockKind::MultiResource, resource, ..spec("") };
+    let permit = Spec { kind: LockKind::Permit, max_holders: 2, ..spec("p") };
+    let mut world = World::new(1);
+    [spec("r"), all(&held), permit].into_iter().for_each(|spec| hold(&mut world, spec, HOUR));
+    restart(&mut world);
+    assert!(!is_quarantined(&mut world, spec("free")));
+    assert_eq!(world.engine.quarantine_remaining(world.now, world.id(0)), None);
+    let affected = [spec("r"), spec("b"), all(&overlapping), permit];
+    world.live(HOUR - 3 * TTL);
+    assert_eq!(affected.map(|spec| is_quarantined(&mut world, spec)), [true; 4]);
+    world.live(secs(60));
+    assert_eq!(affected.map(|spec| is_quarantined(&mut world, spec)), [false; 4]);
+}
+
+/// The key is free on the restarted node, so the node's queue would grant an offer.
+#[test]
+fn waiter_sleeps_until_the_quarantine_of_its_resource_ends() {
+    let mut world = World::new(1);
+    hold(&mut world, spec("r"), secs(100));
+    restart(&mut world);
+    world.take_logs();
+    world.acquire(Spec { deadline: Some(world.now.after(HOUR)), ..watched("r") });
+    world.live(secs(79));
+    assert!(world.events.is_empty(), "{:?}", world.events);
+    assert_eq!(world.take_logs()[0].len(), 0);
+    world.live(secs(4));
+    world.granted();
 }

@@ -158,3 +158,27 @@ fn fencing_tokens_increase_across_a_failback() {
     cluster.promote(0);
     assert!(first < second && second < next_token());
 }
+
+#[test]
+fn minimum_hold_lengthens_the_quarantine_only_for_its_resource() {
+    let cluster = Cluster::start(3, &[0]);
+    let locker = builder(&cluster).connect().unwrap();
+    let [held, other] = ["held", "other"].map(|it| format!("{{{}}}{it}", cluster.name_at(0)));
+    let mut guard = locker.lock(&held).timeout(secs(30)).acquire().unwrap();
+    guard.at_least(secs(7200)).unwrap();
+    guard.release().unwrap();
+    cluster.promote(3);
+    let hours_left = |name: &str| {
+        let mut hours = None;
+        eventually("the quarantine is reported", || {
+            let error = locker.lock(name).try_acquire().unwrap_err();
+            let (_, vote) = error.attempt().unwrap().votes().next().unwrap();
+            if let Some(NodeError::Restarted { stays_away }) = vote.error() {
+                hours = Some((stays_away.as_secs() + 1800) / 3600);
+            }
+            hours.is_some()
+        });
+        hours
+    };
+    assert_eq!([hours_left(&held), hours_left(&other)], [Some(2), Some(0)]);
+}

@@ -15,6 +15,7 @@ use quorlock::{
         handshake::HandshakeConfig,
         hash_slot::sibling_key,
         kind::LockKind,
+        min_holds::MinHolds,
         quarantine::QuarantinePolicy,
         random::TokenSource,
         resp::decode::{self, Decoder, Limits},
@@ -251,7 +252,8 @@ impl World {
                 has_other_nodes: false,
                 ..QuarantinePolicy::default()
             };
-            let written = client.cluster.write(now, &client.written, forgotten);
+            let written =
+                client.cluster.write(now, &client.written, forgotten, &MinHolds::default());
             client.written.drain(..written);
             let since = client.waiting_since.unwrap_or(self.now);
             client.waiting_since = (!client.expected.is_empty()).then_some(since);
