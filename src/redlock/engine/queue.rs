@@ -24,9 +24,9 @@ use crate::{
 pub(super) struct Offers {
     /// The lease of each offered token, for as long as that lease exists.
     leases: BTreeMap<Box<str>, LeaseId>,
-    /// The latest offered tokens that were released. A node can still grant one, if the command
-    /// that removes it from the queue was lost.
-    released: VecDeque<Token>,
+    /// The latest offered tokens that were released, each with the end of its minimum hold time. A
+    /// node can still grant one, if the command that removes it from the queue was lost.
+    released: VecDeque<(Token, Time)>,
     /// The longest node timeout of any request. It applies to commands that clean up after a
     /// request that has ended.
     node_timeout: Duration,
@@ -42,12 +42,18 @@ impl Offers {
         self.leases.remove(token.as_str());
     }
 
-    /// Records that `token` is being released, so that nobody relies on it any longer.
-    pub(super) fn release(&mut self, token: Token) {
+    /// Records that `token` is being released, so that nobody relies on it any longer. Its key
+    /// must stay until `keep_until`.
+    pub(super) fn release(&mut self, token: Token, keep_until: Time) {
         if self.released.len() == REMEMBERED_MAX {
             self.released.pop_front();
         }
-        self.released.push_back(token);
+        self.released.push_back((token, keep_until));
+    }
+
+    /// Returns the end of the minimum hold time of `token`, if it was released recently.
+    fn released_until(&self, token: &Token) -> Option<Time> {
+        self.released.iter().rev().find(|(other, _)| other == token).map(|(_, until)| *until)
     }
 }
 
@@ -224,12 +230,11 @@ impl Engine {
         let (key, ticket) = (&*message.key, message.ticket);
         match message.notice {
             Notice::Grant { token, round, count } => {
-                let phase =
-                    self.offer_lease(&token).and_then(|id| self.leases.get(id)).map(Lease::phase);
-                if matches!(phase, Some(Phase::Releasing { .. }))
-                    || self.offers.released.contains(&token)
-                {
-                    return self.release_orphan(now, node, key, token);
+                let lease = self.offer_lease(&token).and_then(|id| self.leases.get(id));
+                let releasing = lease.filter(|it| matches!(it.phase(), Phase::Releasing { .. }));
+                let released = self.offers.released_until(&token);
+                if let Some(keep_until) = released.or_else(|| releasing.map(Lease::keep_until)) {
+                    return self.release_orphan(now, node, key, token, keep_until);
                 }
                 self.handle_offer_grant(now, node, token, (round, count), false);
             }
@@ -293,8 +298,16 @@ impl Engine {
         self.settle(now, id);
     }
 
-    /// Releases `token` on `node`, which has granted it after the token's release was sent.
-    fn release_orphan(&mut self, now: Time, node: NodeId, key: &[u8], token: Token) {
+    /// Releases `token` on `node`, whose grant has arrived after the token's release was sent. Like
+    /// that release, this one leaves the key until `keep_until`.
+    fn release_orphan(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        key: &[u8],
+        token: Token,
+        keep_until: Time,
+    ) {
         let Some(resource) = key.strip_prefix(&*self.settings.key_prefix) else {
             return;
         };
@@ -303,6 +316,7 @@ impl Engine {
             .recover(now, Ownership { kind, resource, token, node_timeout, min_hold: Ttl::NONE });
         if let Some(lease) = self.leases.get_mut(id) {
             lease.confine_to(node);
+            lease.set_keep_until(keep_until);
             lease.give_up(false);
         }
         self.releasing += 1;

@@ -50,7 +50,7 @@ impl Engine {
         let id = if is_known { id } else { self.recover(now, owner) };
         // A lost lock may have come from an offer, which a node can still grant.
         if self.leases.get(id).is_some_and(Lease::is_recovered) {
-            self.offers.release(owner.token);
+            self.offers.release(owner.token, now);
         }
         self.release(now, id, reported);
         id
@@ -181,7 +181,7 @@ impl Engine {
         };
         lease.give_up(reported);
         if lease.is_offer() {
-            self.offers.release(*lease.token());
+            self.offers.release(*lease.token(), lease.keep_until());
             if was_held {
                 self.leave_queue(now, id);
             }

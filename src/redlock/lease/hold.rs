@@ -132,6 +132,16 @@ impl Lease {
         self.hold.keep_until.since(now)
     }
 
+    /// Returns the end of the minimum hold time, or a time in the past if there is none.
+    pub fn keep_until(&self) -> Time {
+        self.hold.keep_until
+    }
+
+    /// Gives a [recovered](Self::recover) lock the minimum hold time of its original lease.
+    pub fn set_keep_until(&mut self, keep_until: Time) {
+        self.hold.keep_until = keep_until;
+    }
+
     /// Sets a minimum hold time: even if the lock is released earlier, its keys stay on the nodes
     /// until `min_hold` after `since`.
     ///
