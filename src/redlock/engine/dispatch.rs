@@ -260,7 +260,7 @@ impl Engine {
             }
             Ballot::Listed { entry, detail, .. } => {
                 if let Some(lease) = self.leases.get_mut(id) {
-                    lease.record_conflict(node, detail);
+                    lease.record_limit(node, command.verb, detail);
                     lease.record_listed(now, node, round, drift);
                     // A quarantined node may have forgotten other holders.
                     if self.quarantines.remaining(now, node, lease.keys()).is_none() {

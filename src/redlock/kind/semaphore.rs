@@ -17,7 +17,8 @@
 //! by a new admission, which replaces the old one: two admitted sets are never merged.
 //!
 //! Each client enforces only its own k. Its entry records k, so that `permit.lua` can report a
-//! disagreement to the next client. The report has no effect on admission.
+//! disagreement to the next client. The report has no effect on admission. A client that adopts a
+//! permit reads k from that permit's entry.
 //!
 //! # Proof
 //!
@@ -58,7 +59,7 @@ pub(super) const PROFILE: Profile = Profile {
 pub const LIMIT_PREFIX: &str = " limit ";
 
 /// Splits the number of permits off the end of `entry`. An entry lacks the number if an older
-/// client wrote it, or if it was repaired after an adoption.
+/// client wrote it, or if it was repaired by an adopter that could not confirm the number.
 pub fn split_limit(entry: &[u8]) -> (&[u8], Option<u32>) {
     let len = entry.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
     let (rest, digits) = entry.split_at(entry.len() - len);

@@ -30,6 +30,8 @@ struct Details {
     max_holders: u32,
     /// `true` if `max_holders` may be lower than the real number, because the permit was adopted.
     is_max_inferred: bool,
+    /// The number of permits that an adopted permit's entry records, once a node has reported it.
+    stored_limit: Option<u32>,
     /// Another client's number of permits, if a node reported one that differs from `max_holders`.
     permit_mismatch: Option<u16>,
     requested_at: Time,
@@ -66,6 +68,7 @@ impl KindState {
         if let Some(details) = self.details.get_mut_if(!kind.is_plain()) {
             (details.max_holders, details.requested_at) = (max_holders, since);
             (details.is_max_inferred, details.permit_mismatch) = (false, None);
+            details.stored_limit = None;
             details.conflicts.clear();
             details.admission.begin();
         }
@@ -85,7 +88,9 @@ impl KindState {
         ScriptArgs {
             max_holders: self.details.read(|it| it.max_holders),
             stores_limit: self.kind.has_admission_rule()
-                && !self.details.read(|it| it.is_max_inferred),
+                && self
+                    .details
+                    .read(|it| !it.is_max_inferred || it.stored_limit == Some(it.max_holders)),
             waited: self.details.read(|it| now.since(it.requested_at)),
             round,
             fencing_block_len,
@@ -155,12 +160,20 @@ impl KindState {
         }
     }
 
+    /// Raises the assumed number of permits to `limit`, which the entry of an adopted permit
+    /// records. The permit was admitted under that number, so its adopter may enforce the same.
+    pub fn record_stored_limit(&mut self, limit: u32) {
+        let details = self.details.force();
+        details.stored_limit = Some(limit);
+        details.max_holders = details.max_holders.max(limit);
+    }
+
     /// Raises the assumed number of semaphore permits if a node lists more clients than that. For
     /// example, if `entry` lists two clients besides this one, there are at least three permits.
     ///
-    /// This is needed after taking over a permit from another process, because the real number may
-    /// be unknown. It is safe because no node lists more clients than there are permits, as long as
-    /// all clients use the same number.
+    /// This is needed after taking over a permit whose entry does not record the real number. It is
+    /// safe because no node lists more clients than there are permits, as long as all clients use
+    /// the same number.
     pub fn infer_max_holders(&mut self, entry: &Listing) {
         let details = self.details.force();
         details.is_max_inferred = true;

@@ -238,6 +238,18 @@ impl Lease {
         self.kind.record_conflict(node, code);
     }
 
+    /// Records the number of permits in a reply to `verb` that lists this client, or 0 for none.
+    ///
+    /// The reply to an acquire names another client's different number. Any other reply names the
+    /// number in this client's own entry.
+    pub fn record_limit(&mut self, node: NodeId, verb: Verb, limit: u16) {
+        if verb == Verb::Acquire {
+            self.record_conflict(node, limit);
+        } else if self.is_adopted() && limit > 0 {
+            self.kind.record_stored_limit(limit.into());
+        }
+    }
+
     /// Records that `node` listed this client as a holder of the semaphore when it ran the command
     /// of `round`. Also records the earliest time at which the client's entry in that list can
     /// expire.

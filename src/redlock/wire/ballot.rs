@@ -43,7 +43,8 @@ pub enum Ballot {
     Listed {
         id: [u8; ID_LEN],
         entry: Box<Listing>,
-        /// Another client's different number of permits, or 0 for none.
+        /// A number of permits, or 0 for none. See
+        /// [`record_limit`](crate::redlock::lease::Lease::record_limit).
         detail: u16,
     },
     /// The command must be sent again with `EVAL`. Either the server has not cached the script, or
@@ -184,7 +185,7 @@ impl<'a> Words<'a> {
     /// Parses the rest of a semaphore script's reply, `ROUND ID [LIMIT] [WAITED:TOKEN]...`.
     ///
     /// `ROUND` echoes the sequence number that was sent with the command. `ID` is the start of this
-    /// client's lock token. `LIMIT` is another client's different number of permits. Each
+    /// client's lock token. `LIMIT` is a number of permits that an entry records. Each
     /// `WAITED:TOKEN` is another client that holds or wants a permit.
     fn listed(&mut self) -> Option<Ballot> {
         let (round, id) = (self.number()?.try_into().ok()?, self.id()?);

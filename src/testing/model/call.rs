@@ -189,7 +189,9 @@ impl Call {
         let Some(own) = list.own.take().filter(|own| own.kind == 'p') else {
             return self.reply(Answer::Gone);
         };
-        let reply = Self::permit_reply(now, self.rest[1], self.id(), &list);
+        let (_, limit) = split_limit(own.rest.as_bytes());
+        let id = limit.map_or_else(|| self.id().into(), |limit| format!("{} {limit}", self.id()));
+        let reply = Self::permit_reply(now, self.rest[1], &id, &list);
         list.add(now, 'p', self.rest[0], &own.rest);
         server.write(&self.keys[0], list.written(PERMITS));
         reply

@@ -464,7 +464,7 @@ fn different_number_of_permits_is_reported() {
 
 /// The adopter of a permit may not know the number of permits, so it must not store its guess.
 #[test]
-fn repair_stores_the_number_of_permits_unless_adopted() {
+fn repair_stores_the_number_of_permits_if_it_is_known() {
     let (servers, one, other) = lockers(3);
     let entry_after_repair = |guard: &LockGuard, locker: &Locker| {
         assert_eq!(locker.flush(TTL), 0);
@@ -483,6 +483,15 @@ fn repair_stores_the_number_of_permits_unless_adopted() {
     let token = guard.into_token();
     let adopted = other.semaphore("s", 1).adopt(&token).unwrap();
     assert_eq!(adopted.attempt().permit_mismatch(), None);
+    assert!(entry_after_repair(&adopted, &other).ends_with(" limit 3"));
+
+    adopted.into_token();
+    assert_eq!(other.flush(TTL), 0);
+    for server in servers.iter() {
+        let old_format = server.get("s").unwrap().unwrap().replace(" limit 3", "");
+        server.command(&["SET", "s", &old_format, "EX", "600"]).unwrap();
+    }
+    let adopted = other.semaphore("s", 1).adopt(&token).unwrap();
     assert!(entry_after_repair(&adopted, &other).ends_with(&token.to_string()));
 }
 

@@ -23,8 +23,8 @@ pub(crate) struct Options {
     #[arg(short, long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration)]
     ttl: Option<Duration>,
 
-    /// The semaphore's number of permits, if the handle refers to a permit. Without it, extending
-    /// fails unless some node lists all of the holders.
+    /// The semaphore's number of permits, if the handle refers to a permit. Needed only if an older
+    /// version acquired the permit without storing that number, and no node lists all holders.
     #[arg(long, value_name = "N", value_parser = parse::number::<1, 100>)]
     permits: Option<u8>,
 

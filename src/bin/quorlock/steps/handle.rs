@@ -58,7 +58,7 @@ impl Handle {
             "" => (Mode::Exclusive, vec![name(names)?]),
             ALL => (Mode::Exclusive, names.split(',').map(name).collect::<Option<_>>()?),
             SHARED => (Mode::Shared, vec![name(names)?]),
-            // The handle omits the number of permits, which a holder does not normally need.
+            // The handle omits the number of permits, which the permit's entry records.
             PERMIT => (Mode::Permits(1), vec![name(names)?]),
             _ => return None,
         };
