@@ -314,10 +314,24 @@ impl<'a, L> LockRequest<'a, L> {
         })
     }
 
-    /// Returns the kind of lock that this request describes, for releasing a lock by its token
-    /// without a guard. Does not validate the request.
-    pub(crate) fn release_kind(&self) -> LockKind {
-        if self.is_shared { LockKind::Shared } else { self.kind }
+    /// Validates the request's resources, and returns the kind of lock to release by its token. The
+    /// other options do not affect a release.
+    pub(crate) fn release_kind(&self, config: &Config) -> Result<LockKind, InvalidRequest> {
+        self.check_resources(config)?;
+        match self.is_shared {
+            true if self.kind.has_many_keys() => Err(InvalidRequest::NotShared),
+            true => Ok(LockKind::Shared),
+            false => Ok(self.kind),
+        }
+    }
+
+    pub(crate) fn is_shared(&self) -> bool {
+        self.is_shared
+    }
+
+    /// Returns the name of the first resource, which identifies the request in telemetry.
+    pub(crate) fn first_resource(&self) -> &[u8] {
+        self.kind.first(self.resource.as_ref())
     }
 
     fn check_resources(&self, config: &Config) -> Result<(), InvalidRequest> {

@@ -176,7 +176,8 @@ impl LockRequest<'_, Locker> {
     ///
     /// # Errors
     ///
-    /// Returns the same errors as [`LockGuard::release`].
+    /// Returns the same errors as [`LockGuard::release`], and [`ReleaseError::InvalidRequest`] if
+    /// the resources are not ones that a request could lock.
     ///
     /// # Blocking
     ///
@@ -221,17 +222,22 @@ impl LockRequest<'_, Locker> {
     fn begin_release(&self, token: &Token, caller: CallerKind) -> Release {
         let held = Held::untracked(self.resource.as_ref());
         let handle = &self.locker.handle;
-        let kind = self.release_kind();
-        let step = OperationSpan::release(&handle.config().naming, kind.first(held.resource()));
-        let message = Message::Release {
-            lease: None,
-            kind,
-            names: held.clone(),
-            token: *token,
-            min_hold: Ttl::NONE,
-            answer: Some(Promise::with_target(&held)),
-        };
-        handle.request(message, held.released(), caller);
+        let step = OperationSpan::release(&handle.config().naming, self.first_resource());
+        let answer = Promise::with_target(&held);
+        match self.release_kind(handle.config()) {
+            Ok(kind) => {
+                let message = Message::Release {
+                    lease: None,
+                    kind,
+                    names: held.clone(),
+                    token: *token,
+                    min_hold: Ttl::NONE,
+                    answer: Some(answer),
+                };
+                handle.request(message, held.released(), caller);
+            }
+            Err(invalid) => answer.complete(Err(ReleaseError::InvalidRequest(invalid.into()))),
+        }
         Release { _handle: handle.clone(), held, step }
     }
 }

@@ -233,3 +233,11 @@ fn json_and_fencing_output_match_the_help() {
     }
     assert_code(&output(&mut quorlock_on(&servers, &["acquire", "-n", "r"])), 0);
 }
+
+#[test]
+fn release_rejects_a_handle_with_too_many_resources() {
+    let servers = servers(1);
+    let names: Vec<_> = (0..17).map(|number| number.to_string()).collect();
+    let handle = format!("{}:30s,all:{}", "0".repeat(40), names.join(","));
+    assert_code(&output(&mut quorlock_on(&servers, &["release", &handle])), 64);
+}

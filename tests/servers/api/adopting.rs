@@ -129,3 +129,41 @@ fn lock_stays_exclusive_across_repeated_adoptions() {
         assert_eq!(locker.flush(secs(60)), 0);
     }
 }
+
+#[test]
+fn release_by_token_rejects_invalid_resources() {
+    let servers = Servers::start(1).unwrap();
+    let locker = patient_shared(servers.tcp_urls());
+    let token = "0".repeat(40).parse().unwrap();
+    for (request, expected) in [
+        (locker.lock(""), InvalidRequest::EmptyResource),
+        (locker.lock("r".repeat(4097)), InvalidRequest::ResourceTooLong(4097)),
+        (locker.semaphore("r:fencing-counter", 1), InvalidRequest::ResourceReserved),
+        (locker.lock_all([""; 0]), InvalidRequest::EmptyResource),
+        (locker.lock_all((0..17).map(|it| it.to_string())), InvalidRequest::TooManyResources(17)),
+        (locker.lock_all(["a", "b"]).shared(), InvalidRequest::NotShared),
+        (locker.slots("r", 17), InvalidRequest::Slots(17)),
+    ] {
+        assert_eq!(request.release(&token).unwrap_err().to_string(), expected.to_string());
+    }
+    assert_eq!(locker.stats().unwrap().released, 0);
+}
+
+/// No node lists all three holders, so only the number in the entry shows that they fit.
+#[test]
+fn permit_is_adopted_without_its_count_if_each_node_lacks_a_holder() {
+    let servers = Servers::start(3).unwrap();
+    let [one, two] = two(&servers);
+    let acquire = || one.semaphore("s", 3).ttl(secs(600)).acquire().unwrap().into_token();
+    let tokens = [acquire(), acquire(), acquire()];
+    assert_eq!(one.flush(secs(60)), 0);
+    for (server, token) in servers.iter().zip(&tokens) {
+        let list = server.get("s").unwrap().unwrap();
+        let others: Vec<_> = list.lines().filter(|line| !line.contains(token.as_str())).collect();
+        server.command(&["SET", "s", &others.join("\n"), "EX", "600"]).unwrap();
+    }
+    let adopt = |token| two.semaphore("s", 1).ttl(secs(600)).adopt(token).unwrap();
+    let guards = tokens.each_ref().map(adopt);
+    assert!(guards.iter().all(|guard| guard.attempt().permit_mismatch().is_none()));
+    assert!(one.semaphore("s", 3).try_acquire().unwrap_err().is_contended());
+}

@@ -89,7 +89,15 @@ fn release(config: &Config, token: &Token, candidates: &[Target]) -> Result<Exit
     match released {
         Ok(()) => Ok(Exit::Code(0)),
         Err(ReleaseError::NotHeld(_)) => Err(lost_error(config, &candidates[0])?),
-        Err(error) => Err(Failure::new(exit::NO_QUORUM, error)),
+        Err(error) => Err(failure(error)),
+    }
+}
+
+/// Returns the failure for a release error other than `NotHeld`.
+fn failure(error: ReleaseError) -> Failure {
+    match error {
+        ReleaseError::InvalidRequest(invalid) => Failure::usage(invalid),
+        error => Failure::new(exit::NO_QUORUM, error),
     }
 }
 
@@ -158,7 +166,7 @@ fn release_tokens(config: &Config, target: &Target, tokens: &[Token]) -> Result<
         match result {
             // The token may have been on only a minority of the nodes.
             Err(ReleaseError::NotHeld(attempt)) => is_released |= attempt.granted() > 0,
-            Err(error) => return Err(Failure::new(exit::NO_QUORUM, error)),
+            Err(error) => return Err(failure(error)),
             Ok(()) => is_released = true,
         }
     }
