@@ -152,7 +152,7 @@ impl Future for Acquire {
             return Poll::Ready(Ok(guard));
         }
         self.retry(guard, CallerKind::Task)?;
-        // Yield instead of looping, so that a request that keeps being late cannot block its thread.
+        // Yield instead of looping, so that a request that is always late cannot block its thread.
         context.waker().wake_by_ref();
         Poll::Pending
     }

@@ -106,11 +106,17 @@ fn long_hold_does_not_reopen_a_finished_quarantine() {
     guard.release().unwrap();
     drop(locker.lock("unrelated").try_acquire().unwrap());
 
-    // A later restart does forget the long hold.
+    // A later restart does forget the extension, and for its own resource the long hold.
     servers[0].restart(Data::Wipe).unwrap();
-    eventually("the node is quarantined for the whole hold", || {
-        locker.stats().unwrap().nodes[0].stays_away > Some(secs(3500))
-    });
+    let stays_away = || locker.stats().unwrap().nodes[0].stays_away;
+    eventually("the node is quarantined for the extension", || stays_away() > Some(secs(500)));
+    assert!(stays_away() < Some(secs(700)));
+    let error = locker.lock("hourly").try_acquire().unwrap_err();
+    let (_, vote) = error.attempt().unwrap().votes().next().unwrap();
+    let Some(quorlock::NodeError::Restarted { stays_away }) = vote.error() else {
+        panic!("{error}")
+    };
+    assert!(*stays_away > secs(3500));
 }
 
 /// Two holders try to move off node 2, the only node that a slow third client shares with them.
