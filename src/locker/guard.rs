@@ -46,9 +46,16 @@ pub struct LockGuard {
 }
 
 impl LockGuard {
+    /// Creates the guard for a grant. If the event loop has already given up the lock, the guard is
+    /// invalid and releases nothing.
     pub(super) fn new(handle: Arc<Handle>, granted: Granted) -> Self {
         let Granted { grant, held } = granted;
-        Self { handle, state: GuardState::new(grant), remaining: None, held }
+        let mut state = GuardState::new(grant);
+        if !held.claim() {
+            state.released = true;
+            held.end(LostReason::Expired);
+        }
+        Self { handle, state, remaining: None, held }
     }
 
     /// Returns how much longer the lock can be relied on.
@@ -157,6 +164,10 @@ impl LockGuard {
     /// The release does not wait for the expiry, and the process may exit. This method does not
     /// extend the lock while it is held, and has no effect on a lock that was lost. Closing the
     /// locker while the guard is alive frees the lock immediately.
+    ///
+    /// If a node restarts later, this locker [quarantines](crate::RestartGuard) it for `hold`, but
+    /// only for this resource or group of slots. A locker keeps track of 16,384 resources. If more
+    /// are held this way at once, the holds that end first count for all resources.
     ///
     /// Each call replaces the previous value. Pass zero to cancel the minimum, for example so that
     /// another client can retry a failed job.

@@ -33,7 +33,7 @@ impl LockRequest<'_, Locker> {
     ///
     /// - [`AcquireError::Contended`] if the lock is held, or another attempt is competing for it.
     /// - [`AcquireError::NoQuorum`] if too many nodes did not reply or could not vote.
-    /// - [`AcquireError::Expired`] if the quorum came too late to leave enough validity.
+    /// - [`AcquireError::Expired`] if the lock came too late to leave enough validity.
     /// - [`AcquireError::InvalidRequest`] if the request is invalid. Nothing is sent.
     /// - [`AcquireError::Closed`] if the locker is closed.
     ///
@@ -62,6 +62,8 @@ impl LockRequest<'_, Locker> {
     /// # Errors
     ///
     /// - [`AcquireError::DeadlineExceeded`], with the last attempt, if the timeout expires.
+    /// - [`AcquireError::Expired`] if the lock was granted in time, but the caller was delayed past
+    ///   the timeout and too little validity is left.
     /// - [`AcquireError::NoQuorum`], without waiting, if [permanent
     ///   errors](crate::NodeError::is_permanent) such as rejected credentials rule out a quorum.
     /// - [`AcquireError::InvalidRequest`] if the request is invalid. Nothing is sent.
@@ -90,7 +92,8 @@ impl LockRequest<'_, Locker> {
     /// Starts acquiring the lock, and returns a future that waits for it.
     ///
     /// This is the async version of [`acquire`](Self::acquire). The timeout runs from this call,
-    /// not from the first poll.
+    /// not from the first poll. A future that is [polled late](Acquire#late-polling) may have to
+    /// acquire the lock again.
     ///
     /// # Cancel safety
     ///
@@ -128,14 +131,15 @@ impl LockRequest<'_, Locker> {
     /// not recovered, so pass it on separately.
     ///
     /// Adopting a semaphore permit takes at least two round trips if the semaphore has other
-    /// holders. Create the request with the semaphore's actual number of permits. With a lower
-    /// number, adoption can fail because the semaphore seems to have too many holders.
+    /// holders. The permit's entry records the number of permits, so pass 1 if you do not know it.
+    /// If an older client acquired the permit without recording the number, pass the actual one.
+    /// Adoption can otherwise fail because the semaphore seems to have too many holders.
     ///
     /// # Errors
     ///
     /// - [`AcquireError::NotHeld`] if the token does not hold the lock on a quorum of nodes.
     /// - [`AcquireError::NoQuorum`] if too many nodes did not reply or could not vote.
-    /// - [`AcquireError::Expired`] if the quorum came too late to leave enough validity.
+    /// - [`AcquireError::Expired`] if the lock came too late to leave enough validity.
     /// - [`AcquireError::InvalidRequest`] if the request is invalid. Nothing is sent.
     /// - [`AcquireError::Closed`] if the locker is closed.
     ///
@@ -172,7 +176,8 @@ impl LockRequest<'_, Locker> {
     ///
     /// # Errors
     ///
-    /// Returns the same errors as [`LockGuard::release`].
+    /// Returns the same errors as [`LockGuard::release`], and [`ReleaseError::InvalidRequest`] if
+    /// the resources are not ones that a request could lock.
     ///
     /// # Blocking
     ///
@@ -217,17 +222,22 @@ impl LockRequest<'_, Locker> {
     fn begin_release(&self, token: &Token, caller: CallerKind) -> Release {
         let held = Held::untracked(self.resource.as_ref());
         let handle = &self.locker.handle;
-        let kind = self.release_kind();
-        let step = OperationSpan::release(&handle.config().naming, kind.first(held.resource()));
-        let message = Message::Release {
-            lease: None,
-            kind,
-            names: held.clone(),
-            token: *token,
-            min_hold: Ttl::NONE,
-            answer: Some(Promise::with_target(&held)),
-        };
-        handle.request(message, held.released(), caller);
+        let step = OperationSpan::release(&handle.config().naming, self.first_resource());
+        let answer = Promise::with_target(&held);
+        match self.release_kind(handle.config()) {
+            Ok(kind) => {
+                let message = Message::Release {
+                    lease: None,
+                    kind,
+                    names: held.clone(),
+                    token: *token,
+                    min_hold: Ttl::NONE,
+                    answer: Some(answer),
+                };
+                handle.request(message, held.released(), caller);
+            }
+            Err(invalid) => answer.complete(Err(ReleaseError::InvalidRequest(invalid.into()))),
+        }
         Release { _handle: handle.clone(), held, step }
     }
 }
