@@ -146,6 +146,11 @@ impl Session {
         self.has_pending_replies() && now.since(self.silent_since) >= node_timeout
     }
 
+    /// Returns when the node's silence began, if it is ready and a reply is outstanding.
+    pub fn silent_since(&self) -> Option<Time> {
+        (self.is_ready() && self.has_pending_replies()).then_some(self.silent_since)
+    }
+
     /// Returns `true` if no reply from the node should be expected within `node_timeout`: it has
     /// been silent for that long, or it is reconnecting after a failure.
     pub fn is_unresponsive(&self, now: Time, node_timeout: Duration) -> bool {
@@ -328,6 +333,13 @@ impl Session {
     pub fn start_connecting(&mut self, now: Time) {
         self.connection.start_connecting(now);
         self.connect_deadline = now.after(self.connect_timeout);
+    }
+
+    /// Makes the next connection attempt due at `now`, unless the last error was permanent.
+    pub fn skip_backoff(&mut self, now: Time) {
+        if !self.last_error.is_permanent() {
+            self.connection.retry_now(now);
+        }
     }
 
     /// Records that a connection attempt has completed a step.

@@ -123,9 +123,12 @@ impl Session {
 
     /// Sends `PTTL` for `key` and, if the server supports tracking, subscribes to changes of the
     /// key. Returns `false` if the query could not be sent.
-    pub fn query_ttl(&mut self, key: &[u8], query: WaitQuery, deadline: Time) -> bool {
+    pub fn query_ttl(&mut self, now: Time, key: &[u8], query: WaitQuery, deadline: Time) -> bool {
         if !self.accepts_optional_commands() {
             return false;
+        }
+        if !self.has_pending_replies() {
+            self.silent_since = now;
         }
         self.track_next_read(deadline);
         self.expect(Purpose::Ttl(query), Invocation::Digest, deadline, |out| {
