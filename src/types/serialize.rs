@@ -50,6 +50,7 @@ mod tests {
     #[test]
     fn attempt_serializes_votes_by_node_name() {
         let attempt = Attempt {
+            ending: crate::error::Ending::Voted,
             permit_mismatch: None,
             taken: None,
             elapsed: Duration::from_millis(250),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Engine, Event};
 use crate::{
-    error::{Attempt, ExtendError, LostReason, NodeError, Vote},
+    error::{Attempt, Ending, ExtendError, LostReason, NodeError, Vote},
     redlock::{
         kind::{Verb, rwlock},
         lease::{Extension, Phase},
@@ -52,6 +52,7 @@ impl Engine {
         });
         let (votes, names) = (votes.collect(), self.names());
         let attempt = Attempt {
+            ending: Ending::Voted,
             elapsed: Duration::ZERO,
             names,
             number: 1,

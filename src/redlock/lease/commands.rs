@@ -130,6 +130,7 @@ impl Lease {
     /// Every other node is recorded at once as having refused or failed.
     pub fn begin_round(&mut self, now: Time, deadline: Time, candidates: NodeSet) -> NodeSet {
         self.round += 1;
+        self.longest_ttl = self.longest_ttl.max(self.ttl);
         self.change.begin(self.nodes.all(), now, deadline);
         self.nodes.begin_round();
         let targets = candidates.within(self.nodes.reached());

@@ -284,6 +284,29 @@ impl Lease {
         }
     }
 
+    /// Returns the longest TTL that any command may have set, or `Ttl::NONE` if that is unknown.
+    pub fn longest_ttl(&self) -> Ttl {
+        self.longest_ttl
+    }
+
+    /// Sets a bound on the TTL of a [recovered](Self::recover) lock.
+    pub fn set_longest_ttl(&mut self, ttl: Ttl) {
+        self.longest_ttl = ttl;
+    }
+
+    /// Returns when the keys will have expired on the nodes that the release does not reach, or
+    /// [`Time::NEVER`] if that is unknown.
+    pub fn keys_expire_by(&self, drift: Drift) -> Time {
+        let is_sent = matches!(self.phase, Phase::Releasing { .. }) && self.deferred().is_none();
+        match is_sent && self.longest_ttl != Ttl::NONE {
+            true => {
+                let expiry = self.change.started().after(max_lifetime(self.longest_ttl, drift));
+                expiry.max(self.hold.keep_until)
+            }
+            false => Time::NEVER,
+        }
+    }
+
     /// Returns the nodes that have not yet answered the release, and the time by which they should.
     pub fn unanswered_release(&self) -> (NodeSet, Time) {
         let deadline = self.change.started().after(self.node_timeout);

@@ -62,6 +62,8 @@ pub struct Lease {
     owner: Owner,
     /// The TTL that the latest acquire or extension sets.
     ttl: Ttl,
+    /// The longest TTL that any command may have set, or `Ttl::NONE` if that is unknown.
+    longest_ttl: Ttl,
     node_timeout: Duration,
     /// The end of the lock's validity. Only an extension that a quorum granted moves it forward.
     valid_until: Time,
@@ -204,6 +206,7 @@ impl Lease {
             None => Owner { token, origin: Origin::Acquired },
         };
         (self.ttl, self.node_timeout) = (spec.ttl, spec.node_timeout);
+        self.longest_ttl = spec.ttl;
         self.valid_until = valid_until(now, spec.ttl, settings.drift);
         self.nodes = NodeStates::new(settings.names.len());
         self.claim.begin(self.nodes.all(), now, request.attempt_deadline(now));

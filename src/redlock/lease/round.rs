@@ -160,6 +160,7 @@ impl Round {
     pub(super) fn record(&self, now: Time, number: u32, names: &Arc<[Box<str>]>) -> error::Attempt {
         error::Attempt {
             elapsed: now.since(self.started),
+            ending: error::Ending::Voted,
             names: names.clone(),
             number,
             permit_mismatch: None,
