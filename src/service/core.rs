@@ -247,7 +247,8 @@ impl Core {
     ///
     /// Returns `true` if the locker was closing and no flush remains, so that it is now closed.
     fn end_flushes(&mut self, inbox: &Inbox) -> bool {
-        let ended = self.flushes.take_ended(clock::now(), self.driver.engine());
+        let now = clock::now();
+        let ended = self.flushes.take_ended(now, &mut self.driver);
         let is_closed = self.is_closing && self.flushes.is_empty();
         if is_closed {
             // Write as much of the remaining output as the sockets accept.
@@ -256,7 +257,7 @@ impl Core {
             // locker.
             inbox.close();
         }
-        ended.into_iter().for_each(|pending| pending.end(self.driver.engine()));
+        ended.into_iter().for_each(|pending| pending.end(now, self.driver.engine()));
         is_closed
     }
 
@@ -286,13 +287,16 @@ impl Core {
                     (Err(error), _) => answer.complete(Err(error)),
                 }
             }
+            Message::ExplainWait { kind, resource, answer } => {
+                answer.complete(self.driver.explain_wait(now, kind, &resource));
+            }
             Message::Flush(flush) => {
                 if flush.close {
                     self.is_closing = true;
                     self.driver.engine().close(now);
                 }
                 self.driver.expedite_releases(now, flush.deadline);
-                self.flushes.begin(flush, self.driver.engine());
+                self.flushes.begin(now, flush, self.driver.engine());
             }
             Message::Detach { lease } => {
                 self.end(lease, LostReason::Released);

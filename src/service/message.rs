@@ -56,6 +56,12 @@ pub(crate) enum Message {
         downgrade: bool,
         answer: Promise<Extended>,
     },
+    /// Requests the error with which the first waiter for a resource would time out now.
+    ExplainWait {
+        kind: LockKind,
+        resource: Box<[u8]>,
+        answer: Promise<Option<AcquireError>>,
+    },
     Flush(Flush),
     /// Stops tracking a lock without releasing it, so that another process can take it over.
     Detach {
@@ -133,7 +139,8 @@ pub(crate) type Extended = Result<Time, ExtendError>;
 
 /// A request to wait until the nodes have confirmed pending lock releases. It covers the releases
 /// that are pending when the event loop handles the request. Its result is the number of them that
-/// are still unconfirmed when the wait ends.
+/// no quorum has confirmed. Unless the locker closes, those that a working node has yet to
+/// acknowledge count too.
 ///
 /// A lock that was detached, so that another process can take it over, counts as a pending release
 /// while it has unanswered commands.
@@ -150,10 +157,9 @@ pub(crate) struct Flush {
 /// The nodes that must acknowledge the pending lock releases before a [`Flush`] is complete.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum WaitFor {
-    All,
-    /// Only nodes that are connected or connecting. If all of these have acknowledged a release,
-    /// the flush may count it as confirmed, even though a disconnected node has not acknowledged
-    /// it.
+    /// A quorum, and every other node that is working.
+    Quorum,
+    /// The nodes that are connected or connecting, however few they are.
     Connected,
 }
 
