@@ -6,7 +6,11 @@ local id = string.sub(ARGV[1], 1, 8)
 if not ARGV[4] and redis.call('SET', KEYS[1], 'shared:1\nr 0 ' .. ARGV[2] .. ' ' .. ARGV[1], 'NX', 'PX', ARGV[2]) then
   return 'set 0 ' .. id
 end
-local value = redis.call('GET', KEYS[1])
+local value = redis.pcall('GET', KEYS[1])
+if type(value) == 'table' then
+  -- A key of another type counts as taken. The second call raises any other error.
+  value = string.find(value.err, 'WRONGTYPE', 1, true) and '' or redis.call('GET', KEYS[1])
+end
 if value and string.sub(value, 1, 9) ~= 'shared:1\n' then
   return 'taken ' .. id
 end

@@ -33,10 +33,14 @@ pub fn releases(call: &Call) -> bool {
     matches!(call.script, Script::ReleaseAll | Script::ReleaseListed)
 }
 
+pub fn repairs(call: &Call) -> bool {
+    matches!(call.script, Script::Repair | Script::RepairListed)
+}
+
 /// Interprets the reply to `call`, or returns `None` if it is not a valid reply to that script.
 pub fn meaning(call: &Call, reply: ReplyKind<'_>, checks_token_ids: bool) -> Option<Meaning> {
     let is_extension = matches!(call.script, Script::ExtendAll | Script::ExtendListed);
-    let is_repair = matches!(call.script, Script::Repair | Script::RepairListed);
+    let is_repair = repairs(call);
     match reply {
         ReplyKind::Integer(4) if is_repair => Some(Meaning::Granted),
         ReplyKind::Integer(-4) if is_repair => Some(Meaning::Refused),

@@ -293,7 +293,17 @@ fn failure(asked: &Command, text: &[u8]) -> Meaning {
             Meaning::Deferred
         }
         b"NOSCRIPT" if !by_source => Meaning::NoScript,
+        b"WRONGTYPE" if has_only_lock_keys(asked) => Meaning::Refused,
         _ => Meaning::Failed,
+    }
+}
+
+/// Returns `true` if `asked` can name no fencing counter, so that a type error concerns the lock.
+fn has_only_lock_keys(asked: &Command) -> bool {
+    match asked {
+        Command::Set { .. } | Command::Extend { .. } | Command::Release { .. } => true,
+        Command::ScriptCall(call) => call.counters.is_empty() && !lock_kinds::repairs(call),
+        _ => false,
     }
 }
 

@@ -53,8 +53,8 @@ pub enum KeyState {
         /// as the token, and any clients of older versions.
         waiting: Vec<Holder>,
     },
-    /// The key contains a value that is not a string, such as a hash, which prevents locking the
-    /// resource on this node.
+    /// The key contains other data, such as a hash or a string of more than 1 MiB, which prevents
+    /// locking the resource on this node.
     NotALock,
     /// The node could not be queried.
     Unknown(NodeError),

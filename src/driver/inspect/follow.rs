@@ -155,7 +155,16 @@ impl Follower {
         loop {
             let read_at = Instant::now();
             connection.set_deadline(read_at + timeout);
-            let state = read_key(&mut connection, key)?;
+            let state = match read_key(&mut connection, key) {
+                Err(error) if key_query::is_oversized(&error) => {
+                    connection.connect(node, read_at + timeout)?;
+                    if is_tracking {
+                        track_unread(&mut connection, key)?;
+                    }
+                    Ok(Reading::OVERSIZED)
+                }
+                state => state?,
+            };
             // A key in a migrating slot is polled on the importing server.
             let is_tracked = is_tracking && state.is_ok();
             let state = state.or_else(|error| match parse_redirect(master, &error) {
@@ -206,6 +215,13 @@ impl Follower {
 fn enable_tracking(connection: &mut BlockingConnection) -> Result<bool, NodeError> {
     connection.send(|out| command(out, notification::TRACK_READS))?;
     Ok(connection.reply(notification::parse_tracking)??)
+}
+
+/// Makes a new connection track `key` without reading its value.
+fn track_unread(connection: &mut BlockingConnection, key: &[u8]) -> Result<(), NodeError> {
+    enable_tracking(connection)?;
+    connection.send(|out| command(out, &[b"PTTL", key]))?;
+    connection.reply(key_query::parse_pttl)?.map(drop)
 }
 
 /// Reads the state of `key`. The inner error is a cluster redirection (`MOVED` or `ASK`), and the

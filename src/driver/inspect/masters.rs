@@ -194,7 +194,10 @@ pub(super) fn follow_redirect(
         }
     })?;
     connection.reply(|_| ())?;
-    let value = connection.reply(key_query::parse_value)??;
+    let value = match connection.reply(key_query::parse_value) {
+        Err(error) if key_query::is_oversized(&error) => return Ok(Reading::OVERSIZED),
+        value => value??,
+    };
     connection.reply(|_| ())?;
     Ok(key_query::reading(value, connection.reply(key_query::parse_pttl)??))
 }

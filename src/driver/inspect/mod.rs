@@ -106,7 +106,7 @@ fn read_keys(
     let handshake = HandshakeConfig { probe_key, ..basic_handshake(node, config)? };
     let mut connection =
         BlockingConnection::open(node, master.adapt_handshake(handshake), deadline)?;
-    let states = states(&mut connection, keys)?;
+    let states = states(&mut connection, node, keys, deadline)?;
     let follow = |(state, key): (Result<_, _>, &&[u8])| {
         state.or_else(|error| follow_redirect(config, (master, masters), key, error, deadline))
     };
@@ -193,13 +193,22 @@ const STUCK_MAX: usize = 8;
 /// is an error. Any other failure fails the whole call.
 fn states(
     connection: &mut BlockingConnection,
+    node: &NodeConfig,
     keys: &[&[u8]],
+    deadline: Instant,
 ) -> Result<Vec<Result<Reading, NodeError>>, NodeError> {
     let mut states = Vec::new();
-    for keys in keys.chunks(KEYS_PER_BATCH) {
+    while let Some(keys) = keys[states.len()..].chunks(KEYS_PER_BATCH).next() {
         connection.send(|out| keys.iter().for_each(|key| key_query::encode(out, key)))?;
         for _ in keys {
-            states.push(state(connection)?);
+            match state(connection) {
+                Err(error) if key_query::is_oversized(&error) => {
+                    states.push(Ok(Reading::OVERSIZED));
+                    connection.connect(node, deadline)?;
+                    break;
+                }
+                state => states.push(state?),
+            }
         }
     }
     Ok(states)

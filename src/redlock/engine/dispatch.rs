@@ -249,6 +249,11 @@ impl Engine {
             }
             // A cluster router has stopped waiting for a command that may still run.
             Ballot::Failed(NodeError::Timeout) => Vote::Unknown(NodeError::Timeout),
+            Ballot::Failed(error) if is_other_data(command, &error) => {
+                self.stats.nodes[node.index()].not_locks +=
+                    u64::from(command.verb == Verb::Release);
+                Vote::Refused
+            }
             Ballot::Failed(error) => Vote::Failed(self.explain(node, command, error)),
             Ballot::Granted => Vote::Granted,
             Ballot::Counted { count, .. } => {
@@ -355,9 +360,6 @@ impl Engine {
             _ => (None, false),
         };
         let is_release = command.verb == Verb::Release;
-        if is_release && error == Some(ServerError::NotALock) {
-            self.stats.nodes[node.index()].not_locks += 1;
-        }
         let Some(lease) = self.leases.get_mut(command.lease) else {
             self.stats.abandoned_replies += 1;
             return;
@@ -455,6 +457,17 @@ fn record_delivery(lease: &mut Lease, node: NodeId, command: Command, delivery: 
         Delivery::Parked => {}
         Delivery::Refused(error) => lease.record_vote(node, command, Vote::NotSent(error), None),
     }
+}
+
+/// Returns `true` if `error` shows that the lock's key has another type, so that it is neither free
+/// nor this client's. In the reply to a command with fencing counters, the error may concern those.
+fn is_other_data(command: Command, error: &NodeError) -> bool {
+    let may_have_counters = match command.verb {
+        Verb::AcquireFenced | Verb::Repair => true,
+        Verb::Confirm => !command.kind.has_admission_rule(),
+        Verb::Acquire | Verb::Adopt | Verb::Extend | Verb::Release => false,
+    };
+    !may_have_counters && ServerError::from_node_error(error) == Some(ServerError::NotALock)
 }
 
 /// Formats a list of keys for an error message.

@@ -235,7 +235,12 @@ fn parse_error(script: Option<Script>, by: Invocation, text: &[u8]) -> Ballot {
             Ballot::NoScript
         }
         // The counter key holds a foreign value, which only an operator can resolve.
-        ServerError::NotALock if matches!(script, Some(Script::Acquire | Script::Confirm)) => {
+        ServerError::NotALock
+            if matches!(
+                script,
+                Some(Script::Acquire | Script::AcquireShared | Script::Confirm)
+            ) =>
+        {
             Ballot::Failed(ServerError::BadCounter.to_node_error(text))
         }
         error => Ballot::Failed(error.to_node_error(text)),

@@ -1,8 +1,9 @@
 //! Classification of error replies, and their effect on votes, releases, connections and waiters.
 //!
 //! If an error starts with a specific code such as `READONLY`, the code determines its class,
-//! because the rest of the text differs between versions and vendors. An error never counts as a
-//! refusal of the lock, because it reveals nothing about the lock's holder.
+//! because the rest of the text differs between versions and vendors. An error does not count as a
+//! refusal of the lock, because it reveals nothing about the lock's holder. The exception is
+//! `WRONGTYPE` for the lock's key, which shows that other data occupies it.
 
 use std::sync::Arc;
 

@@ -259,7 +259,7 @@ fn unreadable_key_is_sent_again_by_itself() {
     }));
     release_all(&mut world, &grants);
     world.settle();
-    assert_eq!(outcomes(&mut world, &grants), "r!n");
+    assert_eq!(outcomes(&mut world, &grants), "rnn");
     assert_eq!(sizes(&mut world), [3, 1]);
 }
 

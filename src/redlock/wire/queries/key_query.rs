@@ -55,6 +55,12 @@ pub(crate) fn parse_value(reply: Reply<'_>) -> Result<Value, NodeError> {
     }
 }
 
+/// Returns `true` if `error`, from reading the reply to `GET`, means that the value is too large to
+/// be a lock. The connection cannot be used after that.
+pub(crate) fn is_oversized(error: &NodeError) -> bool {
+    matches!(error, NodeError::Protocol(ProtocolError::ReplyTooLarge))
+}
+
 /// Parses the reply to `PTTL`: a time in milliseconds, -1 for no expiry, or -2 for a missing key.
 pub(crate) fn parse_pttl(reply: Reply<'_>) -> Result<i64, NodeError> {
     match reply.kind() {
@@ -72,6 +78,9 @@ pub(crate) struct Reading {
 }
 
 impl Reading {
+    /// The reading of a value that [is oversized](is_oversized).
+    pub(crate) const OVERSIZED: Self = Self { state: KeyState::NotALock, reservation: None };
+
     /// Returns the key's state. If the reservation keeps newcomers out of a list of holders, the
     /// state lists the `first` waiter in the queue as its owner.
     pub(crate) fn into_state(self, first: Option<&Waiter>) -> KeyState {
