@@ -284,7 +284,7 @@ fn deleted_keys_count_as_a_lost_lock() {
     }
     let output = running.output();
     assert_code(&output, 75);
-    assert!(stderr(&output).contains("a quorum of nodes does not hold it"), "{output:?}");
+    assert!(stderr(&output).contains("the lock's key is gone"), "{output:?}");
 }
 
 /// The loss is detected only after the command has exited, so its work may not have been exclusive.
@@ -319,7 +319,7 @@ fn grace_period_after_a_loss_is_at_most_a_quarter_of_the_ttl() {
     servers[0].command(&["FLUSHALL"]).unwrap();
     let output = running.output();
     assert_code(&output, 75);
-    assert!(stderr(&output).contains("a quorum of nodes does not hold it"), "{output:?}");
+    assert!(stderr(&output).contains("the lock's key is gone"), "{output:?}");
 }
 
 /// An outage that ends before the grace period must start only produces messages.
@@ -370,7 +370,7 @@ fn lock_that_expires_while_stopped_is_lost() {
     let output = running.output();
     assert_code(&output, 75);
     assert_eq!(scratch.line("term"), "term");
-    assert!(stderr(&output).contains("its validity has ended"), "{output:?}");
+    assert!(stderr(&output).contains("the TTL ran out"), "{output:?}");
 }
 
 /// On resume, the extension is overdue but not yet attempted. The test uses many holders, because

@@ -93,7 +93,7 @@ fn foreign_values_are_escaped_and_other_key_types_flagged() {
     assert_code(&output, 1);
     let lines: Vec<_> = stdout(&output).lines().collect();
     assert!(lines[0].contains(r"held by a\x1b[31m, never expires"), "{lines:?}");
-    assert!(lines[1].ends_with("not a lock: the key holds another Redis data type"), "{lines:?}");
+    assert!(lines[1].ends_with("not a lock: the key holds other data"), "{lines:?}");
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn unreachable_nodes_are_shown_with_the_reason() {
     assert_code(&output, 69);
     assert!(stdout(&output).contains("no answer: timed out"), "{output:?}");
     assert!(
-        stdout(&output).ends_with("\"r\": unknown: 1 of 3 nodes answered (need 2)\n"),
+        stdout(&output).ends_with("\"r\": unknown: 1 of 3 nodes could be read (need 2)\n"),
         "{output:?}"
     );
     servers[1].resume().unwrap();

@@ -192,7 +192,7 @@ fn hold_ends_when_the_lock_is_lost() {
     assert_code(&output(&mut quorlock_on(&servers, &["release", "--force", "--yes", "r"])), 0);
     let lost = holder.output();
     assert_code(&lost, 75);
-    assert!(stderr(&lost).contains("the lock was lost: a quorum of nodes does not hold it"));
+    assert!(stderr(&lost).contains("the lock was lost: the lock's key is gone"));
 }
 
 /// A shell script gives its background jobs `/dev/null` as stdin.

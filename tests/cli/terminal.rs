@@ -254,7 +254,7 @@ fn suspension_beyond_the_ttl_loses_the_lock() {
     terminal.enter("fg");
     terminal.see_status(75);
     assert!(!is_running(command));
-    terminal.see("the lock was lost: its validity has ended; terminating the command");
+    terminal.see("the TTL ran out before the lock was extended or released; terminating");
 }
 
 #[test]

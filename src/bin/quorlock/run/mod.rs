@@ -22,7 +22,7 @@ use std::{
 };
 
 use quorlock::{
-    KeepAlive, LockGuard, Locker, NodeError, NodeStats, ReleaseError, RestartGuard, Vote,
+    Attempt, KeepAlive, LockGuard, Locker, NodeError, NodeStats, ReleaseError, RestartGuard, Vote,
 };
 
 use self::{
@@ -203,13 +203,16 @@ fn hold(
 
 /// Releases the lock. If nodes time out, allows time to resend the release on new connections.
 pub(crate) fn release(locker: &Locker, guard: LockGuard) -> Result<(), ReleaseError> {
-    let may_succeed = |vote: &Vote| {
-        matches!(vote, Vote::Granted | Vote::Pending | Vote::Unknown(NodeError::Timeout))
+    let may_succeed = |attempt: &Attempt| {
+        let may_confirm = |vote: &Vote| {
+            matches!(vote, Vote::Granted | Vote::Pending | Vote::Unknown(NodeError::Timeout))
+        };
+        attempt.votes().filter(|(_, vote)| may_confirm(vote)).count() >= attempt.quorum()
+            && !attempt.votes().any(|(_, vote)| matches!(vote, Vote::Failed(_) | Vote::Refused))
     };
     match guard.release() {
         Err(ReleaseError::NoQuorum(attempt))
-            if attempt.votes().all(|(_, vote)| may_succeed(vote))
-                && locker.flush(RESEND_TIMEOUT) == 0 =>
+            if may_succeed(&attempt) && locker.flush(RESEND_TIMEOUT) == 0 =>
         {
             Ok(())
         }

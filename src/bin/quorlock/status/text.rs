@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use quorlock::{Holder, KeyState, NodeStatus, Waiter};
+use quorlock::{Holder, KeyState, NodeError, NodeStatus, Waiter};
 
 use super::outcome::{
     HolderVotes, Outcome, WaiterVotes, has_holder_list, holders, mode_name, queue, queue_error,
@@ -41,7 +41,7 @@ impl Renderer {
             if participants.is_empty() { participants } else { format!(": {participants}") };
         let others = nodes.iter().filter(|node| !outcome.agrees_with(node.state()));
         let others = others.map(|node| match node.state() {
-            KeyState::Unknown(_) => format!("; {}: no answer", printable(node.name())),
+            KeyState::Unknown(error) => format!("; {}: {}", printable(node.name()), failure(error)),
             _ => format!("; {}: {}", printable(node.name()), self.node(node)),
         });
         let queue = self.queue_summary(nodes);
@@ -120,7 +120,7 @@ impl Renderer {
                 format!("split: no client holds it on a quorum ({quorum} of {total} nodes)")
             }),
             Outcome::Unknown(answered) => {
-                format!("unknown: {answered} of {total} nodes answered (need {quorum})")
+                format!("unknown: {answered} of {total} nodes could be read (need {quorum})")
             }
         }
     }
@@ -155,7 +155,7 @@ impl Renderer {
             KeyState::Shared { holders, .. } => shared(holders.len()),
             KeyState::Permits { holders, .. } => permits(holders.len()),
             KeyState::NotALock => NOT_A_LOCK.into(),
-            KeyState::Unknown(error) => format!("no answer: {error}"),
+            KeyState::Unknown(error) => format!("{}: {error}", failure(error)),
             _ => "unknown state; upgrade quorlock".into(),
         }
     }
@@ -181,7 +181,18 @@ const FRONT_LEN: usize = 3;
 
 const RESERVED: &str = "reserved for the wait queue";
 
-const NOT_A_LOCK: &str = "not a lock: the key holds another Redis data type";
+const NOT_A_LOCK: &str = "not a lock: the key holds other data";
+
+/// Describes in short why a node could not be read. A node that reports an error has answered.
+fn failure(error: &NodeError) -> &'static str {
+    match error {
+        NodeError::Auth(_)
+        | NodeError::Config(_)
+        | NodeError::Protocol(_)
+        | NodeError::Server(_) => "error",
+        _ => "no answer",
+    }
+}
 
 /// Describes why a lock without a holder cannot be acquired. Returns `None` unless the wait queue
 /// has reserved it or its key holds other data.

@@ -179,6 +179,6 @@ const NO_TERMINAL: &str =
     "cannot ask for confirmation without a terminal; pass --yes to release the lock";
 
 const TOO_FEW_REPLIES: &str =
-    "nothing was released: too few nodes replied; run `quorlock check` to test them";
+    "nothing was released: too few nodes could be read; run `quorlock check` to test them";
 
 const NOT_A_QUORLOCK_KEY: &str = "the key does not hold a quorlock lock; if it is unused, delete it on each node with redis-cli DEL";
